@@ -22,7 +22,7 @@ import { imageRoutes } from "./images.ts";
 import { networkRoutes } from "./networks.ts";
 import { showRoutes } from "./show.ts";
 import { streamRoutes } from "./streams.ts";
-import { allSwarmRoutes, swarmHeader } from "./swarm/index.ts";
+import { allSwarmRoutes, currentIfPossible, swarmHeader } from "./swarm/index.ts";
 import { systemRoutes } from "./system.ts";
 import { unsupportedRoutes } from "./unsupported.ts";
 import { volumeRoutes } from "./volumes.ts";
@@ -59,7 +59,7 @@ export function apiRoutes({
     ...buildRoutes(builder, buildkit),
     ...buildkitRoutes(buildkit),
     ...distributionRoutes(engine),
-    ...networkRoutes(engine),
+    ...currentIfPossible(() => engine.swarm, networkRoutes(engine)),
     ...volumeRoutes(engine),
     ...allSwarmRoutes({
       node: () => engine.swarm,

@@ -170,6 +170,8 @@ export type RemoveResult = Promise<void>;
 
 /** What a manager can be asked; every answer comes from the replicated store. Followers forward to the leader. */
 export interface ControlApi {
+  /** Resolves when what is read here has every change that any manager had confirmed at the call. Needs a quorum. */
+  catchUp(signal: AbortSignal): Promise<void>;
   cluster(): Cluster;
   updateCluster(
     version: bigint,

@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { after, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { end, signal } from "../../src/base/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
@@ -19,6 +20,11 @@ const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
 const names = ["m1", "m2", "m3", "w1"];
 const managers = ["m1", "m2", "m3"];
 const noLeader = /The swarm does not have a leader\. It's possible that too few managers are online\./;
+/** A host with this table hears no other manager. */
+const deaf = `table inet deaf {
+  chain in { type filter hook input priority -300; iifname != "lo" tcp dport 2377 drop; iifname != "lo" tcp sport 2377 drop; }
+  chain out { type filter hook output priority -300; oifname != "lo" tcp dport 2377 drop; oifname != "lo" tcp sport 2377 drop; }
+}`;
 let lab: TestLab;
 
 before(async () => {
@@ -304,6 +310,30 @@ test("locked: each manager's keys follow the swarm's, and open with the newest k
   await unchanged(before);
 });
 
+test("a manager that is behind tells nothing old of the swarm, and still what its own host has", async () => {
+  const leader = await eventually("there is a leader", () => leaderOf("m1"));
+  const behind = await others(leader);
+  const label = () => lab.try(behind, "node", "inspect", "-f", "{{.Spec.Labels.age}}", "w1");
+  await lab.ok(leader, "node", "update", "--label-add", "age=old", "w1");
+  await eventually("it follows", async () => (await label()).stdout === "old\n");
+  assert.equal((await lab.in(behind, "nft", deaf)).code, 0);
+  let asked: ReturnType<typeof label>;
+  try {
+    await lab.ok(leader, "node", "update", "--label-add", "age=new", "w1");
+    asked = label();
+    assert.equal(await lab.ok(behind, "network", "inspect", "-f", "{{.Name}}", "bridge"), "bridge");
+    await Promise.race([asked, delay(200)]);
+  } finally {
+    await lab.in(behind, "nft", "delete table inet deaf");
+  }
+  const { code, stdout, stderr } = await asked;
+  // On a machine that stalls it was cut off for so long that it has given its leader up.
+  if (code === 0) assert.equal(stdout, "new\n");
+  else assert.match(stderr, noLeader);
+  await eventually("it follows again", async () => (await label()).stdout === "new\n");
+  await eventually("it counts again", async () => (await nodes(leader))?.get(behind) === "Ready Reachable");
+});
+
 test("demoted, also as the leader, promoted again: its containers stay", async () => {
   const before = await containers();
   const leader = await leaderOf("m1");
@@ -322,22 +352,12 @@ test("demoted, also as the leader, promoted again: its containers stay", async (
   await eventually("the worker is promoted", async () => (await lab.try(witness, "node", "promote", "w1")).code === 0);
   await eventually("w1 is a manager", async () => (await nodes("w1"))?.get("w1") === "Ready Reachable");
   // Demoted and promoted again while it hears no manager: it never was a worker, but the others have removed its member.
-  const deaf = `table inet deaf {
-    chain in { type filter hook input priority -300; iifname != "lo" tcp dport 2377 drop; iifname != "lo" tcp sport 2377 drop; }
-    chain out { type filter hook output priority -300; oifname != "lo" tcp dport 2377 drop; oifname != "lo" tcp sport 2377 drop; }
-  }`;
   assert.equal((await lab.in("w1", "nft", deaf)).code, 0);
   await eventually("w1 is to be a worker", async () => (await lab.try(witness, "node", "demote", "w1")).code === 0);
   await eventually("its member is removed", async () => /^\w+$/.test((await nodes(witness))?.get("w1") ?? ""));
   await eventually("w1 is to be a manager", async () => (await lab.try(witness, "node", "promote", "w1")).code === 0);
   assert.equal((await lab.in("w1", "nft", "delete table inet deaf")).code, 0);
-  // The others first: until w1 hears that its member was removed, it tells what it knew when it went deaf.
-  for (const host of [witness, "w1"]) {
-    await eventually(
-      `w1 is a manager again, says ${host}`,
-      async () => (await nodes(host))?.get("w1") === "Ready Reachable",
-    );
-  }
+  await eventually("w1 is a manager again", async () => (await nodes("w1"))?.get("w1") === "Ready Reachable");
   await eventually("w1 is demoted", async () => (await lab.try("w1", "node", "demote", "w1")).code === 0);
   await eventually("w1 is a worker", async () => (await nodes(witness))?.get("w1") === "Ready");
   await unchanged(before);

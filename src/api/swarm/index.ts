@@ -3,6 +3,7 @@ import { sleep, systemClock } from "../../base/clock.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
 import type { SwarmApi } from "./access.ts";
+import { caughtUp } from "./current.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { planRoutes } from "./plan.ts";
 import { searchRoutes } from "./search.ts";
@@ -12,9 +13,12 @@ import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 
 export type { SwarmApi } from "./access.ts";
+export { currentIfPossible } from "./current.ts";
 export { swarmHeader, swarmInfo } from "./info.ts";
 
 const PREPARING_MS = 15_000;
+/** About this node itself: they are the way out when the quorum is lost. */
+const ownMatters = new Set(["/swarm/init", "/swarm/join", "/swarm/leave", "/swarm/unlock"]);
 
 /** Routes of /swarm, /nodes, /services, /tasks, /secrets, /configs. */
 export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
@@ -32,6 +36,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...route,
     handle: async (request) => {
       await prepared(api.node(), request.signal);
+      if (!ownMatters.has(route.pattern)) await caughtUp(api.node());
       return route.handle(request);
     },
   }));

@@ -349,6 +349,8 @@ class HostManager implements Manager {
     const upkeep = this.#keepRoom();
     const control = createAnyControl({
       upkeep,
+      backend,
+      alone: () => this.#alone,
       ...{ store, clusterId: this.clusterId, lead: this.#lead, link: this.#link, looks: this.#looks, clock },
       refusal: () => this.refusal(),
     });

@@ -190,6 +190,7 @@ export class FakeSwarm {
       return cluster;
     },
     unlockKey: async () => "SWMKEY-1-abc",
+    catchUp: () => Promise.resolve(),
     isLeader: () => true,
     warnings: () => this.warnings,
     nodes: () => [...this.nodes.values()],

@@ -70,6 +70,7 @@ export function createControl(options: ControlOptions): ControlApi {
   };
   return {
     cluster: () => current("cluster", clusterId),
+    catchUp: () => Promise.resolve(),
     isLeader: () => true,
     warnings: () => [],
     unlockKey: async () => {

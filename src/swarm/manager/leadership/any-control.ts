@@ -8,7 +8,6 @@ import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { Managers, type WriteRequest } from "#proto/skein/swarm/managers_pb.js";
 import type { Clock } from "../../../base/clock.ts";
 import { connectionPair } from "../../../base/connection-pair.ts";
-import type { SkeinError } from "../../../base/errors.ts";
 import { grpcCodeOf, status } from "../../../base/grpc.ts";
 import { joinCall } from "../../chunks.ts";
 import type { ObjectStore } from "../../store/store.ts";
@@ -16,22 +15,19 @@ import type { ControlApi } from "../../types.ts";
 import { createControl } from "../control/control.ts";
 import { LogBroker } from "../log-broker.ts";
 import type { StoreUpkeep } from "../store-upkeep.ts";
+import { type CatchUpOptions, catchUp } from "./catch-up.ts";
 import { noLeader } from "./errors.ts";
 import type { Lead } from "./lead.ts";
 import type { LeaderLink } from "./leader-link.ts";
-import type { LeadershipLooks } from "./looks.ts";
 import { forwardedWrites, writeError } from "./writes.ts";
 
 const WRITE_MS = 20_000;
 
-export interface AnyControlOptions {
+export interface AnyControlOptions extends CatchUpOptions {
   readonly store: ObjectStore;
   readonly clusterId: string;
   readonly lead: Lead;
   readonly link: LeaderLink;
-  readonly looks: LeadershipLooks;
-  /** Why users are refused now. */
-  readonly refusal: () => SkeinError | undefined;
   readonly upkeep: Pick<StoreUpkeep, "refusal" | "warning">;
   readonly clock: Clock;
 }
@@ -55,6 +51,7 @@ export function createAnyControl(options: AnyControlOptions): ControlApi {
   return {
     ...read,
     ...writes,
+    catchUp: (signal) => catchUp(options, signal),
     isLeader: () => options.lead.reign !== undefined,
     warnings: () => [options.upkeep.warning ?? []].flat(),
     logs: (selector, wanted, signal) => logs(options, selector, wanted, signal),

@@ -29,6 +29,8 @@ import type { EtcdClient } from "./client.ts";
 
 const PREFIX = "/skein/";
 const PREFIX_END = "/skein0";
+const WRITERS = "/skein-txn/";
+const WRITERS_END = "/skein-txn0";
 const PAGE = 2000n;
 /** How long a commit waits for etcd to come back before it fails. */
 const COMMIT_PATIENCE_MS = 30_000;
@@ -103,7 +105,7 @@ export class EtcdBackend implements StoreBackend {
     this.#client = client;
     this.#fence = fence;
     this.#keys = keys;
-    this.#writer = bytes(`/skein-txn/${writerId}`);
+    this.#writer = bytes(`${WRITERS}${writerId}`);
     this.#clock = clock;
     this.#log = log;
   }
@@ -147,6 +149,16 @@ export class EtcdBackend implements StoreBackend {
     const fence = this.#fence?.();
     const answer = await this.#client().kv.range({ key: bytes(LEADER_KEY) }, { timeoutMs, signal });
     return answer.kvs[0]?.modRevision === fence;
+  }
+
+  /**
+   * The revision of the last commit of any writer, as a quorum has it. Not etcd's own revision: that also counts writes of which
+   * the watch tells nothing.
+   */
+  async lastCommit(timeoutMs: number, signal: AbortSignal): Promise<bigint> {
+    const writers = { key: bytes(WRITERS), rangeEnd: bytes(WRITERS_END) };
+    const { kvs } = await this.#client().kv.range(writers, { timeoutMs, signal });
+    return kvs.reduce((last, { modRevision }) => (modRevision > last ? modRevision : last), 0n);
   }
 
   /** For another writer's transactions: they happen only while this manager leads and the ring is what it knows. */
@@ -199,7 +211,7 @@ export class EtcdBackend implements StoreBackend {
         const revision = answer.header?.revision ?? 0n;
         if (answer.succeeded) return { applied: true, revision };
         if (doubt) {
-          const mine = await this.#lastCommit(number);
+          const mine = await this.#revisionOf(number);
           if (mine !== undefined) return { applied: true, revision: mine };
         }
         const [leader, ring] = answer.responses.map(({ response }) => {
@@ -227,7 +239,7 @@ export class EtcdBackend implements StoreBackend {
   }
 
   /** The revision of the commit with this number, when it was this writer's last. */
-  async #lastCommit(number: Uint8Array): Promise<bigint | undefined> {
+  async #revisionOf(number: Uint8Array): Promise<bigint | undefined> {
     const answer = await this.#client().kv.range({ key: this.#writer }, { timeoutMs: CALL_TIMEOUT_MS });
     const kv = answer.kvs[0];
     return kv && Buffer.compare(kv.value, number) === 0 ? kv.modRevision : undefined;
