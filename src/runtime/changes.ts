@@ -5,8 +5,7 @@
 import type { Stats } from "node:fs";
 import { lstat, readdir } from "node:fs/promises";
 import { errnoOf } from "../base/errors.ts";
-import { extendedAttribute } from "./libc.ts";
-import { lookup } from "./rootfs.ts";
+import { isOpaque, lookup } from "./rootfs.ts";
 import type { FileChange } from "./types.ts";
 
 /** Made in every container for its mounts; Docker hides them in a layer of their own. */
@@ -75,8 +74,6 @@ async function walk(
 
 /** A directory's time changes with its entries, which tell for themselves. */
 const sameOwner = (a: Stats, b: Stats): boolean => a.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
-
-const isOpaque = (dir: string): boolean => extendedAttribute(dir, "trusted.overlay.opaque") === "y";
 
 async function entries(dir: string): Promise<string[]> {
   try {

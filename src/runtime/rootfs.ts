@@ -60,17 +60,19 @@ export function readInLayers(layers: readonly string[], path: string): string | 
 export function lookup(layers: readonly string[], parts: readonly string[]): string | undefined {
   for (const layer of layers) {
     let current = layer;
+    const parents: string[] = [];
     let state: "found" | "absent" | "hidden" = "found";
     for (const [index, part] of parts.entries()) {
       current = `${current}/${part}`;
       const stat = statOf(current);
       if (!stat) {
-        // An opaque directory hides what lower layers have below it.
-        state = index > 0 && isOpaque(current.slice(0, current.lastIndexOf("/"))) ? "hidden" : "absent";
+        // An opaque directory hides what lower layers have below it, at any depth.
+        state = parents.some(isOpaque) ? "hidden" : "absent";
         break;
       }
       if (stat.isCharacterDevice() && stat.rdev === 0) return undefined;
       if (index < parts.length - 1 && !stat.isDirectory()) return undefined;
+      parents.push(current);
     }
     if (state === "found") return current;
     if (state === "hidden") return undefined;
@@ -87,4 +89,4 @@ function statOf(path: string) {
   }
 }
 
-const isOpaque = (dir: string): boolean => extendedAttribute(dir, "trusted.overlay.opaque") === "y";
+export const isOpaque = (dir: string): boolean => extendedAttribute(dir, "trusted.overlay.opaque") === "y";
