@@ -102,6 +102,21 @@ test("commit: files, configuration, changes, history and sizes", async () => {
   assert.match((await host.attempt("commit", "nosuch", "x")).stderr, /No such container: nosuch/);
 });
 
+test("commit keeps and deletes names that are no text", async () => {
+  const names = String.raw`dir=$(printf '/caf\351'); file=$(printf '/\377');`;
+  const step = async (from: string, to: string, script: string) => {
+    await host.docker("run", "--name", "odd", from, "sh", "-ec", `${names} ${script}`);
+    await host.docker("commit", "odd", to);
+    await host.docker("rm", "odd");
+  };
+  await step("alpine", "odd:1", "mkdir $dir /anew; touch $dir/a $dir/b $file /anew$file");
+  await step("odd:1", "odd:2", "rm $dir/a $file");
+  await step("odd:2", "odd:3", "rm -r /anew; mkdir /anew");
+  const look = `${names} ls $dir; ls /anew; test -e $file || echo gone`;
+  assert.equal(await host.docker("run", "--rm", "odd:3", "sh", "-c", look), "b\ngone");
+  await host.docker("rmi", "odd:3", "odd:2", "odd:1");
+});
+
 test("an image with several names is listed by those that were asked for", async () => {
   for (const name of ["names/one:1", "names/one:2", "names/two"]) await host.docker("tag", "alpine", name);
   const listed = (wanted: string) => host.docker("images", "--format", "{{.Repository}}:{{.Tag}}", wanted);
@@ -172,7 +187,9 @@ test("push and pull: a round trip, layers told one by one, nothing sent twice", 
   assert.match(all, /^3: digest: /m);
   const other = `${open.address}/team/other`;
   await host.docker("tag", name, other);
-  await host.docker("push", other);
+  const mounted = await host.docker("push", other);
+  assert.equal(mounted.match(/: Mounted from team\/app$/gm)?.length, layers.length, mounted);
+  assert.match(mounted, new RegExp(`digest: ${digest}`));
   assert.deepEqual(
     (await host.docker("images", "-q", other)).split("\n"),
     [id.slice(7, 19)],

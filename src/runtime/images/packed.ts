@@ -4,19 +4,15 @@
  * that nobody packs it twice to hear that it is there already.
  */
 import { createHash } from "node:crypto";
-import { pipeline, Readable } from "node:stream";
-import { createGzip } from "node:zlib";
+import { Readable } from "node:stream";
 import type { Containerd } from "../containerd/client.ts";
 import { ifFound } from "../containerd/errors.ts";
 import { addLabels, type Descriptor } from "./content.ts";
+import { gzipped } from "./gzip.ts";
 import { mediaTypes } from "./manifest.ts";
 
 /** A label of the layer's blob: digest and size of what it is when packed. */
 const PACKED = "skein.packed";
-
-/** Of gzip: takes two thirds of the time of the usual level 6, and gives a thirtieth more. */
-const LEVEL = 4;
-const CHUNK_SIZE = 256 * 1024;
 
 const packedTypes: Readonly<Record<string, string>> = {
   [mediaTypes.dockerLayer]: mediaTypes.dockerLayerGzip,
@@ -47,10 +43,7 @@ export class Packing {
 
   open(): Readable {
     this.#sent = undefined;
-    const gzip = createGzip({ level: LEVEL, chunkSize: CHUNK_SIZE });
-    // What fails is told by the stream that is read.
-    pipeline(this.#source(), gzip, () => {});
-    return Readable.from(this.#told(gzip));
+    return Readable.from(this.#told(gzipped(this.#source())));
   }
 
   async *#told(packed: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {

@@ -1,5 +1,5 @@
 /** `docker pull`: manifest, configuration and layers from a registry, each checked against its digest. */
-import { inParallel, type Slots } from "../../base/async.ts";
+import type { Slots } from "../../base/async.ts";
 import { invalid, messageOf, notFound } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { type Containerd, type Lease, SNAPSHOTTER, withLease } from "../containerd/client.ts";
@@ -69,7 +69,9 @@ export async function takeImage(
   const fetched = await choose(source, top, options.platform);
   const manifest = parseManifest(fetched.bytes);
   return await withLease(containerd, async (lease) => {
-    const shared = { source, containerd, lease, say, ...(options.signal ? { signal: options.signal } : {}) };
+    const over = new AbortController();
+    const signal = options.signal ? AbortSignal.any([options.signal, over.signal]) : over.signal;
+    const shared = { source, containerd, lease, say, signal };
     await fetchBlob({ ...shared, say: () => {} }, manifest.config);
     const config = await readBytes(containerd, manifest.config.digest);
     if (!config) throw notFound(`configuration ${manifest.config.digest} is gone`);
@@ -80,16 +82,20 @@ export async function takeImage(
     const tell = (layer: ManifestDescriptor, status: string) => known || say({ status, id: short(layer) });
     for (const layer of manifest.layers) tell(layer, here.has(layer) ? "Already exists" : "Pulling fs layer");
     const fetch = (layer: ManifestDescriptor) => fetchBlob(shared, layer);
-    await inParallel(manifest.layers, manifest.layers.length, async (layer) => {
+    const downloads = manifest.layers.map(async (layer) => {
       await (options.slots ? options.slots.run(() => fetch(layer)) : fetch(layer));
       if (!here.has(layer)) tell(layer, "Download complete");
     });
+    const all = Promise.all(downloads);
+    // Told by the wait for the next layer.
+    all.catch(() => {});
     await unpack(containerd, manifest.layers, lease, {
       diffIds,
+      arrived: (index) => Promise.race([all, downloads[index]]),
       onLayer: (layer, done) => {
         if (!here.has(layer)) tell(layer, done ? "Pull complete" : "Extracting");
       },
-    });
+    }).finally(() => over.abort());
     const parts = { config, configDigest: manifest.config.digest, layers: manifest.layers, diffIds };
     return await keepImage(containerd, records, parts, names, lease, fetched);
   });
@@ -134,7 +140,7 @@ interface Shared {
   readonly containerd: Containerd;
   readonly lease: Lease;
   readonly say: (progress: Progress) => void;
-  readonly signal?: AbortSignal;
+  readonly signal: AbortSignal;
 }
 
 /** Layers that another image brought, both as they were packed and unpacked. */
@@ -155,12 +161,13 @@ async function layersHere(
 
 async function fetchBlob(shared: Shared, blob: ManifestDescriptor): Promise<void> {
   const { source, containerd, lease, say, signal } = shared;
+  signal.throwIfAborted();
   let told = 0;
   // The download begins only when the content store asks for it: it does not for what it has.
   await writeBlob(containerd, source.blob(blob.digest, blob.size), {
     lease,
     expected: blob.digest,
-    ...(signal ? { signal } : {}),
+    signal,
     onBytes: (current) => {
       if (current - told < 512 * 1024 && current < blob.size) return;
       told = current;

@@ -6,17 +6,19 @@ import { notFound, SkeinError } from "../../base/errors.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { RegistryClient } from "../registry/client.ts";
 import type { RegistryRules } from "../registry/rules.ts";
-import { hasBlob, putBlob, putManifest, putUnknown } from "../registry/upload.ts";
+import { hasBlob, mountBlob, putBlob, putManifest, putUnknown } from "../registry/upload.ts";
 import type { Progress, PushedTag, RegistryAuth } from "../types.ts";
 import { type Descriptor, readBlob, readBytes, sha256 } from "./content.ts";
 import { type Manifest, type ManifestDescriptor, mediaTypes, parseManifest } from "./manifest.ts";
 import { isPacked, knownPacked, Packing, withLayers } from "./packed.ts";
 import type { Records, StoredImage } from "./records.ts";
-import { parseReference, repositoryOf } from "./reference.ts";
+import { parseReference, type Reference, repositoryOf } from "./reference.ts";
 import { membersOf } from "./several.ts";
 
 /** Bytes between two lines of progress. */
 const STRIDE = 512 * 1024;
+/** Of the repositories that may have a layer so many are asked, as by Docker. */
+const MOUNT_TRIES = 3;
 
 export interface PushOptions {
   readonly auth?: RegistryAuth;
@@ -63,13 +65,15 @@ export async function pushImage(
   for (const { id } of layers.toReversed().slice(options.atOnce)) say({ status: "Waiting", progressDetail: {}, id });
   /** Layers that the registry has in another form. */
   const packed = new Map<string, Descriptor>();
+  const images = await records.list();
   const push = async ({ layer, id }: (typeof layers)[number]) => {
     // What is said of an index is said of its manifests' digests: attestations are.
     const packs = !index && !isPacked(layer);
     const known = packs ? await knownPacked(containerd, layer) : layer;
-    if (known && (await hasBlob(client, known.digest))) {
+    const status = known && (await withoutUpload(client, known.digest, othersWith(layer, images, reference)));
+    if (known && status) {
       if (packs) packed.set(layer.digest, known);
-      say({ status: "Layer already exists", progressDetail: {}, id });
+      say({ status, progressDetail: {}, id });
       return;
     }
     say({ status: "Pushing", progressDetail: { current: 0, total: layer.size }, id });
@@ -112,6 +116,23 @@ export async function pushImage(
   const target = { mediaType: own.mediaType, digest: own.digest, size: top.length };
   await records.point(`${repositoryOf(reference)}@${digest}`, image.id, target, undefined, index && known);
   return { tag, digest, size: bytes.length };
+}
+
+/** Other repositories of the same registry from which an image with this layer came, or to which one went. */
+function othersWith(layer: Descriptor, images: readonly StoredImage[], target: Reference): string[] {
+  const paths = images
+    .filter(({ manifest }) => manifest.layers.some(({ digest }) => digest === layer.digest))
+    .flatMap(({ repoDigests }) => repoDigests.map((name) => parseReference(name)))
+    .filter(({ domain, path }) => domain === target.domain && path !== target.path)
+    .map(({ path }) => path);
+  return [...new Set(paths)].slice(0, MOUNT_TRIES);
+}
+
+/** How the repository has a blob that is not sent, in Docker's words; undefined where it has to be. */
+async function withoutUpload(client: RegistryClient, digest: string, others: string[]): Promise<string | undefined> {
+  if (await hasBlob(client, digest)) return "Layer already exists";
+  for (const from of others) if (await mountBlob(client, digest, from)) return `Mounted from ${from}`;
+  return undefined;
 }
 
 interface Document {

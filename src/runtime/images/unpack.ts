@@ -12,6 +12,13 @@ import { type Compression, compressionOf } from "./sniff.ts";
 /** Bytes that tell how a stream is compressed. */
 const HEAD = 16;
 
+interface UnpackOptions {
+  readonly diffIds?: readonly string[];
+  /** For layers that are still on their way: resolves when the one at this place is in the content store. */
+  readonly arrived?: (index: number) => Promise<unknown>;
+  readonly onLayer?: (layer: Descriptor, done: boolean) => void;
+}
+
 /**
  * Unpacks the layers one above the other. Each is checked against its diff id, if those are known; gives the
  * diff ids. Snapshots that are there already are taken under the lease and not made again: containerd names them by their
@@ -21,7 +28,7 @@ export async function unpack(
   containerd: Containerd,
   layers: readonly Descriptor[],
   lease: Lease,
-  options: { diffIds?: readonly string[]; onLayer?: (layer: Descriptor, done: boolean) => void } = {},
+  options: UnpackOptions = {},
 ): Promise<string[]> {
   const { diffIds } = options;
   if (diffIds && diffIds.length !== layers.length) {
@@ -29,6 +36,7 @@ export async function unpack(
   }
   const done: string[] = [];
   for (const [index, layer] of layers.entries()) {
+    await options.arrived?.(index);
     options.onLayer?.(layer, false);
     done.push(await unpackLayer(containerd, layer, done, diffIds?.[index], lease));
     options.onLayer?.(layer, true);

@@ -48,6 +48,8 @@ export class RegistryClient {
   readonly #rules: RegistryRules;
   readonly #patient: boolean;
   readonly #attempts: number;
+  /** What tokens are to allow in other repositories. */
+  #otherScopes: readonly string[] = [];
   #base: URL;
   #authorization: string | undefined;
 
@@ -93,6 +95,18 @@ export class RegistryClient {
         await answered();
       }
     }).catch((error) => Promise.reject(this.#unreachable(error)));
+  }
+
+  /** A client that may also read another repository of the registry. It has tokens of its own, which may be refused. */
+  alsoReading(path: string): RegistryClient {
+    const other = new RegistryClient(this.#reference, {
+      ...{ actions: this.#actions, rules: this.#rules },
+      ...(this.#auth && { auth: this.#auth }),
+      ...(this.#signal && { signal: this.#signal }),
+    });
+    other.#base = this.#base;
+    other.#otherScopes = [`repository:${path}:pull`];
+    return other;
   }
 
   /** Does a job of several requests again while the registry is in trouble. They are sent `once`. */
@@ -206,7 +220,8 @@ export class RegistryClient {
     if (url.protocol !== "https:" && !isInsecure(url.host, this.#rules)) {
       throw new SkeinError("internal", `the registry asks for credentials over plain HTTP: ${url.origin}`);
     }
-    const scope = parameters.scope ?? `repository:${this.#reference.path}:${this.#actions}`;
+    const asked = parameters.scope ?? `repository:${this.#reference.path}:${this.#actions}`;
+    const scopes = [...new Set([...asked.split(" "), ...this.#otherScopes])];
     const signal = this.#signal ? { signal: this.#signal } : {};
     const insecure = isInsecure(url.host, this.#rules);
     let ask: () => Promise<Response>;
@@ -214,7 +229,7 @@ export class RegistryClient {
       const body = new URLSearchParams({
         grant_type: "refresh_token",
         service: service ?? "",
-        scope,
+        scope: scopes.join(" "),
         client_id: "skein",
         refresh_token: this.#auth.identitytoken,
       }).toString();
@@ -222,7 +237,7 @@ export class RegistryClient {
       ask = () => send(url, { method: "POST", body, headers, insecure, ...signal });
     } else {
       if (service) url.searchParams.set("service", service);
-      url.searchParams.set("scope", scope);
+      for (const scope of scopes) url.searchParams.append("scope", scope);
       const basic = basicOf(this.#auth);
       ask = () => send(url, { headers: basic ? { authorization: basic } : {}, insecure, ...signal });
     }

@@ -11,6 +11,22 @@ export async function hasBlob(client: RegistryClient, digest: string): Promise<b
   return response.status === 200;
 }
 
+/** Has the registry take a blob from another of its repositories. False where it does not, for whatever reason. */
+export async function mountBlob(client: RegistryClient, digest: string, from: string): Promise<boolean> {
+  const both = client.alsoReading(from);
+  const url = both.url(`blobs/uploads/?${new URLSearchParams({ mount: digest, from })}`);
+  try {
+    const { status, headers, body } = await both.request(url, { method: "POST", headers: { "content-length": "0" } });
+    body.resume();
+    // It has begun an upload instead.
+    if (status === 202) (await both.request(both.follow(headers.location), { method: "DELETE" })).body.resume();
+    return status === 201;
+  } catch {
+    // The upload that follows tells what is wrong, if anything is.
+    return false;
+  }
+}
+
 /** Uploads one blob in a single piece. `open` gives its bytes anew for each attempt. */
 export function putBlob(client: RegistryClient, blob: Descriptor, open: () => Readable): Promise<void> {
   return client.persistently(() => upload(client, open, blob.digest, () => blob.digest, blob.size));

@@ -385,6 +385,27 @@ describe("images", () => {
       }
     });
 
+    test("a layer is unpacked while the next is still on its way", { timeout: 20_000 }, async () => {
+      const tars = [await layer({ first: "1" }), await layer({ second: "2" })];
+      const config = configOf(tars.map(sha));
+      for (const blob of [...tars, config]) blobs.set(sha(blob), blob);
+      const named = (blob: Buffer) => ({ mediaType: "x", digest: sha(blob), size: blob.length });
+      const type = "application/vnd.oci.image.manifest.v1+json";
+      const document = { schemaVersion: 2, mediaType: type, config: named(config), layers: tars.map(named) };
+      manifests.set("two", { type, bytes: Buffer.from(JSON.stringify(document)) });
+      const unpacked = Promise.withResolvers<void>();
+      broken = (request, response) => {
+        if (!request.url?.endsWith(`${document.layers[1]?.digest}`)) return false;
+        void unpacked.promise.then(() => response.end(tars[1]));
+        return true;
+      };
+      const onProgress = ({ status }: Progress) => status === "Pull complete" && unpacked.resolve();
+      await b.runtime.images.pull(`${host}/team/app:two`, { auth, onProgress });
+      broken = undefined;
+      assert.deepEqual((await b.runtime.images.find(`${host}/team/app:two`))?.layers, tars.map(sha));
+      await b.runtime.images.remove(`${host}/team/app:two`, { inUse: () => undefined });
+    });
+
     test("refusals name their reason: no login, no such tag, lying digest, nobody there", async () => {
       const { images } = b.runtime;
       await assert.rejects(

@@ -6,7 +6,7 @@ import { Readable } from "node:stream";
 import { test } from "node:test";
 import { parseReference } from "../../../src/runtime/images/reference.ts";
 import { RegistryClient } from "../../../src/runtime/registry/client.ts";
-import { hasBlob, putBlob } from "../../../src/runtime/registry/upload.ts";
+import { hasBlob, mountBlob, putBlob } from "../../../src/runtime/registry/upload.ts";
 
 type Answer = (request: IncomingMessage, response: ServerResponse) => void;
 
@@ -98,6 +98,26 @@ test("a token server that does not work is named, and no access denied", async (
     pulled((_, response) => void response.writeHead(401).end()),
     /pull access denied for /,
   );
+});
+
+test("a blob is mounted with a token for both repositories; a refusal leaves no upload open", async () => {
+  await using there = await registry((request, response) => {
+    const { pathname, searchParams } = new URL(request.url ?? "", "http://registry");
+    const scopes = searchParams.getAll("scope").join("+");
+    const { authorization } = request.headers;
+    const challenge = `Bearer realm="http://${there.host}/token",scope="repository:a:pull,push"`;
+    if (pathname === "/token") response.writeHead(/secret/.test(scopes) ? 403 : 200).end(`{"token":"${scopes}"}`);
+    else if (!authorization) response.writeHead(401, { "www-authenticate": challenge }).end();
+    else if (authorization === "Bearer repository:a:pull,push+repository:base:pull") response.writeHead(201).end();
+    else response.writeHead(202, { location: "/v2/a/blobs/uploads/7" }).end();
+  });
+  const client = there.client();
+  await client.connect();
+  assert.equal(await mountBlob(client, "sha256:1", "base"), true);
+  assert.equal(there.asked.at(-1), "POST /v2/a/blobs/uploads/?mount=sha256%3A1&from=base");
+  assert.equal(await mountBlob(client, "sha256:1", "secret"), false);
+  assert.equal(await mountBlob(client, "sha256:1", "empty"), false);
+  assert.equal(there.asked.at(-1), "DELETE /v2/a/blobs/uploads/7");
 });
 
 test("all tags come, from however many pages; none is null", async () => {
