@@ -38,6 +38,7 @@ const raw = {
   ioctl: lib.func("int ioctl(int fd, unsigned long request, int argument)") as Call<[number, number, number]>,
   close: lib.func("int close(int fd)") as Call<[number]>,
   flock: lib.func("int flock(int fd, int operation)") as Call<[number, number]>,
+  sigmask: lib.func("int pthread_sigmask(int how, void *set, void *old)") as Call<[number, Buffer, Buffer | null]>,
 };
 
 const EINTR = 4;
@@ -49,6 +50,21 @@ function check(operation: string, call: () => number): number {
     if (result >= 0) return result;
     const errno = koffi.errno();
     if (errno !== EINTR) throw new KernelError(errno, operation);
+  }
+}
+
+/** A `sigset_t`. */
+const allSignals = Buffer.alloc(128, 0xff);
+
+/** For libraries that take an interrupted system call for a failed one. Signals go to another thread meanwhile, or wait. */
+export function withoutSignals<T>(call: () => T): T {
+  const SIG_SETMASK = 2;
+  const before = Buffer.allocUnsafe(allSignals.length).fill(0);
+  raw.sigmask(SIG_SETMASK, allSignals, before);
+  try {
+    return call();
+  } finally {
+    raw.sigmask(SIG_SETMASK, before, null);
   }
 }
 

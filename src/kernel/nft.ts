@@ -154,7 +154,8 @@ class Context implements Nft {
     this.#context ??= this.#create();
     return this.#inside(() => {
       this.#lib.setFlags(this.#context, flags);
-      const status = this.#lib.run(this.#context, script);
+      // A child that ends while libnftables looks for the kernel's answer would fail a transaction that is done.
+      const status = libc.withoutSignals(() => this.#lib.run(this.#context, script));
       const output = this.#lib.output(this.#context) ?? "";
       const problem = (this.#lib.error(this.#context) ?? "").trim();
       if (status !== 0) throw new KernelError(codeOf(problem), "nft", this.#locate(script) ?? problem);

@@ -1,6 +1,6 @@
 /** The kernel room against what iproute2 and nft say of the same objects. Makes its own namespaces. */
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import type { AddressInfo, Socket } from "node:net";
@@ -285,6 +285,17 @@ test("nft: transactions are atomic, listings are nft's, absence is undefined", (
   assert.throws(() => nft.run("add table"), refusal("EINVAL", "syntax error"));
   using outside = openNft();
   assert.ok(!outside.tables().some((one) => one.name === "t"));
+});
+
+test("nft: signals, as of children that end, fail no transaction", async (t) => {
+  using ns = scratchNetNs();
+  using nft = openNft(ns);
+  nft.run("table ip t { set s { type inet_service; }; }");
+  const sender = spawn("sh", ["-c", `echo; while kill -CHLD ${process.pid}; do sleep 0.001; done`]);
+  t.after(() => sender.kill());
+  await once(sender.stdout, "data");
+  for (let port = 1; port <= 5000; port++) nft.run(`create element ip t s { ${port} }`);
+  assert.match(JSON.stringify(nft.list("set ip t s")), /\[1,2,.*,4999,5000\]/);
 });
 
 test("nft on a pool thread: in order, apart from the rest, with errors, closed in time", async () => {
