@@ -187,6 +187,7 @@ export class Channel {
     this.raw = new grpc.Client(address, channelCredentials, {
       "grpc.max_receive_message_length": -1,
       "grpc.max_send_message_length": -1,
+      "grpc.enable_channelz": 0,
       ...options,
     });
   }

@@ -5,7 +5,12 @@
  */
 import { setFlagsFromString } from "node:v8";
 
-setFlagsFromString("--enable-experimental-regexp-engine");
+let isEnabled = false;
 
 /** Throws SyntaxError for what is no such expression. */
-export const linearPattern = (source: string): RegExp => new RegExp(source, "l");
+export function linearPattern(source: string): RegExp {
+  // Not before it is needed: Node's own modules come compiled for the usual flags, and with others each start compiles them anew.
+  if (!isEnabled) setFlagsFromString("--enable-experimental-regexp-engine");
+  isEnabled = true;
+  return new RegExp(source, "l");
+}

@@ -24,7 +24,8 @@ const SUM = 4;
 export function loadKept<T>(file: string, dir: string): Loaded<T> {
   const bytes = readFileSync(file);
   // Other code, and V8 of another version or with other flags, have another file.
-  const path = join(dir, `${PREFIX}${cachedDataVersionTag().toString(16)}-${crc32(bytes).toString(16)}`);
+  const tag = cachedDataVersionTag();
+  const path = join(dir, `${PREFIX}${tag.toString(16)}-${crc32(bytes).toString(16)}`);
   const cachedData = kept(path);
   const script = new Script(bytes.toString("latin1"), {
     filename: file,
@@ -37,7 +38,8 @@ export function loadKept<T>(file: string, dir: string): Loaded<T> {
   return {
     exports: module.exports,
     keep() {
-      if (isKept) return;
+      // With flags that were set since, it would be of no use to a start.
+      if (isKept || tag !== cachedDataVersionTag()) return;
       try {
         keep(script, path);
       } catch {

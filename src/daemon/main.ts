@@ -1,8 +1,6 @@
 /** The entry of `skeind`. What was compiled is kept between starts. */
 import { enableCompileCache, flushCompileCache } from "node:module";
 import { fileURLToPath } from "node:url";
-// V8 keeps code by its flags, of which this sets one.
-import "../base/pattern.ts";
 import { loadKept } from "./kept-code.ts";
 
 type Daemon = typeof import("./daemon.ts");

@@ -83,6 +83,9 @@ class Thrift {
     this.#grew ||= !this.#saves;
     const flags = [
       this.#isSmall ? "--no-sparkplug" : "--sparkplug",
+      // Most of what a daemon does is called some thousand times: to optimise that takes longer than to run it. V8's: 400, 3,000.
+      `--invocation-count-for-maglev=${this.#isSmall ? 10_000 : 400}`,
+      `--invocation-count-for-turbofan=${this.#isSmall ? 30_000 : 3_000}`,
       this.#saves ? "--optimize-for-size" : "--no-optimize-for-size",
       // By how much a small one grows before the whole is collected; 0: as V8 thinks best.
       `--heap-growing-percent=${this.#isSmall && !this.#saves ? 100 : 0}`,
