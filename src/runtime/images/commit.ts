@@ -1,14 +1,13 @@
 /** `docker commit`: what a container wrote becomes a layer above those of its image. */
 import { notFound } from "../../base/errors.ts";
-import { hexId } from "../../base/id.ts";
 import { hostPlatform } from "../../base/platform.ts";
 import { type Containerd, type Lease, SNAPSHOTTER, withLease } from "../containerd/client.ts";
 import { layersOf } from "../rootfs.ts";
 import type { CommitOptions } from "../types.ts";
 import { keepImage } from "./assemble.ts";
 import { type Descriptor, readBytes, sha256 } from "./content.ts";
-import { archivable } from "./difference.ts";
-import { mediaTypes, parseConfig } from "./manifest.ts";
+import { archiveLayer } from "./difference.ts";
+import { parseConfig } from "./manifest.ts";
 import type { Records, StoredImage } from "./records.ts";
 import { unpack } from "./unpack.ts";
 
@@ -19,10 +18,9 @@ export async function commitContainer(
   base: StoredImage,
   options: CommitOptions,
   name: string | undefined,
-  run: string,
 ): Promise<string> {
   return await withLease(containerd, async (lease) => {
-    const layer = await layerOf(containerd, options.containerId, run, lease);
+    const layer = await layerOf(containerd, options.containerId, lease);
     const layers = [...base.manifest.layers, ...(layer ? [layer] : [])];
     const diffIds = [...base.layers, ...(layer ? [layer.digest] : [])];
     await unpack(containerd, layers, lease, { diffIds });
@@ -58,23 +56,11 @@ export async function commitContainer(
 }
 
 /** Undefined where the container wrote nothing. */
-async function layerOf(
-  containerd: Containerd,
-  containerId: string,
-  run: string,
-  lease: Lease,
-): Promise<Descriptor | undefined> {
-  const { diff, snapshots } = containerd;
+async function layerOf(containerd: Containerd, containerId: string, lease: Lease): Promise<Descriptor | undefined> {
+  const { snapshots } = containerd;
   const call = containerd.call({ lease });
   const { mounts } = await snapshots.mounts({ snapshotter: SNAPSHOTTER, key: containerId }, call);
   const [upper, ...lower] = layersOf(mounts);
   if (upper === undefined) throw new Error(`container ${containerId} has no layer of its own`);
-  const key = `commit-${hexId().slice(0, 24)}`;
-  return await archivable({ key, upper, lower }, run, async (left, right) => {
-    const mediaType = mediaTypes.ociLayer;
-    const { diff: made } = await diff.diff({ left, right, mediaType, ref: `skein-${key}` }, call);
-    if (!made) throw new Error("containerd made no layer");
-    // Not compressed: its digest is that of its contents.
-    return { mediaType: mediaTypes.dockerLayer, digest: made.digest, size: Number(made.size) };
-  });
+  return await archiveLayer(containerd, { upper, lower }, lease);
 }

@@ -1,26 +1,25 @@
 /**
- * What an open layer holds, as an archive of it should tell it. containerd compares two trees, all files of the image
- * against all files of the image and what was written: minutes for nothing where the layer's own directory has the answer.
- * So it gets that directory to compare with an empty one. What was deleted is marked there in overlay's way, which no
- * archive can carry; for that a tree with nothing in it but the deleted names is put below, and is what is compared with.
- * Where the directory does not have the answer, the whole trees are compared.
+ * What an open layer holds, as an archive in the content store. containerd compares two trees, all files of the image against all
+ * files of the image and what was written: minutes for nothing where the layer's own directory has the answer. So that directory
+ * is archived, with overlay's marks for what was deleted put into those of archives. containerd is asked where it does not have it.
  */
-import type { Dirent } from "node:fs";
-import { chownSync, lstatSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { type Dirent, lstatSync, readdirSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { readFileIfAny } from "../../base/file.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { hexId } from "../../base/id.ts";
+import type { Containerd, Lease } from "../containerd/client.ts";
 import { isOpaque, lookup } from "../rootfs.ts";
 import type { OpenLayer } from "../types.ts";
+import type { Descriptor } from "./content.ts";
+import { watched } from "./disk-space.ts";
+import { type LayerListing, layerTar } from "./layer-tar.ts";
+import { mediaTypes } from "./manifest.ts";
+import { type WrittenBlob, writeBlob } from "./write.ts";
 
-interface GrpcMount {
-  readonly type: string;
-  readonly source: string;
-  readonly options: string[];
-}
+type Directories = Pick<OpenLayer, "upper" | "lower">;
 
 /** Directories as one tree, the first on top. */
-const merged = (layers: readonly string[], options: readonly string[] = []): GrpcMount[] =>
+const merged = (layers: readonly string[], options: readonly string[]) =>
   layers.length < 2
     ? layers.map((source) => ({ type: "bind", source, options: ["rbind", "ro"] }))
     : [{ type: "overlay", source: "overlay", options: [`lowerdir=${layers.join(":")}`, "index=off", ...options] }];
@@ -29,63 +28,61 @@ const merged = (layers: readonly string[], options: readonly string[] = []): Grp
 const kernelRefersDown = (): boolean =>
   ["redirect_dir", "metacopy"].some((name) => readFileIfAny(`/sys/module/overlay/parameters/${name}`)?.trim() === "Y");
 
-/** No file is owned by it: a directory of the lower tree differs from whatever is above it. */
-const NOBODY = 4_294_967_294;
-
-/** Calls `compare` with the two trees whose difference is the layer; undefined where nothing was written. */
-export async function archivable<T>(
-  { key, upper, lower }: Pick<OpenLayer, "key" | "upper" | "lower">,
-  run: string,
-  compare: (left: GrpcMount[], right: GrpcMount[]) => Promise<T>,
+/** Undefined where nothing was written. Not compressed: its digest is that of its contents. */
+export async function archiveLayer(
+  containerd: Containerd,
+  layer: Directories,
+  lease: Lease,
   refersDown = kernelRefersDown(),
-): Promise<T | undefined> {
-  if (readdirSync(upper).length === 0) return undefined;
-  const paths = refersDown ? undefined : await deletions(upper, lower);
-  if (!paths) {
-    const follow = refersDown ? ["metacopy=on"] : [];
-    return await compare(merged(lower, follow), merged([upper, ...lower], follow));
-  }
-  if (paths.length === 0) return await compare([], merged([upper]));
-  const gone = `${run}/gone-${key}`;
-  mkdirSync(gone, { recursive: true, mode: 0o700 });
-  try {
-    for (const path of paths) place(gone, path);
-    return await compare(merged([gone]), merged([upper, gone]));
-  } finally {
-    removeTree(gone);
-  }
+): Promise<Descriptor | undefined> {
+  if (readdirSync(layer.upper).length === 0) return undefined;
+  const listing = refersDown ? undefined : await listed(layer);
+  const blob = listing
+    ? await writeBlob(containerd, layerTar(layer.upper, listing), { lease })
+    : await compared(containerd, layer, lease, refersDown ? ["metacopy=on"] : []);
+  return { mediaType: mediaTypes.dockerLayer, ...blob };
 }
 
-function place(root: string, path: readonly string[]): void {
-  let at = root;
-  for (const name of path.slice(0, -1)) {
-    at = `${at}/${name}`;
-    if (lstatSync(at, { throwIfNoEntry: false })) continue;
-    mkdirSync(at, { mode: 0o700 });
-    chownSync(at, NOBODY, NOBODY);
-  }
-  writeFileSync(`${at}/${path.at(-1)}`, "");
+function compared(
+  containerd: Containerd,
+  { upper, lower }: Directories,
+  lease: Lease,
+  options: readonly string[],
+): Promise<WrittenBlob> {
+  const trees = { left: merged(lower, options), right: merged([upper, ...lower], options) };
+  return watched(containerd.room, async (signal) => {
+    const request = { ...trees, mediaType: mediaTypes.ociLayer, ref: `skein-${hexId()}` };
+    const { diff } = await containerd.diff.diff(request, containerd.call({ lease, signal }));
+    if (!diff) throw new Error("containerd made no layer");
+    return { digest: diff.digest, size: Number(diff.size) };
+  });
 }
 
-/** The names that are marked as deleted, or that an opaque directory hides. Undefined where a name on the way is no text. */
-async function deletions(upper: string, lower: readonly string[]): Promise<string[][] | undefined> {
-  const paths: string[][] = [];
+/** Deleted is what is marked so, or what an opaque directory hides. Undefined where a name on the way is no text. */
+async function listed({ upper, lower }: Directories): Promise<LayerListing | undefined> {
+  const written: string[] = [];
+  const deleted: string[] = [];
   const todo = [{ at: [] as string[], hidden: false }];
   for (let next = todo.pop(); next; next = todo.pop()) {
     const { at, hidden } = next;
     const here = [upper, ...at].join("/");
     const entries = await readdir(here, { withFileTypes: true });
     const opaque = hidden || (at.length > 0 && isOpaque(here));
-    const kept = new Set(entries.map(({ name }) => name));
-    const covered = opaque ? namesBelow(lower, at) : [];
-    if (![...kept, ...covered].every(isText)) return undefined;
-    const marked = entries.filter((entry) => isWhiteout(entry, here)).map(({ name }) => name);
-    for (const name of [...covered.filter((one) => !kept.has(one)), ...marked]) {
-      if (lookup(lower, [...at, name]) !== undefined) paths.push([...at, name]);
+    const gone = new Set(opaque ? namesBelow(lower, at) : []);
+    if (![...entries.map(({ name }) => name), ...gone].every(isText)) return undefined;
+    for (const entry of entries) {
+      // No archive has sockets.
+      if (isWhiteout(entry, here) || entry.isSocket()) {
+        gone.add(entry.name);
+        continue;
+      }
+      gone.delete(entry.name);
+      written.push([...at, entry.name].join("/"));
+      if (entry.isDirectory()) todo.push({ at: [...at, entry.name], hidden: opaque });
     }
-    for (const entry of entries) if (entry.isDirectory()) todo.push({ at: [...at, entry.name], hidden: opaque });
+    for (const name of gone) if (lookup(lower, [...at, name]) !== undefined) deleted.push([...at, name].join("/"));
   }
-  return paths;
+  return { written: written.sort(), deleted: deleted.sort() };
 }
 
 /** Bytes that are no UTF-8 are read as this character, and the file is not found by it. */

@@ -22,10 +22,9 @@ import type {
 } from "../types.ts";
 import { type AssembledImage, keepImage, keepManifest } from "./assemble.ts";
 import { gcLabels, readBytes, sha256 } from "./content.ts";
-import { archivable } from "./difference.ts";
-import { watched } from "./disk-space.ts";
+import { archiveLayer } from "./difference.ts";
 import { sendIndex, takeLayer } from "./elsewhere.ts";
-import { chainIds, mediaTypes } from "./manifest.ts";
+import { chainIds } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { normalise } from "./reference.ts";
 import { writeIndex } from "./several.ts";
@@ -40,12 +39,10 @@ export class ContainerdLayers implements Layers {
   readonly #log: Logger;
   /** Directories of a chain never change. */
   readonly #directories = new Map<string, Promise<readonly string[]>>();
-  readonly #run: string;
 
-  constructor(containerd: Containerd, records: Records, run: string, log: Logger) {
+  constructor(containerd: Containerd, records: Records, log: Logger) {
     this.#containerd = containerd;
     this.#records = records;
-    this.#run = run;
     this.#log = log;
   }
 
@@ -61,7 +58,7 @@ export class ContainerdLayers implements Layers {
   }
 
   async work<T>(job: (work: LayerWork) => Promise<T>): Promise<T> {
-    const work = new Work(this.#containerd, this.#records, this.#run);
+    const work = new Work(this.#containerd, this.#records);
     let done: T;
     try {
       done = await job(work);
@@ -141,14 +138,12 @@ const assembled = ({ config, layers }: Omit<ImageParts, "names">): AssembledImag
 class Work implements LayerWork {
   readonly #containerd: Containerd;
   readonly #records: Records;
-  readonly #run: string;
   readonly #chains = new Set<string>();
   #opened: Promise<Lease> | undefined;
 
-  constructor(containerd: Containerd, records: Records, run: string) {
+  constructor(containerd: Containerd, records: Records) {
     this.#containerd = containerd;
     this.#records = records;
-    this.#run = run;
   }
 
   #lease(): Promise<Lease> {
@@ -189,25 +184,15 @@ class Work implements LayerWork {
   }
 
   async commit(open: OpenLayer, below: readonly string[]): Promise<CommittedLayer> {
-    const { diff, snapshots } = this.#containerd;
+    const { snapshots } = this.#containerd;
     const lease = await this.#lease();
     const call = this.#containerd.call({ lease });
-    const layer = await archivable(open, this.#run, (left, right) =>
-      watched(this.#containerd.room, async (signal) => {
-        const mediaType = mediaTypes.ociLayer;
-        const ref = `skein-${open.key}-${hexId().slice(0, 8)}`;
-        const request = { left, right, mediaType, ref };
-        const { diff: made } = await diff.diff(request, this.#containerd.call({ lease, signal }));
-        if (!made) throw new Error("containerd made no layer");
-        // Not compressed: the digest of the blob is that of the contents.
-        const blob = { mediaType: mediaTypes.dockerLayer, digest: made.digest, size: Number(made.size) };
-        return { diffId: made.digest, blob };
-      }),
-    );
-    if (!layer) {
+    const blob = await archiveLayer(this.#containerd, open, lease);
+    if (!blob) {
       await this.discard(open);
       return { layer: undefined, chain: open.parent, size: 0 };
     }
+    const layer = { diffId: blob.digest, blob };
     const chain = chainIds([...below, layer.diffId]).at(-1) ?? "";
     try {
       await snapshots.commit({ snapshotter: SNAPSHOTTER, name: chain, key: open.key }, call);

@@ -57,17 +57,14 @@ export class ContainerdImages implements ImageStore {
   /** Names change one after the other: a removal decides over all of them. */
   readonly #names = new Mutex();
 
-  /** A directory for what is needed for a moment. */
-  readonly #run: string;
   readonly #rules: RegistryRules;
   readonly #transfers: Transfers;
   readonly #downloads = new Slots(() => this.#transfers.downloads);
   readonly #uploads = new Slots(() => this.#transfers.uploads);
 
-  constructor(containerd: Containerd, log: Logger, options: Pick<RuntimeOptions, "registries" | "run" | "transfers">) {
+  constructor(containerd: Containerd, log: Logger, options: Pick<RuntimeOptions, "registries" | "transfers">) {
     this.#rules = options.registries ?? noRules;
     this.#transfers = options.transfers ?? asDocker;
-    this.#run = options.run;
     this.#containerd = containerd;
     this.#records = new Records(containerd);
     this.#log = log;
@@ -79,7 +76,7 @@ export class ContainerdImages implements ImageStore {
   }
 
   layers(): Layers {
-    return new ContainerdLayers(this.#containerd, this.#records, this.#run, this.#log);
+    return new ContainerdLayers(this.#containerd, this.#records, this.#log);
   }
 
   async list(): Promise<Image[]> {
@@ -250,7 +247,7 @@ export class ContainerdImages implements ImageStore {
   async commit(options: CommitOptions): Promise<string> {
     const name = options.reference === undefined ? undefined : normalise(options.reference);
     const { image } = await this.#must(options.imageId);
-    const id = await commitContainer(this.#containerd, this.#records, image, options, name, this.#run);
+    const id = await commitContainer(this.#containerd, this.#records, image, options, name);
     this.#log.info("container committed", { container: options.containerId, id });
     return id;
   }

@@ -1,38 +1,98 @@
-/** Layers as the kernel's overlay writes them, and what is read from their directories. */
+/** Layers as the kernel's overlay writes them: archived, and unpacked by containerd, they are the same tree. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { mkdirSync } from "node:fs";
+import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
-import { archivable } from "../../../src/runtime/images/difference.ts";
+import { connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
+import { ownPaths } from "../../../src/runtime/containerd/config.ts";
+import { archiveLayer } from "../../../src/runtime/images/difference.ts";
+import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { layerTar } from "../../../src/runtime/images/layer-tar.ts";
+import { chainIds } from "../../../src/runtime/images/manifest.ts";
+import { unpack } from "../../../src/runtime/images/unpack.ts";
+import { extendedAttribute } from "../../../src/runtime/libc.ts";
 import { lookup } from "../../../src/runtime/rootfs.ts";
+import { bench } from "./support.ts";
 
-const dir = mkdtempSync("/var/tmp/skein-layers-");
-after(() => rmSync(dir, { recursive: true }));
+const b = await bench();
+const { dir } = b;
+const paths = ownPaths({ root: `${dir}/root`, run: `${dir}/run` });
+const containerd = connectContainerd(paths.socket, "skein", roomAt(dir), paths);
+after(async () => {
+  containerd.close();
+  await b[Symbol.asyncDispose]();
+});
+
+const long = "l".repeat(255);
 const lower = `${dir}/lower`;
-execFileSync("sh", ["-ec", "mkdir -p seen lower/a/b; echo deep >lower/a/b/c; echo top >lower/top"], { cwd: dir });
+const image = `mkdir -p a/b d/e kept; echo deep >a/b/c; echo top >top; touch kept/ü kept/${long} file; ln -s /etc link`;
+execFileSync("sh", ["-ec", `mkdir seen lower; cd lower; ${image}`], { cwd: dir });
 
-/** What a script says in a mount that nobody else sees. */
-function within({ type, source, options }: { type: string; source: string; options: string[] }, script: string) {
-  const mount = `mount -t ${type} -o ${options.join(",")} ${source} seen; cd seen`;
-  return execFileSync("unshare", ["-m", "sh", "-ec", `${mount}; ${script}`], { cwd: dir, encoding: "utf8" });
+/** What a script says in an overlay that nobody else sees. */
+function within(options: string[], script: string): string {
+  const mount = `mount -t overlay -o ${options.join(",")} overlay seen; cd seen`;
+  return execFileSync("unshare", ["-m", "sh", "-ec", `${mount}; ${script}`], { cwd: dir, encoding: "latin1" });
 }
 
-function written(key: string, script: string, more: string[] = []) {
-  const upper = `${dir}/${key}`;
+const look = `(find . -mindepth 1 ! -type s -printf '%p %M %U:%G %Ts %l\\n' -type f -printf '%p %n\\n' -exec cksum {} +) | sort`;
+let count = 0;
+
+function written(script: string, more: string[] = []) {
+  const upper = `${dir}/upper${count++}`;
   for (const path of [upper, `${upper}.work`]) mkdirSync(path);
-  const options = [`lowerdir=${lower}`, `upperdir=${upper}`, `workdir=${upper}.work`, ...more];
-  within({ type: "overlay", source: "overlay", options }, script);
-  return { key, upper, lower: [lower] };
+  const tree = within(
+    [`lowerdir=${lower}`, `upperdir=${upper}`, `workdir=${upper}.work`, ...more],
+    `${script}; ${look}`,
+  );
+  return { upper, lower: [lower], tree };
 }
 
-test("where the kernel leaves what was renamed or given another mode below, it is archived with its contents", async () => {
-  const layer = written("moved", "mv a z; chmod 600 top", ["redirect_dir=on", "metacopy=on"]);
-  const read = await archivable(layer, dir, async (_, [right]) => right && within(right, "cat z/b/c top"), true);
-  assert.equal(read, "deep\ntop\n");
+function comesBack(layer: ReturnType<typeof written>, refersDown = false, more = (_top: string) => {}) {
+  return withLease(containerd, async (lease) => {
+    const base = await archiveLayer(containerd, { upper: lower, lower: [] }, lease, false);
+    const top = await archiveLayer(containerd, layer, lease, refersDown);
+    assert.ok(base && top);
+    const chain = chainIds(await unpack(containerd, [base, top], lease, { diffIds: [base.digest, top.digest] }));
+    const directories = await b.runtime.layers.directories(chain.at(-1) ?? "");
+    assert.equal(within([`lowerdir=${directories.join(":")}`], look), layer.tree);
+    more(directories[0] ?? "");
+  });
+}
+
+for (const [what, script] of Object.entries({
+  "owners, modes and times": "chown 3000000:7 top; chmod 4711 file; chmod 1777 d; touch -d 2001-02-03 a/b/c a",
+  "links, pipes and devices": `ln top a/hard; ln -s ${long} soft; mkfifo pipe; mknod null c 1 3`,
+  "names that tar could take for something else": `touch -- -C 'a b' 'x\\ty' '*' 'two\nlines' ä ${long}`,
+  "names that are no text": String.raw`mkdir "$(printf '\351')"; touch "$(printf '\351/\377')"; rm top`,
+  "nothing but a deletion": "rm top",
+  "deletions in directories": `chmod 700 kept; rm -r a/b kept/ü kept/${long}; touch kept/new`,
+  "directories made anew": "rm -r a d; mkdir -p a/b d; touch a/b/other",
+  "one kind in the place of another": "rm -r a file link; touch a; mkdir -p file/in link/ssl",
+  "a socket, which is left out": `rm top; ${process.execPath} -e 'net.createServer().listen("top", process.exit)'`,
+})) {
+  test(`a layer comes back from its archive: ${what}`, () => comesBack(written(script)));
+}
+
+test("a program keeps its capabilities", async () => {
+  const layer = written("setcap cap_net_raw+ep top");
+  const of = (at: string) => extendedAttribute(`${at}/top`, "security.capability");
+  assert.ok(of(layer.upper));
+  await comesBack(layer, false, (top) => assert.equal(of(top), of(layer.upper)));
+});
+
+test("where the kernel leaves what was renamed or given another mode below, it is archived with its contents", () =>
+  comesBack(written("mv a z; chmod 600 top", ["redirect_dir=on", "metacopy=on"]), true));
+
+test("the same files give the same archive; one that cannot be read gives none", async () => {
+  const listing = { written: ["kept", "kept/ü", "top"], deleted: ["kept/x"] };
+  execFileSync("cp", ["-a", lower, `${dir}/copy`]);
+  assert.deepEqual(await buffer(layerTar(`${dir}/copy`, listing)), await buffer(layerTar(lower, listing)));
+  await assert.rejects(buffer(layerTar(lower, { written: ["none"], deleted: [] })), /cannot archive the layer: .*none/);
 });
 
 test("a directory that was made anew hides what was in it, at any depth", () => {
-  const { upper } = written("anew", "rm -r a; mkdir -p a/b");
+  const { upper } = written("rm -r a; mkdir -p a/b");
   assert.equal(lookup([upper, lower], ["a", "b", "c"]), undefined);
   assert.equal(lookup([upper, lower], ["top"]), `${lower}/top`);
 });

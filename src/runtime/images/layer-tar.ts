@@ -1,0 +1,66 @@
+/**
+ * A layer's directory as an archive, by the system's tar. containerd would do it, and hash what it writes twice, at a fifth of the
+ * speed at which it is done here.
+ */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { basename, dirname, join } from "node:path";
+import { buffer, text } from "node:stream/consumers";
+import { pack } from "tar-stream";
+
+/** Paths from the layer's root. */
+export interface LayerListing {
+  /** A directory before what is in it. */
+  readonly written: readonly string[];
+  readonly deleted: readonly string[];
+}
+
+/** Two blocks of zeroes end an archive. */
+const END = 1024;
+/** Blocks that tar writes at a time; it fills the last piece with zeroes. */
+const BLOCKS = 64;
+/** Of tar: a file changed while it was read, as those of a container do that was not paused. */
+const CHANGED = 1;
+
+/** As in Docker's layers: owners by number, whole seconds, of the extended attributes file capabilities. */
+const words = [
+  ...["--create", "--file=-", "--format=posix", "--numeric-owner", "--xattrs", "--xattrs-include=security.capability"],
+  "--pax-option=exthdr.name=%d/PaxHeaders/%f,delete=atime,delete=ctime,delete=mtime",
+  ...["--no-recursion", "--null", "--no-unquote", "--files-from=-"],
+];
+
+/** The same files give the same bytes. */
+export async function* layerTar(dir: string, { written, deleted }: LayerListing): AsyncGenerator<Uint8Array> {
+  const parents = new Set<string>();
+  for (const path of deleted) for (let at = dirname(path); at !== "."; at = dirname(at)) parents.add(at);
+  const { first, rest = [] } = Object.groupBy(written, (path) => (parents.has(path) ? "first" : "rest"));
+  // Archives without their ends are one: the marks of what was deleted come after their directories, and before all else.
+  if (first) yield (await buffer(archived(dir, first, 1))).subarray(0, -END);
+  if (deleted.length > 0) yield (await whiteouts(deleted)).subarray(0, -END);
+  yield* archived(dir, rest, BLOCKS);
+}
+
+function whiteouts(paths: readonly string[]): Promise<Buffer> {
+  const tar = pack();
+  for (const path of paths) tar.entry({ name: join(dirname(path), `.wh.${basename(path)}`), mtime: new Date(0) }, "");
+  tar.finalize();
+  return buffer(tar);
+}
+
+async function* archived(dir: string, paths: readonly string[], blocks: number): AsyncGenerator<Uint8Array> {
+  const env = { PATH: process.env.PATH, LC_ALL: "C.UTF-8" };
+  const child = spawn("tar", [...words, `--blocking-factor=${blocks}`], { cwd: dir, env });
+  const ended = Promise.all([once(child, "close"), text(child.stderr)]);
+  // Both are told by its end.
+  ended.catch(() => {});
+  child.stdin.on("error", () => {});
+  child.stdin.end(paths.map((path) => `${path}\0`).join(""));
+  try {
+    yield* child.stdout;
+    const [[code, signal], said] = await ended;
+    if (code !== 0 && code !== CHANGED)
+      throw new Error(`cannot archive the layer: ${said.split("\n", 1)[0] || signal}`);
+  } finally {
+    child.kill();
+  }
+}
