@@ -135,6 +135,9 @@ function release(): void {
  * modules are compiled beforehand for the usual ones.
  */
 export function releaseStartup(): void {
+  // Buffers that have passed through are freed after 4 MB of them. V8 would wait for 64, and by then collect the whole heap for them,
+  // ten times a second: a third of the time of every stream.
+  setFlagsFromString("--scavenger-max-new-space-capacity-mb=2");
   const thrift = new Thrift();
   let isDue = false;
   new PerformanceObserver((list) => {

@@ -57,7 +57,7 @@ async function feed(parts: SessionParts, target: Promise<Writable | undefined>):
   const scanner = parts.detachKeys && new DetachScanner(parts.detachKeys);
   const stdin = await target;
   for await (const chunk of parts.io.input) {
-    const typed = scanner ? scanner.push(Buffer.from(chunk)) : { pass: Buffer.from(chunk), detached: false };
+    const typed = scanner ? scanner.push(Buffer.from(chunk)) : { pass: chunk, detached: false };
     if (stdin?.writable && typed.pass.length > 0 && !stdin.write(typed.pass)) {
       await drained(stdin);
     }

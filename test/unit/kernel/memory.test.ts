@@ -44,6 +44,19 @@ test("a process that gave its pages back goes on, with fewer of them", () => {
   assert.equal(told.sorted, "1,2,3");
 });
 
+test("buffers that pass through are freed without collecting the whole heap", () => {
+  const script = `
+    import { GCProfiler } from "node:v8";
+    import { releaseStartup } from ${JSON.stringify(import.meta.resolve("../../../src/kernel/memory.ts"))};
+    releaseStartup();
+    const profiler = new GCProfiler();
+    profiler.start();
+    for (let count = 0; count < 16_384; count++) Buffer.allocUnsafeSlow(65_536);
+    console.log(profiler.stop().statistics.filter(({ gcType }) => gcType === "Scavenge").length);`;
+  const small = Number(execFileSync(process.execPath, ["--input-type=module", "-e", script]));
+  assert.ok(small > 100, `${small} small collections for a gigabyte`);
+});
+
 test("there is much to do while the heap is collected again and again", () => {
   const every = (ms: number, count: number) => Array.from({ length: count }, (_, n) => 5_000 + n * ms);
   assert.ok(isBusy(every(100, 8), 5_750));
