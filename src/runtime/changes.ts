@@ -2,10 +2,11 @@
  * What a container changed on its root file system (`docker diff`), read from the overlay's layers: the uppermost is the
  * container's own, a device 0/0 in it hides what is below, an opaque directory hides all below it.
  */
-import type { Stats } from "node:fs";
-import { lstat, readdir } from "node:fs/promises";
+import type { Dirent, Stats } from "node:fs";
+import { readdir } from "node:fs/promises";
+import { breather } from "../base/breath.ts";
 import { errnoOf } from "../base/errors.ts";
-import { isOpaque, lookup } from "./rootfs.ts";
+import { isOpaque, isWhiteout, lookup, namesBelow, statOf } from "./rootfs.ts";
 import type { FileChange } from "./types.ts";
 
 /** Made in every container for its mounts; Docker hides them in a layer of their own. */
@@ -41,55 +42,49 @@ export async function changesOf(layers: readonly string[]): Promise<FileChange[]
     .sort((a, b) => (a.path < b.path ? -1 : a.path > b.path ? 1 : 0));
 }
 
+/** `lower`: none where they have no such directory. `hidden`: one above it is opaque. */
 async function walk(
   upper: string,
   lower: readonly string[],
   at: readonly string[],
   found: Map<string, FileChange["kind"]>,
+  hidden = false,
 ): Promise<void> {
-  for (const name of await entries(`${upper}/${at.join("/")}`)) {
-    const parts = [...at, name];
-    const path = `/${parts.join("/")}`;
-    const here = await statIfAny(`${upper}${path}`);
-    if (!here) continue;
-    const belowPath = lookup(lower, parts);
-    const below = belowPath === undefined ? undefined : await statIfAny(belowPath);
-    if (here.isCharacterDevice() && here.rdev === 0) {
-      if (below) found.set(path, "deleted");
+  const dir = ["", ...at].join("/");
+  const here = await entries(`${upper}${dir}`);
+  const opaque = hidden || (at.length > 0 && isOpaque(`${upper}${dir}`));
+  const gone = new Set(opaque ? namesBelow(lower, at) : []);
+  const breath = breather();
+  for (const entry of here) {
+    await breath();
+    if (isWhiteout(entry, `${upper}${dir}`)) {
+      gone.add(entry.name);
       continue;
     }
+    gone.delete(entry.name);
+    const parts = [...at, entry.name];
+    const path = `${dir}/${entry.name}`;
+    const belowPath = lookup(lower, parts);
+    const below = belowPath === undefined ? undefined : statOf(belowPath);
     if (!below) {
       if (!scaffold.has(path)) found.set(path, "added");
-    } else if (!(here.isDirectory() && below.isDirectory() && sameOwner(here, below))) {
+    } else if (!(entry.isDirectory() && sameOwner(statOf(`${upper}${path}`), below))) {
       found.set(path, "modified");
     }
-    if (!here.isDirectory()) continue;
-    if (below?.isDirectory() && belowPath !== undefined && isOpaque(`${upper}${path}`)) {
-      const kept = new Set(await entries(`${upper}${path}`));
-      for (const gone of await entries(belowPath)) if (!kept.has(gone)) found.set(`${path}/${gone}`, "deleted");
-    }
-    await walk(upper, lower, parts, found);
+    if (entry.isDirectory()) await walk(upper, below?.isDirectory() ? lower : [], parts, found, opaque);
   }
+  for (const name of gone) if (lookup(lower, [...at, name]) !== undefined) found.set(`${dir}/${name}`, "deleted");
 }
 
 /** A directory's time changes with its entries, which tell for themselves. */
-const sameOwner = (a: Stats, b: Stats): boolean => a.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
+const sameOwner = (a: Stats | undefined, b: Stats): boolean => a?.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
 
-async function entries(dir: string): Promise<string[]> {
+async function entries(dir: string): Promise<Dirent[]> {
   try {
-    return await readdir(dir);
+    return await readdir(dir, { withFileTypes: true });
   } catch (error) {
     // A process in the container may remove what we are about to read.
     if (errnoOf(error) === "ENOENT" || errnoOf(error) === "ENOTDIR") return [];
-    throw error;
-  }
-}
-
-async function statIfAny(path: string): Promise<Stats | undefined> {
-  try {
-    return await lstat(path);
-  } catch (error) {
-    if (errnoOf(error) === "ENOENT" || errnoOf(error) === "ENOTDIR") return undefined;
     throw error;
   }
 }

@@ -2,7 +2,7 @@
  * Looks into a container's root file system without mounting it: the mounts that the snapshotter gives name
  * the overlay's layers, and a file is that of the topmost layer that has it or has whited it out.
  */
-import { lstatSync, readFileSync, readlinkSync } from "node:fs";
+import { type Dirent, lstatSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { errnoOf } from "../base/errors.ts";
 import { extendedAttribute } from "./libc.ts";
 
@@ -80,11 +80,23 @@ export function lookup(layers: readonly string[], parts: readonly string[]): str
   return undefined;
 }
 
-function statOf(path: string) {
+/** Entries of a directory in any of the layers, also those that `lookup` does not find any more. */
+export function namesBelow(layers: readonly string[], at: readonly string[]): string[] {
+  const names = layers.flatMap((layer) => {
+    const dir = lookup([layer], at);
+    return dir !== undefined && statOf(dir)?.isDirectory() ? readdirSync(dir) : [];
+  });
+  return [...new Set(names)];
+}
+
+export const isWhiteout = (entry: Dirent, dir: string): boolean =>
+  entry.isCharacterDevice() && statOf(`${dir}/${entry.name}`)?.rdev === 0;
+
+export function statOf(path: string) {
   try {
-    return lstatSync(path);
+    return lstatSync(path, { throwIfNoEntry: false });
   } catch (error) {
-    if (errnoOf(error) === "ENOENT" || errnoOf(error) === "ENOTDIR") return undefined;
+    if (errnoOf(error) === "ENOTDIR") return undefined;
     throw error;
   }
 }

@@ -3,12 +3,12 @@
  * files of the image and what was written: minutes for nothing where the layer's own directory has the answer. So that directory
  * is archived, with overlay's marks for what was deleted put into those of archives. containerd is asked where it does not have it.
  */
-import { type Dirent, lstatSync, readdirSync } from "node:fs";
+import { readdirSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { readFileIfAny } from "../../base/file.ts";
 import { hexId } from "../../base/id.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
-import { isOpaque, lookup } from "../rootfs.ts";
+import { isOpaque, isWhiteout, lookup, namesBelow } from "../rootfs.ts";
 import type { OpenLayer } from "../types.ts";
 import type { Descriptor } from "./content.ts";
 import { watched } from "./disk-space.ts";
@@ -87,17 +87,3 @@ async function listed({ upper, lower }: Directories): Promise<LayerListing | und
 
 /** Bytes that are no UTF-8 are read as this character, and the file is not found by it. */
 const isText = (name: string): boolean => !name.includes("\ufffd");
-
-const isWhiteout = (entry: Dirent, dir: string): boolean =>
-  entry.isCharacterDevice() && lstatSync(`${dir}/${entry.name}`).rdev === 0;
-
-/** Entries of a directory in any of the lower layers. */
-function namesBelow(lower: readonly string[], at: readonly string[]): string[] {
-  const names = new Set<string>();
-  for (const layer of lower) {
-    const dir = `${layer}/${at.join("/")}`;
-    if (lookup([layer], at) === undefined || !lstatSync(dir).isDirectory()) continue;
-    for (const name of readdirSync(dir)) names.add(name);
-  }
-  return [...names];
-}

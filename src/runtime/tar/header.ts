@@ -72,16 +72,22 @@ export function number(field: Buffer, what: string): number {
   return digits === "" ? 0 : Number.parseInt(digits, 8);
 }
 
+/** Of a header's bytes, with spaces in its own place. */
+function checksum(block: Uint8Array | Int8Array): number {
+  let sum = 0;
+  for (let at = 0; at < block.length; at++) sum += at >= 148 && at < 156 ? 0x20 : (block[at] ?? 0);
+  return sum;
+}
+
 /** Reads a header; undefined for a block of zeros, which ends an archive. */
 export function readHeader(block: Buffer): RawHeader | undefined {
   if (block.every((byte) => byte === 0)) return undefined;
-  const sum = block.reduce((total, byte, at) => total + (at >= 148 && at < 156 ? 0x20 : byte), 0);
   const field = (from: number, length: number) => block.subarray(from, from + length);
   const given = number(field(148, 8), "checksum");
   // Some old programs took bytes for signed.
-  const signed = () =>
-    block.reduce((total, byte, at) => total + (at >= 148 && at < 156 ? 0x20 : (byte << 24) >> 24), 0);
-  if (given !== sum && given !== signed()) throw invalid("invalid tar header: the checksum is wrong");
+  if (given !== checksum(block) && given !== checksum(new Int8Array(block))) {
+    throw invalid("invalid tar header: the checksum is wrong");
+  }
   const ustar = field(257, 6).toString("latin1") === "ustar\0";
   const known = ustar || field(257, 6).toString("latin1") === "ustar ";
   const prefix = ustar ? text(field(345, 155)) : Buffer.alloc(0);

@@ -119,7 +119,7 @@ async function* entry(
     }
   }
   yield { header, stream: blamed(rest()) };
-  for await (const _ of rest());
+  if (left > 0) for await (const _ of rest());
   if (padding > 0) await must(bytes, padding);
 }
 

@@ -4,6 +4,7 @@ import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
 import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
+import { changesOf } from "../../../src/runtime/changes.ts";
 import { connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
 import { ownPaths } from "../../../src/runtime/containerd/config.ts";
 import { archiveLayer } from "../../../src/runtime/images/difference.ts";
@@ -11,6 +12,7 @@ import { roomAt } from "../../../src/runtime/images/disk-space.ts";
 import { layerTar } from "../../../src/runtime/images/layer-tar.ts";
 import { chainIds } from "../../../src/runtime/images/manifest.ts";
 import { unpack } from "../../../src/runtime/images/unpack.ts";
+import { layerSize } from "../../../src/runtime/layer-size.ts";
 import { extendedAttribute } from "../../../src/runtime/libc.ts";
 import { lookup } from "../../../src/runtime/rootfs.ts";
 import { bench } from "./support.ts";
@@ -91,8 +93,20 @@ test("the same files give the same archive; one that cannot be read gives none",
   await assert.rejects(buffer(layerTar(lower, { written: ["none"], deleted: [] })), /cannot archive the layer: .*none/);
 });
 
-test("a directory that was made anew hides what was in it, at any depth", () => {
+test("a directory that was made anew hides what was in it, at any depth", async () => {
   const { upper } = written("rm -r a; mkdir -p a/b");
   assert.equal(lookup([upper, lower], ["a", "b", "c"]), undefined);
   assert.equal(lookup([upper, lower], ["top"]), `${lower}/top`);
+  const between = written("touch a/later").upper;
+  assert.deepEqual(
+    (await changesOf([upper, between, lower])).map(({ kind, path }) => `${kind} ${path}`),
+    ["modified /a", "modified /a/b", "deleted /a/b/c", "deleted /a/later"],
+  );
+});
+
+test("a layer's size: files of any name, hard links once", async () => {
+  const { upper } = written(
+    String.raw`d=$(printf '\351'); mkdir $d; printf 12345 >$d/$d; printf 12 >x; ln x y; rm top`,
+  );
+  assert.equal(await layerSize(upper), 7);
 });
