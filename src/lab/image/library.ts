@@ -2,14 +2,19 @@
  * The images of the tutorials, built from Debian packages for machines that reach no registry. Each carries the name
  * that the tutorials use and does what they show of it; none is the image of that name in a registry.
  */
-import { statSync } from "node:fs";
+import { mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { run } from "../process.ts";
 import { type FinishedLayer, type ImageRecipe, writeArchive } from "./archive.ts";
 import { LayerWriter } from "./layer.ts";
-import { librariesIn, unpackPackages } from "./packages.ts";
+import { areInstalled, librariesIn, unpackPackages } from "./packages.ts";
 
-export const packages = ["busybox", "bash", "curl", "bind9-dnsutils", "nginx-light", "redis-server"];
+const basicPackages = ["busybox", "bash", "curl"];
+const packages = [...basicPackages, "bind9-dnsutils", "nginx-light", "redis-server"];
+
+/** Where the programs of the smallest images are. The set-up has installed them: the first start fetches nothing. */
+export const basicRoot = async (cache: string): Promise<string> =>
+  (await areInstalled(basicPackages)) ? "/" : await unpackPackages(cache, packages);
 
 /** A page that tells its host's name and its client's address. */
 const HELLO_PAGE = `#!/bin/sh
@@ -163,14 +168,24 @@ function isFresh(archive: string): boolean {
 /** The archive of a collection, built where it is missing or of another recipe. `cache` keeps packages and archives. */
 export async function archiveOf(cache: string, collection: Collection): Promise<string> {
   const archive = join(cache, `${collection}.tar`);
-  if (!isFresh(archive)) await buildArchives(cache);
+  if (!isFresh(archive)) await buildArchives(cache, collection);
   return archive;
 }
 
-async function buildArchives(cache: string): Promise<void> {
+async function buildArchives(cache: string, wanted: Collection): Promise<void> {
+  mkdirSync(cache, { recursive: true });
+  const near = await basicRoot(cache);
+  const base = await baseLayer(near);
+  const tools = await (await programs(near, ["bin/bash", "usr/bin/curl"])).finish();
+  const box = { layers: [base, tools], config: { Cmd: ["/bin/sh"] } };
+  const page = (number: number) => ({ layers: [base], config: { ...httpd(number), ExposedPorts: port(number) } });
+  if (wanted === "basic") {
+    return await writeArchive(join(cache, "basic.tar"), [
+      { tags: ["skein/hello:latest"], ...page(80) },
+      { tags: ["skein/box:latest", "alpine:latest", "busybox:latest"], ...box },
+    ]);
+  }
   const root = await unpackPackages(cache, packages);
-  const base = await baseLayer(root);
-  const tools = await (await programs(root, ["bin/bash", "usr/bin/curl"])).finish();
   const dig = await (await programs(root, ["usr/bin/dig"])).finish();
   const server = await programs(root, ["usr/sbin/nginx"]);
   const nginx = await server.dir("var/lib/nginx").dir("var/log/nginx").dir("usr/share/nginx").finish();
@@ -179,13 +194,7 @@ async function buildArchives(cache: string): Promise<void> {
     .finish();
   const conf = (text: string) => new LayerWriter().file("etc/nginx/nginx.conf", text).finish();
   const counter = await new LayerWriter().file("counter/cgi-bin/index.cgi", COUNTER_PAGE, 0o755).finish();
-  const box = { layers: [base, tools], config: { Cmd: ["/bin/sh"] } };
   const nginxConfig = { Cmd: ["nginx", "-c", "/etc/nginx/nginx.conf"], ExposedPorts: port(80) };
-  const page = (number: number) => ({ layers: [base], config: { ...httpd(number), ExposedPorts: port(number) } });
-  await writeArchive(join(cache, "basic.tar"), [
-    { tags: ["skein/hello:latest"], ...page(80) },
-    { tags: ["skein/box:latest", "alpine:latest", "busybox:latest"], ...box },
-  ]);
   const web: ImageRecipe[] = [
     { tags: ["alpine/git:latest"], ...box },
     { tags: ["huyinghuan/helloworld:latest"], ...page(8080) },

@@ -1,9 +1,16 @@
-/** Files of Debian packages, fetched and unpacked into a folder without being installed. */
+/** Files of Debian packages: those of this machine, or fetched and unpacked into a folder without being installed. */
 import { existsSync, mkdirSync, readdirSync, renameSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { machine } from "node:os";
+import { join, relative } from "node:path";
 import { SkeinError } from "../../base/errors.ts";
 import { removeTree } from "../../base/remove-tree.ts";
 import { run } from "../process.ts";
+
+/** Whether this machine has all of them. */
+export async function areInstalled(packages: readonly string[]): Promise<boolean> {
+  const asked = await run(["dpkg-query", "--status", ...packages]).catch(() => undefined);
+  return asked?.stdout.match(/^Status: \w+ ok installed$/gm)?.length === packages.length;
+}
 
 /**
  * Unpacks packages and all they depend on.
@@ -47,26 +54,26 @@ export async function unpackPackages(cache: string, packages: readonly string[])
 }
 
 /**
- * The shared libraries of a program of an unpacked root, found in that root.
+ * The shared libraries of a program of a root file system, found in that root.
  * @returns paths inside the root, the loader included.
  */
 export async function librariesIn(root: string, program: string): Promise<string[]> {
-  const triple = readdirSync(join(root, "lib")).find((name) => name.endsWith("-linux-gnu"));
-  if (!triple) throw new SkeinError("internal", `no C library in ${root}`);
+  // A machine may have the libraries of other architectures, too.
+  const triple = `${machine()}-linux-gnu`;
   const paths = [`lib/${triple}`, `usr/lib/${triple}`].map((dir) => join(root, dir));
   const loader = ["lib64", "lib", `lib/${triple}`]
     .map((dir) => join(root, dir))
     .filter((dir) => existsSync(dir))
     .flatMap((dir) => readdirSync(dir).map((name) => join(dir, name)))
-    .find((path) => /\/ld-linux[^/]*\.so\.\d$/.test(path));
+    .find((path) => /\/ld-linux-(?:x86-64|aarch64)\.so\.\d$/.test(path));
   if (!loader) throw new SkeinError("internal", `no program loader in ${root}`);
   const listed = await run([loader, "--library-path", paths.join(":"), "--list", join(root, program)]);
   if (listed.code !== 0) throw new SkeinError("internal", `${program}: ${listed.stderr.trim()}`);
   const found: string[] = [];
   for (const line of listed.stdout.split("\n")) {
     const path = /(?:=>\s+|^\s*)(\/\S+)\s+\(0x/.exec(line)?.[1];
-    if (path?.startsWith(`${root}/`)) found.push(path.slice(root.length + 1));
-    else if (path?.includes("/ld-linux")) found.push(loader.slice(root.length + 1));
+    if (path?.startsWith(join(root, "/"))) found.push(relative(root, path));
+    else if (path?.includes("/ld-linux")) found.push(relative(root, loader));
   }
   return [...new Set(found)];
 }
