@@ -53,8 +53,11 @@ describe("1.1, 1.2, 2 and 3: networks and ports", () => {
   ] as const) {
     test(`2.1 ${flags}`, async () => {
       await walk.sh("one", `docker service create -d --name p ${flags} nginx`);
-      const [service] = JSON.parse(await walk.sh("one", "docker service inspect p"));
-      const ports = service.Endpoint.Spec.Ports.map((port: Record<string, unknown>) => [
+      const given = await eventually(
+        "the service has its ports",
+        async () => JSON.parse(await walk.sh("one", "docker service inspect p"))[0].Endpoint.Spec.Ports,
+      );
+      const ports = given.map((port: Record<string, unknown>) => [
         port.Protocol,
         port.TargetPort,
         port.PublishedPort,
