@@ -3,6 +3,7 @@
  * Root. `bin/node bench/engine.ts [run] [api] [network] [dns] [adopt] [swarm]`, without words all of them.
  */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
@@ -16,6 +17,8 @@ import { TestLab } from "../test/support/lab.ts";
 import { ask } from "./support/api.ts";
 import { inTurns, row, timed } from "./support/rows.ts";
 
+/** Of a command that takes some ten milliseconds. */
+const TIMES = 25;
 const words = process.argv.slice(2);
 const asked = (word: string) => words.length === 0 || words.includes(word);
 const lab = { name: "peers", subnet: "10.74.0.0/24", names: ["skein", "docker"], dockerd: ["docker"] };
@@ -69,14 +72,14 @@ async function runs(): Promise<void> {
     ["host", "≤ 0.4"],
   ] as const) {
     const args = ["run", "--rm", "--network", network, image, "true"];
-    const times = await both(10, (host) => timed(() => docker(host, ...args)));
+    const times = await both(TIMES, (host) => timed(() => docker(host, ...args)));
     row(`docker run --rm --network ${network} true`, "ms", ...times, goal);
   }
   for (const host of [ours, theirs]) await docker(host, "run", "-d", "--name", "target", image, ...sleeper);
   row(
     "docker exec true",
     "ms",
-    ...(await both(10, (host) => timed(() => docker(host, "exec", "target", "true")))),
+    ...(await both(TIMES, (host) => timed(() => docker(host, "exec", "target", "true")))),
     "≤ 0.5",
   );
   for (const host of [ours, theirs]) await docker(host, "rm", "-f", "target");
@@ -87,7 +90,23 @@ async function runs(): Promise<void> {
     ["docker rm", (name) => ["rm", name], "≤ 0.6"],
   ];
   for (const [name, args, goal] of steps) {
-    row(name, "ms", ...(await both(8, (host, turn) => timed(() => docker(host, ...args(`c${turn}`))))), goal);
+    row(name, "ms", ...(await both(TIMES, (host, turn) => timed(() => docker(host, ...args(`c${turn}`))))), goal);
+  }
+  await commandLineAlone();
+}
+
+/** The least that any engine can reach: in Skein's place stands a server that does nothing and says that it is done. */
+async function commandLineAlone(): Promise<void> {
+  const idle = { ...ours, socket: join(ours.runDir, "nothing.sock") };
+  await using _ = createServer((_request, response) => {
+    response.writeHead(200, { "Api-Version": "1.41", "Content-Type": "application/json" }).end('{"Id":"0"}');
+  }).listen(idle.socket);
+  for (const [name, args] of [
+    ["create", (turn: number) => ["--name", `c${turn}`, image, ...sleeper]],
+    ["rm", (turn: number) => [`c${turn}`]],
+  ] as const) {
+    const once = (host: HostSpec) => (turn: number) => timed(() => docker(host, name, ...args(turn)));
+    row(`docker ${name}, with no engine in Skein's place`, "ms", ...(await inTurns(TIMES, once(idle), once(theirs))));
   }
 }
 
@@ -99,7 +118,7 @@ async function requests(): Promise<void> {
     const { Id } = JSON.parse(text) as { Id: string };
     return ms + (await ask(host, "POST", `/exec/${Id}/start`, {})).ms;
   };
-  row("by the API: exec true", "ms", ...(await both(10, exec)), "≤ 0.5");
+  row("by the API: exec true", "ms", ...(await both(TIMES, exec)), "≤ 0.5");
   for (const host of [ours, theirs]) await docker(host, "rm", "-f", "target");
   const body = { Image: image, Cmd: sleeper };
   const steps: [string, (name: string) => [method: string, path: string, body?: object], string?][] = [
@@ -109,7 +128,7 @@ async function requests(): Promise<void> {
     ["rm", (name) => ["DELETE", `/containers/${name}`], "≤ 0.6"],
   ];
   for (const [name, request, goal] of steps) {
-    const times = await both(10, async (host, turn) => (await ask(host, ...request(`a${turn}`))).ms);
+    const times = await both(TIMES, async (host, turn) => (await ask(host, ...request(`a${turn}`))).ms);
     row(`by the API: ${name}`, "ms", ...times, goal);
   }
 }

@@ -15,7 +15,8 @@ import { down, hostOf, up } from "../src/lab/lab.ts";
 import { run } from "../src/lab/process.ts";
 import { makeImages } from "../src/lab/tour.ts";
 import { TestLab } from "../test/support/lab.ts";
-import { engineMb } from "./support/process.ts";
+import { type FlowEnds, overlayByHand } from "./support/by-hand.ts";
+import { engineMb, loneEngineMb } from "./support/memory.ts";
 import { inTurns, median, row, timed } from "./support/rows.ts";
 
 const words = process.argv.slice(2);
@@ -105,16 +106,20 @@ async function command(host: string, container: string | undefined, args: string
   return inside(hostOf(made, host).state, [...enter, ...args]);
 }
 
-/** Gb/s that arrive at `target` within some seconds. */
-async function flow(pair: Pair, over: keyof typeof ends, streams: number, seconds = 4): Promise<number> {
+async function flow(pair: Pair, over: keyof typeof ends, streams: number): Promise<number> {
   const { near, far, on } = ends[over];
   const target = far ? await addressOf(pair.b, far, on) : lab.host(pair.b).address;
-  const [program = "", ...args] = await command(pair.b, far, ["iperf3", "--server", "--one-off"]);
+  return await carried({ near: await command(pair.a, near, []), far: await command(pair.b, far, []), target }, streams);
+}
+
+/** Gb/s that arrive at `target` within some seconds. */
+async function carried({ near, far, target }: FlowEnds, streams: number): Promise<number> {
+  const [program = "", ...args] = [...far, "iperf3", "--server", "--one-off"];
   const server = spawn(program, args, { stdio: "ignore" });
   const ended = new Promise((resolve) => server.once("close", resolve));
   await delay(300);
-  const client = ["iperf3", "--json", "--client", target, "--time", String(seconds), "--parallel", String(streams)];
-  const { stdout } = await run(await command(pair.a, near, client));
+  const client = ["iperf3", "--json", "--client", target, "--time", "4", "--parallel", String(streams)];
+  const { stdout } = await run([...near, ...client]);
   await ended;
   const report: unknown = JSON.parse(stdout);
   const bits = /"sum_received":\s*\{[^}]*"bits_per_second":\s*([\d.e+]+)/.exec(JSON.stringify(report))?.[1];
@@ -123,20 +128,23 @@ async function flow(pair: Pair, over: keyof typeof ends, streams: number, second
 }
 
 async function throughput(): Promise<void> {
+  using byHand = overlayByHand(made.spec.bridge, ["10.88.0.201", "10.88.0.202"]);
   for (const [streams, goal] of [
     [1, "≥ 1.05"],
     [4, "≥ 1.1"],
   ] as const) {
-    const [mine, docker] = await inTurns(
+    const [mine, docker, plain, bare] = await inTurns(
       6,
       () => flow(ours, "overlay", streams),
       () => flow(theirs, "overlay", streams),
+      () => carried(byHand, streams),
+      () => flow(ours, "bare", streams),
     );
-    const [bare] = await inTurns(4, () => flow(ours, "bare", streams, 3));
     const many = `${streams} stream${streams > 1 ? "s" : ""}`;
     row(`TCP between hosts, ${many}`, "Gb/s", mine, docker, goal);
     const share = (values: number[]) => [(100 * median(values)) / median(bare)];
     row(`its share of the bare path, ${many}`, "%", share(mine), share(docker));
+    row(`that of VXLAN with nothing around it, ${many}`, "%", share(plain));
   }
 }
 
@@ -189,6 +197,9 @@ async function memory(): Promise<void> {
   const of = (host: string) => [engineMb(hostOf(made, host).state.init.pid)];
   row("memory of an idle manager's engine", "MB", of(ours.a), of(theirs.a), "≤ 1");
   row("memory of an idle worker's engine", "MB", of(ours.b), of(theirs.b), "≤ 1");
+  const alone = (host: string) => [loneEngineMb(hostOf(made, host).state.init.pid)];
+  row("the manager's, sharing nothing with other hosts", "MB", alone(ours.a), alone(theirs.a));
+  row("the worker's, sharing nothing with other hosts", "MB", alone(ours.b), alone(theirs.b));
 }
 
 /** Times from `docker run` on one host until a container of the other knows the name, reaches it, and `run` returned. */

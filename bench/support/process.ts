@@ -1,6 +1,6 @@
 /** Parts of a benchmark in processes of their own, asked over node's IPC: what one costs is not hidden in the other. */
 import { type ChildProcess, fork } from "node:child_process";
-import { readdirSync, readFileSync, readlinkSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { Session } from "node:inspector/promises";
 
 interface Question {
@@ -135,24 +135,4 @@ export function usageOf(pid: number): { cpuMs: number; rssMb: number } {
   } catch {
     return { cpuMs: 0, rssMb: 0 };
   }
-}
-
-/**
- * Megabytes of an engine: of all processes in the PID namespace of its host's first one, each with its share of what it has in
- * common with others. Containers have namespaces of their own.
- */
-export function engineMb(init: number): number {
-  const namespaceOf = (pid: number | string) => readlinkSync(`/proc/${pid}/ns/pid`);
-  const host = namespaceOf(init);
-  let kilobytes = 0;
-  for (const pid of readdirSync("/proc")) {
-    if (!/^\d+$/.test(pid) || Number(pid) === init) continue;
-    try {
-      if (namespaceOf(pid) !== host) continue;
-      kilobytes += Number(/^Pss:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/smaps_rollup`, "utf8"))?.[1] ?? 0);
-    } catch {
-      // It ended meanwhile.
-    }
-  }
-  return kilobytes / 1024;
 }

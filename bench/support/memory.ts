@@ -1,0 +1,26 @@
+/** Megabytes of an engine: of all processes in the PID namespace of its host's first one. Containers have namespaces of their own. */
+import { readdirSync, readFileSync, readlinkSync } from "node:fs";
+
+/** A file of /proc for each of them. */
+function filesOf(init: number, name: string): string[] {
+  const namespaceOf = (pid: number | string) => readlinkSync(`/proc/${pid}/ns/pid`);
+  const host = namespaceOf(init);
+  return readdirSync("/proc").flatMap((pid) => {
+    if (!/^\d+$/.test(pid) || Number(pid) === init) return [];
+    try {
+      return namespaceOf(pid) === host ? [readFileSync(`/proc/${pid}/${name}`, "utf8")] : [];
+    } catch {
+      // It ended meanwhile.
+      return [];
+    }
+  });
+}
+
+const total = (init: number, field: RegExp): number =>
+  filesOf(init, "smaps_rollup").reduce((sum, text) => sum + Number(field.exec(text)?.[1] ?? 0), 0) / 1024;
+
+/** Each process with its share of what it has in common with others, those of the lab's other hosts too. */
+export const engineMb = (init: number): number => total(init, /^Pss:\s+(\d+) kB/m);
+
+/** Each with all of it, as on a machine of its own. The C library, 2 MB, counts for each. */
+export const loneEngineMb = (init: number): number => total(init, /^Rss:\s+(\d+) kB/m);
