@@ -264,6 +264,13 @@ test("one build makes an image for several platforms: it runs, is saved, loaded 
     const expected = [`for ${own}\n`, `for ${other}\n`, other, ""];
     assert.deepEqual(await platforms(), expected);
     const pushed = await host.docker("push", image);
+    const kept = (digest = "") => JSON.parse(readFileSync(registry.blob(digest), "utf8"));
+    const { manifests } = kept(/sha256:\w+/.exec(pushed)?.[0]);
+    // Without attestations, which buildx may add, layers go packed.
+    if (name !== "buildx") assert.equal(manifests.length, 2);
+    for (const { digest } of manifests.length === 2 ? manifests : []) {
+      for (const { mediaType } of kept(digest).layers) assert.match(mediaType, /\+gzip$/);
+    }
     const archive = join(host.scratch, `${name}.tar`);
     await host.docker("save", "-o", archive, image);
     await host.docker("rmi", image);

@@ -156,7 +156,7 @@ test("push and pull: a round trip, layers told one by one, nothing sent twice", 
     await host.inspect(name, "{{json .RepoDigests}}"),
     JSON.stringify([`${open.address}/team/app@${digest}`]),
   );
-  const blob = (of: string) => `${open.files}/docker/registry/v2/blobs/sha256/${of.slice(7, 9)}/${of.slice(7)}/data`;
+  const { blob } = open;
   const { layers } = JSON.parse(readFileSync(blob(digest), "utf8"));
   for (const { mediaType, digest: layer, size } of layers) {
     assert.equal(mediaType, "application/vnd.docker.image.rootfs.diff.tar.gzip");

@@ -15,6 +15,8 @@ export interface TestRegistry extends AsyncDisposable {
   readonly address: string;
   /** Where it keeps its blobs: a test may lie with them. */
   readonly files: string;
+  /** The file of one of them. */
+  readonly blob: (digest: string) => string;
 }
 
 /** With `password` only user "anna" with password "secret" may read and write. */
@@ -52,6 +54,7 @@ export async function startRegistry(
   return {
     address,
     files,
+    blob: (digest) => `${files}/docker/registry/v2/blobs/sha256/${digest.slice(7, 9)}/${digest.slice(7)}/data`,
     async [Symbol.asyncDispose]() {
       await end(outer, "SIGTERM", 3_000);
     },

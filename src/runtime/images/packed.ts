@@ -69,10 +69,14 @@ export class Packing {
   }
 }
 
-/** A manifest with other descriptors in the place of some layers', by their digests; the same bytes where there are none. */
-export function withLayers(manifest: Buffer, layers: ReadonlyMap<string, Descriptor>): Buffer {
-  const document = JSON.parse(manifest.toString("utf8"));
-  if (!document.layers.some(({ digest }: Descriptor) => layers.has(digest))) return manifest;
-  const replaced = document.layers.map((layer: Descriptor) => ({ ...layer, ...layers.get(layer.digest) }));
-  return Buffer.from(JSON.stringify({ ...document, layers: replaced }));
+/** A manifest or an index with other descriptors in the place of some, by their digests; the same bytes where there are none. */
+export function withOthers(
+  bytes: Buffer,
+  list: "layers" | "manifests",
+  others: ReadonlyMap<string, Descriptor>,
+): Buffer {
+  const document = JSON.parse(bytes.toString("utf8"));
+  if (!document[list].some(({ digest }: Descriptor) => others.has(digest))) return bytes;
+  const replaced = document[list].map((one: Descriptor) => ({ ...one, ...others.get(one.digest) }));
+  return Buffer.from(JSON.stringify({ ...document, [list]: replaced }));
 }

@@ -10,7 +10,7 @@ import { hasBlob, mountBlob, putBlob, putManifest, putUnknown } from "../registr
 import type { Progress, PushedTag, RegistryAuth } from "../types.ts";
 import { type Descriptor, readBlob, readBytes, sha256 } from "./content.ts";
 import { type Manifest, type ManifestDescriptor, mediaTypes, parseManifest } from "./manifest.ts";
-import { isPacked, knownPacked, Packing, withLayers } from "./packed.ts";
+import { isPacked, knownPacked, Packing, withOthers } from "./packed.ts";
 import type { Records, StoredImage } from "./records.ts";
 import { parseReference, type Reference, repositoryOf } from "./reference.ts";
 import { membersOf } from "./several.ts";
@@ -65,10 +65,11 @@ export async function pushImage(
   for (const { id } of layers.toReversed().slice(options.atOnce)) say({ status: "Waiting", progressDetail: {}, id });
   /** Layers that the registry has in another form. */
   const packed = new Map<string, Descriptor>();
+  // An attestation names a manifest by its digest, and so its layers as they are.
+  const isAttested = index?.members.some(({ platform }) => !platform || platform.os === "unknown");
   const images = await records.list();
   const push = async ({ layer, id }: (typeof layers)[number]) => {
-    // What is said of an index is said of its manifests' digests: attestations are.
-    const packs = !index && !isPacked(layer);
+    const packs = !isAttested && !isPacked(layer);
     const known = packs ? await knownPacked(containerd, layer) : layer;
     const status = known && (await withoutUpload(client, known.digest, othersWith(layer, images, reference)));
     if (known && status) {
@@ -98,21 +99,23 @@ export async function pushImage(
     say({ status: "Pushed", progressDetail: {}, id });
   };
   await inParallel(layers.toReversed(), layers.length, (layer) => options.slots.run(() => push(layer)));
+  /** Manifests that name such layers. */
+  const members = new Map<string, Descriptor>();
   for (const { bytes, digest, mediaType } of manifests) {
     const { config } = parseManifest(bytes);
     if (!(await hasBlob(client, config.digest))) {
       await putBlob(client, config, () => Readable.from(readBlob(containerd, config.digest, options.signal)));
     }
-    if (index) await put(client, digest, { bytes, digest, mediaType });
+    if (!index) continue;
+    const sent = withOthers(bytes, "layers", packed);
+    const member = { digest: sha256(sent), mediaType };
+    await put(client, member.digest, { ...member, bytes: sent });
+    if (sent !== bytes) members.set(digest, { ...member, size: sent.length });
   }
   const tag = reference.tag ?? "latest";
-  const sent = withLayers(own.bytes, packed);
-  const last =
-    index && known
-      ? { bytes: index.bytes, digest: known, mediaType: mediaTypes.ociIndex }
-      : { ...own, bytes: sent, digest: sha256(sent) };
-  await put(client, tag, last);
-  const { digest, bytes } = last;
+  const bytes = index ? withOthers(index.bytes, "manifests", members) : withOthers(own.bytes, "layers", packed);
+  const digest = sha256(bytes);
+  await put(client, tag, { bytes, digest, mediaType: index ? mediaTypes.ociIndex : own.mediaType });
   const target = { mediaType: own.mediaType, digest: own.digest, size: top.length };
   await records.point(`${repositoryOf(reference)}@${digest}`, image.id, target, undefined, index && known);
   return { tag, digest, size: bytes.length };
