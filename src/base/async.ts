@@ -11,6 +11,20 @@ export function deferred<T>(): Deferred<T> {
   return Promise.withResolvers<T>();
 }
 
+/** Rejects with the signal's reason when it aborts first; the promise itself is not cancelled. */
+export async function orAbort<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
+  signal.throwIfAborted();
+  const { promise: aborted, reject } = Promise.withResolvers<never>();
+  const onAbort = () => reject(signal.reason);
+  signal.addEventListener("abort", onAbort, { once: true });
+  promise.catch(() => {});
+  try {
+    return await Promise.race([promise, aborted]);
+  } finally {
+    signal.removeEventListener("abort", onAbort);
+  }
+}
+
 /** Runs jobs one after another; a failed job does not stop the next. */
 export class Mutex {
   #tail: Promise<unknown> = Promise.resolve();

@@ -6,7 +6,7 @@ import type { Dirent, Stats } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { breather } from "../base/breath.ts";
 import { errnoOf } from "../base/errors.ts";
-import { isOpaque, isWhiteout, lookup, namesBelow, statOf } from "./rootfs.ts";
+import { lookup, sortEntries, statOf } from "./rootfs.ts";
 import type { FileChange } from "./types.ts";
 
 /** Made in every container for its mounts; Docker hides them in a layer of their own. */
@@ -51,17 +51,10 @@ async function walk(
   hidden = false,
 ): Promise<void> {
   const dir = ["", ...at].join("/");
-  const here = await entries(`${upper}${dir}`);
-  const opaque = hidden || (at.length > 0 && isOpaque(`${upper}${dir}`));
-  const gone = new Set(opaque ? namesBelow(lower, at) : []);
+  const { kept, gone, opaque } = sortEntries(upper, lower, at, await entries(`${upper}${dir}`), hidden);
   const breath = breather();
-  for (const entry of here) {
+  for (const entry of kept) {
     await breath();
-    if (isWhiteout(entry, `${upper}${dir}`)) {
-      gone.add(entry.name);
-      continue;
-    }
-    gone.delete(entry.name);
     const parts = [...at, entry.name];
     const path = `${dir}/${entry.name}`;
     const belowPath = lookup(lower, parts);

@@ -80,8 +80,27 @@ export function lookup(layers: readonly string[], parts: readonly string[]): str
   return undefined;
 }
 
+/**
+ * The entries of a directory of the uppermost layer, as overlay means them. `kept`: what lies there. `gone`: names that hide
+ * whatever the lower layers have under them. `hidden`: a directory above it is opaque.
+ */
+export function sortEntries(
+  upper: string,
+  lower: readonly string[],
+  at: readonly string[],
+  entries: readonly Dirent[],
+  hidden: boolean,
+): { kept: Dirent[]; gone: string[]; opaque: boolean } {
+  const dir = [upper, ...at].join("/");
+  const opaque = hidden || (at.length > 0 && isOpaque(dir));
+  const kept = entries.filter((entry) => !isWhiteout(entry, dir));
+  const gone = new Set([...(opaque ? namesBelow(lower, at) : []), ...entries.map(({ name }) => name)]);
+  for (const { name } of kept) gone.delete(name);
+  return { kept, gone: [...gone], opaque };
+}
+
 /** Entries of a directory in any of the layers, also those that `lookup` does not find any more. */
-export function namesBelow(layers: readonly string[], at: readonly string[]): string[] {
+function namesBelow(layers: readonly string[], at: readonly string[]): string[] {
   const names = layers.flatMap((layer) => {
     const dir = lookup([layer], at);
     return dir !== undefined && statOf(dir)?.isDirectory() ? readdirSync(dir) : [];
@@ -89,7 +108,7 @@ export function namesBelow(layers: readonly string[], at: readonly string[]): st
   return [...new Set(names)];
 }
 
-export const isWhiteout = (entry: Dirent, dir: string): boolean =>
+const isWhiteout = (entry: Dirent, dir: string): boolean =>
   entry.isCharacterDevice() && statOf(`${dir}/${entry.name}`)?.rdev === 0;
 
 export function statOf(path: string) {

@@ -373,8 +373,7 @@ test("a registry that lies about a layer is not believed, and leaves nothing", a
   ]);
   const { layers } = JSON.parse(manifest.stdout) as { layers: { digest: string; size: number }[] };
   const { digest, size } = layers.at(-1) ?? { digest: "", size: 0 };
-  const hex = digest.replace("sha256:", "");
-  const blob = join(open.files, "docker/registry/v2/blobs/sha256", hex.slice(0, 2), hex, "data");
+  const blob = open.blob(digest);
   assert.ok(existsSync(blob));
   const truth = readFileSync(blob);
   writeFileSync(blob, Buffer.alloc(size, 7));

@@ -13,9 +13,7 @@ const secret = "$2b$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
 export interface TestRegistry extends AsyncDisposable {
   /** "localhost:5000", "10.78.0.11:5000" */
   readonly address: string;
-  /** Where it keeps its blobs: a test may lie with them. */
-  readonly files: string;
-  /** The file of one of them. */
+  /** Where it keeps a blob: a test may lie with it. */
   readonly blob: (digest: string) => string;
 }
 
@@ -53,7 +51,6 @@ export async function startRegistry(
   });
   return {
     address,
-    files,
     blob: (digest) => `${files}/docker/registry/v2/blobs/sha256/${digest.slice(7, 9)}/${digest.slice(7)}/data`,
     async [Symbol.asyncDispose]() {
       await end(outer, "SIGTERM", 3_000);

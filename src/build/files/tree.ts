@@ -4,7 +4,7 @@
  */
 import { lstatSync, readdirSync, readFileSync, readlinkSync, type Stats } from "node:fs";
 import { invalid } from "../../base/errors.ts";
-import { extendedAttribute } from "../../runtime/libc.ts";
+import { isOpaque } from "../../runtime/rootfs.ts";
 import { place, type Raw, rawOf, shown } from "./raw.ts";
 
 const MAX_LINKS = 40;
@@ -19,7 +19,6 @@ export interface Node {
 
 const statOf = (path: Raw): Stats | undefined => lstatSync(place(path), { throwIfNoEntry: false });
 const isWhiteout = (stat: Stats): boolean => stat.isCharacterDevice() && stat.rdev === 0;
-const isOpaque = (dir: Raw): boolean => extendedAttribute(shown(dir), "trusted.overlay.opaque") === "y";
 
 export class Tree {
   readonly root: Node;
@@ -48,7 +47,7 @@ export class Tree {
       }
       first ??= stat;
       layers.push(at);
-      if (dir.layers.length === 1 || isOpaque(at)) break;
+      if (dir.layers.length === 1 || isOpaque(shown(at))) break;
     }
     return first && { stat: first, at: layers[0] ?? "", layers };
   }

@@ -13,6 +13,7 @@
 import { type LogMessage, LogStream, type LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { orAbort } from "../../base/async.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { taskContainerName } from "../../swarm/expand.ts";
@@ -24,7 +25,6 @@ import { type Verdict, verdict } from "./task-health.ts";
 import { ensureImage } from "./task-image.ts";
 import { logAttrs, logMessage } from "./task-io.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./traffic.ts";
-import { orAbort } from "./wait.ts";
 
 /** What the controller uses of the engine. */
 export interface TaskHost extends TrafficHost {

@@ -1,6 +1,6 @@
 /** What the health check of a task's container says, as its events tell it. */
+import { orAbort } from "../../base/async.ts";
 import type { ContainerStatus, Events } from "../types.ts";
-import { orAbort } from "./wait.ts";
 
 export type Verdict = "healthy" | "unhealthy" | "ended";
 

@@ -3,12 +3,12 @@
  * nodes; only a digest names the same image for ever. A registry that does not answer stops no task whose image is here.
  */
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import { orAbort } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Images } from "../types.ts";
 import { registryAuth } from "./task-io.ts";
-import { orAbort } from "./wait.ts";
 
 /** How long a registry may be silent while the image of yesterday is here. */
 const PATIENCE_MS = 10_000;

@@ -8,7 +8,7 @@ import { readdir } from "node:fs/promises";
 import { readFileIfAny } from "../../base/file.ts";
 import { hexId } from "../../base/id.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
-import { isOpaque, isWhiteout, lookup, namesBelow } from "../rootfs.ts";
+import { lookup, sortEntries } from "../rootfs.ts";
 import type { OpenLayer } from "../types.ts";
 import type { Descriptor } from "./content.ts";
 import { watched } from "./disk-space.ts";
@@ -65,19 +65,13 @@ async function listed({ upper, lower }: Directories): Promise<LayerListing | und
   const todo = [{ at: [] as string[], hidden: false }];
   for (let next = todo.pop(); next; next = todo.pop()) {
     const { at, hidden } = next;
-    const here = [upper, ...at].join("/");
-    const entries = await readdir(here, { withFileTypes: true });
-    const opaque = hidden || (at.length > 0 && isOpaque(here));
-    const gone = new Set(opaque ? namesBelow(lower, at) : []);
-    if (![...entries.map(({ name }) => name), ...gone].every(isText)) return undefined;
-    for (const entry of entries) {
+    const entries = await readdir([upper, ...at].join("/"), { withFileTypes: true });
+    const { kept, gone, opaque } = sortEntries(upper, lower, at, entries, hidden);
+    if (![...kept.map(({ name }) => name), ...gone].every(isText)) return undefined;
+    for (const entry of kept) {
       // No archive has sockets.
-      if (isWhiteout(entry, here) || entry.isSocket()) {
-        gone.add(entry.name);
-        continue;
-      }
-      gone.delete(entry.name);
-      written.push([...at, entry.name].join("/"));
+      if (entry.isSocket()) gone.push(entry.name);
+      else written.push([...at, entry.name].join("/"));
       if (entry.isDirectory()) todo.push({ at: [...at, entry.name], hidden: opaque });
     }
     for (const name of gone) if (lookup(lower, [...at, name]) !== undefined) deleted.push([...at, name].join("/"));

@@ -27,6 +27,8 @@ export interface PushOptions {
   readonly rules?: RegistryRules;
   /** Without the other platforms that the name stands for. */
   readonly alone?: boolean;
+  /** All that are here: they tell which other repositories have a layer. */
+  readonly images: readonly StoredImage[];
   /** For uploads of layers, of all pushes together. */
   readonly slots: Slots;
   /** How many they are at a time. */
@@ -67,11 +69,10 @@ export async function pushImage(
   const packed = new Map<string, Descriptor>();
   // An attestation names a manifest by its digest, and so its layers as they are.
   const isAttested = index?.members.some(({ platform }) => !platform || platform.os === "unknown");
-  const images = await records.list();
   const push = async ({ layer, id }: (typeof layers)[number]) => {
     const packs = !isAttested && !isPacked(layer);
     const known = packs ? await knownPacked(containerd, layer) : layer;
-    const status = known && (await withoutUpload(client, known.digest, othersWith(layer, images, reference)));
+    const status = known && (await withoutUpload(client, known.digest, othersWith(layer, options.images, reference)));
     if (known && status) {
       if (packs) packed.set(layer.digest, known);
       say({ status, progressDetail: {}, id });

@@ -230,11 +230,13 @@ export class ContainerdImages implements ImageStore {
 
   async push(reference: string, { platform, ...options }: Parameters<ImageStore["push"]>[1]): Promise<PushedTag> {
     const name = normalise(reference);
-    const found = (await this.#records.list()).find(({ references }) => references.includes(name));
+    const images = await this.#records.list();
+    const found = images.find(({ references }) => references.includes(name));
     if (!found) throw notFound(`An image does not exist locally with the tag: ${familiar(name)}`);
     const image = platform ? await this.#imageFor({ image: found, name }, platform) : found;
     const pushed = await pushImage(this.#containerd, this.#records, image, name, {
       ...options,
+      images,
       alone: platform !== undefined,
       rules: this.#rules,
       slots: this.#uploads,

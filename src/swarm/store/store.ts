@@ -5,7 +5,6 @@
  * on its way are committed together: the cost of a flush is shared, the order is kept. Every object carries the
  * backend's revision as its version, and the backend compares it, so two writers can never both win.
  */
-import { addAbortListener } from "node:events";
 import type { Clock } from "../../base/clock.ts";
 import { SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -86,11 +85,8 @@ export class ObjectStore {
   }
 
   /** Resolves when everything up to this revision is visible here: for what another manager wrote. */
-  async reached(revision: bigint, signal?: AbortSignal): Promise<void> {
-    if (this.#revision >= revision) return;
-    const aborted = Promise.withResolvers<never>();
-    using _ = signal && addAbortListener(signal, () => aborted.reject(signal.reason));
-    await Promise.race([this.#catchUp(revision), aborted.promise]);
+  async reached(revision: bigint): Promise<void> {
+    if (this.#revision < revision) await this.#catchUp(revision);
   }
 
   /** Called after each commit, with its changes in order. */

@@ -3,6 +3,7 @@
  * through another manager would not find it here, and `docker node demote` would take a node for a worker that is none. So before
  * users are answered a quorum is asked for the last commit, and the copy has to reach it.
  */
+import { orAbort } from "../../../base/async.ts";
 import type { SkeinError } from "../../../base/errors.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
@@ -27,7 +28,7 @@ export async function catchUp(options: CatchUpOptions, signal: AbortSignal): Pro
   while (!alone()) {
     const revision = await backend.lastCommit(ASK_MS, signal).catch(() => undefined);
     signal.throwIfAborted();
-    if (revision !== undefined) return await store.reached(revision, signal);
+    if (revision !== undefined) return await orAbort(store.reached(revision), signal);
     const refused = refusal();
     if (refused) throw refused;
     await looks.next();
