@@ -328,7 +328,7 @@ The lab stays up. Try next:
   docker -H unix://${last.socket} exec -it ${tourNames.standalone} sh      # then: ping ${tourNames.service}
   curl http://${last.address}:${tourNames.port}/
   bin/skein lab exec ${last.name} -- skein trace ${tourNames.standalone} ${tourNames.service}      # the way of a packet
-  bin/skein console --host unix://${manager.socket}      # a new link for your browser
+  bin/skein console --port 0 --host unix://${manager.socket}      # a new link for your browser
   bin/skein lab ls        # the hosts
   bin/skein lab ssh ${last.name}      # a shell in a host
   npm stop      # takes it all away
