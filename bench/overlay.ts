@@ -1,7 +1,7 @@
 /**
  * Overlay networks beside the real Docker Engine of this machine: two hosts of each in one lab, on one switch, in turns.
- * Root, iperf3. `bin/node bench/overlay.ts [throughput] [ping] [names] [memory]`, without words all of these. The word `encrypted`
- * needs a kernel with ESP and WireGuard; `npm run bench -- encrypted` finds one.
+ * Root, iperf3. `bin/node bench/overlay.ts [throughput] [ping] [names] [memory] [published]`, without words all of these. The word
+ * `encrypted` needs a kernel with ESP and WireGuard; `npm run bench -- encrypted` finds one.
  */
 import { spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
@@ -48,10 +48,11 @@ await using lab = new TestLab(made);
 freeCables();
 await makeImages(made, "basic");
 for (const pair of [ours, theirs]) await swarm(pair);
-if (asked("throughput")) await throughput();
+if (asked("throughput")) await throughput("");
 if (asked("ping")) await pings();
 if (asked("names")) await reaching();
 if (asked("memory")) await memory();
+if (asked("published")) await published();
 if (words.includes("encrypted")) await encrypted();
 
 /** The module that dockerd loads has this machine's firewall look at what its bridges pass on, which the lab's switch is one of. */
@@ -106,19 +107,23 @@ async function command(host: string, container: string | undefined, args: string
   return inside(hostOf(made, host).state, [...enter, ...args]);
 }
 
-async function flow(pair: Pair, over: keyof typeof ends, streams: number): Promise<number> {
+async function flow(pair: Pair, over: keyof typeof ends, streams: number, seconds = 4): Promise<number> {
   const { near, far, on } = ends[over];
   const target = far ? await addressOf(pair.b, far, on) : lab.host(pair.b).address;
-  return await carried({ near: await command(pair.a, near, []), far: await command(pair.b, far, []), target }, streams);
+  return await carried(
+    { near: await command(pair.a, near, []), far: await command(pair.b, far, []), target },
+    streams,
+    seconds,
+  );
 }
 
-/** Gb/s that arrive at `target` within some seconds. */
-async function carried({ near, far, target }: FlowEnds, streams: number): Promise<number> {
+/** Gb/s that arrive at `target` within so many seconds. */
+async function carried({ near, far, target }: FlowEnds, streams: number, seconds: number): Promise<number> {
   const [program = "", ...args] = [...far, "iperf3", "--server", "--one-off"];
   const server = spawn(program, args, { stdio: "ignore" });
   const ended = new Promise((resolve) => server.once("close", resolve));
   await delay(300);
-  const client = ["iperf3", "--json", "--client", target, "--time", "4", "--parallel", String(streams)];
+  const client = ["iperf3", "--json", "--client", target, "--time", String(seconds), "--parallel", String(streams)];
   const { stdout } = await run([...near, ...client]);
   await ended;
   const report: unknown = JSON.parse(stdout);
@@ -127,20 +132,38 @@ async function carried({ near, far, target }: FlowEnds, streams: number): Promis
   return Number(bits) / 1e9;
 }
 
-async function throughput(): Promise<void> {
+/** Last, because hosts keep what a published port has put in the way of all their packets. */
+async function published(): Promise<void> {
+  const service = [
+    "service",
+    "create",
+    "--quiet",
+    "--no-resolve-image",
+    "--publish",
+    "8080:80",
+    image,
+    "sleep",
+    "100000",
+  ];
+  for (const { a } of [ours, theirs]) await dockerOk(lab.host(a), service);
+  await throughput(", a port published");
+}
+
+/** Many short turns: the machine's own speed changes within seconds. */
+async function throughput(circumstance: string): Promise<void> {
   using byHand = overlayByHand(made.spec.bridge, ["10.88.0.201", "10.88.0.202"]);
   for (const [streams, goal] of [
     [1, "≥ 1.05"],
     [4, "≥ 1.1"],
   ] as const) {
     const [mine, docker, plain, bare] = await inTurns(
-      6,
-      () => flow(ours, "overlay", streams),
-      () => flow(theirs, "overlay", streams),
-      () => carried(byHand, streams),
-      () => flow(ours, "bare", streams),
+      15,
+      () => flow(ours, "overlay", streams, 1),
+      () => flow(theirs, "overlay", streams, 1),
+      () => carried(byHand, streams, 1),
+      () => flow(ours, "bare", streams, 1),
     );
-    const many = `${streams} stream${streams > 1 ? "s" : ""}`;
+    const many = `${streams} stream${streams > 1 ? "s" : ""}${circumstance}`;
     row(`TCP between hosts, ${many}`, "Gb/s", mine, docker, goal);
     const share = (values: number[]) => [(100 * median(values)) / median(bare)];
     row(`its share of the bare path, ${many}`, "%", share(mine), share(docker));

@@ -6,7 +6,7 @@ import { messageOf } from "../base/errors.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
 import { isUserChainWhole, relayedScript, userChainScript } from "./balancer/user.ts";
 import type { Core } from "./core.ts";
-import { reachOf } from "./datapath/balancer-state.ts";
+import { ingressOf, reachOf } from "./datapath/balancer-state.ts";
 import { Datapath } from "./datapath/datapath.ts";
 import { NetworkEncryption } from "./datapath/encryption.ts";
 import { HostPorts } from "./datapath/host-ports.ts";
@@ -172,6 +172,8 @@ export function assemble(core: Core) {
       names.changed(networkId);
       if (network) datapath.changed(network);
     }
+    const ingress = ingressOf(core.world);
+    if (ingress) await datapath.prepare(ingress);
     await networks.sweepUnused();
     datapath.reserve();
     await encryption.renew();

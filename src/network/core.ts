@@ -10,7 +10,7 @@ import { familyOf } from "../kernel/inet.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
 import { Pools } from "./ipam/pools.ts";
 import { NetworkTable } from "./networks/table.ts";
-import { legOf, LEG_ON_SWITCH_NAME } from "./plan/leg.ts";
+import { legOf, LEG_NAME, LEG_ON_SWITCH_NAME } from "./plan/leg.ts";
 import { planOf } from "./plan/plan.ts";
 import type { TunnelEnd } from "./plan/tunnels.ts";
 import type { NamespaceKey, NamespacePlan } from "./plan/types.ts";
@@ -59,6 +59,8 @@ export class Core {
   readonly #reconciler: Reconciler;
   /** The leg could not be made: the host and its other networks must not wait for it. */
   #legless = false;
+  /** A port was published since the ingress network came. A new daemon knows it by the leg itself. */
+  #legWanted: boolean;
   readonly #later = new Set<NamespaceKey>();
   #cancelLater: (() => void) | undefined;
   #cancelNote: (() => void) | undefined;
@@ -71,6 +73,7 @@ export class Core {
     this.namespaces = new Namespaces(options.netnsDir);
     this.events = new Emitter((error) => options.log.error("a listener of network events failed", { error }));
     this.#reconciler = new Reconciler(this.namespaces, options.log);
+    this.#legWanted = this.namespaces.host.rtnl.link(LEG_NAME) !== undefined;
     this.lookAtHost();
   }
 
@@ -82,7 +85,7 @@ export class Core {
   get world(): NetworkWorld {
     const { networks, sandboxes, cluster, discovered, pathMtu, filtersFrames, tunnelEnd } = this;
     const { meshRouting, forwardsAll = false } = this.options;
-    const legless = this.#legless || !this.#hasIngress();
+    const legless = !this.#legWanted || this.#legless || !this.#hasIngress();
     return {
       ...{ networks, sandboxes, cluster, discovered, pathMtu, legless, filtersFrames, tunnelEnd, forwardsAll },
       ...(meshRouting !== undefined && { meshRouting }),
@@ -94,6 +97,20 @@ export class Core {
     for (const { spec } of this.networks.others())
       if (spec.ingress) return this.namespaces.find(overlayKey(spec.id)) !== undefined;
     return false;
+  }
+
+  /** The routing mesh has a port: the host gets its leg in this network, and keeps it as long as the network. */
+  async wantLeg(networkId: string): Promise<void> {
+    if (this.#legWanted) return;
+    this.#legWanted = true;
+    // The switch makes both halves.
+    await this.settle([overlayKey(networkId)]);
+    await this.settle(["host"]);
+  }
+
+  /** A network is gone. If it was the ingress network, the next one begins without a leg. */
+  forgetLeg(): void {
+    this.#legWanted &&= this.#hasIngress();
   }
 
   /** The host's leg is tried again. */

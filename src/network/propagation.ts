@@ -94,6 +94,7 @@ export class Propagation {
       neighbours.follow(networkId);
     }
     if (!changed.has("endpoints")) return;
+    await datapath.prepare(network);
     names.changed(networkId);
     datapath.changed(network);
     const serving = cluster.participants(networkId).filter(({ local, draining }) => !local && !draining);

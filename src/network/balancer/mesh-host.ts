@@ -26,8 +26,8 @@
  *    ingress network are masqueraded.
  * 4. Answers come back the same way and are translated back by connection tracking.
  *
- * `guard`: loopback clients need `route_localnet` on docker_gwbridge (`meshHostSysctls`), which would open this
- * host's 127.0.0.0/8 to the containers there.
+ * Loopback clients need `route_localnet` on docker_gwbridge (`meshHostSysctls`), and that needs the bridges' own guard of
+ * 127.0.0.0/8 (plan/firewall.ts).
  */
 import {
   baseChain,
@@ -38,7 +38,6 @@ import {
   namedMap,
   namedSet,
   type PlannedTable,
-  RAW,
   SRCNAT,
   tableOf,
   type TablePart,
@@ -69,7 +68,6 @@ export function meshHostTable(state: MeshHost): PlannedTable {
     namedSet("ports", "inet_proto . inet_service", ports),
     intervalSet("bound", "ipv4_addr . inet_proto . inet_service", bound),
     ...(leg ? shortWay(leg, toSandbox) : []),
-    baseChain("guard", "filter", "prerouting", RAW, [`iifname ${bridge} ip daddr 127.0.0.0/8 drop`]),
     // Before routing nobody has asked yet whether a packet for 127.0.0.1 may come from outside.
     baseChain("prerouting", "nat", "prerouting", DSTNAT, ["ip daddr 127.0.0.0/8 return", ...publish]),
     baseChain("output", "nat", "output", DSTNAT, publish),
@@ -109,10 +107,8 @@ function shortWay(leg: MeshLeg, toSandbox: string): TablePart[] {
     chain("answers", [`ct direction reply ${marked} goto answer`, "drop"]),
     baseChain("arriving", "filter", "prerouting", MARKING, [`iifname ${device} goto answers`, `${marked} ${mark}`]),
     baseChain("sending", "filter", "output", MARKING, [`${marked} ct direction original ${mark}`]),
-    baseChain("leaving", "filter", "postrouting", MANGLE, [
-      `oifname ${device} ${CLAMP_MSS}`,
-      `oifname != ${device} ${marked} ct direction original drop`,
-    ]),
+    chain("departure", [`oifname ${device} ${CLAMP_MSS}`, `oifname != ${device} ct direction original drop`]),
+    baseChain("leaving", "filter", "postrouting", MANGLE, [`${marked} goto departure`]),
   ];
 }
 

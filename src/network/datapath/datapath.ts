@@ -30,6 +30,7 @@ import { forgetUntranslated } from "./datagrams.ts";
 import type { HostPorts } from "./host-ports.ts";
 import { MeshReservations } from "./mesh-ports.ts";
 import type { Proxies } from "./proxies.ts";
+import { servicesOf } from "./services.ts";
 import { VipTables } from "./vips.ts";
 
 const IPPROTO_TCP = 6;
@@ -66,6 +67,13 @@ export class Datapath {
     if (!ingress) return;
     this.#mesh = undefined;
     this.reserve();
+  }
+
+  /** Before `changed`: the way to the tasks is there before the first port leads into it. */
+  async prepare({ spec }: NetworkState): Promise<void> {
+    if (!spec.ingress || legOf(this.#core.world)) return;
+    const services = servicesOf(this.#cluster.participants(spec.id));
+    if (services.some(({ ports }) => ports.length > 0)) await this.#core.wantLeg(spec.id);
   }
 
   sandboxExtras(sandbox: SandboxState): SandboxExtras {
@@ -253,6 +261,7 @@ export class Datapath {
   forget(networkId: string): void {
     this.#vips.forget(networkId);
     this.#known.delete(networkId);
+    this.#core.forgetLeg();
     const { world } = this.#core;
     // The leg went with it, and what was on its way there would now go anywhere.
     if (!legOf(world)) this.#flushMarked(world, {});

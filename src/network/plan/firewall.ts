@@ -73,7 +73,8 @@ export function bridgeFirewall(bridges: Bridges, open: OpenPorts = { 4: [], 6: [
     namedSet("internal", "ifname", sets.internal),
     namedSet("within", "ifname . ifname", sets.within),
     ...entries.sets,
-    baseChain("prerouting", "filter", "prerouting", RAW, ["iifname @bridges ip daddr 127.0.0.0/8 drop"]),
+    // Every packet of the host comes by: the comparison first, the search in a set last.
+    baseChain("prerouting", "filter", "prerouting", RAW, ["ip daddr 127.0.0.0/8 iifname @bridges drop"]),
     baseChain("forward", "filter", "forward", FILTER, [
       "iifname != @bridges oifname != @bridges accept",
       "ct state established,related accept",

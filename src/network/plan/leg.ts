@@ -4,6 +4,9 @@
  * rule leads marked packets to a routing table of the leg's own: the host's main table may have other plans for the
  * subnet, or none.
  *
+ * It comes with the first published port: its chains see every packet of the host, and from the first routing rule on the kernel
+ * asks two tables for each route. It stays after the last, because connections end later than their port.
+ *
  * Nobody is to talk to the host by it. It has no address on the network and answers no ARP; its own questions are asked
  * from an address that means nothing to anybody, lest the tasks here take the leg's MAC for that of whoever has one of
  * the host's addresses on the network. The node's address there stays the sandbox's, which gets the replies of Docker's

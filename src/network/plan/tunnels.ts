@@ -43,8 +43,10 @@ export function tunnelTable(
   const six = end.address.includes(":");
   const ip = six ? "ip6" : "ip";
   const here = `${ip} daddr ${end.address} ${ip} saddr @hosts${six ? 6 : 4} accept`;
+  // A field of the header is read in line; `meta l4proto`, which nft would put there, is a call. IPv6 may have headers in between.
+  const tunnel = `${six ? "" : "ip protocol udp "}udp dport ${cluster.dataPathPort}`;
   const untracked = (hook: string, side: string) =>
-    baseChain(hook, "filter", hook, RAW, [`${ip} ${side} ${end.address} udp dport ${cluster.dataPathPort} notrack`]);
+    baseChain(hook, "filter", hook, RAW, [`${ip} ${side} ${end.address} ${tunnel} notrack`]);
   const elsewhere = end.wired
     ? "fib daddr . iif type != local"
     : `iifname { ${inner.map((n) => `"${n}"`).join(", ")} }`;

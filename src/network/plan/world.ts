@@ -42,7 +42,7 @@ export interface NetworkWorld {
   readonly discovered: Discovered;
   /** Bytes of an IP packet that fit between this host and all others of its overlay networks, at most 1500. */
   readonly pathMtu: number;
-  /** The host's leg in the ingress network is not to be had (now): the mesh goes through `ingress_sbox` alone. */
+  /** The host's leg in the ingress network is not needed yet, or not to be had (now): the mesh goes through `ingress_sbox` alone. */
   readonly legless?: boolean;
   /** Undefined while the host has no address to send from. */
   readonly tunnelEnd?: TunnelEnd | undefined;

@@ -315,11 +315,11 @@ test("tunnels: only the swarm's hosts are heard, on the data path address; who e
   }
   chain prerouting {
     type filter hook prerouting priority -300; policy accept;
-    ip daddr 192.0.2.1 udp dport 4789 notrack
+    ip daddr 192.0.2.1 ip protocol udp udp dport 4789 notrack
   }
   chain output {
     type filter hook output priority -300; policy accept;
-    ip saddr 192.0.2.1 udp dport 4789 notrack
+    ip saddr 192.0.2.1 ip protocol udp udp dport 4789 notrack
   }
   chain input {
     type filter hook input priority 0; policy accept;
@@ -339,7 +339,7 @@ test("tunnels: only the swarm's hosts are heard, on the data path address; who e
 test("tunnels: behind address translation the own address counts; one without a wire is reached by all but containers", () => {
   const { body } = tunnelTable(place, ["192.0.2.2"], { address: "10.0.0.4", wired: false }, ["docker0", "br-1"]);
   assert.match(body, /^ {4}ip daddr 10\.0\.0\.4 ip saddr @hosts4 accept$/m);
-  assert.match(body, /^ {4}ip daddr 10\.0\.0\.4 udp dport 4789 notrack$/m);
+  assert.match(body, /^ {4}ip daddr 10\.0\.0\.4 ip protocol udp udp dport 4789 notrack$/m);
   assert.match(body, /^ {4}iifname \{ "docker0", "br-1" \} counter name elsewhere drop$/m);
   assert.doesNotMatch(body, /fib/);
 });

@@ -393,3 +393,36 @@ test("a service on three hosts", async (t) => {
     for (const host of lab.hosts) await host.run(`xargs -r kill < ${host.netnsDir}.pids`);
   }
 });
+
+test("the host's packets meet the mesh from its first port on, and as long as the ingress network is there", async () => {
+  await using lab = await testLab(["h1"], "leg");
+  const [host] = lab.hosts;
+  assert.ok(host);
+  const parts = ["veth-ingress", "lookup 5100", "skein-ingress"];
+  const there = async () => {
+    const { out } = await host.run("ip link; ip rule; nft list tables");
+    return parts.filter((part) => out.includes(part));
+  };
+  await join(host, 0);
+  assert.deepEqual(await host.call("reconcile"), []);
+  assert.deepEqual(await there(), []);
+
+  await sandbox(host, "b");
+  const published = { ...service, vip: "10.0.0.200", ingressPorts: ports.slice(0, 1) };
+  const endpoint = { networkId: ingress.id, name: "web.1.x", aliases: [], ipv4: "10.0.0.11/24", service: published };
+  await host.call("connect", id("b"), endpoint);
+  await host.call("setActivity", id("b"), "active");
+  assert.deepEqual(await there(), parts);
+  assert.deepEqual(await host.call("reconcile"), []);
+
+  await host.call("removeSandbox", id("b"));
+  await host.kill();
+  await host.start();
+  await host.call("restore", []);
+  await host.call("reconcile");
+  assert.deepEqual(await there(), parts, "connections outlive their port, and the daemon");
+
+  await host.call("stopCluster");
+  await join(host, 0);
+  assert.deepEqual(await there(), [], "in the next swarm");
+});

@@ -16,7 +16,10 @@ import type { NetNs } from "../../../../src/kernel/types.ts";
 import { meshHostSysctls, meshHostTable } from "../../../../src/network/balancer/mesh-host.ts";
 import { meshSandboxTable } from "../../../../src/network/balancer/mesh-sandbox.ts";
 import { planMeshTask } from "../../../../src/network/balancer/mesh-task.ts";
+import { bridgesOf } from "../../../../src/network/plan/bridges.ts";
+import { bridgeFirewall } from "../../../../src/network/plan/firewall.ts";
 import { replaceScript } from "../../../../src/network/plan/table.ts";
+import { network, world } from "../fixtures.ts";
 import { askTcp, askUdp, Lab } from "./wires.ts";
 
 interface Host {
@@ -325,6 +328,9 @@ test("the containers of docker_gwbridge do not reach the host's loopback", async
   const { hosts } = await build(lab, 1);
   const [host] = hosts;
   assert.ok(host);
+  const options = { "com.docker.network.bridge.name": "docker_gwbridge" };
+  const gateway = network({ id: "g".repeat(64), name: "docker_gwbridge", driver: "bridge", options });
+  lab.nft(host.ns, replaceScript(bridgeFirewall(bridgesOf(world([gateway], [])))));
   await lab.serve(host.ns, 9000, "secret", "127.0.0.1");
   // A container that sends packets for 127.0.0.1 out to the host.
   writeSysctl("net.ipv4.conf.eth0.route_localnet", "1", host.neighbour);
@@ -332,7 +338,7 @@ test("the containers of docker_gwbridge do not reach the host's loopback", async
   rtnl.delAddr(1, "127.0.0.1", 8);
   rtnl.setRoute({ dst: "127.0.0.1/32", gateway: "172.18.0.1" });
   assert.equal(await askUdp(host.neighbour, "127.0.0.1", 9000), "timeout");
-  lab.nft(host.ns, "flush chain ip skein-ingress guard");
+  lab.nft(host.ns, "flush chain inet skein_bridge prerouting");
   assert.equal(await askUdp(host.neighbour, "127.0.0.1", 9000), "secret 172.18.0.4", "the guard is what keeps it out");
 });
 
