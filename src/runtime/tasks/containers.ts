@@ -112,7 +112,14 @@ export class TaskContainers {
     this.#stored = stored;
     this.#shm = new SharedMemory(options.run);
     this.#log = log;
-    this.#execs = new Execs({ containerd, exits, stored, log, dirOf: (id) => `${this.#fifoDir(id)}-exec` });
+    this.#execs = new Execs({
+      containerd,
+      exits,
+      stored,
+      log,
+      dirOf: (id) => `${this.#fifoDir(id)}-exec`,
+      shimOf: (id) => options.early?.socketOf(id),
+    });
   }
 
   /**
@@ -249,6 +256,7 @@ export class TaskContainers {
       // In this order: the shim gives what is still on its way two seconds, and then drops it.
       await io.finish(grace);
       await this.#deleteTask(id);
+      this.#execs.ended(id);
       this.#options.early?.ended(id);
       this.#shm.close(id);
       removeTree(this.#fifoDir(id));

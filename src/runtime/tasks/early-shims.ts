@@ -96,6 +96,11 @@ export class EarlyShims {
     };
   }
 
+  /** Where a container's shim listens, whoever started it. Undefined with a later containerd, whose shims serve another protocol. */
+  socketOf(id: string): string | undefined {
+    return this.#answersAddress ? this.#addressOf(id) : undefined;
+  }
+
   #spawn(id: string, program: string, address: string): number {
     const cwd = this.#dirOf(id);
     mkdirSync(SOCKETS, { recursive: true, mode: 0o711 });

@@ -6,17 +6,15 @@ import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/remove-tree.ts";
 import { withQuickMoves } from "../../kernel/cgroup-moves.ts";
 import type { Containerd } from "../containerd/client.ts";
-import { ignoreNotFound, isUnanswered, translateStart } from "../containerd/errors.ts";
+import { isUnanswered, translateStart } from "../containerd/errors.ts";
 import { execProcess } from "../spec/generate.ts";
 import type { ExecSpec, StartedProcess } from "../types.ts";
 import { processAny } from "./encode.ts";
+import { ExecRoutes } from "./exec-calls.ts";
 import { type Exits, exitStatus } from "./exits.ts";
 import { LeftExecs } from "./leftovers.ts";
-import { BEGIN_MS, DRAIN_MS, makeFifos, outputsIn, type Stdio, taskIo } from "./stdio.ts";
+import { DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
-
-/** How long containerd may take to forget a command, ms. */
-const DISCARD_MS = 10_000;
 
 export interface ExecsOptions {
   readonly containerd: Containerd;
@@ -25,11 +23,14 @@ export interface ExecsOptions {
   readonly log: Logger;
   /** Where the directories of a container's commands are. */
   readonly dirOf: (id: string) => string;
+  /** Where a container's shim can be asked without containerd. */
+  readonly shimOf: (id: string) => string | undefined;
 }
 
 export class Execs implements Disposable {
   readonly #options: ExecsOptions;
   readonly #left: LeftExecs;
+  readonly #routes: ExecRoutes;
   /** Our ends of what runs, or is not read to its end, by container. */
   readonly #open = new Map<Stdio, string>();
 
@@ -38,6 +39,7 @@ export class Execs implements Disposable {
     const { containerd, exits, log } = options;
     const open = (id: string, execId: string, dir: string) => taskIo(containerd, id, execId, outputsIn(dir));
     this.#left = new LeftExecs({ containerd, exits, log, open });
+    this.#routes = new ExecRoutes(containerd, options.shimOf);
   }
 
   /** @throws as containerd refuses it; where it says nothing, the command may run all the same and is read to its end. */
@@ -47,9 +49,9 @@ export class Execs implements Disposable {
 
   async #start(id: string, spec: ExecSpec): Promise<StartedProcess> {
     const { containerd, dirOf, exits, stored } = this.#options;
-    const { tasks } = containerd;
     const { execId } = spec;
-    const call = containerd.call({ timeoutMs: BEGIN_MS });
+    const command = { containerId: id, execId };
+    const calls = await this.#routes.of(id);
     const record = await stored.specOf(id);
     const user = spec.user ? await stored.userOf(id, spec.user, spec.groups) : record.process.user;
     const process = execProcess(record.process, spec, user);
@@ -57,11 +59,10 @@ export class Execs implements Disposable {
     const fifos = makeFifos(dir, { stdin: spec.stdin, tty: spec.tty });
     const raw = exits.expect(id, execId);
     const io = taskIo(containerd, id, execId, fifos);
-    const quick = containerd.call({ timeoutMs: DISCARD_MS });
-    const discard = () => ignoreNotFound(tasks.deleteProcess({ containerId: id, execId }, quick)).catch(() => {});
+    const discard = () => calls.discard(command).catch(() => {});
     try {
-      await tasks.exec({ containerId: id, execId, ...fifos, terminal: spec.tty, spec: processAny(process) }, call);
-      const { pid } = await tasks.start({ containerId: id, execId }, call);
+      await calls.add({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) });
+      const { pid } = await calls.start(command);
       exits.started(id, execId, pid);
       this.#open.set(io, id);
       void raw.then(async () => {
@@ -69,7 +70,7 @@ export class Execs implements Disposable {
         await io.finish(DRAIN_MS);
         this.#open.delete(io);
         await discard();
-        removeTree(dir);
+        removeFifos(dir, fifos);
       });
       return { pid, io, exit: raw.then((end) => exitStatus(end, false)) };
     } catch (error) {
@@ -90,6 +91,11 @@ export class Execs implements Disposable {
     this.#left.adopt(id, this.#options.dirOf(id));
   }
 
+  /** The container's task is deleted, and its shim on its way out. */
+  ended(id: string): void {
+    this.#routes.forget(id);
+  }
+
   /** What lies on the host for commands of a container that is gone. */
   forget(id: string): void {
     for (const [io, of] of this.#open) if (of === id) io.discard();
@@ -98,6 +104,7 @@ export class Execs implements Disposable {
 
   [Symbol.dispose](): void {
     this.#left[Symbol.dispose]();
+    this.#routes[Symbol.dispose]();
     for (const io of this.#open.keys()) io.destroy();
   }
 }

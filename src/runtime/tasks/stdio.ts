@@ -5,7 +5,7 @@
  * Descriptors are non-blocking and polled by epoll (`net.Socket`): reading a FIFO through `fs` would occupy a
  * thread of libuv's pool for as long as the process is silent.
  */
-import { closeSync, constants, existsSync, mkdirSync, openSync } from "node:fs";
+import { closeSync, constants, existsSync, mkdirSync, openSync, rmdirSync, unlinkSync } from "node:fs";
 import { Socket, type SocketConstructorOpts } from "node:net";
 import type { Writable } from "node:stream";
 import { deferred, Emitter } from "../../base/async.ts";
@@ -32,7 +32,7 @@ export interface FifoPaths {
 
 /** Makes the FIFOs of one process in its own directory. */
 export function makeFifos(dir: string, options: { stdin: boolean; tty: boolean }): FifoPaths {
-  removeTree(dir);
+  if (existsSync(dir)) removeTree(dir);
   mkdirSync(dir, { recursive: true, mode: 0o700 });
   const make = (name: string): string => {
     mkfifo(`${dir}/${name}`);
@@ -43,6 +43,16 @@ export function makeFifos(dir: string, options: { stdin: boolean; tty: boolean }
     stdout: make("stdout"),
     stderr: options.tty ? "" : make("stderr"),
   };
+}
+
+/** Undoes `makeFifos`, without a walk where all is as it was made. */
+export function removeFifos(dir: string, { stdin, stdout, stderr }: FifoPaths): void {
+  try {
+    for (const path of [stdin, stdout, stderr]) if (path) unlinkSync(path);
+    rmdirSync(dir);
+  } catch {
+    removeTree(dir);
+  }
 }
 
 /** The outputs that `makeFifos` made in a directory. */
