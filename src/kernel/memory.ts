@@ -117,12 +117,14 @@ function collectAll(): void {
   gc();
 }
 
+/** Found once: they cannot be written to, and for that list the kernel goes through every page of the process. */
+let clean: readonly Mapping[] | undefined;
+
 /** Never throws, because nothing depends on it. */
 function release(): void {
   try {
-    for (const { start, end } of cleanMappings(readFileSync("/proc/self/smaps", "utf8"), process.execPath)) {
-      libc.madviseDontNeed(start, end - start);
-    }
+    clean ??= cleanMappings(readFileSync("/proc/self/smaps", "utf8"), process.execPath);
+    for (const { start, end } of clean) libc.madviseDontNeed(start, end - start);
     libc.mallocTrim();
   } catch {
     // A C library without malloc_trim, a /proc that is not there: the memory stays.

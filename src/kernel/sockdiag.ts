@@ -45,8 +45,9 @@ export function tcpSockets(ns: NetNs): TcpSocket[] {
   return families.flatMap((family) => listed(socket, family, LISTENING | CONNECTED));
 }
 
-/** Listening sockets alone, which costs next to nothing. */
+/** Listening sockets alone. Who waits for the first one asks often, and mostly there is no socket at all. */
 export function tcpListeners(ns: NetNs): TcpSocket[] {
+  if (tcpInUse(ns) === 0) return [];
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
   return families.flatMap((family) => listed(socket, family, LISTENING));
 }

@@ -4,8 +4,8 @@
  */
 import { KernelError } from "./error.ts";
 import * as libc from "./libc.ts";
-import { attributes, MessageBuilder, messages } from "./netlink/codec.ts";
-import { NETLINK_NETFILTER, NETLINK_ROUTE, NetlinkSocket } from "./netlink/socket.ts";
+import { MessageBuilder, messages, NLM_F_REQUEST, NLMSG_ERROR } from "./netlink/codec.ts";
+import { NETLINK_NETFILTER, NETLINK_ROUTE } from "./netlink/socket.ts";
 import type { NetNs } from "./types.ts";
 
 /** RTMGRP_…: links, neighbours, addresses and routes of both families, rules of IPv4. */
@@ -22,7 +22,8 @@ const RTPROT_KERNEL = 2;
 const AF_BRIDGE = 7;
 const NUD_PERMANENT = 0x80;
 const NFT_MSG_GETGEN = (10 << 8) | 16;
-const NFTA_GEN_ID = 1;
+/** In the answer: its type; the number of an error; the first attribute's value, NFTA_GEN_ID. */
+const [TYPE_AT, ERROR_AT, GENERATION_AT] = [4, 16, 24];
 const MSG_DONTWAIT = 0x40;
 const EINTR = 4;
 const EAGAIN = 11;
@@ -31,6 +32,8 @@ const ENOBUFS = 105;
 const MOST_READ = 256;
 
 const scratch = Buffer.alloc(1 << 15);
+/** Made once, and without an acknowledgement: each look at each namespace sends it. struct nfgenmsg: any family, version 0. */
+const askGeneration = new MessageBuilder(Buffer.alloc(4)).finish(NFT_MSG_GETGEN, NLM_F_REQUEST, 0);
 
 /** What somebody touched since the last look. */
 export interface Touched {
@@ -46,6 +49,11 @@ export interface KernelWatch extends Disposable {
   forget(): void;
   /** How often nftables had been changed at the last look or `forget`. */
   readonly generation: number;
+  /**
+   * The same number as long as nftables are the same: it grows with every transaction, and with changes of devices that a look has
+   * seen, since a device takes its chains with it. No look: the next one still tells.
+   */
+  stamp(): number;
 }
 
 export function openWatch(ns?: NetNs): KernelWatch {
@@ -54,18 +62,20 @@ export function openWatch(ns?: NetNs): KernelWatch {
 
 class Watcher implements KernelWatch {
   readonly #fd: number;
-  readonly #tables: NetlinkSocket;
+  readonly #tables: number;
   #generation: number;
+  #routingChanges = 0;
 
   constructor() {
     this.#fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW, NETLINK_ROUTE);
     libc.bind(this.#fd, libc.sockaddrNl(GROUPS), "bind netlink");
-    this.#tables = new NetlinkSocket(NETLINK_NETFILTER);
+    this.#tables = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW, NETLINK_NETFILTER);
     this.#generation = this.#readGeneration();
   }
 
   look(): Touched {
     const routing = this.#drain();
+    if (routing) this.#routingChanges++;
     const generation = this.#readGeneration();
     const tables = generation !== this.#generation;
     this.#generation = generation;
@@ -78,6 +88,10 @@ class Watcher implements KernelWatch {
 
   get generation(): number {
     return this.#generation;
+  }
+
+  stamp(): number {
+    return this.#readGeneration() + this.#routingChanges;
   }
 
   #drain(): boolean {
@@ -99,15 +113,17 @@ class Watcher implements KernelWatch {
   }
 
   #readGeneration(): number {
-    // struct nfgenmsg: any family, version 0.
-    const [answer] = this.#tables.request("generation", NFT_MSG_GETGEN, 0, new MessageBuilder(Buffer.alloc(4)));
-    const id = answer && attributes(answer.body, 4).get(NFTA_GEN_ID);
-    return id && id.length >= 4 ? id.readUInt32BE() : 0;
+    libc.send(this.#tables, askGeneration);
+    // The answer is there when the request returns.
+    libc.recv(this.#tables, scratch, MSG_DONTWAIT);
+    if (scratch.readUInt16LE(TYPE_AT) === NLMSG_ERROR)
+      throw new KernelError(-scratch.readInt32LE(ERROR_AT), "generation");
+    return scratch.readUInt32BE(GENERATION_AT);
   }
 
   [Symbol.dispose](): void {
     libc.close(this.#fd);
-    this.#tables[Symbol.dispose]();
+    libc.close(this.#tables);
   }
 }
 

@@ -2,6 +2,7 @@
  * IPsec (XFRM): states, which hold keys, and policies, which say what must be encrypted by which of them. Only of the shape
  * that overlay networks need: ESP in transport mode with AES-GCM, policies for UDP that leaves this host.
  */
+import { constants } from "node:os";
 import { KernelError } from "./error.ts";
 import { familyOf, fromBytes, toBytes } from "./inet.ts";
 import * as libc from "./libc.ts";
@@ -217,14 +218,11 @@ class Socket implements Xfrm {
   touched(): boolean {
     const byte = Buffer.alloc(1);
     for (let touched = false; ; touched = true) {
-      try {
-        libc.recv(this.#watch, byte, MSG_DONTWAIT);
-      } catch (error) {
-        const code = error instanceof KernelError ? error.code : "";
-        if (code === "EAGAIN") return touched;
-        // There was more than the kernel keeps.
-        if (code !== "ENOBUFS") throw error;
-      }
+      if (libc.rawStream.recv(this.#watch, byte, 1, MSG_DONTWAIT) >= 0) continue;
+      const errno = libc.errno();
+      if (errno === constants.errno.EAGAIN) return touched;
+      // There was more than the kernel keeps.
+      if (errno !== constants.errno.ENOBUFS) throw new KernelError(errno, "recv");
     }
   }
 

@@ -18,12 +18,17 @@ interface Held<K extends keyof Nft> {
   readonly nft: Pick<Nft, K>;
 }
 
-/** The body that the table was loaded with, if its content is still what that gave. A large one counts as last looked into. */
-export function intact({ loaded, nft }: Held<"list">, id: string): string | undefined {
+/**
+ * The body that the table was loaded with, if its content is still what that gave. A large one counts as last looked into.
+ * What was whole at the same `stamp` is not listed again.
+ */
+export function intact({ loaded, nft }: Held<"list">, id: string, stamp: number): string | undefined {
   const table = loaded.get(id);
   if (!table || table.table.body.length > BIG_TABLE) return table?.table.body;
   table.suspect = false;
-  return isAsLoaded(table, fingerprint(nft.list(`table ${id}`))) ? table.table.body : undefined;
+  if (table.wholeAt !== stamp && !isAsLoaded(table, fingerprint(nft.list(`table ${id}`)))) return undefined;
+  table.wholeAt = stamp;
+  return table.table.body;
 }
 
 /** Looks into the large ones that are due. One that others altered is known no more, and will be loaded again. */

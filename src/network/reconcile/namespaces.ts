@@ -82,6 +82,10 @@ export class OpenNamespace implements Disposable {
     return this.#watch.generation;
   }
 
+  stamp(): number {
+    return this.#watch.stamp();
+  }
+
   get nft(): Nft {
     this.#nft ??= openNft(this.ns);
     return this.#nft;

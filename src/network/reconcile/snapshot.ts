@@ -104,7 +104,7 @@ function tables(open: OpenNamespace, plan: NamespacePlan, depth: Depth): Map<str
       for (const table of open.nft.tables()) {
         if (!table.name.startsWith(TABLE_PREFIX)) continue;
         const id = `${table.family} ${table.name}`;
-        found.set(id, deep ? intact(open, id) : open.loaded.get(id)?.table.body);
+        found.set(id, deep ? intact(open, id, open.stamp()) : open.loaded.get(id)?.table.body);
       }
     }
     open.surveyed = true;

@@ -19,6 +19,8 @@ export interface LoadedTable {
   looks: number;
   /** Somebody touched nftables since it was listed. */
   suspect: boolean;
+  /** `KernelWatch.stamp` at which a listing last found it whole. */
+  wholeAt?: number;
 }
 
 /** An open namespace. */

@@ -1,6 +1,6 @@
 /**
  * Looks twice a second whether somebody else changed one of our namespaces, so that it is mended at once and not only
- * by the next pass. A look is two system calls per namespace; only what was touched is compared with its plan.
+ * by the next pass. A look is three system calls per namespace; only what was touched is compared with its plan.
  */
 import type { Core } from "../core.ts";
 import type { NamespaceKey } from "../plan/types.ts";
@@ -27,13 +27,12 @@ export class Drift {
     this.#busy = true;
     try {
       const { clock, namespaces } = this.#core;
-      const keys = namespaces.keys();
-      for (const key of keys) {
+      for (const key of namespaces.keys()) {
         const { routing, tables } = namespaces.get(key).look();
         if (tables) this.#touched.set(key, "deep");
         else if (routing && !this.#touched.has(key)) this.#touched.set(key, "quick");
       }
-      for (const key of this.#mendedAt.keys()) if (!keys.includes(key)) this.#mendedAt.delete(key);
+      for (const key of this.#mendedAt.keys()) if (!namespaces.find(key)) this.#mendedAt.delete(key);
       for (const [key, depth] of [...this.#touched]) {
         if (clock.steady() - (this.#mendedAt.get(key) ?? -REST_MS) < REST_MS) continue;
         this.#touched.delete(key);

@@ -3,7 +3,9 @@
  * and those that somebody touched (`drift.ts`) at once. What differed is mended, counted, logged and told.
  */
 import { Mutex } from "../../base/async.ts";
+import { breather } from "../../base/breath.ts";
 import { messageOf } from "../../base/errors.ts";
+import { MountWatch } from "../../kernel/mount-watch.ts";
 import type { Core } from "../core.ts";
 import type { NamespaceKey } from "../plan/types.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
@@ -33,8 +35,10 @@ export class Upkeep {
   readonly #cancelLook: () => void;
   readonly #cancelPass: () => void;
   readonly #passes = new Mutex();
+  readonly #mounts = new MountWatch();
   /** What was there before the daemon was compared once; only from then on is a difference somebody's doing. */
   #restored = false;
+  #closed = false;
   #spared = 0;
 
   constructor(parts: UpkeepParts) {
@@ -45,7 +49,7 @@ export class Upkeep {
     );
     const look = async () => {
       parts.look();
-      this.#repin("drift", "pins");
+      if (this.#mounts.touched()) this.#repin("drift", "pins");
       await drift.look();
     };
     this.#cancelLook = clock.every(LOOK_MS, () => {
@@ -76,7 +80,11 @@ export class Upkeep {
     const mended = this.#repin(reason, "all");
     // Nothing is known to be loaded yet, so all tables are: a listing would only delay it.
     const depth = reason === "drift" ? "deep" : "quick";
+    // Nothing here waits by itself, and the containers' name server is on this thread.
+    const breathe = breather();
     for (const key of core.namespaces.keys()) {
+      await breathe();
+      if (this.#closed) return mended;
       if (depth === "deep") await core.lookIntoLarge(key);
       mended.push(...(await this.#mend(key, this.#isSpared(key) ? "change" : depth, reason)));
     }
@@ -120,7 +128,10 @@ export class Upkeep {
   }
 
   close(): void {
+    if (this.#closed) return;
+    this.#closed = true;
     this.#cancelPass();
     this.#cancelLook();
+    this.#mounts[Symbol.dispose]();
   }
 }

@@ -9,14 +9,14 @@ const ID = "ip skein-t";
 /** A namespace with one table; `content` is what the kernel would list. */
 function namespace(size: number) {
   const table = tableOf("ip", "skein-t", [chain("c", ["x".repeat(size)])]);
-  const state = { content: "as loaded", listings: 0 };
+  const state = { content: "as loaded", listings: 0, stamp: 1 };
   const loaded = new Map<string, LoadedTable>([[ID, { table, fingerprint: undefined, looks: 0, suspect: false }]]);
   const list = () => {
     state.listings++;
     return [state.content];
   };
   const open = { loaded, nft: { list, textAsync: async () => list().join("") } };
-  const check = () => intact(open, ID) === table.body;
+  const check = () => intact(open, ID, state.stamp) === table.body;
   const pass = async () => {
     await lookIntoLarge(open);
     return check();
@@ -27,12 +27,16 @@ function namespace(size: number) {
   return { state, loaded, check, pass, touch, table };
 }
 
-test("a small table is listed whenever it is asked about", () => {
+test("a small table is listed when it is asked about, unless it was whole and nothing has happened since", () => {
   const { state, check } = namespace(100);
   assert.ok(check());
+  assert.ok(check());
+  assert.equal(state.listings, 1);
   state.content = "changed";
+  state.stamp++;
   assert.ok(!check());
-  assert.equal(state.listings, 2);
+  assert.ok(!check(), "until it is mended");
+  assert.equal(state.listings, 3);
 });
 
 test("a large table is listed by the pass after somebody touched nftables, and else hardly ever", async () => {

@@ -1,0 +1,39 @@
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { MountWatch } from "../../../src/kernel/mount-watch.ts";
+import { createNetNs, destroyNetNs, scratchNetNs } from "../../../src/kernel/netns.ts";
+import { openNft } from "../../../src/kernel/nft.ts";
+import { openRtnl } from "../../../src/kernel/rtnl.ts";
+import { openWatch } from "../../../src/kernel/watch.ts";
+import { eventually } from "../../support/lab.ts";
+
+test("the stamp stays while nothing happens, and grows with transactions and with devices", () => {
+  using ns = scratchNetNs();
+  using watch = openWatch(ns);
+  using nft = openNft(ns);
+  using rtnl = openRtnl(ns);
+  const first = watch.stamp();
+  assert.deepEqual(watch.look(), { routing: false, tables: false });
+  assert.equal(watch.stamp(), first);
+  nft.run("add table ip t");
+  assert.equal(watch.stamp(), first + 1);
+  assert.deepEqual(watch.look(), { routing: false, tables: true });
+  rtnl.addLink({ kind: "veth", name: "a", up: false, peer: { name: "b", up: false } });
+  watch.forget();
+  assert.equal(watch.stamp(), first + 2);
+});
+
+test("an unmount is told, once", async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), "mounts-"));
+  t.after(() => rmSync(dir, { recursive: true }));
+  using watch = new MountWatch();
+  // Others on this machine mount, too.
+  const quiet = () => eventually("nothing is told", async () => !(watch.touched() && watch.touched()), 5_000);
+  using _ = createNetNs(join(dir, "pin"));
+  await quiet().finally(() => destroyNetNs(join(dir, "pin")));
+  assert.ok(watch.touched());
+  await quiet();
+});
