@@ -1,15 +1,16 @@
 /**
  * crun makes the kernel's program of a seccomp profile anew for each container, which takes 10 ms, a third of its `create`. Most
  * containers have the same few profiles, and crun takes a program that is there already in an annotation. So what it made for the
- * first container with a profile is given to it for all others. Kept as long as the daemon runs: a later libseccomp knows more
- * system calls.
+ * first container with a profile is given to it for all others, in a form that the kernel loads sooner (`seccomp-search.ts`). Kept as
+ * long as the daemon runs: a later libseccomp knows more system calls.
  */
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
+import { writeFileWhole } from "../base/file.ts";
+import { INSTRUCTION_BYTES, withSearch } from "./seccomp-search.ts";
 import type { OciSpec } from "./spec/oci.ts";
 
 const ANNOTATION = "run.oci.seccomp_bpf_data";
-/** Of an instruction, and how many of them the kernel takes. */
-const BYTES = 8;
+/** Instructions that the kernel takes. */
 const MAX = 4_096;
 /** A profile is users' own where they give one: no more than so many are kept. */
 const PROFILES = 32;
@@ -32,9 +33,16 @@ export class CompiledSeccomp {
   learn(spec: OciSpec, state: string): void {
     if (spec.annotations?.[ANNOTATION] !== undefined) return;
     const profile = keyOf(spec);
-    if (profile === "" || this.#programs.has(profile)) return;
-    const program = readProgram(`${state}/seccomp.bpf`);
+    const path = `${state}/seccomp.bpf`;
+    if (profile === "" || !existsSync(path)) return;
+    const program = this.#programs.get(profile) ?? readProgram(path);
     if (program === undefined) return;
+    try {
+      // crun reads it for each command in this container.
+      writeFileWhole(path, Buffer.from(program, "base64"));
+    } catch {
+      // They do with the one that is there.
+    }
     this.#programs.set(profile, program);
     const [oldest] = this.#programs.keys();
     if (this.#programs.size > PROFILES && oldest !== undefined) this.#programs.delete(oldest);
@@ -46,8 +54,8 @@ const keyOf = ({ linux: { seccomp } }: OciSpec): string => (seccomp ? JSON.strin
 function readProgram(path: string): string | undefined {
   try {
     const data = readFileSync(path);
-    const isWhole = data.length > 0 && data.length % BYTES === 0 && data.length <= MAX * BYTES;
-    return isWhole ? data.toString("base64") : undefined;
+    const isWhole = data.length > 0 && data.length % INSTRUCTION_BYTES === 0 && data.length <= MAX * INSTRUCTION_BYTES;
+    return isWhole ? withSearch(data).toString("base64") : undefined;
   } catch {
     // Its container may have ended already.
     return undefined;
