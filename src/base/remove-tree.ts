@@ -33,6 +33,9 @@ const LARGE = 16 * 1024 * 1024;
  * with the directories above it, the rest goes; then it throws and says what was in the way. A path in bytes is absolute.
  */
 export function removeTree(path: string | Buffer): void {
+  // Most are one file, or not there: one step, in which the way cannot change.
+  const failure = attempt(() => unlinkSync(typeof path === "string" ? resolve(path) : path));
+  if (!failure || errnoOf(failure) === "ENOENT") return;
   const walk = removal(path);
   for (let step = walk.next(); !step.done; ) {
     const { value } = step;

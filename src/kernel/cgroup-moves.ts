@@ -36,6 +36,11 @@ export async function withQuickMoves<T>(job: () => Promise<T>): Promise<T> {
   }
 }
 
+/** Begins to open the way for a job that is some milliseconds off: a runtime is at its move sooner than the way is open. */
+export function expectMove(): void {
+  void withQuickMoves(async () => {});
+}
+
 async function keepMoving(): Promise<void> {
   moving = true;
   try {

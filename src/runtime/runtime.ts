@@ -7,6 +7,7 @@ import { messageOf } from "../base/errors.ts";
 import { makeDirectory } from "../base/file.ts";
 import type { Logger } from "../base/log.ts";
 import { cgroupTrees, hasMixedControllers, liftPidsLimit, removeCgroups } from "../kernel/cgroup.ts";
+import { expectMove } from "../kernel/cgroup-moves.ts";
 import { mountWith, unmount } from "../kernel/mount.ts";
 import { OomLog } from "../kernel/oom.ts";
 import { AppArmor } from "./apparmor.ts";
@@ -238,6 +239,10 @@ class ContainerdRuntime implements Runtime {
       return mayBe && log.wasKilled(scopeNamed(id), pid) ? { ...status, oomKilled: true } : status;
     });
     return { pid, io, exit };
+  }
+
+  expectExec(): void {
+    expectMove();
   }
 
   exec(id: string, spec: ExecSpec): Promise<StartedProcess> {

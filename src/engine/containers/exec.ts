@@ -29,6 +29,7 @@ export function createExec(ctx: EngineContext, container: Container, config: Exe
   requireRunning(container, "exec");
   if (config.Cmd.length === 0) throw new SkeinError("invalid", "No exec command specified");
   parseDetachKeys(config.DetachKeys);
+  ctx.runtime.expectExec();
   const exec: Exec = { id: hexId(), config, state: "created", process: undefined, exitCode: null, size: undefined };
   const ended = [...container.execs.values()].filter((known) => known.state === "exited");
   for (const old of ended.slice(0, Math.max(0, ended.length - REMEMBERED))) container.execs.delete(old.id);

@@ -32,7 +32,7 @@ export interface FifoPaths {
 
 /** Makes the FIFOs of one process in its own directory. */
 export function makeFifos(dir: string, options: { stdin: boolean; tty: boolean }): FifoPaths {
-  if (existsSync(dir)) removeTree(dir);
+  removeTree(dir);
   mkdirSync(dir, { recursive: true, mode: 0o700 });
   const make = (name: string): string => {
     mkfifo(`${dir}/${name}`);

@@ -143,6 +143,8 @@ export class FakeRuntime implements Runtime {
     return process;
   }
   adopt = async (id: string): Promise<StartedProcess | undefined> => this.processes.get(id);
+  expectExec(): void {}
+
   async exec(_id: string, spec: ExecSpec): Promise<StartedProcess> {
     const process = new FakeProcess();
     this.execs.push({ spec, process });
