@@ -1,4 +1,4 @@
-/** Megabytes of an engine: of all processes in the PID namespace of its host's first one. Containers have namespaces of their own. */
+/** What an engine takes: all processes in the PID namespace of its host's first one. Containers have namespaces of their own. */
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 
 /** A file of /proc for each of them. */
@@ -24,3 +24,14 @@ export const engineMb = (init: number): number => total(init, /^Pss:\s+(\d+) kB/
 
 /** Each with all of it, as on a machine of its own. The C library, 2 MB, counts for each. */
 export const loneEngineMb = (init: number): number => total(init, /^Rss:\s+(\d+) kB/m);
+
+/** Processor time until now, ms. After the name in `stat`, its 12th and 13th field count hundredths of seconds. */
+export function engineMs(init: number): number {
+  const ticks = filesOf(init, "stat").flatMap((text) =>
+    text
+      .slice(text.lastIndexOf(")") + 2)
+      .split(" ")
+      .slice(11, 13),
+  );
+  return 10 * ticks.reduce((sum, each) => sum + Number(each), 0);
+}
