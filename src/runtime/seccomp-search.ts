@@ -30,12 +30,12 @@ const CLASS = 0x07;
 const MOST_SKIPPED = 0xff;
 const VALUES = 2 ** 32;
 /** In struct seccomp_data, in the order in which programs ask: the architecture, the system call's number. */
-const SEARCHED = [4, 0];
+const searchedWords = [4, 0];
 
 /** The given one where the search would be no shorter. @throws RangeError where a jump leads out of the program. */
 export function withSearch(bytes: Buffer): Buffer {
   const program = decode(bytes);
-  const search = stepsAt(program, 0, SEARCHED);
+  const search = stepsAt(program, 0, searchedWords);
   const kept = reachable(program, search);
   if (search.length + kept.length >= program.length) return bytes;
   const places = new Map(kept.map((at, index) => [at, search.length + index]));
