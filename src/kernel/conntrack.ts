@@ -134,13 +134,16 @@ function flowOf(entry: NetlinkAttributes): ConntrackFlow {
   };
 }
 
-/** By the original tuple and the entry's id, so that a new connection of the same tuple is left alone. */
+/**
+ * By the answers' tuple, so that a client that has used its port again since the listing, and was led elsewhere, is left alone. The
+ * id cannot tell the two apart: it is a hash of the original tuple and the entry's place in memory, which the new one often inherits.
+ */
 function deletion(family: number, entry: NetlinkAttributes): MessageBuilder {
   const builder = new MessageBuilder(header(family));
-  const tuple = entry.get(CTA_TUPLE_ORIG);
+  const tuple = entry.get(CTA_TUPLE_REPLY);
   const id = entry.get(CTA_ID);
   const zone = entry.get(CTA_ZONE);
-  if (tuple) builder.attr(CTA_TUPLE_ORIG | 0x8000, tuple);
+  if (tuple) builder.attr(CTA_TUPLE_REPLY | 0x8000, tuple);
   if (id) builder.attr(CTA_ID, id);
   if (zone) builder.attr(CTA_ZONE, zone);
   return builder;

@@ -18,6 +18,8 @@ let paceMs = 0;
 
 interface Connection {
   readonly socket: Socket;
+  /** Both ends, by which to find it in a capture. */
+  readonly ends: string;
   /** The answer to one request; "close" after the last one on this connection. */
   ask(): Promise<"open" | "close">;
 }
@@ -62,6 +64,7 @@ function open(host: string, port: number): Promise<Connection> {
     socket.on("connect", () =>
       resolve({
         socket,
+        ends: `${socket.localAddress}:${socket.localPort} > ${host}:${port}`,
         ask: () =>
           new Promise((answer, refuse) => {
             timer.refresh();
@@ -97,9 +100,10 @@ async function client(index: number, keepsAlive: boolean): Promise<void> {
     } catch (error) {
       counts.requests++;
       counts.failed++;
-      const reused = connection !== undefined;
+      const reused = connection !== undefined && asked > 0;
+      const target = connection?.ends ?? host;
       if (counts.failures.length < 50)
-        counts.failures.push({ at, ms: Date.now() - at, target: host, reused, keepsAlive, message: String(error) });
+        counts.failures.push({ at, ms: Date.now() - at, target, reused, keepsAlive, message: String(error) });
       connection?.socket.destroy();
       connection = undefined;
       await new Promise((resolve) => setTimeout(resolve, 20));

@@ -1,0 +1,60 @@
+/** The connection table while clients go on. Makes its own namespaces. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { test } from "node:test";
+import { openConntrack } from "../../../src/kernel/conntrack.ts";
+import { NetlinkSocket } from "../../../src/kernel/netlink/socket.ts";
+import { scratchNetNs } from "../../../src/kernel/netns.ts";
+import { openNft } from "../../../src/kernel/nft.ts";
+import type { NetNs } from "../../../src/kernel/types.ts";
+
+const CLIENTS = 50;
+const calls = `
+  const server = net.createServer((socket) => socket.on("error", () => {})).listen(80, "0.0.0.0");
+  await events.once(server, "listening");
+  for (let i = 0; i < ${CLIENTS}; i++) {
+    const socket = net.connect({ host: "127.0.0.10", port: 80, localPort: 20000 + i });
+    await events.once(socket, "connect");
+    await events.once(socket.resetAndDestroy(), "close");
+  }
+  process.exit();`;
+
+/** Each client, always from its own port, makes a connection that is led to `backend`. */
+function callAll(ns: NetNs, backend: string, first = "") {
+  using nft = openNft(ns);
+  nft.run(`flush ruleset
+    table ip t {
+      chain first { type filter hook output priority -300; ${first}; }
+      chain deal { type nat hook output priority -100; ip daddr 127.0.0.10 dnat to ${backend}; }
+    }`);
+  ns.run(() => execFileSync(process.execPath, ["--input-type=module", "--eval", calls]));
+}
+
+test("a client that uses its port again while a backend's connections are forgotten keeps its new one", (t) => {
+  using ns = scratchNetNs();
+  using conntrack = openConntrack(ns);
+  callAll(ns, "127.0.0.11");
+  const { batch } = NetlinkSocket.prototype;
+  // Between the listing and the deleting.
+  const deleting = t.mock.method(
+    NetlinkSocket.prototype,
+    "batch",
+    function (this: NetlinkSocket, ...args: Parameters<typeof batch>) {
+      deleting.mock.restore();
+      callAll(ns, "127.0.0.12");
+      return batch.apply(this, args);
+    },
+  );
+  assert.equal(conntrack.flush({ family: 4, replySrc: "127.0.0.11" }), 0);
+  assert.equal(conntrack.flush({ family: 4, replySrc: "127.0.0.12" }), CLIENTS);
+});
+
+test("connections in a zone are forgotten, whether it holds for one direction or both", () => {
+  for (const zoning of ["ct zone set 7", "ct original zone set 7"]) {
+    using ns = scratchNetNs();
+    using conntrack = openConntrack(ns);
+    callAll(ns, "127.0.0.11", zoning);
+    assert.equal(conntrack.flush({ family: 4, replySrc: "127.0.0.11" }), CLIENTS, zoning);
+    assert.equal(conntrack.count(), 0, zoning);
+  }
+});
