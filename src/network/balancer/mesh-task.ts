@@ -94,6 +94,8 @@ export function planMeshTask(state: MeshTask): SandboxExtras {
       "net.ipv4.conf.all.rp_filter": "0",
       [`net.ipv4.conf.${device.replaceAll(".", "/")}.rp_filter`]: "0",
       "net.ipv4.tcp_fwmark_accept": "1",
+      // Linux 6.1 would choose the socket before the second of two connections from one port has its other port: the first one's.
+      "net.ipv4.ip_early_demux": "0",
     },
     rules: [{ family: 4, priority: TABLE, mark: MARK, mask: MARK_MASK, table: TABLE }],
     routes: [{ family: 4, dst: "default", gateway: nowhere.address, link: device, table: TABLE, onlink: true }],

@@ -5,10 +5,13 @@
 
 import assert from "node:assert/strict";
 import { execFile, execFileSync } from "node:child_process";
+import { once } from "node:events";
+import { Socket } from "node:net";
 import { test } from "node:test";
 import { subnetsOf } from "../../../../src/base/publish.ts";
 import { openConntrack } from "../../../../src/kernel/conntrack.ts";
 import { missingFeature } from "../../../../src/kernel/feature.ts";
+import * as libc from "../../../../src/kernel/libc.ts";
 import { openRtnl } from "../../../../src/kernel/rtnl.ts";
 import { tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../../src/kernel/socket.ts";
 import { readSysctl, writeSysctl } from "../../../../src/kernel/sysctl.ts";
@@ -194,6 +197,22 @@ test("one client port by two entry nodes to one task: each answer comes back by 
   }
   const expected = hosts.map(({ address }) => `task1 192.168.50.100 by ${address}`);
   assert.deepEqual(answers.sort(), [...expected, ...expected].sort());
+});
+
+test("one client port by two entry nodes to one task: streams are open side by side", { skip }, async () => {
+  await using lab = new Lab();
+  const { client, hosts, setBackends } = await build(lab, 3);
+  const [first] = hosts;
+  assert.ok(first);
+  setBackends({ address: first.taskAddress, returnsToEntry: true });
+  using open = new DisposableStack();
+  for (const { address } of hosts) {
+    const fd = client.run(() => libc.socket(libc.AF_INET, libc.SOCK_STREAM, 0));
+    const socket = open.adopt(new Socket({ fd }), (one) => one.destroy());
+    socket.connect({ host: address, port: 8080, localPort: 40_000 }).write("?");
+    const [answer] = await once(socket, "data", { signal: AbortSignal.timeout(5_000) });
+    assert.equal(String(answer), "task1 192.168.50.100", address);
+  }
 });
 
 test("large transfers both ways, though the ingress network's packets are smaller and nobody says so", {
