@@ -80,8 +80,13 @@ function add({ passed, skipped, failures }: Result): void {
   total.failures.push(...failures);
 }
 
+/** Of why a test failed, told again at the end: of a long log often no more is kept. */
+const REASON_LINES = 12;
+
+const indented = (detail: string): string => detail && `\n${detail.replace(/^/gm, "       ")}`;
+
 function line(name: string, ok: boolean, ms: number, detail = ""): string {
-  return `${ok ? "ok  " : "FAIL"} ${name} (${Math.round(ms)} ms)${detail && `\n${detail.replace(/^/gm, "       ")}`}`;
+  return `${ok ? "ok  " : "FAIL"} ${name} (${Math.round(ms)} ms)${indented(detail)}`;
 }
 
 async function check(name: string, command: string, ...args: string[]): Promise<void> {
@@ -134,7 +139,7 @@ async function tests(path: string, print: (text: string) => void): Promise<Resul
         if (isFile && tooLong.aborted) text = `not at its end within ${fileS} s; begun last: ${begun}`;
         else if (isFile) text = `${text}\n${lastWords}`;
         if (event.type === "test:pass") result.passed++;
-        else result.failures.push(where);
+        else result.failures.push(where + indented(text.split("\n", REASON_LINES).join("\n")));
         print(line(where, event.type === "test:pass", details.duration_ms, text));
       }
     } else if (

@@ -119,11 +119,12 @@ describe("section 3: overlay networks", () => {
 --replicas 6 \\
 sixeyed/ubuntu-with-utils sleep infinity`,
     );
+    const tasks = () => walk.sh("manager1", "docker service ps --no-trunc ubuntu");
     await eventually("6/6", async () =>
       / 6\/6 /.test(await walk.sh("manager1", "docker service ls --filter name=ubuntu")),
-    );
+    ).catch(async (error) => assert.fail(`${error.message}\n${await tasks()}`));
     const nodes = rows(await walk.sh("manager1", "docker service ps ubuntu")).map((row) => row[3]);
-    assert.deepEqual([...new Set(nodes)].sort(), hosts);
+    assert.deepEqual([...new Set(nodes)].sort(), hosts, await tasks());
     for (const host of hosts) {
       const list = rows(await walk.sh(host, "docker network ls --filter driver=overlay")).map((one) => one[1]);
       assert.deepEqual(list.sort(), ["ingress", "overnet"]);
