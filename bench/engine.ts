@@ -119,6 +119,8 @@ async function requests(): Promise<void> {
     return ms + (await ask(host, "POST", `/exec/${Id}/start`, {})).ms;
   };
   row("by the API: exec true", "ms", ...(await both(TIMES, exec)), "≤ 0.5");
+  const crowd = (host: HostSpec) => timed(() => Promise.all(Array.from({ length: 30 }, () => exec(host))));
+  row("by the API: 30 execs at once in one container", "ms", ...(await both(3, crowd)));
   for (const host of [ours, theirs]) await docker(host, "rm", "-f", "target");
   const body = { Image: image, Cmd: sleeper };
   const steps: [string, (name: string) => [method: string, path: string, body?: object], string?][] = [

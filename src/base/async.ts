@@ -61,24 +61,51 @@ export class Slots {
   }
 }
 
-/** One mutex per key, forgotten when idle. */
-export class KeyedMutex {
-  #locks = new Map<string, { mutex: Mutex; users: number }>();
+interface Turns {
+  run<T>(job: () => Promise<T>): Promise<T>;
+}
+
+/** Turns of their own for each key, forgotten when idle. */
+class Keyed {
+  readonly #make: () => Turns;
+  readonly #keys = new Map<string, { turns: Turns; users: number }>();
+
+  constructor(make: () => Turns) {
+    this.#make = make;
+  }
 
   async run<T>(key: string, job: () => Promise<T> | T): Promise<T> {
-    const entry = this.#locks.get(key) ?? { mutex: new Mutex(), users: 0 };
-    this.#locks.set(key, entry);
+    const entry = this.#keys.get(key) ?? { turns: this.#make(), users: 0 };
+    this.#keys.set(key, entry);
     entry.users++;
     try {
-      return await entry.mutex.run(job);
+      return await entry.turns.run(async () => await job());
     } finally {
-      if (--entry.users === 0) this.#locks.delete(key);
+      if (--entry.users === 0) this.#keys.delete(key);
     }
+  }
+
+  protected users(key: string): number {
+    return this.#keys.get(key)?.users ?? 0;
+  }
+}
+
+/** One job at a time for each key. */
+export class KeyedMutex extends Keyed {
+  constructor() {
+    super(() => new Mutex());
   }
 
   /** Whether somebody waits for the one who holds this key. */
   isAwaited(key: string): boolean {
-    return (this.#locks.get(key)?.users ?? 0) > 1;
+    return this.users(key) > 1;
+  }
+}
+
+/** So many jobs at a time for each key. */
+export class KeyedSlots extends Keyed {
+  constructor(limit: number) {
+    super(() => new Slots(() => limit));
   }
 }
 

@@ -2,6 +2,7 @@
  * Commands that run in a container beside its first process. Each has FIFOs in a directory of its own, which outlives the
  * daemon: by it the next one finds what still runs (`leftovers.ts`).
  */
+import { KeyedSlots } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/remove-tree.ts";
 import { withQuickMoves } from "../../kernel/cgroup-moves.ts";
@@ -15,6 +16,13 @@ import { type Exits, exitStatus } from "./exits.ts";
 import { LeftExecs } from "./leftovers.ts";
 import { DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
+
+/**
+ * Commands of one container that begin at the same time. Its shim queues the ends of 32 children, runtimes and commands alike, and
+ * takes none out while the first belongs to a command that still begins. For each end that finds the queue full it stands still for
+ * a second, also for the one that this command waits for.
+ */
+const AT_ONCE = 4;
 
 export interface ExecsOptions {
   readonly containerd: Containerd;
@@ -33,6 +41,7 @@ export class Execs implements Disposable {
   readonly #routes: ExecRoutes;
   /** Our ends of what runs, or is not read to its end, by container. */
   readonly #open = new Map<Stdio, string>();
+  readonly #turns = new KeyedSlots(AT_ONCE);
 
   constructor(options: ExecsOptions) {
     this.#options = options;
@@ -44,7 +53,7 @@ export class Execs implements Disposable {
 
   /** @throws as containerd refuses it; where it says nothing, the command may run all the same and is read to its end. */
   start(id: string, spec: ExecSpec): Promise<StartedProcess> {
-    return withQuickMoves(() => this.#start(id, spec));
+    return this.#turns.run(id, () => withQuickMoves(() => this.#start(id, spec)));
   }
 
   async #start(id: string, spec: ExecSpec): Promise<StartedProcess> {

@@ -39,10 +39,11 @@ test("a command begins without containerd, in each life of its container", async
   }
 });
 
-test("thirty at once on one connection each get their own", async () => {
+// All of them let at the shim together would take minutes.
+test("two hundred at once on one connection each get their own", async () => {
   await using b = await bench();
   await b.runtime.start(b.spec("c", ["sleep", "100"]));
-  const ids = Array.from({ length: 30 }, (_, n) => `e${n}`);
+  const ids = Array.from({ length: 200 }, (_, n) => `e${n}`);
   assert.deepEqual(await Promise.all(ids.map(async (id) => output(await echo(b.runtime, id)))), ids.map(said));
   await eventually("cleared away", async () => !ids.some((id) => existsSync(`${b.dir}/run/io/c-exec/${id}`)));
 });
