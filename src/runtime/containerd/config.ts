@@ -83,6 +83,12 @@ export const shimEnvironment = (paths: OwnPaths, namespace: string): NodeJS.Proc
   NAMESPACE: namespace,
 });
 
+/**
+ * The share of its time in which containerd may collect garbage, and by that how often it looks for some: with its own 0.02 twenty
+ * times a second, also on a host that does nothing.
+ */
+const COLLECTING = 0.004;
+
 const quote = (text: string): string => JSON.stringify(text);
 
 /**
@@ -107,5 +113,6 @@ disabled_plugins = [${disabled.map(quote).join(", ")}]
 
 [plugins."io.containerd.gc.v1.scheduler"]
   startup_delay = "10s"
+  pause_threshold = ${COLLECTING}
 `;
 }

@@ -14,6 +14,8 @@ import type { Members } from "./members.ts";
 import { type EtcdMember, type MembershipStep, planMembership } from "./plan.ts";
 
 const TICK_MS = 1_000;
+/** A single manager has nobody to probe, and whoever joins it says so. */
+const ALONE_MS = 30_000;
 /** While something is under way. */
 const BUSY_MS = 100;
 /** Two probes in a row must fail before a manager counts as unreachable. */
@@ -137,7 +139,8 @@ export class MembershipKeeper {
       busy = (await this.#do(step)) || busy;
     }
     await this.#tell(list, reachable);
-    this.#loop.markIn(busy ? BUSY_MS : TICK_MS);
+    const isAlone = list.length === 1 && steps.length === 0;
+    this.#loop.markIn(busy ? BUSY_MS : isAlone ? ALONE_MS : TICK_MS);
   }
 
   /** True when there will be more to do soon. */
