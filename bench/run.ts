@@ -13,7 +13,7 @@ import { createInterface } from "node:readline";
 import { hasFeature } from "../src/kernel/feature.ts";
 import { type Figure, withFigures } from "./support/table.ts";
 
-const groups = ["engine", "everyday", "overlay", "encrypted", "tasks", "build", "images"];
+const groups = ["engine", "everyday", "crowded", "overlay", "encrypted", "tasks", "build", "images"];
 const root = join(import.meta.dirname, "..");
 const page = join(root, "docs", "benchmarks.md");
 const [only, ...words] = process.argv.slice(2);

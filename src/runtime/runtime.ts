@@ -25,7 +25,6 @@ import { mountReadOnly, mountSnapshot } from "./layer-mount.ts";
 import { layerSize } from "./layer-size.ts";
 import { findRuntimes, type OciRuntime, oneCgroupVersion } from "./oci.ts";
 import { onReadOnlyMount, unmountCrun } from "./read-only-crun.ts";
-import { layersOf } from "./rootfs.ts";
 import { ociResources } from "./spec/resources.ts";
 import { scopeAssignments, scopeProcessors } from "./spec/scope.ts";
 import { readStats } from "./stats.ts";
@@ -127,7 +126,7 @@ class ContainerdRuntime implements Runtime {
     this.#supervisor = supervisor;
     this.#cgroups = cgroupPlace(options);
     if (this.#cgroups.driver === "systemd") this.#oomLog = new OomLog();
-    const images = new ContainerdImages(containerd, log, options);
+    const images = new ContainerdImages(containerd, (id) => this.#stored.layersOf(id), log, options);
     this.images = images;
     this.layers = images.layers();
     this.#found = options.ociRuntimes ?? findRuntimes(options.defaultRuntime);
@@ -340,7 +339,7 @@ class ContainerdRuntime implements Runtime {
 
   /** Of a running container too, apart from what is mounted in it. */
   async withLayers<T>(id: string, fn: (path: string) => Promise<T>): Promise<T> {
-    const layers = layersOf(await this.#stored.mountsOf(id));
+    const layers = await this.#stored.layersOf(id);
     return await this.#mountedAt(`${id}.${++this.#views}`, (path) => mountReadOnly(layers, path), fn);
   }
 
@@ -371,11 +370,11 @@ class ContainerdRuntime implements Runtime {
   }
 
   async changes(id: string): Promise<FileChange[]> {
-    return await changesOf(layersOf(await this.#stored.mountsOf(id)));
+    return await changesOf(await this.#stored.layersOf(id));
   }
 
   async writableSize(id: string): Promise<number> {
-    const [upper] = layersOf(await this.#stored.mountsOf(id));
+    const [upper] = await this.#stored.layersOf(id);
     return upper === undefined ? 0 : layerSize(upper);
   }
 

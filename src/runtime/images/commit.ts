@@ -1,11 +1,10 @@
 /** `docker commit`: what a container wrote becomes a layer above those of its image. */
 import { notFound } from "../../base/errors.ts";
 import { hostPlatform } from "../../base/platform.ts";
-import { type Containerd, type Lease, SNAPSHOTTER, withLease } from "../containerd/client.ts";
-import { layersOf } from "../rootfs.ts";
-import type { CommitOptions } from "../types.ts";
+import { type Containerd, withLease } from "../containerd/client.ts";
+import type { CommitOptions, OpenLayer } from "../types.ts";
 import { keepImage } from "./assemble.ts";
-import { type Descriptor, readBytes, sha256 } from "./content.ts";
+import { readBytes, sha256 } from "./content.ts";
 import { archiveLayer } from "./difference.ts";
 import { parseConfig } from "./manifest.ts";
 import type { Records, StoredImage } from "./records.ts";
@@ -16,11 +15,11 @@ export async function commitContainer(
   containerd: Containerd,
   records: Records,
   base: StoredImage,
-  options: CommitOptions,
+  options: CommitOptions & Pick<OpenLayer, "upper" | "lower">,
   name: string | undefined,
 ): Promise<string> {
   return await withLease(containerd, async (lease) => {
-    const layer = await layerOf(containerd, options.containerId, lease);
+    const layer = await archiveLayer(containerd, options, lease);
     const layers = [...base.manifest.layers, ...(layer ? [layer] : [])];
     const diffIds = [...base.layers, ...(layer ? [layer.digest] : [])];
     await unpack(containerd, layers, lease, { diffIds });
@@ -53,14 +52,4 @@ export async function commitContainer(
     const parts = { config, configDigest: sha256(config), layers, diffIds };
     return await keepImage(containerd, records, parts, name === undefined ? [] : [name], lease);
   });
-}
-
-/** Undefined where the container wrote nothing. */
-async function layerOf(containerd: Containerd, containerId: string, lease: Lease): Promise<Descriptor | undefined> {
-  const { snapshots } = containerd;
-  const call = containerd.call({ lease });
-  const { mounts } = await snapshots.mounts({ snapshotter: SNAPSHOTTER, key: containerId }, call);
-  const [upper, ...lower] = layersOf(mounts);
-  if (upper === undefined) throw new Error(`container ${containerId} has no layer of its own`);
-  return await archiveLayer(containerd, { upper, lower }, lease);
 }

@@ -2,6 +2,7 @@
  * Images as containerd's image service keeps them. Each image has one record named by its id, which holds it
  * while it has no other name, and one per reference. All point at the same manifest.
  */
+import { systemClock } from "../../base/clock.ts";
 import { notFound } from "../../base/errors.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
 import { SNAPSHOTTER } from "../containerd/client.ts";
@@ -9,6 +10,7 @@ import { ifFound, isAlreadyExists } from "../containerd/errors.ts";
 import type { Image, ImageConfig } from "../types.ts";
 import { type Descriptor, readBytes } from "./content.ts";
 import { type ConfigDocument, chainIds, type Manifest, parseConfig, parseManifest } from "./manifest.ts";
+import { RecordMirror } from "./mirror.ts";
 
 const ID_LABEL = "skein.image.id";
 /** The index that a name stands for, where that has more than this image. */
@@ -33,6 +35,12 @@ export interface StoredImage extends Image {
   readonly manifest: Manifest;
 }
 
+interface ImageRecord {
+  readonly name: string;
+  readonly labels: Readonly<Record<string, string>>;
+  readonly target: Descriptor;
+}
+
 interface Listed {
   readonly target: Descriptor;
   readonly names: string[];
@@ -44,9 +52,16 @@ export class Records {
   readonly #containerd: Containerd;
   readonly #tops = new Map<string, string>();
   readonly #details = new Map<string, Promise<Details | undefined>>();
+  readonly #mirror = new RecordMirror(() => this.#readAll(), systemClock);
+  readonly #images = new WeakMap<readonly ImageRecord[], readonly StoredImage[]>();
 
   constructor(containerd: Containerd) {
     this.#containerd = containerd;
+  }
+
+  async #readAll(): Promise<ImageRecord[]> {
+    const { images } = await this.#containerd.images.list({}, this.#containerd.call());
+    return images.flatMap((image) => recordOf(image) ?? []);
   }
 
   /**
@@ -82,22 +97,24 @@ export class Records {
       labels: { [ID_LABEL]: id, ...labels },
       target: { mediaType: target.mediaType, digest: target.digest, size: BigInt(target.size) },
     };
-    try {
-      await images.create({ image }, call);
-    } catch (error) {
-      if (!isAlreadyExists(error)) throw error;
-      await images.update({ image, updateMask: { paths: ["target", "labels"] } }, call);
-    }
+    await this.#mirror.write(name, recordOf(image), async () => {
+      try {
+        await images.create({ image }, call);
+      } catch (error) {
+        if (!isAlreadyExists(error)) throw error;
+        await images.update({ image, updateMask: { paths: ["target", "labels"] } }, call);
+      }
+    });
   }
 
   /** The image that a record of this name points at. */
   async get(name: string): Promise<{ id: string; target: Descriptor; index?: string } | undefined> {
     const found = (await ifFound(this.#containerd.images.get({ name }, this.#containerd.call())))?.image;
-    const id = found?.labels[ID_LABEL];
-    if (!found?.target || !id) return undefined;
-    const { mediaType, digest, size } = found.target;
-    const index = found.labels[INDEX_LABEL];
-    return { id, target: { mediaType, digest, size: Number(size) }, ...(index !== undefined && { index }) };
+    const record = found && recordOf(found);
+    const id = record?.labels[ID_LABEL];
+    if (!record || !id) return undefined;
+    const index = record.labels[INDEX_LABEL];
+    return { id, target: record.target, ...(index !== undefined && { index }) };
   }
 
   /** Name of the snapshot that is the image's whole root file system; empty for an image without layers. */
@@ -114,18 +131,25 @@ export class Records {
 
   async forget(name: string, sync = false): Promise<void> {
     this.#tops.delete(name);
-    await ifFound(this.#containerd.images.delete({ name, sync }, this.#containerd.call()));
+    const { images } = this.#containerd;
+    await this.#mirror.write(name, undefined, () => ifFound(images.delete({ name, sync }, this.#containerd.call())));
   }
 
-  /** All images, newest first. Records whose content is gone are left out. */
-  async list(): Promise<StoredImage[]> {
-    const { images } = await this.#containerd.images.list({}, this.#containerd.call());
+  /** All images, newest first; the same array while none changes. Records whose content is gone are left out. */
+  async list(): Promise<readonly StoredImage[]> {
+    // A containerd that is not ours has other writers.
+    const records = await (this.#containerd.files ? this.#mirror.all() : this.#readAll());
+    const images = this.#images.get(records) ?? (await this.#imagesOf(records));
+    this.#images.set(records, images);
+    return images;
+  }
+
+  async #imagesOf(records: readonly ImageRecord[]): Promise<StoredImage[]> {
     const byId = new Map<string, Listed>();
-    for (const { name, labels, target } of images) {
+    for (const { name, labels, target } of records.toSorted(byName)) {
       const id = labels[ID_LABEL];
-      if (!id || !target) continue;
-      const { mediaType, digest, size } = target;
-      const entry = byId.get(id) ?? { target: { mediaType, digest, size: Number(size) }, names: [], indexes: {} };
+      if (!id) continue;
+      const entry = byId.get(id) ?? { target, names: [], indexes: {} };
       if (name !== id) entry.names.push(name);
       const index = labels[INDEX_LABEL];
       if (index !== undefined) entry.indexes[name] = index;
@@ -175,6 +199,17 @@ export class Records {
     const layerSizes = await Promise.all(sizes);
     return { manifest, document, size: layerSizes.reduce((sum, one) => sum + one, 0), layerSizes };
   }
+}
+
+/** As containerd lists them. */
+const byName = (a: ImageRecord, b: ImageRecord): number => (a.name < b.name ? -1 : 1);
+
+function recordOf(
+  image: Omit<ImageRecord, "target"> & { readonly target?: (Omit<Descriptor, "size"> & { size: bigint }) | undefined },
+): ImageRecord | undefined {
+  if (!image.target) return undefined;
+  const { mediaType, digest, size } = image.target;
+  return { name: image.name, labels: image.labels, target: { mediaType, digest, size: Number(size) } };
 }
 
 function describe(

@@ -61,8 +61,16 @@ export class ContainerdImages implements ImageStore {
   readonly #transfers: Transfers;
   readonly #downloads = new Slots(() => this.#transfers.downloads);
   readonly #uploads = new Slots(() => this.#transfers.uploads);
+  readonly #layersOf: (containerId: string) => Promise<string[]>;
 
-  constructor(containerd: Containerd, log: Logger, options: Pick<RuntimeOptions, "registries" | "transfers">) {
+  /** `layersOf`: the directories of a container, its own first. */
+  constructor(
+    containerd: Containerd,
+    layersOf: (containerId: string) => Promise<string[]>,
+    log: Logger,
+    options: Pick<RuntimeOptions, "registries" | "transfers">,
+  ) {
+    this.#layersOf = layersOf;
     this.#rules = options.registries ?? noRules;
     this.#transfers = options.transfers ?? asDocker;
     this.#containerd = containerd;
@@ -80,7 +88,7 @@ export class ContainerdImages implements ImageStore {
   }
 
   async list(): Promise<Image[]> {
-    return await this.#records.list();
+    return [...(await this.#records.list())];
   }
 
   async find(nameOrId: string, platform?: Platform): Promise<Image | undefined> {
@@ -93,7 +101,7 @@ export class ContainerdImages implements ImageStore {
   }
 
   members(): (image: Image) => Promise<IndexMember[]> {
-    let all: Promise<StoredImage[]> | undefined;
+    let all: Promise<readonly StoredImage[]> | undefined;
     return async (image) => await othersOf(this.#containerd, image, () => (all ??= this.#records.list()));
   }
 
@@ -102,7 +110,9 @@ export class ContainerdImages implements ImageStore {
     return (nameOrId) => find(nameOrId)?.image;
   }
 
-  async #resolve(nameOrId: string): Promise<{ image: StoredImage; name?: string; all: StoredImage[] } | undefined> {
+  async #resolve(
+    nameOrId: string,
+  ): Promise<{ image: StoredImage; name?: string; all: readonly StoredImage[] } | undefined> {
     const all = await this.#records.list();
     const found = finderOf(all)(nameOrId);
     return found && { ...found, all };
@@ -249,7 +259,9 @@ export class ContainerdImages implements ImageStore {
   async commit(options: CommitOptions): Promise<string> {
     const name = options.reference === undefined ? undefined : normalise(options.reference);
     const { image } = await this.#must(options.imageId);
-    const id = await commitContainer(this.#containerd, this.#records, image, options, name);
+    const [upper, ...lower] = await this.#layersOf(options.containerId);
+    if (upper === undefined) throw new Error(`container ${options.containerId} has no layer of its own`);
+    const id = await commitContainer(this.#containerd, this.#records, image, { ...options, upper, lower }, name);
     this.#log.info("container committed", { container: options.containerId, id });
     return id;
   }

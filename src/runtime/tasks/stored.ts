@@ -118,6 +118,11 @@ export class StoredContainers {
     return await this.#findMounts(id);
   }
 
+  /** The directories of its root file system, its own first. */
+  async layersOf(id: string): Promise<string[]> {
+    return layersOf(await this.mountsOf(id));
+  }
+
   async #findMounts(id: string): Promise<SnapshotMount[]> {
     const known = this.#mounts.get(id);
     if (known) return known;
@@ -131,7 +136,7 @@ export class StoredContainers {
 
   /** Numbers of "user[:group]" by the container's own account files; `groups` are additional ones. */
   async userOf(id: string, user: string, groups: readonly string[] = []): Promise<OciUser> {
-    const layers = layersOf(await this.mountsOf(id));
+    const layers = await this.layersOf(id);
     const { uid, gid, additionalGids } = resolveUser(user, groups, {
       passwd: readInLayers(layers, "/etc/passwd") ?? "",
       group: readInLayers(layers, "/etc/group") ?? "",

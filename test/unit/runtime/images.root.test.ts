@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
-import { mkdtempSync, rmdirSync, statfsSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmdirSync, statfsSync } from "node:fs";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
@@ -10,6 +10,7 @@ import { PassThrough, Readable } from "node:stream";
 import { after, before, describe, test } from "node:test";
 import { gunzipSync, gzipSync, zstdCompressSync } from "node:zlib";
 import { type Pack, pack } from "tar-stream";
+import { orAbort } from "../../../src/base/async.ts";
 import { sleep, systemClock } from "../../../src/base/clock.ts";
 import type { Progress } from "../../../src/runtime/types.ts";
 import { type Bench, bench, busyboxTar, output } from "./support.ts";
@@ -91,6 +92,27 @@ describe("images", () => {
     assert.deepEqual(gone.slice(0, 2), [{ Untagged: "tmp:1" }, { Deleted: id }]);
     assert.equal(gone.length, 3);
     assert.equal(await images.find(id), undefined);
+  });
+
+  test("a container is committed in the moment after it was created, while its layer is still being made", async () => {
+    await b.runtime.create(b.spec("fresh", ["true"]));
+    const options = { containerId: "fresh", imageId: b.image, config: {}, createdBy: "true", now: new Date() };
+    const id = await b.runtime.images.commit(options);
+    await b.runtime.remove("fresh");
+    assert.match(await cat(id, "/etc/passwd"), /^root/);
+    await b.runtime.images.remove(id, { inUse: () => undefined });
+  });
+
+  test("images are found without a question to containerd", async () => {
+    await b.runtime.images.tag("box", "other");
+    await names();
+    const containerd = Number.parseInt(readFileSync(`${b.dir}/run/containerd/containerd.pid`, "utf8"), 10);
+    assert.ok(containerd > 1);
+    process.kill(containerd, "SIGSTOP");
+    const found = orAbort(b.runtime.images.find("other"), AbortSignal.timeout(10_000));
+    assert.equal((await found.finally(() => process.kill(containerd, "SIGCONT")))?.id, b.image);
+    await b.runtime.images.remove("other", { inUse: () => undefined });
+    assert.equal(await b.runtime.images.find("other"), undefined);
   });
 
   test("the same files are imported for one platform after the other", async () => {

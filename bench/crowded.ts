@@ -1,0 +1,60 @@
+/**
+ * Everyday requests on a host that has been in use for long, beside the real Docker Engine of this machine with as much on it. By
+ * the API: the command line's own start would hide what grows. Root. `bin/node bench/crowded.ts`.
+ */
+import { inParallel } from "../src/base/async.ts";
+import type { HostSpec } from "../src/lab/spec.ts";
+import { TestLab } from "../test/support/lab.ts";
+import { ask } from "./support/api.ts";
+import { inTurns, row } from "./support/rows.ts";
+
+const TIMES = 15;
+/** Of images, containers that do not run, and volumes. */
+const MANY = 500;
+const RUNNING = 30;
+
+type Call = readonly [method: string, path: string, body?: object];
+
+const sleeper = { Image: "alpine", Cmd: ["sleep", "100000"] };
+const create = (name: string, body: object = sleeper): Call => ["POST", `/containers/create?name=${name}`, body];
+const start = (name: string): Call => ["POST", `/containers/${name}/start`];
+const volume = (Name: string): Call => ["POST", "/volumes/create", { Name }];
+
+const steps: Record<string, (name: string) => Call> = {
+  create,
+  start,
+  inspect: (name) => ["GET", `/containers/${name}/json`],
+  ps: () => ["GET", "/containers/json"],
+  "ps -a": () => ["GET", "/containers/json?all=1"],
+  stop: (name) => ["POST", `/containers/${name}/stop?t=0`],
+  rm: (name) => ["DELETE", `/containers/${name}`],
+  images: () => ["GET", "/images/json"],
+  "image inspect": () => ["GET", "/images/alpine/json"],
+  history: () => ["GET", "/images/alpine/history"],
+  tag: (name) => ["POST", `/images/alpine/tag?repo=${name}`],
+  "rmi of a tag": (name) => ["DELETE", `/images/${name}`],
+  "volume create": volume,
+  "volume ls": () => ["GET", "/volumes"],
+  "volume rm": (name) => ["DELETE", `/volumes/${name}`],
+  "network ls": () => ["GET", "/networks"],
+  info: () => ["GET", "/info"],
+  "system df": () => ["GET", "/system/df"],
+};
+
+async function fill(host: HostSpec): Promise<void> {
+  const numbers = Array.from({ length: MANY }, (_, n) => n);
+  await inParallel(numbers, 4, async (n) => {
+    await ask(host, ...create(`old${n}`));
+    await ask(host, "POST", `/commit?container=old${n}&repo=image${n}`, { Labels: { n: String(n) } });
+    await ask(host, ...volume(`old${n}`));
+    if (n < RUNNING) await ask(host, ...start(`old${n}`));
+  });
+}
+
+await using lab = await TestLab.up("crowded", "10.74.4.0/24", { names: ["skein", "docker"], dockerd: ["docker"] });
+const [ours, theirs] = [lab.host("skein"), lab.host("docker")];
+for (const host of [ours, theirs]) await fill(host);
+for (const [name, call] of Object.entries(steps)) {
+  const once = (host: HostSpec) => async (turn: number) => (await ask(host, ...call(`new${turn}`))).ms;
+  row(name, "ms", ...(await inTurns(TIMES, once(ours), once(theirs))));
+}

@@ -1,0 +1,61 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as turn } from "node:timers/promises";
+import { deferred } from "../../../src/base/async.ts";
+import { VirtualClock } from "../../../src/base/clock.ts";
+import { RecordMirror } from "../../../src/runtime/images/mirror.ts";
+
+function mirrored(...first: string[]) {
+  const there = { names: new Set(first), reads: 0, answer: Promise.resolve() };
+  const clock = new VirtualClock();
+  const mirror = new RecordMirror(async () => {
+    there.reads++;
+    const records = [...there.names].map((name) => ({ name }));
+    await there.answer;
+    return records;
+  }, clock);
+  const names = async () => (await mirror.all()).map(({ name }) => name).sort();
+  const add = (name: string) => mirror.write(name, { name }, async () => there.names.add(name));
+  return { there, clock, mirror, names, add };
+}
+
+test("what is written is in the copy at once, which is read only once", async () => {
+  const { there, mirror, names, add } = mirrored("a", "b");
+  assert.equal(await mirror.all(), await mirror.all());
+  await Promise.all([add("c"), add("b"), mirror.write("a", undefined, async () => there.names.delete("a"))]);
+  assert.deepEqual(await names(), ["b", "c"]);
+  assert.equal(there.reads, 1);
+});
+
+test("a reading that a write has overtaken is not kept", async () => {
+  const { there, names, add } = mirrored("a");
+  const late = deferred<void>();
+  there.answer = late.promise;
+  const first = names();
+  await add("b");
+  late.resolve();
+  assert.deepEqual(await first, ["a"]);
+  assert.deepEqual(await names(), ["a", "b"]);
+});
+
+test("a write whose answer was lost is looked up", async () => {
+  const { there, mirror, names } = mirrored("a");
+  await names();
+  const lost = async () => {
+    there.names.add("b");
+    throw new Error("no answer");
+  };
+  await assert.rejects(mirror.write("b", { name: "b" }, lost), /no answer/);
+  assert.deepEqual(await names(), ["a", "b"]);
+});
+
+test("what somebody else has removed goes within half a minute, and nobody waits for that", async () => {
+  const { there, clock, names } = mirrored("a", "b");
+  await names();
+  there.names.delete("a");
+  clock.advance(30_001);
+  assert.deepEqual(await names(), ["a", "b"]);
+  await turn();
+  assert.deepEqual(await names(), ["b"]);
+  assert.equal(there.reads, 2);
+});
