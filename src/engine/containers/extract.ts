@@ -92,12 +92,12 @@ class Extraction implements Disposable {
   }
 
   async add({ header, stream }: TarEntry): Promise<void> {
-    const path = this.#inside(header.name, `invalid tar header: ${shownAs(raw(header.name))} is outside`);
+    const path = this.#inside(header.name, () => `invalid tar header: ${shownAs(raw(header.name))} is outside`);
     try {
       if (path === ".") return;
       const entry = this.#entry(path);
-      this.#makeRoom(entry, path, header);
-      await this.#make(entry, path, header, stream);
+      if (header.type === "file" || header.type === "contiguous-file") await this.#file(entry, path, header, stream);
+      else await this.#make(entry, path, header);
     } catch (error) {
       const code = errnoOf(error);
       if (error instanceof SkeinError || code === undefined) throw error;
@@ -119,9 +119,9 @@ class Extraction implements Disposable {
   }
 
   /** A name of the archive, relative to the directory that it is unpacked in. */
-  #inside(name: Buffer, words: string): Raw {
+  #inside(name: Buffer, words: () => string): Raw {
     const clean = posix.normalize(raw(name));
-    if (clean === ".." || clean.startsWith("../")) throw invalid(`${words} of ${shownAs(this.#dir)}`);
+    if (clean === ".." || clean.startsWith("../")) throw invalid(`${words()} of ${shownAs(this.#dir)}`);
     return clean.replace(/^\/+/, "").replace(/\/$/, "") || ".";
   }
 
@@ -161,7 +161,36 @@ class Extraction implements Disposable {
     }
   }
 
-  async #make(entry: Buffer, path: Raw, header: TarHeader, stream: TarEntry["stream"]): Promise<void> {
+  async #file(entry: Buffer, path: Raw, header: TarHeader, stream: TarEntry["stream"]): Promise<void> {
+    const { uid, gid } = this.#options.owner ?? header;
+    const fd = this.#create(entry, path, header);
+    try {
+      await writeFile(fd, header, stream);
+      // In this order: a change of the owner clears set-uid bits and capabilities.
+      fchownSync(fd, uid, gid);
+      fchmodSync(fd, header.mode & 0o7777);
+      setAttributes(fd, header);
+      futimesSync(fd, timeOf(header), timeOf(header));
+    } finally {
+      closeSync(fd);
+    }
+  }
+
+  /** Mostly nothing is in the way, and to look first would ask each layer of the image twice. */
+  #create(entry: Buffer, path: Raw, header: TarHeader): number {
+    const create = () => openSync(entry, O_CREAT | O_EXCL | O_WRONLY | O_NOFOLLOW, 0o600);
+    try {
+      return create();
+    } catch (error) {
+      if (errnoOf(error) !== "EEXIST") throw error;
+      this.#makeRoom(entry, path, header);
+      return create();
+    }
+  }
+
+  /** Anything but a file. */
+  async #make(entry: Buffer, path: Raw, header: TarHeader): Promise<void> {
+    this.#makeRoom(entry, path, header);
     const { uid, gid } = this.#options.owner ?? header;
     const mode = header.mode & 0o7777;
     const at = timeOf(header);
@@ -179,27 +208,12 @@ class Extraction implements Disposable {
         this.#dirs.push({ path, header });
         return;
       }
-      case "file":
-      case "contiguous-file": {
-        const fd = openSync(entry, O_CREAT | O_EXCL | O_WRONLY | O_NOFOLLOW, 0o600);
-        try {
-          await writeFile(fd, header, stream);
-          // In this order: a change of the owner clears set-uid bits and capabilities.
-          fchownSync(fd, uid, gid);
-          fchmodSync(fd, mode);
-          setAttributes(fd, header);
-          futimesSync(fd, at, at);
-        } finally {
-          closeSync(fd);
-        }
-        return;
-      }
       case "symlink":
         symlinkSync(header.linkname, entry);
         break;
       case "link": {
         const names = `${shownAs(raw(header.name))} -> ${shownAs(raw(header.linkname))}`;
-        const target = this.#inside(header.linkname, `invalid hardlink ${names}: outside`);
+        const target = this.#inside(header.linkname, () => `invalid hardlink ${names}: outside`);
         using from = openInRoot(this.#root, bytes(posix.join(this.#dir, posix.dirname(target))));
         linkSync(from.entryOf(bytes(posix.basename(target))), entry);
         return;

@@ -67,6 +67,11 @@ export function number(field: Buffer, what: string): number {
     if (!Number.isSafeInteger(value)) throw invalid(`invalid tar header: ${what} is out of range`);
     return value;
   }
+  // As nearly all are: digits, and a NUL.
+  let value = 0;
+  let at = 0;
+  for (; ((field[at] ?? 0) & 0xf8) === 0x30; at++) value = value * 8 + ((field[at] ?? 0) & 7);
+  if (!field[at]) return value;
   const digits = text(field).toString("latin1").trim();
   if (!/^[0-7]*$/.test(digits)) throw invalid(`invalid tar header: ${what} is no number`);
   return digits === "" ? 0 : Number.parseInt(digits, 8);
