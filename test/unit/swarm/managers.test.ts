@@ -208,7 +208,7 @@ test("who leads is what the local store says; silence is no leader", async () =>
   answer = undefined;
   await clock.advanceAsync(1_000);
   assert.equal(watch.leading, false);
-  assert.ok(watch.leaderlessMs >= 800 && watch.leaderlessMs <= 1_000, String(watch.leaderlessMs));
+  assert.ok(watch.leaderlessMs >= 700 && watch.leaderlessMs <= 1_000, String(watch.leaderlessMs));
   answer = create(StatusResponseSchema, { leader: 9n, raftTerm: 3n, header: { memberId: 1n } });
   await clock.advanceAsync(200);
   assert.equal(watch.leading, false);

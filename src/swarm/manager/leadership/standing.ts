@@ -16,7 +16,9 @@ export interface Standing {
   readonly learner: boolean;
 }
 
-const POLL_MS = 150;
+/** While nobody leads; while somebody does, which is nearly always, and each question is 2 ms of an idle manager's time. */
+const LEADERLESS_POLL_MS = 100;
+const POLL_MS = 300;
 const ALONE_POLL_MS = 1_000;
 
 export interface StandingOptions {
@@ -69,7 +71,8 @@ export class StandingWatch {
         this.#set({ ...this.#current, leader: 0n });
       }
       const calm = alone() && this.leading;
-      await sleep(clock, calm ? ALONE_POLL_MS : POLL_MS, signal).catch(() => {});
+      const pause = calm ? ALONE_POLL_MS : this.#current.leader === 0n ? LEADERLESS_POLL_MS : POLL_MS;
+      await sleep(clock, pause, signal).catch(() => {});
     }
   }
 
