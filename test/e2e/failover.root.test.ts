@@ -4,6 +4,7 @@
  * is Down, 15.9 s until the replacement runs.
  */
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { after, before, type TestContext, test } from "node:test";
 import { sleep, systemClock } from "../../src/base/clock.ts";
@@ -229,6 +230,7 @@ test("an engine freezes, and thaws", async (t) => {
   const began = Date.now();
   signal(daemon, "SIGCONT");
   await nothingTwice(t, began);
+  assert.match(readFileSync(lab.host("worker-1").logFile, "utf8"), /this daemon stood still.* lateMs=\d{4}/);
 });
 
 test("a short freeze restarts nothing", async () => {

@@ -87,7 +87,7 @@ export async function runSession(options: SessionOptions): Promise<never> {
     };
     const parts = [
       read(),
-      heartbeats(dispatcher, id, clock, signal),
+      heartbeats(dispatcher, id, options, signal),
       watchAssignments(dispatcher, id, worker, log, signal),
       serveLogSubscriptions({ broker: connection.client(LogBroker), worker, nodeId, log, signal }),
       answerManagers({ hosts: connection.client(Hosts), answer: options.answer, log, signal }),
@@ -103,12 +103,16 @@ export async function runSession(options: SessionOptions): Promise<never> {
 async function heartbeats(
   dispatcher: GrpcClient<typeof Dispatcher>,
   sessionId: string,
-  clock: Clock,
+  { clock, log }: Pick<SessionOptions, "clock" | "log">,
   signal: AbortSignal,
 ): Promise<never> {
   for (;;) {
     const { period } = await dispatcher.heartbeat({ sessionId }, { signal, timeoutMs: ANSWER_MS });
-    await sleep(clock, period ? durationMs(period) : ANSWER_MS, signal);
+    const pause = period ? durationMs(period) : ANSWER_MS;
+    const due = clock.steady() + pause;
+    await sleep(clock, pause, signal);
+    const lateMs = Math.round(clock.steady() - due);
+    if (lateMs > pause / 2) log.warn("this daemon stood still: managers may take its node for lost", { lateMs });
   }
 }
 

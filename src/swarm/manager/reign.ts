@@ -22,7 +22,7 @@ import { ExternalAuthorities } from "./authorities.ts";
 import { CaServer } from "./ca-server.ts";
 import { createControl } from "./control/control.ts";
 import { Dispatcher } from "./dispatcher/dispatcher.ts";
-import { refusesConnections } from "./dispatcher/refusal.ts";
+import { knock } from "./dispatcher/knock.ts";
 import { KeyManager } from "./keys.ts";
 import { noLeaderNow } from "./leadership/errors.ts";
 import type { FreshKeys } from "./leadership/fresh-key.ts";
@@ -91,7 +91,7 @@ export function startReign(options: ReignOptions): Reign {
     managerId: nodeId,
     managerHost: splitAddress(addr).host,
     isSilent: options.isSilent,
-    isRestarting: refusesConnections,
+    knock,
   });
   const broker = new LogBroker(store, authority);
   const switchboard = new Switchboard(authority, clock);

@@ -18,7 +18,7 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments.ts";
 import { ToldBalancers } from "../../../src/swarm/manager/dispatcher/balancers.ts";
 import { Heartbeats } from "../../../src/swarm/manager/dispatcher/liveness.ts";
-import { refusesConnections } from "../../../src/swarm/manager/dispatcher/refusal.ts";
+import { knock } from "../../../src/swarm/manager/dispatcher/knock.ts";
 import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys.ts";
 import { LogBroker } from "../../../src/swarm/manager/log-broker.ts";
 import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
@@ -178,7 +178,7 @@ test("liveness: a host that says that only its engine is away has fifteen second
     () => 1000,
     (node) => lost.push(`${clock.now()} ${node}`),
     () => true,
-    async () => refuses,
+    async () => (refuses ? "refused" : "nothing"),
   );
   const first = liveness.register("a");
   await clock.advanceAsync(10_000);
@@ -203,15 +203,32 @@ test("liveness: a host that says that only its engine is away has fifteen second
   assert.equal(lost.length, 1, "its host went, too");
 });
 
-test("a port that nobody listens on tells that the host is there; one that is listened on does not", async () => {
+test("liveness: an engine that stands still while its host answers has three periods and a half", async () => {
+  const clock = new VirtualClock();
+  const lost: string[] = [];
+  const liveness = new Heartbeats(
+    clock,
+    () => 1000,
+    (node) => lost.push(`${clock.now()} ${node}`),
+    () => true,
+    async () => "accepted",
+  );
+  const { id } = liveness.register("a");
+  await clock.advanceAsync(3_499);
+  liveness.beat("a", id);
+  await clock.advanceAsync(5_000);
+  assert.deepEqual(lost, ["6999 a"]);
+});
+
+test("a host's kernel tells whether its engine still listens", async () => {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const address = server.address();
   const port = typeof address === "object" && address ? address.port : 0;
-  assert.equal(await refusesConnections("127.0.0.1", port), false);
+  assert.equal(await knock("127.0.0.1", port), "accepted");
   server.close();
   await once(server, "close");
-  assert.equal(await refusesConnections("127.0.0.1", port), true);
+  assert.equal(await knock("127.0.0.1", port), "refused");
 });
 
 test("liveness: three silent periods, six after a manager's start, three registrations in eight seconds", () => {

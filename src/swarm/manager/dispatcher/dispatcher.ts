@@ -30,6 +30,7 @@ import { durationMs, HEARTBEAT_PERIOD_MS } from "../defaults.ts";
 import { wireguardHosts } from "../wireguard.ts";
 import { AssignmentSet } from "./assignments.ts";
 import { Feeds } from "./feeds.ts";
+import type { KnockAnswer } from "./knock.ts";
 import { Heartbeats, type AgentSession } from "./liveness.ts";
 import { bounded, isKnown, StatusWriter } from "./status.ts";
 
@@ -52,8 +53,8 @@ export interface DispatcherOptions {
   readonly authority: Authority;
   /** Gossip's opinion of a host: undefined where it has none. */
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
-  /** Whether a host lives while its engine is away. */
-  readonly isRestarting?: ((host: string) => Promise<boolean>) | undefined;
+  /** Asks the kernel of a host whose engine is silent. */
+  readonly knock?: ((host: string) => Promise<KnockAnswer>) | undefined;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -76,7 +77,7 @@ export class Dispatcher {
   #wireguard: WireguardHosts | undefined;
 
   constructor(options: DispatcherOptions) {
-    const { store, clusterId, managerId, managerHost, authority, isSilent, isRestarting, clock, log } = options;
+    const { store, clusterId, managerId, managerHost, authority, isSilent, knock, clock, log } = options;
     this.#store = store;
     this.#clusterId = clusterId;
     this.#managerId = managerId;
@@ -96,10 +97,10 @@ export class Dispatcher {
         const addr = addrOf(nodeId);
         return addr ? isSilent?.(addr) : undefined;
       },
-      isRestarting &&
+      knock &&
         (async (nodeId) => {
           const addr = addrOf(nodeId);
-          return addr !== undefined && addr !== "" && isRestarting(addr);
+          return addr ? await knock(addr) : "nothing";
         }),
     );
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));

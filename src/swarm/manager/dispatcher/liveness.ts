@@ -1,16 +1,20 @@
 /**
  * Which nodes have a session, and since when they were silent. A node that does not beat for three periods is lost.
  * Gossip gives a second opinion where it has one: two signals are enough after two periods; while gossip hears the
- * node, it has as long as with Docker. As long has one whose host says that only the engine is away (`refusal.ts`).
+ * node, it has as long as with Docker. As long has one whose host says that only the engine is away (`knock.ts`), and
+ * a little longer than two periods one whose engine stands still.
  */
 import type { Clock } from "../../../base/clock.ts";
 import { GrpcError, status } from "../../../base/grpc.ts";
 import { swarmId } from "../../../base/id.ts";
 import { ToldBalancers } from "./balancers.ts";
+import type { KnockAnswer } from "./knock.ts";
 
 /** Periods of silence. */
 const GRACE = 3;
 const GRACE_SUSPECTED = 2;
+/** More for an engine that stands still, as one does on a busy host. One that is frozen is to be replaced within five seconds. */
+const GRACE_STILL = 1.5;
 /** Nodes may need longer to find us after this manager started. */
 const GRACE_UNKNOWN = 6;
 /** Docker's period times three: shorter periods do not make a busy host that gossip hears a lost one. */
@@ -34,24 +38,24 @@ export class Heartbeats {
   readonly #periodMs: () => number;
   readonly #onLost: (nodeId: string, message: string) => void;
   readonly #isSilent: (nodeId: string) => boolean | undefined;
-  readonly #isRestarting: ((nodeId: string) => Promise<boolean>) | undefined;
+  readonly #knock: ((nodeId: string) => Promise<KnockAnswer>) | undefined;
   readonly #sessions = new Map<string, AgentSession>();
   readonly #timers = new Map<string, () => void>();
   readonly #registrations = new Map<string, number[]>();
 
-  /** `isSilent`: gossip's opinion of a node; undefined where it has none. `isRestarting`: its host lives without an engine. */
+  /** `isSilent`: gossip's opinion of a node; undefined where it has none. `knock`: asks its host's kernel. */
   constructor(
     clock: Clock,
     periodMs: () => number,
     onLost: (nodeId: string, message: string) => void,
     isSilent: (nodeId: string) => boolean | undefined = () => undefined,
-    isRestarting?: (nodeId: string) => Promise<boolean>,
+    knock?: (nodeId: string) => Promise<KnockAnswer>,
   ) {
     this.#clock = clock;
     this.#periodMs = periodMs;
     this.#onLost = onLost;
     this.#isSilent = isSilent;
-    this.#isRestarting = isRestarting;
+    this.#knock = knock;
   }
 
   /** The node was known before this manager started: give it time to find us. */
@@ -118,6 +122,11 @@ export class Heartbeats {
     const grace = periods === GRACE ? period * periods : Math.max(period * periods, LEAST_GRACE_MS);
     const graceSuspected = period * (periods - GRACE + GRACE_SUSPECTED);
     const graceHeard = Math.max(grace, LEAST_GRACE_MS);
+    const graceAfter: Record<KnockAnswer, number> = {
+      refused: graceHeard,
+      accepted: Math.min(graceSuspected + period * GRACE_STILL, graceHeard),
+      nothing: 0,
+    };
     const lose = () => {
       this.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not registered"));
       this.#onLost(nodeId, message);
@@ -131,11 +140,12 @@ export class Heartbeats {
         const silent = this.#isSilent(nodeId);
         const limit = silent === true ? graceSuspected : silent === false ? graceHeard : grace;
         if (now - since < limit) return look(Math.min(since + limit - now, period / 4));
-        if (!this.#isRestarting || now - since >= graceHeard) return lose();
-        void this.#isRestarting(nodeId).then((restarting) => {
+        if (!this.#knock || now - since >= graceHeard) return lose();
+        void this.#knock(nodeId).then((answer) => {
           // It may have been heard, or forgotten, meanwhile.
           if (this.#timers.get(nodeId) !== cancel) return;
-          if (restarting) look(Math.min(since + graceHeard - this.#clock.steady(), period));
+          const left = since + graceAfter[answer] - this.#clock.steady();
+          if (left > 0) look(Math.min(left, period));
           else lose();
         });
       });
