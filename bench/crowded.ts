@@ -58,3 +58,9 @@ for (const [name, call] of Object.entries(steps)) {
   const once = (host: HostSpec) => async (turn: number) => (await ask(host, ...call(`new${turn}`))).ms;
   row(name, "ms", ...(await inTurns(TIMES, once(ours), once(theirs))));
 }
+for (const kind of ["containers", "images", "volumes"]) {
+  const filters = kind === "images" ? '?filters={"dangling":["false"]}' : "";
+  // Since 1.42 named volumes stay.
+  const once = (host: HostSpec) => async () => (await ask(host, "POST", `/v1.41/${kind}/prune${filters}`)).ms;
+  row(`prune of all ${kind} that are not in use`, "ms", ...(await inTurns(1, once(ours), once(theirs))));
+}

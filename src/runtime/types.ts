@@ -140,6 +140,15 @@ export interface BlobSink {
   putManifest(manifest: Layer["blob"], bytes: Buffer, last: boolean): Promise<void>;
 }
 
+export type RemovedPart = { Untagged: string } | { Deleted: string };
+
+export interface PrunedImage {
+  readonly image: Image;
+  readonly parts: readonly RemovedPart[];
+  /** Of the layers that no other image has. */
+  readonly bytes: number;
+}
+
 export interface ImageStore {
   list(): Promise<Image[]>;
   /**
@@ -175,7 +184,9 @@ export interface ImageStore {
   remove(
     nameOrId: string,
     options: { force?: boolean; inUse: (imageId: string) => string | undefined },
-  ): Promise<({ Untagged: string } | { Deleted: string })[]>;
+  ): Promise<RemovedPart[]>;
+  /** Removes these images with all their names. Each is asked about when its turn has come. */
+  prune(isUnwanted: (image: Image) => boolean): Promise<PrunedImage[]>;
   /** `patient` (default): a registry that is away for seconds is asked again. */
   pull(
     reference: string,

@@ -47,21 +47,3 @@ export function sharedSizes(images: readonly Image[]): { shared: Map<string, num
     sum(chain.flatMap((id) => layers.get(id) ?? []).filter(({ users }) => users > 1));
   return { shared: new Map(chains.map(({ id, chain }) => [id, sharedBy(chain)])), total: sum([...layers.values()]) };
 }
-
-/** How many images have each layer; a layer is one only on the same layers. */
-export function layerUsers(images: readonly Image[]): Map<string, number> {
-  const users = new Map<string, number>();
-  for (const { layers } of images) for (const id of chainIds(layers)) users.set(id, (users.get(id) ?? 0) + 1);
-  return users;
-}
-
-/** Takes an image out of that count. Gives the bytes that went with it: those that no other has. */
-export function reclaimed({ layers, layerSizes }: Image, users: Map<string, number>): number {
-  let bytes = 0;
-  for (const [index, id] of chainIds(layers).entries()) {
-    const left = (users.get(id) ?? 1) - 1;
-    users.set(id, left);
-    if (left === 0) bytes += layerSizes?.[index] ?? 0;
-  }
-  return bytes;
-}

@@ -1,8 +1,8 @@
 /** `docker images` and its kin, over the runtime's image store. */
-import { invalid, messageOf, notFound } from "../../base/errors.ts";
+import { invalid, notFound } from "../../base/errors.ts";
 import { linearPattern } from "../../base/pattern.ts";
 import { type Platform, parsePlatform } from "../../base/platform.ts";
-import type { Image, Progress } from "../../runtime/types.ts";
+import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { flag, knownFilters, labels, withoutLabels } from "../filters.ts";
@@ -10,7 +10,7 @@ import { parseRfc3339, parseTimestamp } from "../time.ts";
 import type { Filters, Images, Json } from "../types.ts";
 import { applyChanges } from "./changes.ts";
 import { commit } from "./commit.ts";
-import { historyOf, layerUsers, reclaimed, sharedSizes } from "./history.ts";
+import { historyOf, sharedSizes } from "./history.ts";
 import { manifestsOf } from "./manifests.ts";
 import { requirePlatform } from "./platforms.ts";
 import { push } from "./push.ts";
@@ -169,12 +169,7 @@ export function createImages(ctx: EngineContext): Images {
     async remove(ref, { force, platforms = [] }) {
       const image = await get(ctx, ref);
       for (const platform of platforms) requirePlatform(ref, image, platform);
-      const done = await store.remove(ref, { force, inUse: await usersOf(ctx) });
-      for (const entry of done) {
-        if ("Untagged" in entry) emit(ctx, "untag", entry.Untagged, entry.Untagged, image);
-        else emit(ctx, "delete", entry.Deleted, entry.Deleted);
-      }
-      return done.map((entry) => ("Untagged" in entry ? { Untagged: familiar(entry.Untagged) } : { ...entry }));
+      return told(ctx, image, await store.remove(ref, { force, inUse: await usersOf(ctx) }));
     },
 
     async prune(filters) {
@@ -182,34 +177,30 @@ export function createImages(ctx: EngineContext): Images {
       const danglingOnly = flag(filters, "dangling") ?? true;
       const [until] = filters.get("until") ?? [];
       const before = until === undefined ? Number.POSITIVE_INFINITY : parseTimestamp(until, ctx.clock.now());
-      const deleted: Json[] = [];
-      let freed = 0;
-      const all = (await store.list()).filter(({ hidden }) => !hidden);
-      const users = layerUsers(all);
       const inUse = await usersOf(ctx);
-      for (const image of all) {
+      const pruned = await store.prune((image) => {
         const tagged = image.references.some((name) => !name.includes("@"));
-        if ((danglingOnly && tagged) || created(image) * 1000 > before || inUse(image.id)) continue;
+        if (image.hidden || (danglingOnly && tagged) || created(image) * 1000 > before) return false;
         const have = image.config.Labels ?? {};
-        if (!labels(filters, have) || !withoutLabels(filters, have)) continue;
-        try {
-          const done = await store.remove(image.id, { force: true, inUse });
-          freed += reclaimed(image, users);
-          for (const entry of done) {
-            if ("Untagged" in entry) emit(ctx, "untag", entry.Untagged, entry.Untagged, image);
-            else emit(ctx, "delete", entry.Deleted, entry.Deleted);
-          }
-          deleted.push(...done.map((entry) => ("Untagged" in entry ? { Untagged: familiar(entry.Untagged) } : entry)));
-        } catch (error) {
-          ctx.log.debug("image not pruned", { image: image.id, error: messageOf(error) });
-        }
-      }
+        return labels(filters, have) && withoutLabels(filters, have) && !inUse(image.id);
+      });
+      const deleted = pruned.flatMap(({ image, parts }) => told(ctx, image, parts));
+      const freed = pruned.reduce((sum, { bytes }) => sum + bytes, 0);
       emitPrune(ctx, "image", freed);
       return { ImagesDeleted: deleted.length ? deleted : null, SpaceReclaimed: freed };
     },
 
     has: async (ref) => (await store.find(ref)) !== undefined,
   };
+}
+
+/** Emits what went of an image, and gives the answer's list of it. */
+function told(ctx: EngineContext, image: Image, parts: readonly RemovedPart[]): Json[] {
+  for (const part of parts) {
+    if ("Untagged" in part) emit(ctx, "untag", part.Untagged, part.Untagged, image);
+    else emit(ctx, "delete", part.Deleted, part.Deleted);
+  }
+  return parts.map((part) => ("Untagged" in part ? { Untagged: familiar(part.Untagged) } : { ...part }));
 }
 
 async function* pull(

@@ -104,3 +104,9 @@ export async function openLease(containerd: Containerd): Promise<Lease> {
 export async function endLease(containerd: Containerd, { id }: Lease, sync: boolean): Promise<void> {
   await containerd.leases.delete({ id, sync }, containerd.call()).catch(() => {});
 }
+
+/** Resolves when what nothing holds is gone: whoever deletes a lease may wait for the collector. */
+export async function collectGarbage(containerd: Containerd): Promise<void> {
+  const { id } = await openLease(containerd);
+  await containerd.leases.delete({ id, sync: true }, containerd.call());
+}

@@ -5,7 +5,7 @@
 import { notFound } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
-import { type Containerd, endLease, type Lease, openLease, SNAPSHOTTER } from "../containerd/client.ts";
+import { type Containerd, collectGarbage, endLease, type Lease, openLease, SNAPSHOTTER } from "../containerd/client.ts";
 import { ifFound, ignoreNotFound, isAlreadyExists } from "../containerd/errors.ts";
 import { layersOf } from "../rootfs.ts";
 import type {
@@ -112,11 +112,7 @@ export class ContainerdLayers implements Layers {
   }
 
   async collect(): Promise<void> {
-    // Whoever deletes a lease may wait for the collector.
-    const id = `skein-collect-${hexId().slice(0, 12)}`;
-    const call = this.#containerd.call();
-    await this.#containerd.leases.create({ id, labels: {} }, call);
-    await this.#containerd.leases.delete({ id, sync: true }, call);
+    await collectGarbage(this.#containerd);
     this.#directories.clear();
     this.#log.debug("unused layers collected");
   }

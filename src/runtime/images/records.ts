@@ -59,6 +59,11 @@ export class Records {
     this.#containerd = containerd;
   }
 
+  /** A containerd that is not ours has other writers. */
+  #all(): Promise<readonly ImageRecord[]> {
+    return this.#containerd.files ? this.#mirror.all() : this.#readAll();
+  }
+
   async #readAll(): Promise<ImageRecord[]> {
     const { images } = await this.#containerd.images.list({}, this.#containerd.call());
     return images.flatMap((image) => recordOf(image) ?? []);
@@ -135,10 +140,16 @@ export class Records {
     await this.#mirror.write(name, undefined, () => ifFound(images.delete({ name, sync }, this.#containerd.call())));
   }
 
+  /** The references that point at an image. */
+  async namesOf(id: string): Promise<string[]> {
+    return (await this.#all())
+      .filter(({ name, labels }) => labels[ID_LABEL] === id && name !== id)
+      .map(({ name }) => name);
+  }
+
   /** All images, newest first; the same array while none changes. Records whose content is gone are left out. */
   async list(): Promise<readonly StoredImage[]> {
-    // A containerd that is not ours has other writers.
-    const records = await (this.#containerd.files ? this.#mirror.all() : this.#readAll());
+    const records = await this.#all();
     const images = this.#images.get(records) ?? (await this.#imagesOf(records));
     this.#images.set(records, images);
     return images;

@@ -1,7 +1,7 @@
 /** What `docker rmi` takes away: a pure decision over the images there are. */
 import { conflict } from "../../base/errors.ts";
 import { shortId } from "../../base/id.ts";
-import type { Image } from "../types.ts";
+import type { Image, RemovedPart } from "../types.ts";
 import { chainIds } from "./manifest.ts";
 import { familiar, parseReference, repositoryOf } from "./reference.ts";
 
@@ -14,15 +14,44 @@ export interface Removal {
   readonly deletedLayers: string[];
 }
 
+/** How many images have each layer; a layer is one only on the same layers. */
+export class LayerUsers {
+  readonly #users = new Map<string, number>();
+
+  constructor(images: readonly Image[]) {
+    for (const { layers } of images) for (const id of chainIds(layers)) this.#count(id, 1);
+  }
+
+  #count(layer: string, more: number): number {
+    const users = (this.#users.get(layer) ?? 0) + more;
+    this.#users.set(layer, users);
+    return users;
+  }
+
+  /** Takes an image out of the count. Gives the layers that go with it, topmost first, and their bytes. */
+  without({ layers, layerSizes }: Image): { layers: string[]; bytes: number } {
+    const gone = [...chainIds(layers).entries()].filter(([, id]) => this.#count(id, -1) === 0).reverse();
+    const bytes = gone.reduce((sum, [index]) => sum + (layerSizes?.[index] ?? 0), 0);
+    return { layers: gone.map(([, id]) => id), bytes };
+  }
+}
+
+/** Docker's list of what went. */
+export const removalList = (id: string, { untag, deleteImage, deletedLayers }: Removal): RemovedPart[] => [
+  ...untag.map((name) => ({ Untagged: familiar(name) })),
+  ...(deleteImage ? [id, ...deletedLayers].map((Deleted) => ({ Deleted })) : []),
+];
+
 /**
  * @param image what `nameOrId` names
  * @param name the full name, if it was named so and not by id
+ * @param images all that there are, this one too
  * @param user a container that uses the image
  */
 export function planRemoval(
   image: Image,
   name: string | undefined,
-  others: readonly Image[],
+  images: readonly Image[],
   options: { force: boolean; user: string | undefined },
 ): Removal {
   const all = [...image.references, ...image.repoDigests];
@@ -58,7 +87,5 @@ export function planRemoval(
     return { untag, deleteImage: false, deletedLayers: [] };
   }
   if (!last) return { untag, deleteImage: false, deletedLayers: [] };
-  const needed = new Set(others.filter((other) => other.id !== image.id).flatMap((other) => chainIds(other.layers)));
-  const layers = chainIds(image.layers).reverse();
-  return { untag, deleteImage: true, deletedLayers: layers.filter((layer) => !needed.has(layer)) };
+  return { untag, deleteImage: true, deletedLayers: new LayerUsers(images).without(image).layers };
 }

@@ -1,10 +1,10 @@
 /** The image store of the runtime: Docker's images on containerd's content, snapshot and image services. */
 import type { Readable, Writable } from "node:stream";
 import { Mutex, Slots } from "../../base/async.ts";
-import { invalid, notFound, notImplemented } from "../../base/errors.ts";
+import { invalid, messageOf, notFound, notImplemented } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
-import { type Containerd, withLease } from "../containerd/client.ts";
+import { type Containerd, collectGarbage, withLease } from "../containerd/client.ts";
 import { login } from "../registry/login.ts";
 import { noRules, type RegistryRules } from "../registry/rules.ts";
 import type {
@@ -18,8 +18,10 @@ import type {
   IndexMember,
   Layers,
   Progress,
+  PrunedImage,
   PushedTag,
   RegistryAuth,
+  RemovedPart,
   RuntimeOptions,
   Transfers,
 } from "../types.ts";
@@ -35,7 +37,7 @@ import { pullImage, tagsOf, takeImage } from "./pull.ts";
 import { pushImage } from "./push.ts";
 import { Records, type StoredImage } from "./records.ts";
 import { familiar, normalise, parseReference } from "./reference.ts";
-import { planRemoval } from "./remove.ts";
+import { LayerUsers, planRemoval, removalList } from "./remove.ts";
 import { saveArchive } from "./save.ts";
 import { imageFor, othersOf } from "./several.ts";
 import { type Compression, sniff } from "./sniff.ts";
@@ -187,19 +189,41 @@ export class ContainerdImages implements ImageStore {
   remove(
     nameOrId: string,
     options: { force?: boolean; inUse: (imageId: string) => string | undefined },
-  ): Promise<({ Untagged: string } | { Deleted: string })[]> {
+  ): Promise<RemovedPart[]> {
     return this.#names.run(async () => {
       const { image, name, all } = await this.#must(nameOrId);
       const user = options.inUse(image.id);
       const plan = planRemoval(image, name, all, { force: options.force ?? false, user });
       for (const each of plan.untag) await this.#records.forget(each);
-      const result: ({ Untagged: string } | { Deleted: string })[] = plan.untag.map((each) => ({
-        Untagged: familiar(each),
-      }));
-      if (!plan.deleteImage) return result;
       // Content and snapshots go with the garbage collector's next run, which this asks for.
-      await this.#records.forget(image.id, true);
-      return [...result, { Deleted: image.id }, ...plan.deletedLayers.map((layer) => ({ Deleted: layer }))];
+      if (plan.deleteImage) await this.#records.forget(image.id, true);
+      return removalList(image.id, plan);
+    });
+  }
+
+  /** One look at the images and one collection for all of them: each takes as long as there are images. */
+  prune(isUnwanted: (image: Image) => boolean): Promise<PrunedImage[]> {
+    return this.#names.run(async () => {
+      const all = await this.#records.list();
+      const users = new LayerUsers(all);
+      const pruned: PrunedImage[] = [];
+      for (const image of all) {
+        if (!isUnwanted(image)) continue;
+        const untag = [...image.references, ...image.repoDigests];
+        try {
+          // A pull or a build may have given it another name by now.
+          const names = await this.#records.namesOf(image.id);
+          if (names.some((name) => !untag.includes(name))) continue;
+          for (const name of [...untag, image.id]) await this.#records.forget(name);
+        } catch (error) {
+          this.#log.debug("image not pruned", { image: image.id, error: messageOf(error) });
+          continue;
+        }
+        const { layers: deletedLayers, bytes } = users.without(image);
+        pruned.push({ image, bytes, parts: removalList(image.id, { untag, deleteImage: true, deletedLayers }) });
+      }
+      if (pruned.length > 0) await collectGarbage(this.#containerd);
+      return pruned;
     });
   }
 

@@ -94,6 +94,8 @@ export class FakeRuntime implements Runtime {
       if (user) throw new Error(`in use by ${user}`);
       return [{ Untagged: "docker.io/library/alpine:latest" }];
     },
+    prune: async (isUnwanted) =>
+      isUnwanted(busybox) ? [{ image: busybox, parts: [{ Deleted: busybox.id }], bytes: busybox.size }] : [],
     pull: async () => {
       throw notImplemented("pull");
     },

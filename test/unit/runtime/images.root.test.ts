@@ -103,6 +103,34 @@ describe("images", () => {
     await b.runtime.images.remove(id, { inUse: () => undefined });
   });
 
+  test("a prune frees what no other image has before it answers, and spares what got a name meanwhile", async () => {
+    const { images } = b.runtime;
+    await b.runtime.layers.collect();
+    const before = await b.content();
+    const files = await layer({ shared: "x".repeat(50_000) });
+    const make = (comment: string) => images.importTar(Readable.from([files]), { comment });
+    const [first, second, named] = [await make("first"), await make("second"), await make("named")];
+    const parts = await b.runtime.layers.base(named);
+    const [one] = await images.prune(({ id }) => id === first);
+    assert.deepEqual([one?.bytes, one?.parts], [0, [{ Deleted: first }]]);
+
+    await b.runtime.layers.work(async (work) => {
+      let naming: Promise<unknown> | undefined;
+      // While others go: as a build does, which waits for no removal.
+      const others = await Promise.all(Array.from({ length: 30 }, (_, n) => make(`other ${n}`)));
+      const gone = await images.prune(({ id }) => {
+        naming ??= work.image({ ...parts, names: ["kept:1"] });
+        return [second, named, ...others].includes(id);
+      });
+      await naming;
+      assert.deepEqual(gone.map(({ image }) => image.id).sort(), [second, ...others].sort());
+    });
+    const [last] = await images.prune(({ id }) => id === named);
+    assert.deepEqual(last?.parts, [{ Untagged: "kept:1" }, { Deleted: named }, { Deleted: sha(files) }]);
+    assert.ok(last.bytes >= 50_000);
+    assert.deepEqual(await b.content(), before);
+  });
+
   test("images are found without a question to containerd", async () => {
     await b.runtime.images.tag("box", "other");
     await names();
