@@ -44,7 +44,7 @@ before(async () => {
     "-c",
     'while :; do echo "$SAY"; sleep 1; done',
   );
-  const broken = ["--name", "broken", "--restart-delay", "1s", "--detach", "skein/box"];
+  const broken = ["--name", "broken", "--restart-delay", "1s", "--restart-max-attempts", "5", "--detach", "skein/box"];
   await lab.ok("manager", "service", "create", "--quiet", ...broken, "sh", "-c", "exit 3");
   const { socket } = lab.host("manager");
   changing = await consoleFor(socket, true);

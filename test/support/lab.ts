@@ -125,6 +125,6 @@ export async function eventually<T>(
     const waited = now - began;
     if (waited > timeoutMs * patience) assert.fail(`not within ${timeoutMs} ms: ${what}`);
     // A question is often a command of its own: the longer it takes anyhow, the less the machine is kept busy with asking.
-    await sleep(systemClock, Math.min(250, Math.max(50, 2 * (now - asked), waited / 20)));
+    await sleep(systemClock, Math.max(50, Math.min(750, 3 * (now - asked)), Math.min(250, waited / 20)));
   }
 }
