@@ -11,6 +11,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { hasFeature } from "../src/kernel/feature.ts";
+import { MOST_STOLEN, watchStolen } from "./support/stolen.ts";
 import { type Figure, withFigures } from "./support/table.ts";
 
 const groups = ["engine", "everyday", "crowded", "overlay", "encrypted", "tasks", "build", "images"];
@@ -74,7 +75,14 @@ const measure = (group: string) => {
 
 for (const group of only === undefined ? groups : [only]) {
   console.log(`\n# ${group}`);
+  const stolen = watchStolen();
   const { status, figures } = await measure(group);
+  const share = stolen();
+  if (share > MOST_STOLEN) {
+    console.error(`not written: this machine's host gave ${Math.round(100 * share)} % of its processor time to others`);
+    process.exitCode = 1;
+    continue;
+  }
   // What was measured before something failed is as true as ever.
   if (figures.length > 0)
     writeFileSync(page, withFigures(readFileSync(page, "utf8"), group, figures, release && `Docker ${release}`));
