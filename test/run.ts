@@ -3,7 +3,6 @@
  *
  * As many files run side by side as the processors have room for (support/lanes.ts). Those that hold the machine to a time come
  * first, one after another, and beside them only files that mostly wait; then what takes longest, so that the end is short.
- * One more lane has the lowest priority, and gets unit tests done whenever all others wait.
  * No test and no file takes longer than its bound (support/bounds.ts); what hangs is named. What an interrupted run made is
  * taken down, by itself or, where it was killed, by the next.
  * `test/run.ts PATTERN…` runs the files whose path contains one.
@@ -101,20 +100,14 @@ async function check(name: string, command: string, ...args: string[]): Promise<
 /** Ends all tests that run, and begins no others. */
 const stop = new AbortController();
 const owned = new URL("support/owned.ts", import.meta.url).href;
-const givingWay = new URL("support/giving-way.ts", import.meta.url).href;
 
-async function tests(path: string, print: (text: string) => void, givesWay = false): Promise<Result> {
+async function tests(path: string, print: (text: string) => void): Promise<Result> {
   const result: Result = { passed: 0, skipped: 0, failures: [] };
   const { testS, fileS } = boundsOf(path);
   const tooLong = AbortSignal.timeout(fileS * 1000);
   const stream = run({
     files: [path],
-    execArgv: [
-      "--disable-warning=ExperimentalWarning",
-      `--import=${owned}`,
-      `--test-timeout=${testS * 1000}`,
-      ...(givesWay ? [`--import=${givingWay}`] : []),
-    ],
+    execArgv: ["--disable-warning=ExperimentalWarning", `--import=${owned}`, `--test-timeout=${testS * 1000}`],
     signal: AbortSignal.any([stop.signal, tooLong]),
   });
   const lastNesting = new Map<string, number>();
@@ -172,10 +165,10 @@ async function makeImages(files: number): Promise<void> {
 }
 
 /** One file; what it prints comes in one piece, so that several at a time can be read. */
-async function inOnePiece(file: string, givesWay = false): Promise<Result> {
+async function inOnePiece(file: string): Promise<Result> {
   const lines: string[] = [];
   const began = performance.now();
-  const result = await tests(file, (text) => lines.push(text), givesWay);
+  const result = await tests(file, (text) => lines.push(text));
   // A file that had to be ended could not clean up.
   if (result.failures.length > 0) await removeOrphans();
   const seconds = Math.round((performance.now() - began) / 1000);
@@ -195,23 +188,24 @@ function inOrder(prefixes: string[], files: string[]): string[] {
   return files.toSorted((a, b) => rank(a) - rank(b));
 }
 
-/** Files that drive daemons, peers and labs in real time, or had to give way, and failed. */
+/** Files that drive daemons, peers and labs in real time, and failed. */
 const failed: { file: string; first: Result }[] = [];
 
-async function runFile(file: string, givesWay = false): Promise<void> {
-  if (!needsMachine(file) && !givesWay) {
+async function runFile(file: string): Promise<void> {
+  if (!needsMachine(file)) {
     add(await tests(file, (text) => console.log(text)));
     return;
   }
-  const result = await inOnePiece(file, givesWay);
+  const result = await inOnePiece(file);
   if (result.failures.length === 0) add(result);
   else failed.push({ file, first: result });
 }
 
-/** Takes the next file out of `left`, or none for now. */
-function turns(left: string[]): () => (() => Promise<void>) | undefined {
+/** Gives the next file, or none for now. */
+function turns(files: string[]): () => (() => Promise<void>) | undefined {
   const isAlone = isOneOf(ALONE);
   const waits = isOneOf(WAITING);
+  const left = inOrder([...ALONE, ...LONGEST], files);
   const running = new Set<string>();
   const choose = () => {
     if (stop.signal.aborted) return undefined;
@@ -229,16 +223,6 @@ function turns(left: string[]): () => (() => Promise<void>) | undefined {
     running.add(file);
     return () => runFile(file).finally(() => running.delete(file));
   };
-}
-
-/** Takes unit tests out of `left`, for as long as the other lanes have labs to come: in the end nobody is to wait for this one. */
-async function fillGaps(left: string[]): Promise<void> {
-  while (!stop.signal.aborted && left.some((file) => !file.startsWith("test/unit/"))) {
-    const file = left.find((one) => !needsMachine(one));
-    if (file === undefined) return;
-    left.splice(left.indexOf(file), 1);
-    await runFile(file, true);
-  }
 }
 
 /**
@@ -296,9 +280,8 @@ if (patterns.length === 0) {
     () => check("types of the console's page", "tsc", "--noEmit", "-p", "console"),
   );
 }
-const left = inOrder([...ALONE, ...LONGEST], all);
-const nextFile = turns(left);
-await Promise.all([inLanes(() => first.shift() ?? nextFile()), fillGaps(left)]);
+const nextFile = turns(all);
+await inLanes(() => first.shift() ?? nextFile());
 await runAgain();
 if (interrupted !== undefined) {
   await removeOrphans();

@@ -7,7 +7,7 @@ import { cpus, freemem } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 
 export interface Look {
-  /** Of all processors' time since the last look, the share that nobody wanted, or only who gives way: 0 to 1. */
+  /** Of all processors' time since the last look, the share that nobody wanted: 0 to 1. */
   readonly idle: number;
   readonly freeBytes: number;
 }
@@ -28,8 +28,8 @@ export function lanesAfter(lanes: number, { idle, freeBytes }: Look, processors:
 
 function processorTimes(): { idle: number; all: number } {
   const times = cpus().map((each) => each.times);
-  const idle = times.reduce((sum, each) => sum + each.idle + each.nice, 0);
-  return { idle, all: times.reduce((sum, each) => sum + each.user + each.sys + each.irq, idle) };
+  const idle = times.reduce((sum, each) => sum + each.idle, 0);
+  return { idle, all: times.reduce((sum, each) => sum + each.user + each.nice + each.sys + each.irq, idle) };
 }
 
 /**
