@@ -7,6 +7,7 @@ import { deferred, KeyedMutex } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/clock.ts";
 import { notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { oncePer } from "../../base/memo.ts";
 import type { NetworkController, NetworkSpec } from "../../network/types.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import type { NetworkCreate } from "../shapes.ts";
@@ -187,11 +188,11 @@ export class SwarmNetworks implements SwarmNetworkSource {
 }
 
 /** A network whose driver this host does not know is not shown, rather than hiding all others behind an error. */
-function viewOf(network: Network): SwarmNetworkView[] {
+const viewOf = oncePer((network: Network): SwarmNetworkView[] => {
   try {
     const version = network.meta?.version;
     return [{ spec: toNetworkSpec(network), ...(version && { version: version.index }) }];
   } catch {
     return [];
   }
-}
+});

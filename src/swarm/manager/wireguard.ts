@@ -2,12 +2,14 @@
  * The public keys by which hosts encrypt to each other (`--opt encrypted=wireguard`). A node tells its own in its description,
  * over a connection that its certificate vouches for; the managers tell them all to all. Who is removed is in nobody's list.
  */
+import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { type WireguardHosts, WireguardHostsSchema } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Network, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { parseIp } from "../../base/address.ts";
 import type { Reader } from "../store/memory.ts";
+import type { StoreChange } from "../store/store.ts";
 import { encryptionOf } from "./encryption.ts";
 
 /** The plugin whose name is a node's public key and where it listens: "KEY@192.0.2.1:51872". */
@@ -34,12 +36,26 @@ export function keyOf(node: Node | undefined): ToldKey | undefined {
   return fits ? { publicKey, address, port: Number(port) } : undefined;
 }
 
+const isWireguard = (network: Network | undefined): boolean => encryptionOf(network?.spec) === "wireguard";
+
+/** Whether `wireguardHosts` may tell something else after this change; `told` is what it told before. */
+export function concernsWireguard(change: StoreChange, told: WireguardHosts): boolean {
+  if (change.kind === "network") return isWireguard(change.object);
+  if (change.kind !== "node") return false;
+  const { action, object, old } = change;
+  const isOtherKey = action !== "update" || !isDeepStrictEqual(keyOf(old), keyOf(object));
+  if (isOtherKey) return true;
+  return (
+    told.hosts.length > 0 && (old?.status?.state !== object.status?.state || old?.status?.addr !== object.status?.addr)
+  );
+}
+
 /**
  * All of them, where a network needs them. A host that left and joined again may be there twice, and nobody is to take
  * another's key or address: nodes that are up come first, then those that have been there longest.
  */
 export function wireguardHosts(store: Reader): WireguardHosts {
-  const needed = store.all("network").some(({ spec }) => encryptionOf(spec) === "wireguard");
+  const needed = store.all("network").some(isWireguard);
   if (!needed) return create(WireguardHostsSchema);
   const isUp = ({ status }: Node) => status?.state === NodeStatus_State.READY;
   const since = ({ meta }: Node) => Number(meta?.createdAt?.seconds ?? 0);

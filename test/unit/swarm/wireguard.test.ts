@@ -1,11 +1,14 @@
 /** Keys of hosts for WireGuard, as nodes tell them and managers pass them on. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { NetworkSchema, type Node, NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import { keyOf, wireguardHosts, wireguardPlugin } from "../../../src/swarm/manager/wireguard.ts";
+import { concernsWireguard, keyOf, wireguardHosts, wireguardPlugin } from "../../../src/swarm/manager/wireguard.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
+import type { StoreChange } from "../../../src/swarm/store/store.ts";
+import { random } from "../../support/random.ts";
 
 const publicKey = (n: number) => Buffer.alloc(32, n).toString("base64");
 const node = (id: string, plugin: { type: string; name: string }, seconds = 1, state = NodeStatus_State.READY): Node =>
@@ -50,4 +53,38 @@ test("hosts are told where a network needs them, and nobody takes another's key 
       ["first", "192.0.2.1", "198.51.100.1"],
     ],
   );
+});
+
+test("the list is worked out anew for each change that changes it, and not for a node's label or another network", () => {
+  const states = [NodeStatus_State.READY, NodeStatus_State.DOWN];
+  const nodes = ["a", "b"].flatMap((id) =>
+    [1, 2].flatMap((key) =>
+      states.flatMap((state) => {
+        const made = node(id, wireguardPlugin({ publicKey: publicKey(key), address: "192.0.2.1", port: 1 }), 1, state);
+        return [made, { ...made, status: made.status && { ...made.status, addr: "198.51.100.2" } }];
+      }),
+    ),
+  );
+  const network = (id: string, options: Record<string, string>) =>
+    create(NetworkSchema, { id, spec: { driverConfig: { name: "overlay", options } } });
+  const [sealed, plain] = [network("sealed", { encrypted: "wireguard" }), network("plain", {})];
+  const below = random(1);
+  const tables = new ObjectTables();
+  let changed = 0;
+  for (let step = 0; step < 2000; step++) {
+    const before = wireguardHosts(tables);
+    const kind = below(5) === 0 ? "network" : "node";
+    const choice = kind === "node" ? nodes : [sealed, plain];
+    const object = choice[below(choice.length)] as never as (typeof nodes)[0];
+    const gone = below(5) === 0 ? tables.remove(kind, object.id) : undefined;
+    const old = gone ?? tables.put(kind, object);
+    const change = { kind, action: gone ? "remove" : old ? "update" : "create", object: gone ?? object, old };
+    const concerns = concernsWireguard(change as StoreChange, before);
+    if (!isDeepStrictEqual(before, wireguardHosts(tables))) {
+      changed++;
+      assert.ok(concerns, `step ${step}`);
+    } else if (object.id === "plain" || (old === object && kind === "node" && !gone))
+      assert.ok(!concerns, `step ${step}`);
+  }
+  assert.ok(changed > 200);
 });

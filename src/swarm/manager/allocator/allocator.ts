@@ -37,6 +37,7 @@ export class Allocator {
   #blocked: Record<Allocated, Set<string>> = empty();
   /** Why each object could not have what it needs, as told last. */
   readonly #reasons = new Map<string, string>();
+  #cancelRetry: (() => void) | undefined;
 
   constructor(store: ObjectStore, clusterId: string, clock: Clock, log: Logger) {
     this.#store = store;
@@ -61,6 +62,7 @@ export class Allocator {
 
   close(): void {
     this.#stopWatching();
+    this.#cancelRetry?.();
     this.#loop.close();
   }
 
@@ -108,6 +110,8 @@ export class Allocator {
   }
 
   #unblock(): void {
+    this.#cancelRetry?.();
+    this.#cancelRetry = undefined;
     for (const kind of ["network", "service", "task", "node"] as const) {
       for (const id of this.#blocked[kind]) this.#dirty[kind].add(id);
       this.#blocked[kind].clear();
@@ -141,7 +145,7 @@ export class Allocator {
       return planTask(task, this.#store.view, this.#state, this.#clock.steady());
     });
     if (Object.values(this.#blocked).some((set) => set.size > 0)) {
-      this.#clock.after(RETRY_MS, () => this.#unblock());
+      this.#cancelRetry ??= this.#clock.after(RETRY_MS, () => this.#unblock());
     }
   }
 

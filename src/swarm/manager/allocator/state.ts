@@ -137,7 +137,7 @@ export class AllocatorState {
       freed = true;
     }
     for (const { networkId, address, owner } of after) this.claim(networkId, address, owner);
-    if (change.kind === "task" && this.#applyPlace(change.object, after)) freed = true;
+    if (change.kind === "task" && this.#applyPlace(change.object, change.old, after)) freed = true;
     if (change.kind === "service") {
       const kept = change.action === "remove" ? [] : portsOf(change.object);
       for (const port of change.old ? portsOf(change.old) : []) {
@@ -165,11 +165,13 @@ export class AllocatorState {
   }
 
   /** True when a task has found its place, or none any more: it no longer keeps an address back. */
-  #applyPlace(task: Task, claims: readonly Claim[]): boolean {
+  #applyPlace(task: Task, old: Task | undefined, claims: readonly Claim[]): boolean {
     const waits = claims.length > 0 && (task.status?.state ?? TaskState.NEW) < TaskState.ASSIGNED;
     if (waits) for (const { networkId } of claims) this.awaitPlace(networkId, task.id);
     let settled = false;
-    if (!waits) for (const tasks of this.#unplaced.values()) if (tasks.delete(task.id)) settled = true;
+    for (const { network } of waits ? [] : [...task.networks, ...(old?.networks ?? [])]) {
+      if (network && this.#unplaced.get(network.id)?.delete(task.id)) settled = true;
+    }
     return settled;
   }
 

@@ -27,7 +27,7 @@ import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { type Authority, anyNode } from "../auth.ts";
 import { isOurs } from "../control/roles.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../defaults.ts";
-import { wireguardHosts } from "../wireguard.ts";
+import { concernsWireguard, wireguardHosts } from "../wireguard.ts";
 import { AssignmentSet } from "./assignments.ts";
 import { Feeds } from "./feeds.ts";
 import type { KnockAnswer } from "./knock.ts";
@@ -265,9 +265,9 @@ export class Dispatcher {
   }
 
   /** Keys of hosts came, changed or went. */
-  #followWireguard(): void {
+  #followWireguard(changes: StoreChange[]): void {
     const before = this.#wireguard;
-    if (!before) return;
+    if (!before || !changes.some((change) => concernsWireguard(change, before))) return;
     this.#wireguard = undefined;
     if (equals(WireguardHostsSchema, before, this.#wireguardHosts())) this.#wireguard = before;
     else this.#markAll();
@@ -322,8 +322,7 @@ export class Dispatcher {
   }
 
   #onCommit(changes: StoreChange[]): void {
-    const concernsWireguard = ({ kind }: StoreChange) => kind === "node" || kind === "network";
-    if (changes.some(concernsWireguard)) this.#followWireguard();
+    this.#followWireguard(changes);
     for (const change of changes) {
       switch (change.kind) {
         case "task": {

@@ -1,7 +1,8 @@
 /** The conditions a node must meet for a task, in SwarmKit's order and words. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import { Mount_Type, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+import { type EngineDescription, Mount_Type, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+import { oncePer } from "../../../base/memo.ts";
 import { hasPublishLabels } from "../../../base/publish.ts";
 import { isOurs } from "../control/roles.ts";
 import { canEncrypt, encryptionOf, words } from "../encryption.ts";
@@ -41,6 +42,11 @@ function resources(task: Task): Filter | undefined {
   };
 }
 
+const pluginKey = (type: string, name: string): string => `${type}/${name.replace(/:latest$/, "")}`;
+const pluginsOf = oncePer(
+  (engine: EngineDescription) => new Set(engine.plugins.map(({ type, name }) => pluginKey(type, name))),
+);
+
 function plugins(task: Task): Filter | undefined {
   const needed: [string, string][] = [];
   for (const { network } of task.networks) if (network?.driverState) needed.push(["Network", network.driverState.name]);
@@ -57,12 +63,12 @@ function plugins(task: Task): Filter | undefined {
     check: ({ node }) => {
       const engine = node.description?.engine;
       if (!engine) return true;
-      const has = new Set(engine.plugins.map(({ type, name }) => `${type}/${name.replace(/:latest$/, "")}`));
+      const has = pluginsOf(engine);
       const listsLogs = engine.plugins.some(({ type }) => type === "Log");
       return needed.every(([type, name]) => {
         if (type === "Log" && !listsLogs) return true;
         if (type === "Network" && (name === "host" || name === "none")) return true;
-        return has.has(`${type}/${name.replace(/:latest$/, "")}`);
+        return has.has(pluginKey(type, name));
       });
     },
     explain: (nodes) => `missing plugin ${on(nodes)}`,

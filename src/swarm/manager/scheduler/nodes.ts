@@ -129,7 +129,7 @@ export class NodeSet {
   /** Follows a change; true when a waiting task may now find a place. */
   apply(change: StoreChange, store: Reader, now: number): boolean {
     if (change.kind === "node") {
-      if (change.action === "remove") return !this.#nodes.delete(change.object.id);
+      if (change.action === "remove") return this.#nodes.delete(change.object.id);
       const info = this.#nodes.get(change.object.id);
       if (info) info.node = change.object;
       else {
@@ -147,7 +147,7 @@ export class NodeSet {
     info?.add(task);
     const failed = [TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
     if (failed && old && stateOf(old) !== stateOf(task)) info?.failed(task, now);
-    return old !== undefined && isActive(old) && !isActive(task);
+    return old !== undefined && isActive(old) && (!isActive(task) || isWanted(old) !== isWanted(task));
   }
 }
 
@@ -155,6 +155,7 @@ export class NodeSet {
 function matters(old: Node | undefined, node: Node): boolean {
   return (
     old?.status?.state !== node.status?.state ||
+    old?.status?.addr !== node.status?.addr ||
     old?.spec !== node.spec ||
     old?.description !== node.description ||
     old?.role !== node.role

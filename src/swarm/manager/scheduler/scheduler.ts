@@ -22,6 +22,9 @@ export class Scheduler {
   readonly #loop: ReconcileLoop;
   readonly #stopWatching: () => void;
   readonly #waiting = new Set<string>();
+  readonly #untried = new Set<string>();
+  /** A node or what runs on one has changed since all that wait were tried. */
+  #hasRoom = true;
   #nodes: NodeSet;
 
   constructor(store: ObjectStore, clock: Clock, log: Logger) {
@@ -47,24 +50,39 @@ export class Scheduler {
   }
 
   #onCommit(changes: StoreChange[]): void {
-    let room = false;
     for (const change of changes) {
-      if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) room = true;
+      if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#hasRoom = true;
       if (change.kind !== "task") continue;
-      if (change.action === "remove" || !isWaiting(change.object)) this.#waiting.delete(change.object.id);
-      else if (!this.#waiting.has(change.object.id)) {
-        this.#waiting.add(change.object.id);
-        room = true;
+      const { id } = change.object;
+      if (change.action === "remove" || !isWaiting(change.object)) this.#waiting.delete(id);
+      else if (!this.#waiting.has(id)) {
+        this.#waiting.add(id);
+        this.#untried.add(id);
       }
     }
-    if (room && this.#waiting.size > 0) this.#loop.mark();
+    if (this.#untried.size > 0 || (this.#hasRoom && this.#waiting.size > 0)) this.#loop.mark();
+  }
+
+  /** Those that found no node wait until something has changed that could give them one. */
+  #due(): Task[] {
+    const ids = [...(this.#hasRoom ? this.#waiting : this.#untried)];
+    this.#hasRoom = false;
+    this.#untried.clear();
+    return ids.flatMap((id) => this.#store.view.get("task", id) ?? []).filter(isWaiting);
+  }
+
+  /** After bookings that came to nothing. */
+  #countAgain(): void {
+    this.#nodes = NodeSet.of(this.#store.view);
+    this.#hasRoom = true;
   }
 
   async #tick(): Promise<void> {
     const now = this.#clock.steady();
-    const tasks = [...this.#waiting].flatMap((id) => this.#store.view.get("task", id) ?? []).filter(isWaiting);
+    const tasks = this.#due();
     const placements: (Placement & { message: string })[] = [];
     const reasons = new Map<string, string>();
+    const refuse = (task: Task, reason: string) => task.status?.err === reason || reasons.set(task.id, reason);
     const [preassigned, free] = split(tasks, (task) => task.nodeId !== "");
     const all = this.#nodes.all();
     for (const task of preassigned) {
@@ -73,7 +91,7 @@ export class Scheduler {
       if (info && pipeline.check(info)) {
         const message = "scheduler confirmed task can run on preassigned node";
         placements.push({ ...book(task, info), message });
-      } else reasons.set(task.id, pipeline.explain());
+      } else refuse(task, pipeline.explain());
     }
     const groups = Map.groupBy(free, (task) =>
       task.serviceId ? `${task.serviceId}@${task.specVersion?.index ?? 0n}` : task.id,
@@ -82,12 +100,12 @@ export class Scheduler {
     for (const group of groups.values()) {
       const placed = place(group, all, now);
       placements.push(...placed.placements.map((placement) => ({ ...placement, message })));
-      for (const task of placed.unplaced) reasons.set(task.id, placed.explanation);
+      for (const task of placed.unplaced) refuse(task, placed.explanation);
     }
     try {
       await this.#write(placements, reasons);
     } catch (error) {
-      this.#nodes = NodeSet.of(this.#store.view);
+      this.#countAgain();
       throw error;
     }
   }
@@ -111,10 +129,10 @@ export class Scheduler {
         tx.update("task", { ...task, status: { ...task.status, err, timestamp } });
       }),
     ]);
-    if (placements.length > 0) this.#log.debug("placed tasks", { placed: placements.length, waiting: reasons.size });
+    if (placements.length > 0)
+      this.#log.debug("placed tasks", { placed: placements.length, waiting: this.#waiting.size });
     if (lost) {
-      // A booking came to nothing: count again.
-      this.#nodes = NodeSet.of(this.#store.view);
+      this.#countAgain();
       if (this.#waiting.size > 0) this.#loop.mark();
     }
   }

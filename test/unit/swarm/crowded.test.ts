@@ -1,0 +1,65 @@
+/** What waits in a swarm costs nothing while nothing changes for it, and goes on as soon as something does. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { NetworkSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { createWorld, service, type World } from "./support/world.ts";
+
+const runtime = { case: "container", value: { image: "busybox" } } as const;
+const constrained = (replicas: number, ...constraints: string[]) =>
+  service(replicas, { task: { runtime, placement: { constraints } } });
+const reasons = (world: World, id: string) => [...new Set(world.wanted(id).map(({ status }) => status?.err))];
+
+test("a new task does not have all others tried again that found no node", async (t) => {
+  const world = await createWorld();
+  await world.addNode("n");
+  const stuck = await world.control.createService(constrained(50, "node.labels.kind==other"));
+  await world.run(1000);
+  const ids = new Set(world.wanted(stuck.id).map(({ id }) => id));
+  assert.equal(ids.size, 50);
+  const read = t.mock.method(world.store.view, "get");
+  const fresh = await world.control.createService(service(1));
+  await world.run(1000);
+  assert.equal(world.running(fresh.id).length, 1);
+  assert.equal(read.mock.calls.filter(({ arguments: [, id] }) => ids.has(id)).length, 0);
+  await world.setNode("n", { labels: { kind: "other" } });
+  await world.run(1000);
+  assert.equal(world.running(stuck.id).length, 50);
+  world.close();
+});
+
+test("tasks that wait hear of a node's new address, and of a node that is gone", async () => {
+  const world = await createWorld();
+  for (const id of ["a", "b", "c"]) await world.addNode(id);
+  const { id } = await world.control.createService(constrained(2, "node.ip==10.0.0.9"));
+  await world.run(1000);
+  assert.deepEqual(reasons(world, id), ["no suitable node (scheduling constraints not satisfied on 3 nodes)"]);
+  await world.control.removeNode("c", true);
+  await world.run(1000);
+  assert.deepEqual(reasons(world, id), ["no suitable node (scheduling constraints not satisfied on 2 nodes)"]);
+  await world.store.update((tx) => {
+    const node = tx.get("node", "b");
+    if (node?.status) tx.update("node", { ...node, status: { ...node.status, addr: "10.0.0.9" } });
+  });
+  await world.run(1000);
+  assert.equal(world.running(id).length, 2);
+  world.close();
+});
+
+test("what waits for an address is tried again twice a minute, however much happened meanwhile", async (t) => {
+  const world = await createWorld();
+  await world.addNode("n");
+  const ipam = { configs: [{ subnet: "10.9.0.0/29" }] };
+  const small = await world.control.createNetwork(create(NetworkSpecSchema, { annotations: { name: "small" }, ipam }));
+  const { id } = await world.control.createService(service(4, { task: { runtime, networks: [{ target: small.id }] } }));
+  await world.run(1000);
+  assert.equal(world.running(id).length, 3);
+  for (let n = 0; n < 20; n++) {
+    await world.control.createService(service(1));
+    await world.run(1000);
+  }
+  const tried = t.mock.method(world.allocator.state, "unplaced");
+  await world.run(60_000);
+  assert.equal(tried.mock.callCount(), 2);
+  world.close();
+});
