@@ -1,5 +1,6 @@
 /** Images by what users call them: by name first, then by id or a prefix of it, as Docker does. */
 import { invalid } from "../../base/errors.ts";
+import { oncePer } from "../../base/memo.ts";
 import type { Image } from "../types.ts";
 import { normalise } from "./reference.ts";
 
@@ -11,26 +12,21 @@ interface Found<T extends Image> {
 
 export type Finder<T extends Image = Image> = (nameOrId: string) => Found<T> | undefined;
 
-interface Index<T> {
-  readonly byName: ReadonlyMap<string, T>;
-  readonly byId: ReadonlyMap<string, T>;
-}
-
 /** By the list, which stays the same until an image changes. */
-const indexes = new WeakMap<readonly Image[], Index<Image>>();
-
-function indexOf<T extends Image>(all: readonly T[]): Index<T> {
-  const index = indexes.get(all) ?? {
-    byName: new Map(all.flatMap((image) => [...image.references, ...image.repoDigests].map((name) => [name, image]))),
-    byId: new Map(all.map((image) => [image.id, image])),
-  };
-  indexes.set(all, index);
-  return index as Index<T>;
-}
+const indexOf = oncePer((all: readonly Image[]) => {
+  const byName = new Map<string, Image>();
+  const byId = new Map<string, Image>();
+  for (const image of all) {
+    byId.set(image.id, image);
+    for (const name of image.references) byName.set(name, image);
+    for (const name of image.repoDigests) byName.set(name, image);
+  }
+  return { byName, byId };
+});
 
 /** One look at the images, for as many questions as there are. Throws at a prefix of several ids. */
 export function finderOf<T extends Image>(all: readonly T[]): Finder<T> {
-  const { byName, byId } = indexOf(all);
+  const { byName, byId } = indexOf(all) as Record<"byName" | "byId", Map<string, T>>;
   const known = new Map<string, Found<T> | undefined>();
   const find = (nameOrId: string): Found<T> | undefined => {
     const name = nameIfAny(nameOrId);

@@ -10,7 +10,7 @@ import { ifFound, isAlreadyExists } from "../containerd/errors.ts";
 import type { Image, ImageConfig } from "../types.ts";
 import { type Descriptor, readBytes } from "./content.ts";
 import { type ConfigDocument, chainIds, type Manifest, parseConfig, parseManifest } from "./manifest.ts";
-import { RecordMirror } from "./mirror.ts";
+import { RecordMirror, RecordSet } from "./mirror.ts";
 
 const ID_LABEL = "skein.image.id";
 /** The index that a name stands for, where that has more than this image. */
@@ -37,36 +37,41 @@ export interface StoredImage extends Image {
 
 interface ImageRecord {
   readonly name: string;
+  readonly id: string;
   readonly labels: Readonly<Record<string, string>>;
   readonly target: Descriptor;
 }
 
+/** What the records of one id say. */
 interface Listed {
-  readonly target: Descriptor;
-  readonly names: string[];
-  readonly indexes: Record<string, string>;
-  part?: string;
+  readonly image: StoredImage;
+  /** The index from which it was taken out, while it has no name. */
+  readonly partOf: string | undefined;
+  /** The name of its first record: the order of those of one age. */
+  readonly first: string;
 }
 
 export class Records {
   readonly #containerd: Containerd;
   readonly #tops = new Map<string, string>();
   readonly #details = new Map<string, Promise<Details | undefined>>();
-  readonly #mirror = new RecordMirror(() => this.#readAll(), systemClock);
-  readonly #images = new WeakMap<readonly ImageRecord[], readonly StoredImage[]>();
+  readonly #mirror = new RecordMirror(() => this.#readRecords(), systemClock);
+  readonly #listed = new WeakMap<readonly ImageRecord[], Listed>();
+  readonly #images = new WeakMap<object, readonly StoredImage[]>();
 
   constructor(containerd: Containerd) {
     this.#containerd = containerd;
   }
 
-  /** A containerd that is not ours has other writers. */
-  #all(): Promise<readonly ImageRecord[]> {
-    return this.#containerd.files ? this.#mirror.all() : this.#readAll();
+  /** At least those of `id`. A containerd that is not ours has other writers. */
+  #records(id?: string): Promise<RecordSet<ImageRecord>> {
+    return this.#containerd.files ? this.#mirror.records() : this.#readRecords(id);
   }
 
-  async #readAll(): Promise<ImageRecord[]> {
-    const { images } = await this.#containerd.images.list({}, this.#containerd.call());
-    return images.flatMap((image) => recordOf(image) ?? []);
+  async #readRecords(id?: string): Promise<RecordSet<ImageRecord>> {
+    const filters = id === undefined ? [] : [`labels."${ID_LABEL}"==${JSON.stringify(id)}`];
+    const { images } = await this.#containerd.images.list({ filters }, this.#containerd.call());
+    return new RecordSet(images.flatMap((image) => recordOf(image) ?? []));
   }
 
   /**
@@ -116,10 +121,9 @@ export class Records {
   async get(name: string): Promise<{ id: string; target: Descriptor; index?: string } | undefined> {
     const found = (await ifFound(this.#containerd.images.get({ name }, this.#containerd.call())))?.image;
     const record = found && recordOf(found);
-    const id = record?.labels[ID_LABEL];
-    if (!record || !id) return undefined;
+    if (!record) return undefined;
     const index = record.labels[INDEX_LABEL];
-    return { id, target: record.target, ...(index !== undefined && { index }) };
+    return { id: record.id, target: record.target, ...(index !== undefined && { index }) };
   }
 
   /** Name of the snapshot that is the image's whole root file system; empty for an image without layers. */
@@ -142,42 +146,41 @@ export class Records {
 
   /** The references that point at an image. */
   async namesOf(id: string): Promise<string[]> {
-    return (await this.#all())
-      .filter(({ name, labels }) => labels[ID_LABEL] === id && name !== id)
-      .map(({ name }) => name);
+    return namesIn((await this.#records(id)).of(id));
   }
 
   /** All images, newest first; the same array while none changes. Records whose content is gone are left out. */
   async list(): Promise<readonly StoredImage[]> {
-    const records = await this.#all();
+    const records = (await this.#records()).all();
     const images = this.#images.get(records) ?? (await this.#imagesOf(records));
     this.#images.set(records, images);
     return images;
   }
 
-  async #imagesOf(records: readonly ImageRecord[]): Promise<StoredImage[]> {
-    const byId = new Map<string, Listed>();
-    for (const { name, labels, target } of records.toSorted(byName)) {
-      const id = labels[ID_LABEL];
-      if (!id) continue;
-      const entry = byId.get(id) ?? { target, names: [], indexes: {} };
-      if (name !== id) entry.names.push(name);
+  async #imagesOf(all: readonly (readonly ImageRecord[])[]): Promise<StoredImage[]> {
+    await Promise.all(all.filter((own) => !this.#listed.has(own)).map((own) => this.#describe(own)));
+    const listed = all.map((own) => this.#listed.get(own)).filter((one) => one !== undefined);
+    const parts = listed.some(({ partOf }) => partOf !== undefined);
+    const known = new Set(parts ? listed.flatMap(({ image }) => Object.values(image.indexes)) : []);
+    return listed
+      .sort(newestFirst)
+      .map(({ image, partOf }) => (partOf !== undefined && known.has(partOf) ? { ...image, hidden: true } : image));
+  }
+
+  async #describe(own: readonly ImageRecord[]): Promise<void> {
+    const [first] = own;
+    const details = first && (await this.#read(first.target.digest));
+    if (!details) return;
+    const names = namesIn(own);
+    const indexes: Record<string, string> = {};
+    let partOf: string | undefined;
+    for (const { name, labels } of own) {
       const index = labels[INDEX_LABEL];
-      if (index !== undefined) entry.indexes[name] = index;
-      if (labels[PART_LABEL]) entry.part = labels[PART_LABEL];
-      byId.set(id, entry);
+      if (index !== undefined) indexes[name] = index;
+      if (names.length === 0) partOf = labels[PART_LABEL] || partOf;
     }
-    const known = new Set([...byId.values()].flatMap(({ indexes }) => Object.values(indexes)));
-    const found = await Promise.all(
-      [...byId].map(async ([id, { target, names, indexes, part }]) => {
-        const details = await this.#read(target.digest);
-        const hidden = names.length === 0 && part !== undefined && known.has(part);
-        return details && { ...describe(id, target, names, details), indexes, ...(hidden && { hidden }) };
-      }),
-    );
-    return found
-      .filter((image) => image !== undefined)
-      .sort((a, b) => Number(b.created > a.created) - Number(b.created < a.created));
+    const image = { ...describe(first.id, first.target, names, details), indexes };
+    this.#listed.set(own, { image, partOf, first: first.name });
   }
 
   #read(manifestDigest: string): Promise<Details | undefined> {
@@ -212,15 +215,24 @@ export class Records {
   }
 }
 
-/** As containerd lists them. */
-const byName = (a: ImageRecord, b: ImageRecord): number => (a.name < b.name ? -1 : 1);
+const namesIn = (own: readonly ImageRecord[]): string[] =>
+  own.filter(({ name, id }) => name !== id).map(({ name }) => name);
 
+function newestFirst(a: Listed, b: Listed): number {
+  if (a.image.created !== b.image.created) return a.image.created > b.image.created ? -1 : 1;
+  return a.first < b.first ? -1 : 1;
+}
+
+/** Undefined for one that is not of our making. */
 function recordOf(
-  image: Omit<ImageRecord, "target"> & { readonly target?: (Omit<Descriptor, "size"> & { size: bigint }) | undefined },
+  image: Pick<ImageRecord, "name" | "labels"> & {
+    readonly target?: (Omit<Descriptor, "size"> & { size: bigint }) | undefined;
+  },
 ): ImageRecord | undefined {
-  if (!image.target) return undefined;
+  const id = image.labels[ID_LABEL];
+  if (!image.target || !id) return undefined;
   const { mediaType, digest, size } = image.target;
-  return { name: image.name, labels: image.labels, target: { mediaType, digest, size: Number(size) } };
+  return { name: image.name, id, labels: image.labels, target: { mediaType, digest, size: Number(size) } };
 }
 
 function describe(

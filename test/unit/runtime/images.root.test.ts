@@ -7,11 +7,14 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough, Readable } from "node:stream";
-import { after, before, describe, test } from "node:test";
+import { after, before, describe, mock, test } from "node:test";
 import { gunzipSync, gzipSync, zstdCompressSync } from "node:zlib";
 import { type Pack, pack } from "tar-stream";
 import { orAbort } from "../../../src/base/async.ts";
 import { sleep, systemClock } from "../../../src/base/clock.ts";
+import { connectContainerd } from "../../../src/runtime/containerd/client.ts";
+import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { Records } from "../../../src/runtime/images/records.ts";
 import type { Progress } from "../../../src/runtime/types.ts";
 import { type Bench, bench, busyboxTar, output } from "./support.ts";
 
@@ -101,6 +104,21 @@ describe("images", () => {
     await b.runtime.remove("fresh");
     assert.match(await cat(id, "/etc/passwd"), /^root/);
     await b.runtime.images.remove(id, { inUse: () => undefined });
+  });
+
+  test("on a containerd that others use too, the names of one image are asked for and no others", async () => {
+    const make = (reference: string) => b.runtime.images.importTar(busyboxTar({ who: reference }), { reference });
+    const [id] = [await make("one:1"), await make("other:1")];
+    await b.runtime.images.tag("one:1", "one:2");
+    const shared = connectContainerd(`${b.dir}/run/containerd/containerd.sock`, "skein", roomAt(b.dir));
+    const list = mock.method(shared.images, "list");
+    try {
+      assert.deepEqual(await new Records(shared).namesOf(id), ["docker.io/library/one:1", "docker.io/library/one:2"]);
+      assert.equal((await list.mock.calls[0]?.result)?.images.length, 3);
+    } finally {
+      shared.close();
+    }
+    for (const name of ["one:1", "one:2", "other:1"]) await b.runtime.images.remove(name, { inUse: () => undefined });
   });
 
   test("a prune frees what no other image has before it answers, and spares what got a name meanwhile", async () => {

@@ -3,25 +3,25 @@ import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { deferred } from "../../../src/base/async.ts";
 import { VirtualClock } from "../../../src/base/clock.ts";
-import { RecordMirror } from "../../../src/runtime/images/mirror.ts";
+import { RecordMirror, RecordSet } from "../../../src/runtime/images/mirror.ts";
 
 function mirrored(...first: string[]) {
   const there = { names: new Set(first), reads: 0, answer: Promise.resolve() };
   const clock = new VirtualClock();
   const mirror = new RecordMirror(async () => {
     there.reads++;
-    const records = [...there.names].map((name) => ({ name }));
+    const records = new RecordSet([...there.names].map((name) => ({ name, id: "x" })));
     await there.answer;
     return records;
   }, clock);
-  const names = async () => (await mirror.all()).map(({ name }) => name).sort();
-  const add = (name: string) => mirror.write(name, { name }, async () => there.names.add(name));
+  const names = async () => (await mirror.records()).of("x").map(({ name }) => name);
+  const add = (name: string) => mirror.write(name, { name, id: "x" }, async () => there.names.add(name));
   return { there, clock, mirror, names, add };
 }
 
 test("what is written is in the copy at once, which is read only once", async () => {
   const { there, mirror, names, add } = mirrored("a", "b");
-  assert.equal(await mirror.all(), await mirror.all());
+  assert.equal((await mirror.records()).all(), (await mirror.records()).all());
   await Promise.all([add("c"), add("b"), mirror.write("a", undefined, async () => there.names.delete("a"))]);
   assert.deepEqual(await names(), ["b", "c"]);
   assert.equal(there.reads, 1);
@@ -45,7 +45,7 @@ test("a write whose answer was lost is looked up", async () => {
     there.names.add("b");
     throw new Error("no answer");
   };
-  await assert.rejects(mirror.write("b", { name: "b" }, lost), /no answer/);
+  await assert.rejects(mirror.write("b", { name: "b", id: "x" }, lost), /no answer/);
   assert.deepEqual(await names(), ["a", "b"]);
 });
 
@@ -58,4 +58,15 @@ test("what somebody else has removed goes within half a minute, and nobody waits
   await turn();
   assert.deepEqual(await names(), ["b"]);
   assert.equal(there.reads, 2);
+});
+
+test("a name moves from one id to another, and what is known of the others stays as it is", () => {
+  const record = (name: string, id: string) => ({ name, id });
+  const set = new RecordSet([record("b", "1"), record("a", "1"), record("c", "2"), record("d", "3")]);
+  const untouched = set.of("3");
+  set.all();
+  set.set("c", record("c", "1"));
+  set.set("a", undefined);
+  assert.deepEqual(set.all(), [[record("b", "1"), record("c", "1")], [record("d", "3")]]);
+  assert.equal(set.of("3"), untouched);
 });
