@@ -107,12 +107,14 @@ async function heartbeats(
   signal: AbortSignal,
 ): Promise<never> {
   for (;;) {
+    const asked = clock.steady();
     const { period } = await dispatcher.heartbeat({ sessionId }, { signal, timeoutMs: ANSWER_MS });
     const pause = period ? durationMs(period) : ANSWER_MS;
-    const due = clock.steady() + pause;
+    const answered = clock.steady();
+    const tell = (words: string, ms: number) => ms > pause / 2 && log.warn(words, { lateMs: Math.round(ms) });
+    tell("a heartbeat's answer came late: the manager, the way there or this daemon stood still", answered - asked);
     await sleep(clock, pause, signal);
-    const lateMs = Math.round(clock.steady() - due);
-    if (lateMs > pause / 2) log.warn("this daemon stood still: managers may take its node for lost", { lateMs });
+    tell("this daemon stood still: managers may take its node for lost", clock.steady() - answered - pause);
   }
 }
 

@@ -7,9 +7,9 @@ import {
   AssignmentsMessage_Type as Type,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { NodeTLSInfoSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { sleep, VirtualClock } from "../../../src/base/clock.ts";
 import { GrpcError, status } from "../../../src/base/grpc.ts";
-import { nullLogger } from "../../../src/base/log.ts";
+import { type Logger, nullLogger } from "../../../src/base/log.ts";
 import { Agent } from "../../../src/swarm/agent/agent.ts";
 import { Remotes } from "../../../src/swarm/agent/remotes.ts";
 import { memoryTaskDb, type StoredTask } from "../../../src/swarm/agent/task-db.ts";
@@ -28,13 +28,15 @@ async function start(stored: StoredTask[] = []) {
   const manager = new FakeManager();
   const executor = new FakeExecutor();
   const db = memoryTaskDb(stored);
+  const warnings: unknown[][] = [];
+  const log: Logger = { ...nullLogger, warn: (...told) => void warnings.push(told) };
   const agent = new Agent({
     nodeId: "n1",
     executor,
     remotes: new Remotes([{ nodeId: "", addr: "10.0.0.9:2377" }]),
     db,
     clock,
-    log: nullLogger,
+    log,
     random: () => 0.5,
     connect: manager.connect,
     tlsInfo: () => create(NodeTLSInfoSchema),
@@ -44,7 +46,7 @@ async function start(stored: StoredTask[] = []) {
     for (let i = 0; i < 5; i++) await clock.advanceAsync(i === 0 ? ms : 0);
   };
   await settle();
-  return { agent, clock, db, executor, manager, settle };
+  return { agent, clock, db, executor, manager, settle, warnings };
 }
 
 describe("the agent", () => {
@@ -59,6 +61,18 @@ describe("the agent", () => {
     assert.equal(executor.configured.length, 1);
     await agent.close();
     assert.equal(manager.closed, manager.connections);
+  });
+
+  it("says so when time has passed between a heartbeat and its answer", async () => {
+    const { agent, clock, manager, settle, warnings } = await start();
+    warnings.length = 0;
+    await settle(10_000);
+    assert.deepEqual(warnings, []);
+    manager.beforeAnswer = () => sleep(clock, 3_000);
+    await settle(8_000);
+    assert.equal(warnings.length, 1);
+    assert.match(JSON.stringify(warnings[0]), /this daemon stood still.*"lateMs":3000/);
+    await agent.close();
   });
 
   it("comes back over the same connection when only the leader changed, over a new one when the manager is lost", async () => {

@@ -143,6 +143,7 @@ export interface FakeSession {
 export class FakeManager {
   readonly sessions: FakeSession[] = [];
   readonly heartbeats: string[] = [];
+  beforeAnswer: (() => Promise<void>) | undefined;
   readonly updates: string[] = [];
   connections = 0;
   closed = 0;
@@ -183,6 +184,7 @@ export class FakeManager {
       },
       heartbeat: async ({ sessionId }: { sessionId: string }) => {
         this.heartbeats.push(sessionId);
+        await this.beforeAnswer?.();
         return { period: { seconds: 5n, nanos: 0 } };
       },
       assignments: (_: unknown, { signal }: { signal: AbortSignal }) => {
