@@ -1,5 +1,5 @@
 /**
- * Hostile bytes: nothing that comes from the network may throw, hang or blow up memory. Seeded; a second of it in
+ * Hostile bytes: nothing that comes from the network may throw, hang or blow up memory. Seeded; 1,000 rounds in
  * the suite, GOSSIP_FUZZ_SECONDS=n for longer.
  */
 import assert from "node:assert/strict";
@@ -17,7 +17,8 @@ import { encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import type { GossipStream, Transport } from "../../../src/gossip/types.ts";
 import { Cluster, seeded, testKeys } from "./harness.ts";
 
-const budgetMs = Number(process.env.GOSSIP_FUZZ_SECONDS ?? 0.8) * 1000;
+const ROUNDS = 1000;
+const budgetMs = Number(process.env.GOSSIP_FUZZ_SECONDS ?? 0) * 1000;
 const ring = new Keyring(keyRing(testKeys));
 const addr = Buffer.from([10, 0, 0, 9]);
 const vsn = Buffer.from([1, 5, 2, 0, 0, 0]);
@@ -121,7 +122,7 @@ test("damaged messages, sealed with the right key, are survived by a whole node"
   process.on("unhandledRejection", onFailure);
   const end = Date.now() + budgetMs;
   let rounds = 0;
-  for (; Date.now() < end; rounds++) {
+  for (; rounds < ROUNDS || Date.now() < end; rounds++) {
     const whole = seeds[Math.floor(random() * seeds.length)] ?? Buffer.alloc(0);
     const bytes = random() < 0.1 ? whole : damage(whole, random);
     packet(sealPacket(ring, bytes, random() < 0.5));
@@ -135,7 +136,6 @@ test("damaged messages, sealed with the right key, are survived by a whole node"
   const stats = gossip.stats();
   assert.ok((stats["dropped.malformed"] ?? 0) > 0 && (stats["dropped.undecryptable"] ?? 0) > 0, JSON.stringify(stats));
   context.diagnostic(`${rounds * 3} inputs`);
-  assert.ok(rounds > 50, `${rounds} rounds`);
 });
 
 function streamOf(bytes: Buffer): GossipStream {

@@ -113,17 +113,14 @@ for (const here of [false, true]) {
 
 test("a stream ends with the leader it began at: the caller is told to ask again, here", async () => {
   leads = false;
-  const next = async () => {
+  const endedBy = async (end: () => void) => {
     const stream = toOther.client(LogBroker).listenSubscriptions({})[Symbol.asyncIterator]();
     assert.equal((await stream.next()).value?.id, "a");
     assert.equal((await stream.next()).value?.id, "b");
-    return assert.rejects(stream.next(), (error) => grpcCodeOf(error) === status.ABORTED);
+    end();
+    await assert.rejects(stream.next(), (error) => grpcCodeOf(error) === status.ABORTED);
   };
-  const first = next();
-  setTimeout(() => gone.abort(new Error("another manager leads")), 50);
-  await first;
+  await endedBy(() => gone.abort(new Error("another manager leads")));
   gone = new AbortController();
-  const second = next();
-  setTimeout(() => leader.forceShutdown(), 50);
-  await second;
+  await endedBy(() => leader.forceShutdown());
 });
