@@ -94,8 +94,11 @@ export interface SwarmNetworkView {
 
 /** Overlay networks come from the managers. Implemented in src/engine/swarm/. */
 export interface SwarmNetworkSource {
-  /** All networks of the swarm on a manager; those this node has used on a worker; none outside a swarm. */
-  list(): SwarmNetworkView[];
+  /**
+   * All networks of the swarm on a manager; those this node has used on a worker; none outside a swarm. With a name: at least
+   * those that have it.
+   */
+  list(name?: string): SwarmNetworkView[];
   /** A network of the swarm that lists leave out (bridge and host, which services may name), by id or name. */
   predefined(ref: string): SwarmNetworkView | undefined;
   /** `network create` of a swarm-scoped driver. Gives the id. Throws Docker's message on a worker. */

@@ -168,6 +168,13 @@ export interface SwarmNode extends AsyncDisposable {
 
 export type RemoveResult = Promise<void>;
 
+export interface NamedObjects {
+  service: Service;
+  network: Network;
+  secret: Secret;
+  config: Config;
+}
+
 /** What a manager can be asked; every answer comes from the replicated store. Followers forward to the leader. */
 export interface ControlApi {
   /** Resolves when what is read here has every change that any manager had confirmed at the call. Needs a quorum. */
@@ -182,6 +189,8 @@ export interface ControlApi {
   isLeader(): boolean;
   /** What users are to know before it hurts. */
   warnings(): string[];
+  /** By its whole name, of which there is one only. */
+  named<K extends keyof NamedObjects>(kind: K, name: string): NamedObjects[K] | undefined;
 
   nodes(): Node[];
   node(id: string): Node | undefined;

@@ -73,11 +73,12 @@ interface Named {
 function find<T extends Named>(
   kind: string,
   ref: string,
-  byId: (id: string) => T | undefined,
+  /** Without going through all: by its id, and by its name where no two have one. */
+  exactly: (ref: string) => T | undefined,
   all: () => T[],
   nameOf: (object: T) => string,
 ): T {
-  const exact = byId(ref);
+  const exact = exactly(ref);
   if (exact) return exact;
   const objects = all();
   let matches = objects.filter((object) => nameOf(object) === ref);
@@ -104,7 +105,7 @@ export const findService = (control: ControlApi, ref: string): Service =>
   find(
     "service",
     ref,
-    (id) => control.service(id),
+    (ref) => control.service(ref) ?? control.named("service", ref),
     () => control.services(),
     specName,
   );
@@ -128,7 +129,7 @@ export const findNetwork = (control: ControlApi, ref: string): Network =>
   find(
     "network",
     ref,
-    (id) => control.network(id),
+    (ref) => control.network(ref) ?? control.named("network", ref),
     () => control.networks(),
     specName,
   );
@@ -136,7 +137,7 @@ export const findSecret = (control: ControlApi, ref: string): Secret =>
   find(
     "secret",
     ref,
-    (id) => control.secret(id),
+    (ref) => control.secret(ref) ?? control.named("secret", ref),
     () => control.secrets(),
     specName,
   );
@@ -144,7 +145,7 @@ export const findConfig = (control: ControlApi, ref: string): Config =>
   find(
     "config",
     ref,
-    (id) => control.config(id),
+    (ref) => control.config(ref) ?? control.named("config", ref),
     () => control.configs(),
     specName,
   );

@@ -20,9 +20,7 @@ export class NetworkDirectory {
   all(name?: string): NetworkSpec[] {
     const isMeant = (spec: NetworkSpec) => name === undefined || spec.name === name;
     const byId = new Map<string, NetworkSpec>();
-    const ofSwarm = this.#swarm()
-      ?.list()
-      .filter(({ spec }) => isMeant(spec));
+    const ofSwarm = this.#swarm()?.list(name);
     const wanted = ofSwarm && new Set(ofSwarm.map(({ spec }) => spec.id));
     for (const spec of this.#local.list()) {
       if (!isMeant(spec)) continue;

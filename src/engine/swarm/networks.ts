@@ -50,7 +50,7 @@ export class SwarmNetworks implements SwarmNetworkSource {
     this.#options = options;
   }
 
-  list(): SwarmNetworkView[] {
+  list(name?: string): SwarmNetworkView[] {
     const control = controlIfAny(this.#options.node());
     if (!control) {
       return this.#options.network
@@ -58,10 +58,8 @@ export class SwarmNetworks implements SwarmNetworkSource {
         .filter((spec) => spec.scope === "swarm")
         .map((spec) => ({ spec }));
     }
-    return control
-      .networks()
-      .filter((network) => !isPredefined(network))
-      .flatMap(viewOf);
+    const networks = name === undefined ? control.networks() : [control.named("network", name) ?? []].flat();
+    return networks.filter((network) => !isPredefined(network)).flatMap(viewOf);
   }
 
   predefined(ref: string): SwarmNetworkView | undefined {

@@ -207,6 +207,7 @@ export class FakeSwarm {
       startFirst: false,
     }),
     removeNode: async (id) => void this.nodes.delete(id),
+    named: (kind, name) => [...this[`${kind}s`].values()].find(({ spec }) => spec?.annotations?.name === name) as never,
     services: () => [...this.services.values()],
     service: (id) => this.services.get(id),
     createService: async (spec) => {

@@ -63,3 +63,12 @@ test("what waits for an address is tried again twice a minute, however much happ
   assert.equal(tried.mock.callCount(), 2);
   world.close();
 });
+
+test("a name is found as it is written, though no other may differ from it by case alone", async () => {
+  const world = await createWorld();
+  const { id } = await world.control.createService(service(0, { annotations: { name: "Web" } }));
+  assert.equal(world.control.named("service", "Web")?.id, id);
+  assert.equal(world.control.named("service", "web"), undefined);
+  assert.equal(world.control.named("network", "Web"), undefined);
+  world.close();
+});

@@ -73,6 +73,10 @@ export function createControl(options: ControlOptions): ControlApi {
     catchUp: () => Promise.resolve(),
     isLeader: () => true,
     warnings: () => [],
+    named: (kind, name) => {
+      const found = store.view.byName(kind, name);
+      return found?.spec?.annotations?.name === name ? found : undefined;
+    },
     unlockKey: async () => {
       const key = unlockKeyOf(current("cluster", clusterId));
       return key ? formatUnlockKey(key) : "";
