@@ -31,6 +31,7 @@ import { Lead } from "./leadership/lead.ts";
 import { LeaderLink, leaderAddr } from "./leadership/leader-link.ts";
 import { LeadershipLooks } from "./leadership/looks.ts";
 import { Members } from "./leadership/members.ts";
+import type { ProbeLink } from "./leadership/probes.ts";
 import type { StandingWatch } from "./leadership/standing.ts";
 import { openPort, type Port } from "./port.ts";
 import { type Reign, startReign } from "./reign.ts";
@@ -480,12 +481,9 @@ class HostManager implements Manager {
     });
   }
 
-  async #probe(addr: string): Promise<void> {
+  #probe(addr: string): ProbeLink {
     const channel = nodeConnection(addr, this.#credentials);
-    try {
-      await channel.client(Health).check({}, { timeoutMs: PROBE_MS });
-    } finally {
-      channel.close();
-    }
+    const health = channel.client(Health);
+    return { ask: () => health.check({}, { timeoutMs: PROBE_MS }), close: () => channel.close() };
   }
 }

@@ -28,6 +28,7 @@ import { noLeaderNow } from "./leadership/errors.ts";
 import type { FreshKeys } from "./leadership/fresh-key.ts";
 import { MembershipKeeper } from "./leadership/keeper.ts";
 import type { Members } from "./leadership/members.ts";
+import type { ProbeLink } from "./leadership/probes.ts";
 import { performWrite } from "./leadership/writes.ts";
 import { LogBroker } from "./log-broker.ts";
 import { Enforcer } from "./orchestrator/enforcer.ts";
@@ -67,7 +68,7 @@ export interface ReignOptions {
   readonly freshKeys: () => FreshKeys;
   /** This manager's own certificate and key, as they are now. */
   readonly credentials: () => { certPem: string; keyPem: string };
-  readonly probe: (addr: string) => Promise<void>;
+  readonly probe: (addr: string) => ProbeLink;
   /** Asked before what a user wants is written: false when a quorum does not say that this manager leads. */
   readonly confirmLead: () => Promise<boolean>;
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;

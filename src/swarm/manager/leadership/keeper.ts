@@ -12,14 +12,13 @@ import type { ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 import type { Members } from "./members.ts";
 import { type EtcdMember, type MembershipStep, planMembership } from "./plan.ts";
+import { type ProbeLink, Probes } from "./probes.ts";
 
 const TICK_MS = 1_000;
 /** A single manager has nobody to probe, and whoever joins it says so. */
 const ALONE_MS = 30_000;
 /** While something is under way. */
 const BUSY_MS = 100;
-/** Two probes in a row must fail before a manager counts as unreachable. */
-const FAILURES = 2;
 /** A member that does not vote after this long makes room for another one that wants to. */
 const LEARNER_PATIENCE_MS = 20_000;
 
@@ -29,8 +28,7 @@ export interface KeeperOptions {
   readonly nodeId: string;
   /** Where this manager is reached. */
   readonly addr: string;
-  /** Asks the manager at this address whether it serves; throws when it does not. */
-  readonly probe: (addr: string) => Promise<void>;
+  readonly probe: (addr: string) => ProbeLink;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -38,7 +36,7 @@ export interface KeeperOptions {
 export class MembershipKeeper {
   readonly #options: KeeperOptions;
   readonly #loop: ReconcileLoop;
-  readonly #failures = new Map<string, number>();
+  readonly #probes: Probes;
   readonly #learners = new Map<bigint, number>();
   readonly #stopWatching: () => void;
   #probing: Promise<void> | undefined;
@@ -47,6 +45,7 @@ export class MembershipKeeper {
   constructor(options: KeeperOptions) {
     this.#options = options;
     const { clock, log, store } = options;
+    this.#probes = new Probes(options.probe);
     this.#loop = new ReconcileLoop({
       name: "keeping the managers",
       clock,
@@ -69,6 +68,7 @@ export class MembershipKeeper {
     this.#closed = true;
     this.#stopWatching();
     this.#loop.close();
+    this.#probes.close();
   }
 
   /** Takes the caller in as a member without a vote; it is made to vote when it has caught up. */
@@ -78,14 +78,17 @@ export class MembershipKeeper {
     if (node?.spec?.desiredRole !== NodeRole.MANAGER) {
       throw new GrpcError(status.FAILED_PRECONDITION, `node ${nodeId} is not to be a manager`);
     }
+    const link = probe(addr);
     try {
-      await probe(addr);
+      await link.ask();
     } catch (error) {
       const reason = grpcMessageOf(error);
       throw new GrpcError(
         status.FAILED_PRECONDITION,
         `could not connect to prospective new cluster member using its advertised address: ${reason}`,
       );
+    } finally {
+      link.close();
     }
     for (const [id, since] of this.#learners) {
       if (clock.steady() - since > LEARNER_PATIENCE_MS) await members.remove(id);
@@ -131,7 +134,7 @@ export class MembershipKeeper {
     });
     const list = await members.list();
     this.#countLearners(list);
-    const reachable = (nodeId: string) => (this.#failures.get(nodeId) ?? 0) < FAILURES;
+    const reachable = (nodeId: string) => this.#probes.isReachable(nodeId);
     const steps = planMembership({ nodes: store.view.all("node"), members: list, self, reachable });
     let busy = false;
     for (const step of steps) {
@@ -223,21 +226,9 @@ export class MembershipKeeper {
     for (const id of learners) if (!this.#learners.has(id)) this.#learners.set(id, now);
   }
 
-  async #probe(): Promise<void> {
-    const { nodeId: self, probe, store } = this.#options;
-    const managers = store.view.all("node").filter(({ id, managerStatus }) => id !== self && managerStatus?.addr);
-    for (const id of this.#failures.keys()) {
-      if (!managers.some((node) => node.id === id)) this.#failures.delete(id);
-    }
-    await Promise.all(
-      managers.map(async ({ id, managerStatus }) => {
-        try {
-          await probe(managerStatus?.addr ?? "");
-          this.#failures.set(id, 0);
-        } catch {
-          this.#failures.set(id, (this.#failures.get(id) ?? 0) + 1);
-        }
-      }),
-    );
+  #probe(): Promise<void> {
+    const { nodeId: self, store } = this.#options;
+    const others = store.view.all("node").filter(({ id, managerStatus }) => id !== self && managerStatus?.addr);
+    return this.#probes.round(new Map(others.map(({ id, managerStatus }) => [id, managerStatus?.addr ?? ""])));
   }
 }

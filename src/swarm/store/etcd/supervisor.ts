@@ -63,7 +63,7 @@ type Running = z.infer<typeof Running>;
  * through the event loops of two managers (`tunnel.ts`): one that is stalled for less than the timeout keeps the lead. With
  * a shorter one the lead wanders on a busy machine, and each change makes every node register anew.
  */
-const HEARTBEAT_MS = 100;
+const HEARTBEAT_MS = 250;
 const ELECTION_MS = 1_500;
 const READY_TIMEOUT_MS = 15_000;
 /** 4 GiB for users, and as much in reserve: beyond its quota etcd refuses removals, too (`manager/store-upkeep.ts`). */

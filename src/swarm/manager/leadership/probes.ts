@@ -1,0 +1,59 @@
+/** Whether the other managers answer. Each is asked over one connection for as long as it does: a handshake costs ten questions. */
+
+/** Two probes in a row must fail before a manager counts as unreachable. */
+const FAILURES = 2;
+
+export interface ProbeLink {
+  /** Throws when the manager does not serve. */
+  ask(): Promise<unknown>;
+  close(): void;
+}
+
+interface Probed {
+  readonly addr: string;
+  link: ProbeLink | undefined;
+  failures: number;
+}
+
+export class Probes {
+  readonly #connect: (addr: string) => ProbeLink;
+  readonly #probed = new Map<string, Probed>();
+
+  constructor(connect: (addr: string) => ProbeLink) {
+    this.#connect = connect;
+  }
+
+  isReachable(nodeId: string): boolean {
+    return (this.#probed.get(nodeId)?.failures ?? 0) < FAILURES;
+  }
+
+  /** Asks these managers, addresses by node, and forgets all others. */
+  async round(managers: ReadonlyMap<string, string>): Promise<void> {
+    for (const [nodeId, { addr, link }] of this.#probed) {
+      if (managers.get(nodeId) === addr) continue;
+      link?.close();
+      this.#probed.delete(nodeId);
+    }
+    await Promise.all([...managers].map(([nodeId, addr]) => this.#ask(nodeId, addr)));
+  }
+
+  async #ask(nodeId: string, addr: string): Promise<void> {
+    const probed = this.#probed.get(nodeId) ?? { addr, link: undefined, failures: 0 };
+    this.#probed.set(nodeId, probed);
+    try {
+      probed.link ??= this.#connect(addr);
+      await probed.link.ask();
+      probed.failures = 0;
+    } catch {
+      probed.failures++;
+      // The next one dials at once, and with the certificates of then.
+      probed.link?.close();
+      probed.link = undefined;
+    }
+  }
+
+  close(): void {
+    for (const { link } of this.#probed.values()) link?.close();
+    this.#probed.clear();
+  }
+}

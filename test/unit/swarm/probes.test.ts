@@ -1,0 +1,26 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Probes } from "../../../src/swarm/manager/leadership/probes.ts";
+
+test("a manager is asked over one connection while it answers, and is unreachable after two probes that failed", async () => {
+  const told: string[] = [];
+  let answers = true;
+  const probes = new Probes((addr) => {
+    told.push(`open ${addr}`);
+    return { ask: async () => assert.ok(answers), close: () => void told.push(`close ${addr}`) };
+  });
+  const round = async (addr: string) => {
+    await probes.round(new Map([["m", addr]]));
+    return [probes.isReachable("m"), ...told.splice(0)];
+  };
+  assert.deepEqual(await round("a"), [true, "open a"]);
+  assert.deepEqual(await round("a"), [true]);
+  answers = false;
+  assert.deepEqual(await round("a"), [true, "close a"]);
+  assert.deepEqual(await round("a"), [false, "open a", "close a"]);
+  answers = true;
+  assert.deepEqual(await round("a"), [true, "open a"]);
+  assert.deepEqual(await round("b"), [true, "close a", "open b"]);
+  probes.close();
+  assert.deepEqual(told, ["close b"]);
+});
