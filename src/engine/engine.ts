@@ -147,7 +147,6 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
       for (const container of ctx.registry.all()) {
         container.cancelRestart?.();
         container.health?.stop();
-        container.log.flush();
       }
       await history[Symbol.asyncDispose]();
       forwarding[Symbol.dispose]();

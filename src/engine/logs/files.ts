@@ -41,10 +41,9 @@ export class RotatingFile {
   }
 
   /** The file grows beyond its size while it may not be rotated away. */
-  append(text: string, mayRotate = true): void {
+  append(bytes: Buffer, mayRotate = true): void {
     const { maxSize } = this.#rotation;
     if (maxSize !== undefined && this.#size >= maxSize && mayRotate) this.#rotate();
-    const bytes = Buffer.from(text);
     try {
       for (let done = 0; done < bytes.length; ) done += writeSync(this.#fd, bytes, done);
     } catch (error) {

@@ -8,7 +8,7 @@ import type { ContainerLog } from "./log.ts";
 
 /** Milliseconds of work per turn, and bytes per piece: the clock is looked at after each. */
 const SLICE_MS = 4;
-const PIECE = 4 * 1024;
+const PIECE = 16 * 1024;
 /** Bytes that may wait before the process is held up. */
 const HIGH = 512 * 1024;
 

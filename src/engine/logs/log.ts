@@ -10,8 +10,8 @@ import type { HostConfig } from "../shapes.ts";
 import { parseRfc3339 } from "../time.ts";
 import type { LogEntry, LogOptions } from "../types.ts";
 import { parseSize } from "../values.ts";
+import { BATCH, LineBatch } from "./batch.ts";
 import { RotatingFile } from "./files.ts";
-import { encodeEntry, LineClock, toEntry } from "./format.ts";
 import type { LogForwarder } from "./forward/forwarder.ts";
 import { Growth } from "./growth.ts";
 import { type CutLine, LineCutter } from "./lines.ts";
@@ -19,28 +19,22 @@ import { type ReadOptions, readEntries } from "./read.ts";
 import { isQueue, type Rotation, rotationOf } from "./rotation.ts";
 import { Shelf } from "./shelf.ts";
 
-/** Bytes that may wait for the next write. */
-const BATCH = 256 * 1024;
-
 export class ContainerLog {
   readonly path: string;
   /** What each line tells of the container. */
   readonly attributes: Readonly<Record<string, string>>;
   /** `mode=non-blocking`: bytes that may wait, what is more is lost. Undefined: the process waits. */
   readonly buffer: number | undefined;
-  readonly #attributesText: string;
   readonly #config: HostConfig["LogConfig"];
   readonly #report: Logger;
   readonly growth = new Growth();
   /** Of drivers that send lines on. */
   forwarder: LogForwarder | undefined;
-  readonly #clock = new LineClock();
+  readonly #batch: LineBatch;
   #cutter = new LineCutter();
   readonly #rotation: Rotation;
   #shelf: Shelf | undefined;
   #file: RotatingFile | undefined;
-  #pending = "";
-  #scheduled = false;
 
   constructor(
     path: string,
@@ -50,7 +44,7 @@ export class ContainerLog {
   ) {
     this.path = path;
     this.attributes = attributes;
-    this.#attributesText = Object.keys(attributes).length ? `"attrs":${JSON.stringify(attributes)},` : "";
+    this.#batch = new LineBatch(attributes);
     this.#config = config;
     this.#rotation = rotationOf(config);
     this.buffer =
@@ -73,9 +67,9 @@ export class ContainerLog {
     return this.forwarder?.mayRotate(size, this.#rotation.maxFiles) ?? true;
   }
 
-  /** Takes output of the process; it reaches the file within this turn of the event loop. */
+  /** Takes output of the process; its whole lines are in the file when this returns. */
   write(chunk: OutputChunk): void {
-    if (this.kept) for (const cut of this.#cutter.push(chunk)) this.#add(cut);
+    if (this.kept) this.#add(this.#cutter.push(chunk));
   }
 
   /** A file may be larger than it should by its last line, not by a batch. */
@@ -84,27 +78,21 @@ export class ContainerLog {
     return Math.min(BATCH, maxSize - (this.#file?.size ?? 0));
   }
 
-  #add(cut: CutLine): void {
-    const entry = toEntry(cut, this.#clock.stamp(cut.at));
-    this.#pending += encodeEntry(entry, this.#attributesText);
-    if (this.#pending.length >= this.#room) this.flush();
-    else if (!this.#scheduled) {
-      this.#scheduled = true;
-      setImmediate(() => {
-        this.#scheduled = false;
-        this.flush();
-      });
+  #add(lines: readonly CutLine[]): void {
+    for (const line of lines) {
+      this.#batch.add(line);
+      if (this.#batch.size >= this.#room) this.#flush();
     }
+    this.#flush();
   }
 
-  flush(): void {
-    if (this.#pending === "") return;
-    const text = this.#pending;
-    this.#pending = "";
+  #flush(): void {
+    if (this.#batch.size === 0) return;
+    const bytes = this.#batch.take();
     try {
       this.#shelf ??= new Shelf(this.path, this.#rotation, this.growth);
       this.#file ??= new RotatingFile(this.path, this.#rotation, this.#shelf);
-      this.#file.append(text, this.#mayRotate(this.#file.size));
+      this.#file.append(bytes, this.#mayRotate(this.#file.size));
       this.growth.tell();
     } catch (error) {
       this.#report.error("log line lost", { path: this.path, error });
@@ -113,9 +101,8 @@ export class ContainerLog {
 
   /** The process is done: what has no newline is written, followers end. */
   end(): void {
-    for (const cut of this.#cutter.end()) this.#add(cut);
+    this.#add(this.#cutter.end());
     this.#cutter = new LineCutter();
-    this.flush();
     this.growth.endRun(this.#file?.size ?? statSync(this.path, { throwIfNoEntry: false })?.size ?? 0);
     this.#file?.close();
     this.#file = undefined;
@@ -141,7 +128,6 @@ export class ContainerLog {
   }
 
   async *#read(options: ReadOptions, verdictOn: ReturnType<typeof selector>): AsyncGenerator<readonly LogEntry[]> {
-    this.flush();
     for await (const entries of readEntries(this.path, this.growth, options)) {
       if (options.signal.aborted) return;
       const verdicts = entries.map(verdictOn);

@@ -67,7 +67,6 @@ test("a slow follower finishes the file that was rotated away, and ends where it
     const say = (from: number, to: number) => {
       for (let n = from; n < to; n++) {
         it.say(`line ${n}\n`);
-        it.log.flush();
       }
     };
     say(0, 1);

@@ -257,7 +257,6 @@ test("the next daemon goes on behind the last line that was surely received", li
   const { say, log, path } = it.container("a", { "cache-max-size": "2k", "cache-max-file": "50" });
   for (const text of numbers(0, 200)) {
     say(text);
-    log.flush();
   }
   await it.until("all", () => it.heard.length >= 200);
   await it.until("it is noted", () => existsSync(`${path}.sent`));
@@ -269,7 +268,6 @@ test("the next daemon goes on behind the last line that was surely received", li
   const again = it.container("a", { "cache-max-size": "2k", "cache-max-file": "50" });
   for (const text of numbers(200, 300)) {
     again.say(text);
-    again.log.flush();
   }
   await it.until("the rest", () => it.heard.includes("line 299"));
   assert.deepEqual(it.heard, numbers(200, 300));
@@ -297,10 +295,9 @@ test("old lines that wait: mode=blocking keeps them, non-blocking drops them and
   const small = { "cache-max-size": "1k", "cache-max-file": "2", "cache-compress": "false" };
   const patient = it.container("patient", { ...small, mode: "blocking" });
   const hasty = it.container("hasty", { ...small, mode: "non-blocking" });
-  for (const { say, log } of [patient, hasty]) {
+  for (const { say } of [patient, hasty]) {
     for (const text of numbers(0, 100)) {
       say(text);
-      log.flush();
     }
   }
   assert.deepEqual([patient.log.full, hasty.log.full], [true, false]);

@@ -95,7 +95,6 @@ test("tail, since and until choose lines; tail works across blocks and rotated f
   using it = withLog({ "max-size": "2k", "max-file": "3" });
   for (let i = 0; i < 80; i++) {
     it.log.write(chunk(`line ${i}\n`, "stdout", AT + i * 1000));
-    it.log.flush();
   }
   assert.ok(existsSync(`${it.path}.2`));
   assert.equal(existsSync(`${it.path}.3`), false);
@@ -154,7 +153,6 @@ test("rotated files are compressed, and read back as they were, whole, by their 
   const line = (n: number) => `line ${n} ${"x".repeat(80)}\n`;
   const say = (n: number) => {
     it.log.write(chunk(line(n), "stdout", AT + n));
-    it.log.flush();
   };
   let said = 0;
   for (; said < 12; said++) say(said);
@@ -192,7 +190,6 @@ test("rotated files are compressed, and read back as they were, whole, by their 
   assert.deepEqual(await read(again), all, "nothing twice");
   for (; said < 75; said++) {
     again.write(chunk(line(said), "stdout", AT + said));
-    again.flush();
   }
   await again.settled();
   assert.ok(!existsSync(`${it.path}.gz.tmp`));
