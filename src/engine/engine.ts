@@ -147,6 +147,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
       for (const container of ctx.registry.all()) {
         container.cancelRestart?.();
         container.health?.stop();
+        container.run?.intake.handOver();
       }
       await history[Symbol.asyncDispose]();
       forwarding[Symbol.dispose]();

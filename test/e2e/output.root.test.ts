@@ -4,8 +4,10 @@ import { createHash, randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
+import { end } from "../../src/base/process.ts";
 import { run } from "../../src/lab/process.ts";
 import { EngineHost } from "../support/engine.ts";
+import { ensureDaemon } from "../support/faults.ts";
 import { eventually } from "../support/lab.ts";
 import { Session } from "../support/session.ts";
 
@@ -107,4 +109,24 @@ test("service logs tell what the log tells of its container", limit, async () =>
     return stdout.includes("said") && stdout;
   });
   assert.match(told, /\| E=a b said/);
+});
+
+test("the daemon is restarted while containers talk: their logs have every line, whole", limit, async () => {
+  // Always in the middle of a line; and faster than the log is written.
+  const halves = 'n=0; while :; do n=$((n+1)); printf "$n"; sleep 0.05; printf ":\\n"; done';
+  await host.docker("run", "-d", "--name", "halves", "alpine", "sh", "-c", halves);
+  const floods = "n=0; while :; do seq $((n+1)) $((n+100000)); n=$((n+100000)); sleep 0.05; done";
+  await host.docker("run", "-d", "--name", "floods", "alpine", "sh", "-c", floods);
+  for (let turn = 0; turn < 3; turn++) {
+    const { daemon } = host.state;
+    assert.ok(daemon && (await end(daemon, "SIGTERM", 20_000)));
+    await ensureDaemon(host, "host");
+  }
+  await host.docker("kill", "halves", "floods");
+  const firstWrong = (name: string, tail: string) =>
+    shell(
+      `docker logs ${name} | sed '$d' | awk '$0 != NR "${tail}" { print NR " is " $0; exit } END { if (NR < 5) print "few" }'`,
+    );
+  assert.deepEqual([await firstWrong("halves", ":"), await firstWrong("floods", "")], ["", ""]);
+  await host.docker("rm", "halves", "floods");
 });

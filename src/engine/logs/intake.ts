@@ -9,11 +9,12 @@ import type { ContainerLog } from "./log.ts";
 /** Milliseconds of work per turn, and bytes per piece: the clock is looked at after each. */
 const SLICE_MS = 4;
 const PIECE = 16 * 1024;
-/** Bytes that may wait before the process is held up. */
-const HIGH = 512 * 1024;
+/** Bytes that may wait before the process is held up: one read. They die with a daemon that is killed; those in the pipe do not. */
+const HIGH = 64 * 1024;
 
 export class LogIntake {
   readonly #log: ContainerLog;
+  readonly #flow: Flow;
   readonly #backlog: Backlog;
   readonly #queue: OutputChunk[] = [];
   #waiting = 0;
@@ -21,6 +22,7 @@ export class LogIntake {
 
   constructor(log: ContainerLog, flow: Flow) {
     this.#log = log;
+    this.#flow = flow;
     this.#backlog = new Backlog(() => flow, HIGH);
   }
 
@@ -73,5 +75,12 @@ export class LogIntake {
   /** The process is done: all that waits is written now. */
   finish(): void {
     while (this.#queue.length > 0) this.#one();
+  }
+
+  /** The daemon ends and the process goes on: what was read is written, the rest stays in the pipe for the next daemon. */
+  handOver(): void {
+    this.#flow.hold(this);
+    this.finish();
+    this.#log.writeUnfinished();
   }
 }

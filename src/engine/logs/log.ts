@@ -99,6 +99,11 @@ export class ContainerLog {
     }
   }
 
+  /** Writes the beginnings of lines, as pieces of a long one are: who reads them gets the whole line. */
+  writeUnfinished(): void {
+    this.#add(this.#cutter.end().map((line) => ({ ...line, partial: true })));
+  }
+
   /** The process is done: what has no newline is written, followers end. */
   end(): void {
     this.#add(this.#cutter.end());
