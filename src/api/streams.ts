@@ -7,7 +7,7 @@ import type { Hijacked } from "./http/hijack.ts";
 import { bytes, hijack, MULTIPLEXED_STREAM, RAW_STREAM, type Reply, webSocket } from "./http/reply.ts";
 import type { ApiRequest, Query } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
-import { frame, frames, tellingErrors } from "./http/stdcopy.ts";
+import { frameHeader, frames, tellingErrors } from "./http/stdcopy.ts";
 
 /** Since 1.42 the type of a stream tells whether it is framed. */
 function streamType(request: ApiRequest, tty: boolean): string {
@@ -18,7 +18,7 @@ function ioOver(stream: Hijacked, tty: boolean): AttachIo {
   return {
     input: stream.input,
     signal: stream.signal,
-    write: (chunk) => stream.write(tty ? chunk.data : frame(chunk.stream, chunk.data)),
+    write: ({ data, stream: of }) => (tty ? stream.write(data) : stream.write(frameHeader(of, data.length), data)),
   };
 }
 

@@ -13,8 +13,8 @@ import { type Duplex, Readable, type Writable } from "node:stream";
 export interface Hijacked {
   /** What the client sends; ends when it half-closes. */
   readonly input: Readable;
-  /** Sends bytes; resolves when there is room for more. Rejects never: after the client has gone it does nothing. */
-  write(data: Uint8Array): Promise<void>;
+  /** Sends bytes, in one piece; resolves when there is room for more. Rejects never: after the client has gone it does nothing. */
+  write(...parts: Uint8Array[]): Promise<void>;
   /** Aborted when the connection is gone. */
   readonly signal: AbortSignal;
 }
@@ -24,9 +24,12 @@ export function hijackedOver(input: Readable, output: Writable, signal: AbortSig
   return {
     input,
     signal,
-    async write(data) {
+    async write(...parts) {
       if (signal.aborted || output.destroyed || output.writableEnded) return;
-      if (output.write(data)) return;
+      output.cork();
+      for (const part of parts) output.write(part);
+      output.uncork();
+      if (!output.writableNeedDrain) return;
       try {
         await once(output, "drain", { signal });
       } catch {

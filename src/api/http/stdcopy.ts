@@ -15,12 +15,23 @@ interface Piece {
 
 export const frame = (stream: Piece["stream"], data: Uint8Array): Buffer => frames([{ stream, data }]);
 
+/** What goes before so many bytes. */
+export function frameHeader(stream: Piece["stream"], length: number): Buffer {
+  const out = Buffer.allocUnsafe(HEADER);
+  putHeader(out, 0, stream, length);
+  return out;
+}
+
+function putHeader(out: Buffer, at: number, stream: Piece["stream"], length: number): void {
+  out.writeUInt32BE(codes[stream] << 24, at);
+  out.writeUInt32BE(length, at + 4);
+}
+
 export function frames(pieces: readonly Piece[]): Buffer {
   const out = Buffer.allocUnsafe(pieces.reduce((sum, { data }) => sum + HEADER + data.length, 0));
   let at = 0;
   for (const { stream, data } of pieces) {
-    out.writeUInt32BE(codes[stream] << 24, at);
-    out.writeUInt32BE(data.length, at + 4);
+    putHeader(out, at, stream, data.length);
     out.set(data, at + HEADER);
     at += HEADER + data.length;
   }

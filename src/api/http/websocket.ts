@@ -39,11 +39,11 @@ export function hijackedWebSocket(socket: WebSocket, binary: boolean, signal: Ab
   return {
     input,
     signal,
-    write(data) {
+    write(...parts) {
       if (signal.aborted || socket.readyState !== socket.OPEN) return Promise.resolve();
       return new Promise((resolve) => {
         const sent = () => resolve();
-        socket.send(data, { binary }, sent);
+        socket.send(Buffer.concat(parts), { binary }, sent);
         if (socket.bufferedAmount < HIGH) resolve();
       });
     },
