@@ -206,18 +206,21 @@ test("the leader is killed, frozen, or cut off: another one leads within seconds
     const witness = await others(old);
     const began = Date.now();
     await how(old);
-    await eventually(
-      "another one leads",
-      async () => {
-        const leader = await leaderOf(witness);
-        return leader !== undefined && leader !== old;
-      },
-      20_000,
-    );
-    const tookMs = Date.now() - began;
-    assert.ok(tookMs < 12_000, `it took ${tookMs} ms`);
-    await lab.ok(witness, "service", "update", "-d", "--label-add", `was=${old}`, "still");
-    await back(old);
+    try {
+      await eventually(
+        "another one leads",
+        async () => {
+          const leader = await leaderOf(witness);
+          return leader !== undefined && leader !== old;
+        },
+        20_000,
+      );
+      const tookMs = Date.now() - began;
+      assert.ok(tookMs < 12_000, `it took ${tookMs} ms`);
+      await lab.ok(witness, "service", "update", "-d", "--label-add", `was=${old}`, "still");
+    } finally {
+      await back(old);
+    }
     await eventually(
       `${old} is back as a follower`,
       async () => {

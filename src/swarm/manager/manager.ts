@@ -351,6 +351,7 @@ class HostManager implements Manager {
     const control = createAnyControl({
       upkeep,
       backend,
+      standing,
       alone: () => this.#alone,
       ...{ store, clusterId: this.clusterId, lead: this.#lead, link: this.#link, looks: this.#looks, clock },
       refusal: () => this.refusal(),

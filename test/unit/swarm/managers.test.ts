@@ -29,12 +29,14 @@ import { formatUnlockKey, isSealed, parseUnlockKey, seal, unseal } from "../../.
 import { createAuthority } from "../../../src/swarm/manager/auth.ts";
 import { bootstrapCluster } from "../../../src/swarm/manager/bootstrap.ts";
 import { checkDemotable, checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
+import { type AnyControlOptions, createAnyControl } from "../../../src/swarm/manager/leadership/any-control.ts";
 import { Callers, forwardingMetadata, refuseSecondHop } from "../../../src/swarm/manager/leadership/callers.ts";
 import { type EtcdMember, planMembership } from "../../../src/swarm/manager/leadership/plan.ts";
 import { StandingWatch } from "../../../src/swarm/manager/leadership/standing.ts";
 import { forwardedWrites, performWrite, writeError } from "../../../src/swarm/manager/leadership/writes.ts";
 import { acceptTunnel, nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/etcd/tunnel.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
+import { createWorld } from "./support/world.ts";
 
 const { MANAGER, WORKER } = NodeRole;
 const member = (name: string, learner = false): EtcdMember => ({
@@ -215,6 +217,33 @@ test("who leads is what the local store says; silence is no leader", async () =>
   assert.equal(watch.leaderlessMs, 0);
   assert.equal(changes, 3);
   watch.close();
+});
+
+test("a write goes to the manager that leads now, though its frozen forerunner led at the last look", async () => {
+  const world = await createWorld();
+  const answers: PromiseWithResolvers<StatusResponse>[] = [];
+  const answer = async (turn: number, leader: bigint) => {
+    await world.run(0);
+    answers[turn]?.resolve(create(StatusResponseSchema, { leader, header: { memberId: 1n } }));
+    await world.run(0);
+  };
+  const status = () => answers[answers.push(Promise.withResolvers()) - 1]?.promise ?? Promise.reject();
+  const standing = new StandingWatch({ status, alone: () => false, clock: world.clock, onChange: () => {} });
+  await answer(0, 2n);
+  // The next regular look is under way, and its answer is overtaken.
+  await world.run(300);
+  const sentTo: bigint[] = [];
+  const write = async () => ({ id: String(sentTo.push(standing.current.leader)), revision: 0n });
+  const leader = { channel: { client: () => ({ write }) } };
+  const link = { get: () => leader, answering: async () => leader };
+  const parts = { store: world.store, clock: world.clock, lead: {}, upkeep: {}, link, standing };
+  const removed = createAnyControl(parts as unknown as AnyControlOptions).removeService("s");
+  await answer(2, 3n);
+  await removed;
+  await answer(1, 2n);
+  assert.deepEqual([sentTo, standing.current.leader], [[3n], 3n]);
+  standing.close();
+  world.close();
 });
 
 test("a member's peer URL tells its node", () => {

@@ -19,6 +19,7 @@ import { type CatchUpOptions, catchUp } from "./catch-up.ts";
 import { noLeader } from "./errors.ts";
 import type { Lead } from "./lead.ts";
 import type { LeaderLink } from "./leader-link.ts";
+import type { StandingWatch } from "./standing.ts";
 import { forwardedWrites, writeError } from "./writes.ts";
 
 const WRITE_MS = 20_000;
@@ -28,6 +29,7 @@ export interface AnyControlOptions extends CatchUpOptions {
   readonly clusterId: string;
   readonly lead: Lead;
   readonly link: LeaderLink;
+  readonly standing: Pick<StandingWatch, "look">;
   readonly upkeep: Pick<StoreUpkeep, "refusal" | "warning">;
   readonly clock: Clock;
 }
@@ -76,7 +78,9 @@ function createReads({ clock, clusterId, store }: AnyControlOptions): ControlApi
 }
 
 /** Waits for a leader to be there; throws Docker's words when there is none for too long. */
-async function awaitLeader({ lead, link, looks, refusal }: AnyControlOptions): Promise<void> {
+async function awaitLeader({ lead, link, looks, refusal, standing }: AnyControlOptions): Promise<void> {
+  // One that is frozen or cut off keeps its connections: what is sent to it after its successor is known would be lost.
+  if (!lead.reign) await standing.look();
   for (;;) {
     if (lead.reign || (await link.answering())) return;
     const refused = refusal();

@@ -35,6 +35,8 @@ export class StandingWatch {
   readonly #closing = new AbortController();
   #current: Standing = { self: 0n, leader: 0n, term: 0n, learner: false };
   #leaderlessSince: number;
+  #asked = 0;
+  #answered = 0;
 
   constructor(options: StandingOptions) {
     this.#options = options;
@@ -60,16 +62,27 @@ export class StandingWatch {
     this.#closing.abort(new Error("the manager stops"));
   }
 
+  /** Asks now, for who cannot do with what was so a moment ago. */
+  async look(): Promise<void> {
+    const turn = ++this.#asked;
+    const told = await this.#options.status(this.#closing.signal).catch(() => undefined);
+    if (turn < this.#answered) return;
+    this.#answered = turn;
+    if (!told) this.#set({ ...this.#current, leader: 0n });
+    else
+      this.#set({
+        self: told.header?.memberId ?? 0n,
+        leader: told.leader,
+        term: told.raftTerm,
+        learner: told.isLearner,
+      });
+  }
+
   async #run(): Promise<void> {
-    const { alone, clock, status } = this.#options;
+    const { alone, clock } = this.#options;
     const { signal } = this.#closing;
     while (!signal.aborted) {
-      try {
-        const { header, isLearner, leader, raftTerm } = await status(signal);
-        this.#set({ self: header?.memberId ?? 0n, leader, term: raftTerm, learner: isLearner });
-      } catch {
-        this.#set({ ...this.#current, leader: 0n });
-      }
+      await this.look();
       const calm = alone() && this.leading;
       const pause = calm ? ALONE_POLL_MS : this.#current.leader === 0n ? LEADERLESS_POLL_MS : POLL_MS;
       await sleep(clock, pause, signal).catch(() => {});
