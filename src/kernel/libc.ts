@@ -28,6 +28,10 @@ const raw = {
   setsockopt: lib.func("int setsockopt(int fd, int level, int name, void *value, uint length)") as Call<
     [number, number, number, Buffer, number]
   >,
+  getsockopt: lib.func("int getsockopt(int fd, int level, int name, void *value, void *length)") as Call<
+    [number, number, number, Buffer, Buffer]
+  >,
+  dup3: lib.func("int dup3(int fd, int to, int flags)") as Call<[number, number, number]>,
   send: lib.func("intptr_t send(int fd, void *data, size_t length, int flags)") as Call<
     [number, Buffer, number, number]
   >,
@@ -230,6 +234,18 @@ export function duplicate(fd: number): number {
   const F_DUPFD_CLOEXEC = 1030;
   const fcntl = lib.func("int fcntl(int fd, int command, int argument)") as Call<[number, number, number]>;
   return check("dup", () => fcntl(fd, F_DUPFD_CLOEXEC, 0));
+}
+
+/** `to` means the same thing as `fd` from now on, close-on-exec. It is free at no moment. */
+export function duplicateTo(fd: number, to: number): void {
+  check("dup3", () => raw.dup3(fd, to, SOCK_CLOEXEC));
+}
+
+export function getsockopt(fd: number, level: number, name: number): number {
+  const [value, length] = [Buffer.alloc(4), Buffer.alloc(4)];
+  length.writeUInt32LE(value.length);
+  check("getsockopt", () => raw.getsockopt(fd, level, name, value, length));
+  return value.readInt32LE();
 }
 
 export function ioctl(fd: number, request: number, argument: number): number {

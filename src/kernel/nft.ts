@@ -3,78 +3,56 @@
  * a process would cost twenty.
  */
 
-import { writeSync } from "node:fs";
-import koffi from "koffi";
+import { close, writeSync } from "node:fs";
 import { Mutex } from "../base/async.ts";
 import { KernelError } from "./error.ts";
 import * as libc from "./libc.ts";
 import { deal } from "./netlink/deal.ts";
 import { NETLINK_NETFILTER, NetlinkSocket } from "./netlink/socket.ts";
 import { listTables } from "./netlink/tables.ts";
+import { loadNftLibrary, NftContext, nftSocket } from "./nft-context.ts";
 import type { Deal, NetNs, Nft } from "./types.ts";
 
 const FLAG_STATELESS = 1 << 1;
 const FLAG_JSON = 1 << 4;
 const FLAG_NUMERIC_PRIORITY = 1 << 8;
 
-type RunScript = ((ctx: unknown, script: string) => number) & {
-  async(ctx: unknown, script: string, done: (error: unknown, status: number) => void): void;
-};
-
-type FreeContext = { async(ctx: unknown, done: (error: unknown) => void): void };
-
-/** Loaded at first use: a machine without libnftables can run what needs none. */
-function load() {
-  let lib: ReturnType<typeof koffi.load>;
-  try {
-    lib = koffi.load("libnftables.so.1");
-  } catch {
-    throw new KernelError("ENOSYS", "nftables", "libnftables.so.1 is not installed (package libnftables1)");
-  }
-  return {
-    create: lib.func("void *nft_ctx_new(uint32_t flags)") as (flags: number) => unknown,
-    free: lib.func("void nft_ctx_free(void *ctx)") as FreeContext,
-    bufferOutput: lib.func("int nft_ctx_buffer_output(void *ctx)") as (ctx: unknown) => number,
-    bufferError: lib.func("int nft_ctx_buffer_error(void *ctx)") as (ctx: unknown) => number,
-    output: lib.func("str nft_ctx_get_output_buffer(void *ctx)") as (ctx: unknown) => string | null,
-    error: lib.func("str nft_ctx_get_error_buffer(void *ctx)") as (ctx: unknown) => string | null,
-    setFlags: lib.func("void nft_ctx_output_set_flags(void *ctx, uint flags)") as (ctx: unknown, f: number) => void,
-    setDryRun: lib.func("void nft_ctx_set_dry_run(void *ctx, bool dry)") as (ctx: unknown, dry: boolean) => void,
-    runFile: lib.func("int nft_run_cmd_from_filename(void *ctx, str name)") as (ctx: unknown, name: string) => number,
-    run: lib.func("int nft_run_cmd_from_buffer(void *ctx, str script)") as RunScript,
-  };
+interface Contexts {
+  readonly here: NftContext;
+  /** What pool threads work with, one at a time. */
+  readonly pooled: NftContext;
+  readonly turns: Mutex;
 }
-let library: ReturnType<typeof load> | undefined;
 
-/** Opens nftables of `ns`, default the thread's own namespace at each call. */
+/** Made at first use: a machine without libnftables can run what needs none. */
+let contexts: Contexts | undefined;
+
+/** Opens nftables of `ns`, default the thread's own namespace. The first call is to come before a thousand files are open. */
 export function openNft(ns?: NetNs): Nft {
-  library ??= load();
-  return new Context(library, ns);
+  if (!contexts) {
+    const library = loadNftLibrary();
+    contexts = { here: new NftContext(library), pooled: new NftContext(library), turns: new Mutex() };
+  }
+  return new Tables(contexts, ns);
 }
 
-class Context implements Nft {
-  #lib: ReturnType<typeof load>;
-  #ns: NetNs | undefined;
+/** On a pool thread, like any socket that has changed nftables (`netlink/socket.ts`). */
+function closeSocket(context: NftContext, socket: number): void {
+  context.takeBack(socket);
+  close(socket, () => {});
+}
+
+class Tables implements Nft {
+  readonly #contexts: Contexts;
+  readonly #ns: NetNs | undefined;
   #isClosed = false;
-  /** Made for the first script: it takes as long as several of the kernel's own messages. */
-  #context: unknown;
-  /** What pool threads work with: never touched by this thread while one has it. */
-  #pooled: unknown;
-  #queue = new Mutex();
+  /** For libnftables. */
+  #socket: number | undefined;
   #netlink: NetlinkSocket | undefined;
 
-  constructor(lib: ReturnType<typeof load>, ns: NetNs | undefined) {
-    this.#lib = lib;
+  constructor(contexts: Contexts, ns: NetNs | undefined) {
+    this.#contexts = contexts;
     this.#ns = ns;
-  }
-
-  #create(): unknown {
-    // The context holds a netlink socket of the namespace in which it is made, whichever thread uses it.
-    const context = this.#inside(() => this.#lib.create(0));
-    if (!context) throw new KernelError("ENOMEM", "nftables");
-    this.#lib.bufferOutput(context);
-    this.#lib.bufferError(context);
-    return context;
   }
 
   #inside<T>(fn: () => T): T {
@@ -99,18 +77,18 @@ class Context implements Nft {
   }
 
   #background(script: string, flags: number): Promise<string> {
-    return this.#queue.run(async () => {
+    const { pooled, turns } = this.#contexts;
+    return turns.run(async () => {
       this.#checkOpen();
-      this.#pooled ??= this.#create();
-      const context = this.#pooled;
-      this.#lib.setFlags(context, flags);
-      const { promise, resolve, reject } = Promise.withResolvers<number>();
-      this.#lib.run.async(context, script, (error, status) => (error ? reject(error) : resolve(status)));
-      const status = await promise;
-      const output = this.#lib.output(context) ?? "";
-      if (status === 0) return output;
-      const problem = (this.#lib.error(context) ?? "").trim();
-      throw new KernelError(codeOf(problem), "nft", problem);
+      const socket = this.#inside(nftSocket);
+      try {
+        pooled.lend(socket);
+        const { output, problem } = await pooled.runAsync(script, flags);
+        if (problem !== undefined) throw new KernelError(codeOf(problem), "nft", problem);
+        return output;
+      } finally {
+        closeSocket(pooled, socket);
+      }
     });
   }
 
@@ -151,14 +129,12 @@ class Context implements Nft {
 
   #execute(script: string, flags: number): string {
     this.#checkOpen();
-    this.#context ??= this.#create();
+    const { here } = this.#contexts;
     return this.#inside(() => {
-      this.#lib.setFlags(this.#context, flags);
-      // A child that ends while libnftables looks for the kernel's answer would fail a transaction that is done.
-      const status = libc.withoutSignals(() => this.#lib.run(this.#context, script));
-      const output = this.#lib.output(this.#context) ?? "";
-      const problem = (this.#lib.error(this.#context) ?? "").trim();
-      if (status !== 0) throw new KernelError(codeOf(problem), "nft", this.#locate(script) ?? problem);
+      this.#socket ??= nftSocket();
+      here.lend(this.#socket);
+      const { output, problem } = here.run(script, flags);
+      if (problem !== undefined) throw new KernelError(codeOf(problem), "nft", this.#locate(script) ?? problem);
       return output;
     });
   }
@@ -173,12 +149,8 @@ class Context implements Nft {
     try {
       writeSync(fd, script);
       const path = `/proc/self/fd/${fd}`;
-      this.#lib.setDryRun(this.#context, true);
-      const status = this.#lib.runFile(this.#context, path);
-      const problem = (this.#lib.error(this.#context) ?? "").trim();
-      return status === 0 ? undefined : problem.replaceAll(`${path}:`, "line ");
+      return this.#contexts.here.check(path).problem?.replaceAll(`${path}:`, "line ");
     } finally {
-      this.#lib.setDryRun(this.#context, false);
       libc.close(fd);
     }
   }
@@ -186,17 +158,8 @@ class Context implements Nft {
   [Symbol.dispose](): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    if (this.#context !== undefined) this.#free(this.#context);
+    if (this.#socket !== undefined) closeSocket(this.#contexts.here, this.#socket);
     this.#netlink?.[Symbol.dispose]();
-    void this.#queue.run(() => {
-      if (this.#pooled !== undefined) this.#free(this.#pooled);
-      this.#pooled = undefined;
-    });
-  }
-
-  /** On a pool thread: its socket is closed like any that has changed nftables (`netlink/socket.ts`). */
-  #free(context: unknown): void {
-    this.#lib.free.async(context, () => {});
   }
 }
 

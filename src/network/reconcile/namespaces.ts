@@ -1,4 +1,4 @@
-/** The namespaces that this host has of ours, held open: a handle, an rtnetlink socket, nftables when first needed. */
+/** The namespaces that this host has of ours, held open: a handle, an rtnetlink socket, nftables. */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
@@ -20,6 +20,7 @@ export class OpenNamespace implements Disposable {
   /** Undefined for the host: the process is in it. */
   readonly ns: NetNs | undefined;
   readonly rtnl: Rtnl;
+  readonly nft: Nft;
   readonly loaded = new Map<string, LoadedTable>();
   /** By the daemon before this one; nobody has touched nftables since. */
   told: ToldTables | undefined;
@@ -33,7 +34,6 @@ export class OpenNamespace implements Disposable {
   readonly closed: ClosedNote | undefined;
   /** Used of the host's namespace only. */
   readonly ipsec = new HostIpsec();
-  #nft: Nft | undefined;
   #noticed: Touched = untouched;
   readonly #watch: KernelWatch;
 
@@ -41,6 +41,7 @@ export class OpenNamespace implements Disposable {
     this.key = key;
     this.ns = ns;
     this.closed = closed;
+    this.nft = openNft(ns);
     this.rtnl = openRtnl(ns);
     this.#watch = openWatch(ns);
   }
@@ -86,19 +87,8 @@ export class OpenNamespace implements Disposable {
     return this.#watch.stamp();
   }
 
-  get nft(): Nft {
-    this.#nft ??= openNft(this.ns);
-    return this.#nft;
-  }
-
-  /** Gives the memory of libnftables back; it is opened again when needed. */
-  closeNft(): void {
-    this.#nft?.[Symbol.dispose]();
-    this.#nft = undefined;
-  }
-
   [Symbol.dispose](): void {
-    this.closeNft();
+    this.nft[Symbol.dispose]();
     this.ipsec[Symbol.dispose]();
     this.#watch[Symbol.dispose]();
     this.rtnl[Symbol.dispose]();

@@ -57,8 +57,6 @@ export class Reconciler {
         this.#log.debug("reconciled", { namespace: key, steps: steps.map(describe).join("; ") });
       }
       if (key === "host" && !waits) open.settled = depth === "tables" ? before : wanted;
-      // A context of libnftables is a third of a megabyte and as many milliseconds to open.
-      if (key !== "host") open.closeNft();
       return steps;
     });
   }

@@ -99,7 +99,7 @@ function tables(open: OpenNamespace, plan: NamespacePlan, depth: Depth): Map<str
   const found = new Map<string, string | undefined>();
   if (plan.tables.length === 0 && open.loaded.size === 0 && open.surveyed && !deep) return found;
   if (deep || !open.surveyed) {
-    // A fresh namespace of a container has no nftables; asking costs a context, so only the host is asked at first.
+    // A fresh namespace of a container has no nftables; only the host is asked at first.
     if (deep || open.key === "host") {
       for (const table of open.nft.tables()) {
         if (!table.name.startsWith(TABLE_PREFIX)) continue;
