@@ -3,6 +3,7 @@
  * reconciles them. Everything that changes the state ends there.
  */
 import { Emitter, KeyedMutex } from "../base/async.ts";
+import { breather } from "../base/breath.ts";
 import { type Clock, systemClock } from "../base/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -57,6 +58,7 @@ export class Core {
   /** Called when the host is as planned. `touched`: others may have changed it. */
   hostSettled: (touched: boolean) => Promise<void> = async () => {};
   readonly #reconciler: Reconciler;
+  readonly #breathe = breather();
   /** The leg could not be made: the host and its other networks must not wait for it. */
   #legless = false;
   /** A port was published since the ingress network came. A new daemon knows it by the leg itself. */
@@ -130,6 +132,8 @@ export class Core {
     };
     const ordered = [...new Set(keys)].sort((a, b) => rank(a) - rank(b));
     for (const key of ordered) {
+      // A service's change goes to each container of its networks, and the next one waits already.
+      if (depth === "tables" && ordered.length > 1) await this.#breathe();
       let steps = await this.#run(key, depth);
       note(key, steps);
       const plan = steps.some((step) => step.do === "await inner") ? this.planOf(key) : undefined;

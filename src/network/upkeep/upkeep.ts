@@ -16,6 +16,8 @@ import type { Repairs } from "./repairs.ts";
 const PASS_MS = 30_000;
 const MANY_LINKS = 300;
 const PASSES_AT_MANY = 20;
+/** What follows from gossip. A table is renewed where it is as we loaded it. */
+const FOLLOWS = /^(renew table|(set|delete) (neighbour|fdb)) /;
 
 export interface UpkeepParts {
   readonly core: Core;
@@ -24,6 +26,8 @@ export interface UpkeepParts {
   readonly before: () => Promise<void>;
   /** Puts back pins of namespaces that somebody removed, and the namespaces themselves; gives what was missing. */
   readonly repin: (which: "pins" | "all") => readonly (readonly [NamespaceKey, string])[];
+  /** Whether changes of networks are on their way to the kernel. */
+  readonly isBehind: () => boolean;
   /** Of each look: cheap. */
   readonly look: () => void;
   /** Last of a pass. */
@@ -110,7 +114,9 @@ export class Upkeep {
     const mended: string[] = [];
     try {
       for (const [namespace, differences] of await core.settle([key], depth)) {
-        if (reason === "drift") this.#tell(namespace, differences);
+        // Who comes before our own change does its work, and has found nobody's doing.
+        const drift = this.#parts.isBehind() ? differences.filter((one) => !FOLLOWS.test(one)) : differences;
+        if (reason === "drift" && drift.length > 0) this.#tell(namespace, drift);
         mended.push(...differences.map((difference) => `${namespace}: ${difference}`));
       }
     } catch (error) {
