@@ -21,3 +21,15 @@ export function breather(signal?: AbortSignal): () => Promise<void> | undefined 
     return pause;
   };
 }
+
+/**
+ * For many jobs that come at once and each work some milliseconds without waiting: who awaits it goes on in a turn of its own, in
+ * the order in which they came. Else all of them would be done before anybody else is heard.
+ */
+export function turnstile(): () => Promise<void> {
+  let last = Promise.resolve();
+  return () => {
+    last = last.then(() => new Promise((resolve) => setImmediate(resolve)));
+    return last;
+  };
+}

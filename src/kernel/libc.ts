@@ -3,6 +3,7 @@
  * Numbers are those of Linux on 64-bit little-endian machines (x86-64, arm64: the same for all used here).
  */
 import koffi from "koffi";
+import { Slots } from "../base/async.ts";
 import { KernelError } from "./error.ts";
 
 const lib = koffi.load(null);
@@ -159,8 +160,13 @@ export function send(fd: number, data: Buffer): void {
   check("send", () => raw.send(fd, data, data.length, 0));
 }
 
+/** koffi refuses more than 256 calls at a time. */
+const pooled = new Slots(() => 64);
+
 /** As `send`, on a pool thread: for requests during which the kernel sleeps. */
-export function sendAsync(fd: number, data: Buffer): Promise<void> {
+export const sendAsync = (fd: number, data: Buffer): Promise<void> => pooled.run(() => sendOnPool(fd, data));
+
+function sendOnPool(fd: number, data: Buffer): Promise<void> {
   return new Promise((resolve, reject) => {
     raw.send.async(fd, data, data.length, 0, (error, result) => {
       // errno belongs to the pool's thread and is lost here; netlink reports errors in its reply anyway.

@@ -3,12 +3,12 @@
  * a process would cost twenty.
  */
 
-import { close, writeSync } from "node:fs";
+import { writeSync } from "node:fs";
 import { Mutex } from "../base/async.ts";
 import { KernelError } from "./error.ts";
 import * as libc from "./libc.ts";
 import { deal } from "./netlink/deal.ts";
-import { NETLINK_NETFILTER, NetlinkSocket } from "./netlink/socket.ts";
+import { closeNetfilter, NETLINK_NETFILTER, NetlinkSocket } from "./netlink/socket.ts";
 import { listTables } from "./netlink/tables.ts";
 import { loadNftLibrary, NftContext, nftSocket } from "./nft-context.ts";
 import type { Deal, NetNs, Nft } from "./types.ts";
@@ -36,10 +36,9 @@ export function openNft(ns?: NetNs): Nft {
   return new Tables(contexts, ns);
 }
 
-/** On a pool thread, like any socket that has changed nftables (`netlink/socket.ts`). */
 function closeSocket(context: NftContext, socket: number): void {
   context.takeBack(socket);
-  close(socket, () => {});
+  closeNetfilter(socket);
 }
 
 class Tables implements Nft {

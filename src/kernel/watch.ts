@@ -5,7 +5,7 @@
 import { KernelError } from "./error.ts";
 import * as libc from "./libc.ts";
 import { MessageBuilder, messages, NLM_F_REQUEST, NLMSG_ERROR } from "./netlink/codec.ts";
-import { NETLINK_NETFILTER, NETLINK_ROUTE } from "./netlink/socket.ts";
+import { closeNetfilter, NETLINK_NETFILTER, NETLINK_ROUTE } from "./netlink/socket.ts";
 import type { NetNs } from "./types.ts";
 
 /** RTMGRP_…: links, neighbours, addresses and routes of both families, rules of IPv4. */
@@ -123,7 +123,7 @@ class Watcher implements KernelWatch {
 
   [Symbol.dispose](): void {
     libc.close(this.#fd);
-    libc.close(this.#tables);
+    closeNetfilter(this.#tables);
   }
 }
 

@@ -53,10 +53,11 @@ export interface NetlinkRequest {
 /** Opened in the namespace that the calling thread is in. */
 export class NetlinkSocket implements Disposable {
   #fd: number;
-  #hasTransacted = false;
+  readonly #protocol: number;
   #seq = 0;
 
   constructor(protocol: number) {
+    this.#protocol = protocol;
     this.#fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW, protocol);
     // An answer is there when the request returns. Were one lost, the whole process would wait for it for ever.
     libc.setTimeoutOption(this.#fd, SOL_SOCKET, SO_RCVTIMEO, ANSWER_SECONDS);
@@ -108,7 +109,6 @@ export class NetlinkSocket implements Disposable {
   ): void {
     const finish = ({ type, flags, builder }: NetlinkRequest, more: number) =>
       builder.finish(type, NLM_F_REQUEST | flags | more, this.#next());
-    this.#hasTransacted = true;
     const first = finish(begin, 0);
     const began = this.#seq;
     const parts = requests.map((request) => finish(request, NLM_F_ACK));
@@ -177,16 +177,20 @@ export class NetlinkSocket implements Disposable {
     return this.#seq;
   }
 
-  /**
-   * After a transaction of nftables on a pool thread: the kernel first finishes whatever that has deleted, which waits for an RCU
-   * grace period (tens of milliseconds).
-   */
   [Symbol.dispose](): void {
     if (this.#fd < 0) return;
-    if (this.#hasTransacted) close(this.#fd, () => {});
+    if (this.#protocol === NETLINK_NETFILTER) closeNetfilter(this.#fd);
     else libc.close(this.#fd);
     this.#fd = -1;
   }
+}
+
+/**
+ * On a pool thread: the kernel first finishes whatever has been deleted of nftables, through whichever socket, and that waits for an
+ * RCU grace period (tens of milliseconds).
+ */
+export function closeNetfilter(fd: number): void {
+  close(fd, () => {});
 }
 
 /** The text of the extended acknowledgement. */

@@ -1,5 +1,6 @@
 /** Sandboxes and their endpoints: making, connecting, disconnecting, removing. */
 import { plainIp } from "../../base/address.ts";
+import { turnstile } from "../../base/breath.ts";
 import { forbidden, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { openConntrack } from "../../kernel/conntrack.ts";
 import type { Core } from "../core.ts";
@@ -37,6 +38,7 @@ export interface EndpointHooks {
 
 export class Sandboxes {
   readonly #core: Core;
+  readonly #turn = turnstile();
   readonly #ports: HostPorts;
   readonly #hooks: EndpointHooks;
   readonly #endpoints: Endpoints;
@@ -54,10 +56,15 @@ export class Sandboxes {
     return sandbox;
   }
 
+  /** Hundreds of containers may start or end at once, and names and heartbeats are answered by this thread. */
+  #change<T>(id: string, job: () => Promise<T>): Promise<T> {
+    return this.#core.locks.run(sandboxKey(id), () => this.#turn().then(job));
+  }
+
   /** `file`: name of the pin; undefined for host mode. */
   async create(request: SandboxRequest, kind: SandboxKind, file: string | undefined): Promise<SandboxState> {
     const core = this.#core;
-    return core.locks.run(sandboxKey(request.id), async () => {
+    return this.#change(request.id, async () => {
       if (core.sandboxes.has(request.id)) throw forbidden(`sandbox ${request.id} exists already`);
       const sandbox: SandboxState = {
         id: request.id,
@@ -88,7 +95,7 @@ export class Sandboxes {
 
   async remove(id: string): Promise<void> {
     const core = this.#core;
-    await core.locks.run(sandboxKey(id), async () => {
+    await this.#change(id, async () => {
       const sandbox = core.sandboxes.get(id);
       if (!sandbox) return;
       for (const endpoint of sandbox.endpoints) this.#hooks.leaving(sandbox, endpoint);
@@ -116,7 +123,7 @@ export class Sandboxes {
 
   async connect(id: string, request: EndpointRequest): Promise<EndpointState> {
     const core = this.#core;
-    return core.locks.run(sandboxKey(id), async () => {
+    return this.#change(id, async () => {
       const sandbox = this.get(id);
       const network = core.networks.get(request.networkId);
       if (!network) throw notFound(`network ${request.networkId} not found`);
@@ -133,7 +140,7 @@ export class Sandboxes {
 
   async disconnect(id: string, networkId: string): Promise<void> {
     const core = this.#core;
-    await core.locks.run(sandboxKey(id), async () => {
+    await this.#change(id, async () => {
       const sandbox = this.get(id);
       const endpoint = sandbox.endpoints.find((e) => e.networkId === networkId);
       if (!endpoint) {

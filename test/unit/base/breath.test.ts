@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inParallel } from "../../../src/base/async.ts";
-import { breather } from "../../../src/base/breath.ts";
+import { breather, turnstile } from "../../../src/base/breath.ts";
 
 test("several who work side by side leave others their turn together, not one after the other", async () => {
   const breathe = breather();
@@ -22,4 +22,19 @@ test("a signal ends the work of all", async () => {
   given.abort(new Error("enough"));
   const work = inParallel(Array.from({ length: 1_000_000 }), 8, async () => await breathe());
   await assert.rejects(work, /enough/);
+});
+
+test("jobs that come at once go through a turnstile one by one, and timers are heard in between", async () => {
+  const turn = turnstile();
+  const heard: string[] = [];
+  await Promise.all(
+    [1, 2, 3].map(async (n) => {
+      await turn();
+      heard.push(`job ${n}`);
+      setTimeout(() => heard.push("timer"), 1);
+      const end = performance.now() + 3;
+      while (performance.now() < end);
+    }),
+  );
+  assert.deepEqual(heard, ["job 1", "timer", "job 2", "timer", "job 3"]);
 });
