@@ -2,16 +2,18 @@
  * Everyday requests on a host that has been in use for long, beside the real Docker Engine of this machine with as much on it. By
  * the API: the command line's own start would hide what grows. Root. `bin/node bench/crowded.ts`.
  */
+import { setTimeout as delay } from "node:timers/promises";
 import { inParallel } from "../src/base/async.ts";
 import type { HostSpec } from "../src/lab/spec.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { ask } from "./support/api.ts";
-import { inTurns, row } from "./support/rows.ts";
+import { inTurns, row, timed } from "./support/rows.ts";
 
 const TIMES = 15;
 /** Of images, containers that do not run, and volumes. */
 const MANY = 500;
 const RUNNING = 30;
+const BURST = 100;
 
 type Call = readonly [method: string, path: string, body?: object];
 
@@ -64,3 +66,27 @@ for (const kind of ["containers", "images", "volumes"]) {
   const once = (host: HostSpec) => async () => (await ask(host, "POST", `/v1.41/${kind}/prune${filters}`)).ms;
   row(`prune of all ${kind} that are not in use`, "ms", ...(await inTurns(1, once(ours), once(theirs))));
 }
+
+/** So many run, each with a published port, and are removed at once: how long that takes, and how long others wait meanwhile. */
+async function burst(host: HostSpec): Promise<{ ms: number; waited: number }> {
+  const names = Array.from({ length: BURST }, (_, n) => `burst${n}`);
+  const HostConfig = { PortBindings: { "80/tcp": [{}] } };
+  await inParallel(names, 4, async (name) => {
+    await ask(host, ...create(name, { ...sleeper, ExposedPorts: { "80/tcp": {} }, HostConfig }));
+    await ask(host, ...start(name));
+  });
+  let ms = 0;
+  let waited = 0;
+  const removed = timed(() => Promise.all(names.map((name) => ask(host, "DELETE", `/containers/${name}?force=1`))));
+  const ping = async () => {
+    for (; ms === 0; await delay(20)) waited = Math.max(waited, (await ask(host, "GET", "/_ping")).ms);
+  };
+  const pinged = ping();
+  ms = await removed;
+  await pinged;
+  return { ms, waited };
+}
+
+const [mine, docker] = [await burst(ours), await burst(theirs)];
+row(`rm -f of ${BURST} that run and publish a port, all at once`, "ms", [mine.ms], [docker.ms]);
+row("the longest wait of a /_ping meanwhile", "ms", [mine.waited], [docker.waited]);

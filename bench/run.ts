@@ -14,7 +14,18 @@ import { hasFeature } from "../src/kernel/feature.ts";
 import { MOST_STOLEN, watchStolen } from "./support/stolen.ts";
 import { type Figure, withFigures } from "./support/table.ts";
 
-const groups = ["engine", "everyday", "crowded", "crowded-swarm", "overlay", "encrypted", "tasks", "build", "images"];
+const groups = [
+  "engine",
+  "everyday",
+  "crowded",
+  "crowded-swarm",
+  "overlay",
+  "encrypted",
+  "tasks",
+  "stack",
+  "build",
+  "images",
+];
 const root = join(import.meta.dirname, "..");
 const page = join(root, "docs", "benchmarks.md");
 const [only, ...words] = process.argv.slice(2);
