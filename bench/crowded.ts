@@ -60,12 +60,6 @@ for (const [name, call] of Object.entries(steps)) {
   const once = (host: HostSpec) => async (turn: number) => (await ask(host, ...call(`new${turn}`))).ms;
   row(name, "ms", ...(await inTurns(TIMES, once(ours), once(theirs))));
 }
-for (const kind of ["containers", "images", "volumes"]) {
-  const filters = kind === "images" ? '?filters={"dangling":["false"]}' : "";
-  // Since 1.42 named volumes stay.
-  const once = (host: HostSpec) => async () => (await ask(host, "POST", `/v1.41/${kind}/prune${filters}`)).ms;
-  row(`prune of all ${kind} that are not in use`, "ms", ...(await inTurns(1, once(ours), once(theirs))));
-}
 
 /** So many run, each with a published port, and are removed at once: how long that takes, and how long others wait meanwhile. */
 async function burst(host: HostSpec): Promise<{ ms: number; waited: number }> {
@@ -90,3 +84,10 @@ async function burst(host: HostSpec): Promise<{ ms: number; waited: number }> {
 const [mine, docker] = [await burst(ours), await burst(theirs)];
 row(`rm -f of ${BURST} that run and publish a port, all at once`, "ms", [mine.ms], [docker.ms]);
 row("the longest wait of a /_ping meanwhile", "ms", [mine.waited], [docker.waited]);
+
+for (const kind of ["containers", "images", "volumes"]) {
+  const filters = kind === "images" ? '?filters={"dangling":["false"]}' : "";
+  // Since 1.42 named volumes stay.
+  const once = (host: HostSpec) => async () => (await ask(host, "POST", `/v1.41/${kind}/prune${filters}`)).ms;
+  row(`prune of all ${kind} that are not in use`, "ms", ...(await inTurns(1, once(ours), once(theirs))));
+}

@@ -17,7 +17,7 @@ const PASS_MS = 30_000;
 const MANY_LINKS = 300;
 const PASSES_AT_MANY = 20;
 /** What follows from gossip. A table is renewed where it is as we loaded it. */
-const FOLLOWS = /^(renew table|(set|delete) (neighbour|fdb)) /;
+const followsGossip = /^(renew table|(set|delete) (neighbour|fdb)) /;
 
 export interface UpkeepParts {
   readonly core: Core;
@@ -115,7 +115,7 @@ export class Upkeep {
     try {
       for (const [namespace, differences] of await core.settle([key], depth)) {
         // Who comes before our own change does its work, and has found nobody's doing.
-        const drift = this.#parts.isBehind() ? differences.filter((one) => !FOLLOWS.test(one)) : differences;
+        const drift = this.#parts.isBehind() ? differences.filter((one) => !followsGossip.test(one)) : differences;
         if (reason === "drift" && drift.length > 0) this.#tell(namespace, drift);
         mended.push(...differences.map((difference) => `${namespace}: ${difference}`));
       }
