@@ -105,6 +105,8 @@ export class Propagation {
     datapath.changed(network);
     const serving = cluster.participants(networkId).filter(({ local, draining }) => !local && !draining);
     await core.settle(datapath.affected(network), "tables");
+    // It went meanwhile, and is forgotten.
+    if (!core.networks.has(networkId)) return;
     if (network.spec.ingress) datapath.forgetEarly();
     this.#serving.set(networkId, new Set(serving.map(({ endpointId }) => endpointId)));
     applied(networkId);
