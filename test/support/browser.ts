@@ -48,6 +48,8 @@ export class Browser implements AsyncDisposable {
     });
     context.setDefaultTimeout(20_000);
     reloadWhatFailed(context);
+    for (const page of context.pages()) goAgain(page);
+    context.on("page", goAgain);
     return new Browser(context, profile);
   }
 
@@ -77,6 +79,22 @@ function reloadWhatFailed(context: BrowserContext): void {
     // The test may have closed it, or gone elsewhere.
     again().catch(() => loading.delete(page));
   });
+}
+
+/** The same for the page itself. */
+function goAgain(page: Page): void {
+  const goto = page.goto.bind(page);
+  page.goto = async (...given) => {
+    for (let tries = 5; ; tries--) {
+      try {
+        return await goto(...given);
+      } catch (error) {
+        if (tries === 1 || !String(error).includes("net::ERR_NETWORK_CHANGED")) throw error;
+        // The browser's own page about it would interrupt the next try.
+        await page.waitForURL(/^chrome-error:/, { timeout: 1_000 }).catch(() => {});
+      }
+    }
+  };
 }
 
 /** A console of its own for the engine at this socket. */
