@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NetworkSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { NodeSet } from "../../../src/swarm/manager/scheduler/nodes.ts";
 import { createWorld, service, type World } from "./support/world.ts";
 
 const runtime = { case: "container", value: { image: "busybox" } } as const;
@@ -70,5 +71,18 @@ test("a name is found as it is written, though no other may differ from it by ca
   assert.equal(world.control.named("service", "Web")?.id, id);
   assert.equal(world.control.named("service", "web"), undefined);
   assert.equal(world.control.named("network", "Web"), undefined);
+  world.close();
+});
+
+test("a round of the scheduler that fails before it writes is done again", async (t) => {
+  const world = await createWorld();
+  await world.addNode("n");
+  await world.run(1000);
+  const all = t.mock.method(NodeSet.prototype, "all");
+  all.mock.mockImplementationOnce(() => assert.fail("a fault"));
+  const { id } = await world.control.createService(service(1));
+  await world.run(1000);
+  assert.ok(all.mock.calls[0]?.error);
+  assert.equal(world.running(id).length, 1);
   world.close();
 });

@@ -37,7 +37,11 @@ export class Scheduler {
       clock,
       log,
       debounceMs: DEBOUNCE_MS,
-      work: () => this.#tick(),
+      work: () =>
+        this.#tick().catch((error) => {
+          this.#countAgain();
+          throw error;
+        }),
     });
     for (const task of store.view.all("task")) if (isWaiting(task)) this.#waiting.add(task.id);
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
@@ -102,12 +106,7 @@ export class Scheduler {
       placements.push(...placed.placements.map((placement) => ({ ...placement, message })));
       for (const task of placed.unplaced) refuse(task, placed.explanation);
     }
-    try {
-      await this.#write(placements, reasons);
-    } catch (error) {
-      this.#countAgain();
-      throw error;
-    }
+    await this.#write(placements, reasons);
   }
 
   async #write(placements: (Placement & { message: string })[], reasons: Map<string, string>): Promise<void> {
