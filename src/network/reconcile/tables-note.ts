@@ -7,6 +7,7 @@ import { createHash } from "node:crypto";
 import { fstatSync, statSync } from "node:fs";
 import * as z from "zod";
 import { readFileIfAny, writeFileWhole } from "../../base/file.ts";
+import { oncePer } from "../../base/memo.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { type PlannedTable, tableId } from "../plan/table.ts";
 
@@ -43,19 +44,13 @@ type Told = z.infer<typeof told>;
 export type ToldTables = Told["tables"];
 const note = z.record(z.string(), told);
 
-const digests = new WeakMap<PlannedTable, string>();
-
 /** Of what the table is: sets may come in another order when networks and sandboxes are read back. */
-function digestOf(table: PlannedTable): string {
-  const known = digests.get(table);
-  if (known !== undefined) return known;
+const digestOf = oncePer((table: PlannedTable): string => {
   const parts = table.parts.map(({ kind, name, head, members, isUnordered }) =>
     JSON.stringify([kind, name, head, kind === "chain" && !isUnordered ? members : members.toSorted()]),
   );
-  const digest = createHash("sha256").update(parts.sort().join("\n")).digest("base64");
-  digests.set(table, digest);
-  return digest;
-}
+  return createHash("sha256").update(parts.sort().join("\n")).digest("base64");
+});
 
 const inodeOf = ({ ns }: Holder): number => (ns ? fstatSync(ns.fd) : statSync("/proc/self/ns/net")).ino;
 

@@ -1,5 +1,6 @@
 /** What to say to a question: pure, from the bytes of the question and what is known by name. */
 import { encode as encodePacket, type Packet, type Answer as PacketAnswer } from "dns-packet";
+import { oncePer } from "../../base/memo.ts";
 import { fromBytes, toBytes } from "../../kernel/inet.ts";
 import { lookup, srvOf } from "./lookup.ts";
 import type { DnsAnswer, AnswerOptions, NameRecord, NameView } from "./types.ts";
@@ -44,19 +45,12 @@ interface Encoded {
 }
 
 /** Records never change, so their bytes are made once. */
-const encodings = new WeakMap<NameRecord, Encoded>();
-
-function encoded(record: NameRecord): Encoded {
-  let bytes = encodings.get(record);
-  if (!bytes) {
-    bytes = {
-      a: record.ipv4.map((address) => wire.record(wire.A, toBytes(address))),
-      aaaa: record.ipv6.map((address) => wire.record(wire.AAAA, toBytes(address))),
-    };
-    encodings.set(record, bytes);
-  }
-  return bytes;
-}
+const encoded = oncePer(
+  (record: NameRecord): Encoded => ({
+    a: record.ipv4.map((address) => wire.record(wire.A, toBytes(address))),
+    aaaa: record.ipv6.map((address) => wire.record(wire.AAAA, toBytes(address))),
+  }),
+);
 
 /** None for the types that a container's name has not: the name exists, so nobody else is asked. */
 function recordsOf(record: NameRecord, type: number): readonly Buffer[] {

@@ -241,11 +241,10 @@ function describe(
   names: string[],
   { manifest, document, size, layerSizes }: Details,
 ): Omit<StoredImage, "indexes"> {
-  const tagged = names.filter((name) => !name.includes("@"));
   return {
     id,
-    references: tagged.sort(),
-    repoDigests: [...new Set(names.filter((name) => name.includes("@")))].sort(),
+    references: names.filter((name) => !name.includes("@")),
+    repoDigests: names.filter((name) => name.includes("@")),
     created: document.created ?? "1970-01-01T00:00:00Z",
     size,
     layerSizes,
