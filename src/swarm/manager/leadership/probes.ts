@@ -1,4 +1,4 @@
-/** Whether the other managers answer. Each is asked over one connection for as long as it does: a handshake costs ten questions. */
+/** Whether the other managers answer. Each is asked over one connection for as long as it does: a handshake costs more than a question. */
 
 /** Two probes in a row must fail before a manager counts as unreachable. */
 const FAILURES = 2;
