@@ -117,7 +117,7 @@ export class Upkeep {
         // Who comes before our own change does its work, and has found nobody's doing.
         const drift = this.#parts.isBehind() ? differences.filter((one) => !followsGossip.test(one)) : differences;
         if (reason === "drift" && drift.length > 0) this.#tell(namespace, drift);
-        mended.push(...differences.map((difference) => `${namespace}: ${difference}`));
+        mended.push(...drift.map((difference) => `${namespace}: ${difference}`));
       }
     } catch (error) {
       core.log.error("cannot reconcile a namespace", { namespace: key, error: messageOf(error) });

@@ -56,11 +56,16 @@ test("a pass that overtakes a change of our own reports no drift for it", async 
     const repairs = new Repairs();
     const parts = { core, repairs, before: nothing, look: nothing, after: nothing, repin: () => [] };
     const upkeep = new Upkeep({ ...parts, isBehind: () => isBehind });
-    await upkeep.pass();
+    const mended = await upkeep.pass();
     upkeep.close();
+    const drift = isBehind ? foreign : [...own, ...foreign];
     assert.deepEqual(
       repairs.recent().map(({ difference }) => difference),
-      isBehind ? foreign : [...own, ...foreign],
+      drift,
+    );
+    assert.deepEqual(
+      mended,
+      drift.map((difference) => `host: ${difference}`),
     );
   }
 });
