@@ -26,6 +26,7 @@ import { spawnQuickly } from "../../kernel/spawn.ts";
 import { type OwnPaths, SHIM_OOM_SCORE, shimEnvironment } from "../containerd/config.ts";
 import { READY, SHIM } from "../containerd/shim-starter.ts";
 import { findProgram } from "../oci.ts";
+import { shimAt } from "./shims.ts";
 
 /** Where shims listen, whatever their containerd. */
 const SOCKETS = "/run/containerd/s";
@@ -82,8 +83,9 @@ export class EarlyShims {
       taken: (first) => {
         isTheirs = true;
         this.#answered(id);
-        // One that has ended already tells nothing.
-        if ((parentOf(first) ?? pid) === pid) return;
+        // A process that has ended tells nothing: while it is reaped the kernel shows 0 for its parent.
+        const parent = parentOf(first) ?? pid;
+        if (parent === pid || shimAt(parent, this.#paths.socket, this.#namespace) !== id) return;
         this.#giveUp("containerd took another one");
         kill(pid);
       },

@@ -18,15 +18,19 @@ export function shimOf(words: readonly string[], socket: string, namespace: stri
   return after("-namespace") === namespace && after("-address") === socket ? after("-id") : undefined;
 }
 
+/** The container whose shim this process is, if it is one. */
+export function shimAt(pid: number, socket: string, namespace: string): string | undefined {
+  try {
+    return shimOf(readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0"), socket, namespace);
+  } catch {
+    return undefined;
+  }
+}
+
 /** All shims of the containerd behind `socket`. */
 export function shims(socket: string, namespace: string): Shim[] {
   return readdirSync("/proc").flatMap((name) => {
-    if (!/^\d+$/.test(name)) return [];
-    try {
-      const id = shimOf(readFileSync(`/proc/${name}/cmdline`, "utf8").split("\0"), socket, namespace);
-      return id ? [{ pid: Number(name), id }] : [];
-    } catch {
-      return [];
-    }
+    const id = /^\d+$/.test(name) && shimAt(Number(name), socket, namespace);
+    return id ? [{ pid: Number(name), id }] : [];
   });
 }

@@ -5,6 +5,7 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
+import { sleep, systemClock } from "../../../src/base/clock.ts";
 import { parentOf } from "../../../src/base/process.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { ownPaths } from "../../../src/runtime/containerd/config.ts";
@@ -42,6 +43,23 @@ test("a start that fails leaves no shim behind", async () => {
   await eventually("gone", async () => shims(socket, "skein").length === 0);
   assert.deepEqual(readdirSync(dirs), []);
   assert.equal((await output(await b.runtime.start(b.spec("none", ["true"])))).code, 0, "and the next start is as any");
+});
+
+test("a shim is ended only for another shim of its container, not for a first process of unknown parent", async () => {
+  await using b = await bench();
+  const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
+  const early = new EarlyShims(paths, "skein", "1.6.20", nullLogger);
+  const has = (id: string) => shims(paths.socket, "skein").filter((one) => one.id === id).length;
+  const shim = early.start("brief");
+  assert.equal(parentOf(1), 0, "as of a process that is just being reaped");
+  shim?.taken(1);
+  const next = early.start("next");
+  await sleep(systemClock, 200);
+  const alive = [has("brief"), has("next")];
+  next?.end();
+  for (const { pid } of shims(paths.socket, "skein").filter(({ id }) => id === "brief")) process.kill(pid, "SIGKILL");
+  rmSync(early.socketOf("brief") ?? "", { force: true });
+  assert.deepEqual(alive, [1, 1]);
 });
 
 test("containerd's question is answered in short where the shim runs, or where nothing is left", (t) => {
