@@ -54,6 +54,8 @@ const run = promisify(execFile);
 
 /** When shims that an earlier daemon's death left are looked for: containerd may still be busy with its last calls. */
 const sweepMs = [3_000, 15_000];
+/** And so often from then on, while one of them cannot be asked about or ended. */
+const SWEEP_AGAIN_MS = 30_000;
 /** So long the FIFOs that an earlier daemon left are held open for shims that wait for a reader. */
 const HELD_MS = 60_000;
 /** How long what a user asks of a running task may take. */
@@ -112,6 +114,7 @@ class ContainerdRuntime implements Runtime {
   readonly #oomLog: OomLog | undefined;
   readonly #log: Logger;
   #sweeps: NodeJS.Timeout[] = [];
+  #disposed = false;
   #version: Promise<RuntimeVersion> | undefined;
 
   constructor(
@@ -171,12 +174,22 @@ class ContainerdRuntime implements Runtime {
 
   /** Also whenever containerd may have gone away in the middle of a task's beginning or end. */
   sweep(): void {
-    const sweep = () =>
-      this.#containers
-        .sweepShims(this.#options.address ?? ownPaths(this.#options).socket)
-        .catch((error) => this.#log.warn("lost shims were not ended", { error: messageOf(error) }));
+    this.#sweepAfter(sweepMs);
+  }
+
+  #sweepAfter(delays: readonly number[]): void {
+    if (this.#disposed) return;
+    const sweep = async (isLast: boolean) => {
+      const socket = this.#options.address ?? ownPaths(this.#options).socket;
+      const done = await this.#containers.sweepShims(socket).catch((error) => {
+        this.#log.warn("lost shims were not ended", { error: messageOf(error) });
+        return false;
+      });
+      if (!done && isLast && this.#sweeps === timers) this.#sweepAfter([SWEEP_AGAIN_MS]);
+    };
     for (const timer of this.#sweeps) clearTimeout(timer);
-    this.#sweeps = sweepMs.map((ms) => setTimeout(sweep, ms).unref());
+    const timers = delays.map((ms) => setTimeout(sweep, ms, ms === delays.at(-1)).unref());
+    this.#sweeps = timers;
   }
 
   version(): Promise<RuntimeVersion> {
@@ -379,6 +392,7 @@ class ContainerdRuntime implements Runtime {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#disposed = true;
     for (const timer of this.#sweeps) clearTimeout(timer);
     await this.#containers.cleared();
     this.#exits.dispose();

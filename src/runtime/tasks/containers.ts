@@ -33,7 +33,7 @@ import { runcOptions } from "./encode.ts";
 import { Execs } from "./execs.ts";
 import { type Exits, exitStatus, isoOf } from "./exits.ts";
 import type { EarlyShim, EarlyShims } from "./early-shims.ts";
-import { shims } from "./shims.ts";
+import { type Shim, shimAt, shims } from "./shims.ts";
 import { SharedMemory } from "./shm.ts";
 import { BEGIN_MS, makeFifos, type Stdio, taskIo } from "./stdio.ts";
 import { allowExisting, type StoredContainers } from "./stored.ts";
@@ -202,7 +202,7 @@ export class TaskContainers {
     } catch (error) {
       if (created || isUnanswered(error)) shim?.leave();
       this.#exits.forget(id);
-      await this.#undoStart(id, created);
+      await this.#undoStart(id, created, isUnanswered(error));
       this.#shm.close(id);
       if (isUnanswered(error)) this.#letGoLater(io);
       else {
@@ -223,13 +223,16 @@ export class TaskContainers {
   }
 
   /** What is left when containerd goes away in the middle of a start is for the sweep. */
-  async #undoStart(id: string, created: boolean): Promise<void> {
+  async #undoStart(id: string, created: boolean, unanswered: boolean): Promise<void> {
     try {
-      if (created) await this.#delete(id);
+      if (created) return await this.#delete(id);
+      // Else the shim may have made the task, and the next containerd finds it there.
+      if (!unanswered) return;
     } catch {
-      this.#uncertain.add(id);
-      this.#options.leftBehind();
+      // The sweep tries again, and says why it cannot.
     }
+    this.#uncertain.add(id);
+    this.#options.leftBehind();
   }
 
   async #recordFor(spec: ContainerSpec, shmPath: string | undefined): Promise<OciSpec> {
@@ -282,7 +285,10 @@ export class TaskContainers {
 
   async #delete(id: string): Promise<void> {
     const call = this.#containerd.call({ timeoutMs: DELETE_MS });
-    const remove = () => ignoreNotFound(this.#containerd.tasks.delete({ containerId: id }, call));
+    const remove = async () => {
+      // A containerd that has lost a task may have left its shim.
+      if (!(await ifFound(this.#containerd.tasks.delete({ containerId: id }, call)))) this.#options.leftBehind();
+    };
     try {
       await remove();
     } catch (error) {
@@ -398,37 +404,47 @@ export class TaskContainers {
     if (!this.#live.has(id)) await this.#deleteTask(id);
   }
 
-  /** Ends shims of whose tasks containerd knows nothing (`shims.ts`), with whatever they hold. */
-  async sweepShims(socket: string): Promise<void> {
+  /** Ends shims of whose tasks containerd knows nothing (`shims.ts`), with whatever they hold. Gives whether all could be. */
+  async sweepShims(socket: string): Promise<boolean> {
+    const found = shims(socket, this.#containerd.namespace);
+    this.#options.early?.tidy(new Set(found.map(({ id }) => id)));
+    let all = true;
+    for (const shim of found) {
+      try {
+        // Under the lock: a task that is being made has its shim before containerd shows it.
+        await this.#locks.run(shim.id, () => this.#sweepShim(shim, socket));
+      } catch (error) {
+        this.#log.warn("a shim could not be swept: it is tried again", { container: shim.id, error: messageOf(error) });
+        all = false;
+      }
+    }
+    return all;
+  }
+
+  async #sweepShim({ id, pid }: Shim, socket: string): Promise<void> {
     const { containers, namespace, tasks } = this.#containerd;
     const call = this.#containerd.call({ timeoutMs: ANSWER_MS });
-    const found = shims(socket, namespace);
-    this.#options.early?.tidy(new Set(found.map(({ id }) => id)));
-    for (const { id, pid } of found) {
-      // Under the lock: a task that is being made has its shim before containerd shows it.
-      await this.#locks.run(id, async () => {
-        if (this.#live.has(id)) return;
-        // Whatever we started has its FIFOs here.
-        if (this.#options.shared && !this.#uncertain.has(id) && !existsSync(this.#fifoDir(id))) return;
-        const task = await ifFound(tasks.get({ containerId: id }, call));
-        if (task) {
-          const over = task.process?.status === Status.STOPPED || this.#uncertain.delete(id);
-          // No list shows a task without its container.
-          if (over || !(await ifFound(containers.get({ id }, call)))) {
-            this.#log.warn("ending a task that was not cleared away", { container: id, pid });
-            await this.#end(id, false);
-          }
-          return;
-        }
-        if (!shims(socket, namespace).some((one) => one.id === id && one.pid === pid)) return;
-        this.#log.warn("ending a shim that containerd has lost", { container: id, pid });
-        process.kill(pid, "SIGKILL");
-        for (const { name, path } of this.#options.ociRuntimes()) {
-          const root = `${this.#options.run}/${name}/${namespace}`;
-          if (existsSync(`${root}/${id}`)) await run(path, ["--root", root, "delete", "--force", id]);
-        }
-      });
+    if (this.#live.has(id)) return;
+    // Whatever we started has its FIFOs here.
+    if (this.#options.shared && !this.#uncertain.has(id) && !existsSync(this.#fifoDir(id))) return;
+    const task = await ifFound(tasks.get({ containerId: id }, call));
+    if (task) {
+      const over = task.process?.status === Status.STOPPED || this.#uncertain.has(id);
+      // No list shows a task without its container.
+      if (!over && (await ifFound(containers.get({ id }, call)))) return;
+      this.#log.warn("ending a task that was not cleared away", { container: id, pid });
+      await this.#end(id, false);
+      // Its deletion failed, and has asked for another sweep.
+      if (await this.#ask(id)) return;
+    } else if (shimAt(pid, socket, namespace) === id) {
+      this.#log.warn("ending a shim that containerd has lost", { container: id, pid });
+      process.kill(pid, "SIGKILL");
+      for (const { name, path } of this.#options.ociRuntimes()) {
+        const root = `${this.#options.run}/${name}/${namespace}`;
+        if (existsSync(`${root}/${id}`)) await run(path, ["--root", root, "delete", "--force", id]);
+      }
     }
+    this.#uncertain.delete(id);
   }
 
   async list(): Promise<ListedContainer[]> {

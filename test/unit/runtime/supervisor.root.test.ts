@@ -7,8 +7,10 @@ import { sleep, systemClock } from "../../../src/base/clock.ts";
 import { readFileIfAny } from "../../../src/base/file.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { parentOf } from "../../../src/base/process.ts";
+import { findRuntimes } from "../../../src/runtime/oci.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import { shims } from "../../../src/runtime/tasks/shims.ts";
+import { eventually } from "../../support/lab.ts";
 import { bench, output, slowOci, specOf } from "./support.ts";
 
 test("two runtimes side by side do not see each other", async () => {
@@ -149,4 +151,19 @@ test("containerd is killed while tasks are made: what it leaves half-made is end
   }
   await Promise.all(ids.map((id) => b.runtime.remove(id).catch(() => {})));
   assert.deepEqual(of(), []);
+});
+
+test("containerd is killed before it hears that a task is made: the task is ended, and the container stays", async () => {
+  using _ = slowOci(["create"], 0.5);
+  await using b = await bench();
+  const start = b.runtime.start(b.spec("made", ["sleep", "100"]));
+  const runs = (id: string) => findRuntimes().some(({ name }) => existsSync(`${b.dir}/run/${name}/skein/${id}`));
+  await eventually("the OCI runtime to begin", async () => runs("made"));
+  b.killContainerd("SIGSTOP");
+  await sleep(systemClock, 1000);
+  b.killContainerd();
+  await assert.rejects(start, { code: "unavailable" });
+  const left = () => shims(`${b.dir}/run/containerd/containerd.sock`, "skein");
+  await eventually("its shim to be gone", async () => left().length === 0 && !runs("made"), 25_000);
+  assert.equal((await output(await b.runtime.start(b.spec("made", ["echo", "again"])))).out, "again\n");
 });

@@ -72,7 +72,7 @@ export interface Bench extends AsyncDisposable {
   /** All that containerd keeps, by name: blobs, what is being written, snapshots, leases, images. */
   content(): Promise<string[]>;
   spec(id: string, args: string[], more?: Partial<ContainerSpec>): ContainerSpec;
-  killContainerd(): void;
+  killContainerd(signal?: NodeJS.Signals): void;
   /** Disposes of the runtime as a daemon that ends does; what ran must have been removed by then. */
   stop(): Promise<void>;
 }
@@ -108,8 +108,8 @@ export async function bench(place = tmpdir(), more: Partial<RuntimeOptions> = {}
       );
       return all.flat().sort();
     },
-    killContainerd() {
-      process.kill(Number(readFileSync(`${dir}/run/containerd/containerd.pid`, "utf8")), "SIGKILL");
+    killContainerd(signal = "SIGKILL") {
+      process.kill(Number(readFileSync(`${dir}/run/containerd/containerd.pid`, "utf8")), signal);
     },
     stop,
     async [Symbol.asyncDispose]() {
