@@ -834,6 +834,9 @@ test("a stack: networks, ports, secrets, configs, deploy; deployed again; remove
     assert.match((await run(["curl", "-s", "-m", "3", `http://${address}:${port}/`])).stdout, /^Hello from/);
   }
   await deploy("blue");
+  // The command line is content when all new tasks of a global service run that it sees, also between two batches.
+  const updateState = () => docker("service", "inspect", "--format", "{{.UpdateStatus.State}}", "st_web");
+  await eventually("the update to be completed", async () => (await updateState()) === "completed", 30_000);
   await isWhole();
   assert.match(await inTask("st_web", "env"), /COLOR=blue/);
   const versions = await docker("service", "inspect", "--format", "{{.Version.Index}}", "st_box");
