@@ -6,6 +6,7 @@
  */
 import { type Deferred, Emitter } from "../../base/async.ts";
 import type { OutputChunk, StartedProcess } from "../../runtime/types.ts";
+import type { LoggedRun } from "../logs/growth.ts";
 import type { LogIntake } from "../logs/intake.ts";
 import type { ContainerLog } from "../logs/log.ts";
 import type { ExecConfig } from "../shapes.ts";
@@ -24,6 +25,8 @@ export interface ContainerRun {
   /** Holds the process up for slow readers. */
   readonly flow: Flow;
   readonly intake: LogIntake;
+  /** Its part of the log, which ends before the run is over. */
+  readonly logged: LoggedRun;
 }
 
 /** A run is over, also one that the restart policy follows up; or the container is gone. */

@@ -79,7 +79,8 @@ export function createContainers(ctx: EngineContext): Containers {
     logs(ref, options) {
       const container = get(ref);
       const { log, record, run } = container;
-      return { tty: record.config.Tty, entries: log.readSome(options, run !== undefined), attributes: log.attributes };
+      const speaks = run !== undefined && run.logged.end === undefined;
+      return { tty: record.config.Tty, entries: log.readSome(options, speaks), attributes: log.attributes };
     },
     attach: (ref, options) => attach(ctx, get(ref), options),
     async resize(ref, width, height) {

@@ -143,7 +143,13 @@ function startError(error: unknown): unknown {
 /** Connects a process, started or adopted, with its container. */
 export function watch(ctx: EngineContext, container: Container, process: StartedProcess): void {
   const flow = new Flow(process.io);
-  const run: ContainerRun = { process, over: deferred(), flow, intake: new LogIntake(container.log, flow) };
+  const run: ContainerRun = {
+    process,
+    over: deferred(),
+    flow,
+    intake: new LogIntake(container.log, flow),
+    logged: container.log.growth.run,
+  };
   container.run = run;
   process.io.onOutput((chunk) => {
     run.intake.take(chunk);

@@ -106,6 +106,7 @@ async function* followed(
         fd = file?.compressed ? (await unpack(file, path)).fd : file?.fd;
       }
       const { end } = run;
+      const { told } = growth;
       const size = fd === undefined ? 0 : fstatSync(fd).size;
       // Somebody else has emptied it.
       if (size < at) at = 0;
@@ -121,7 +122,7 @@ async function* followed(
         fd = undefined;
         turn++;
         at = 0;
-      } else await growth.next(signal);
+      } else if (growth.told === told) await growth.next(signal);
     }
   } finally {
     if (fd !== undefined) closeSync(fd);

@@ -370,6 +370,24 @@ test("a process that ends under a command: the command is answered by the state 
   }
 });
 
+test("who follows the log of a process that has ended is let go, also while its networks are still being left", async () => {
+  await using host = await testHost();
+  const id = await bring(host, "running");
+  const left = deferred<void>();
+  Object.assign(host.engine.network, { removeSandbox: () => left.promise });
+  host.runtime.processes.get(id)?.end(0);
+  await settle();
+  assert.equal(stateOf(host, id), "running");
+  const signal = AbortSignal.timeout(2_000);
+  const reading = Array.fromAsync(
+    host.engine.containers.logs(id, { stdout: true, stderr: true, follow: true, signal }).entries,
+  );
+  const alive = setInterval(() => {}, 100);
+  left.resolve();
+  await reading.finally(() => clearInterval(alive));
+  assert.equal(signal.aborted, false);
+});
+
 test("after the daemon's end: what was stopped stays so as its policy says, attempts and pauses go on", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
