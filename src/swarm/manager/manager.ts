@@ -34,6 +34,7 @@ import { Members } from "./leadership/members.ts";
 import type { ProbeLink } from "./leadership/probes.ts";
 import type { StandingWatch } from "./leadership/standing.ts";
 import { openPort, type Port } from "./port.ts";
+import { type Resignation, resign } from "./leadership/resign.ts";
 import { type Reign, startReign } from "./reign.ts";
 import { joinAddress, splitAddress } from "./server.ts";
 import { StoreMember } from "./store-member.ts";
@@ -229,22 +230,18 @@ class HostManager implements Manager {
   }
 
   async resign(timeoutMs: number): Promise<void> {
-    const { clock } = this.#options;
-    const deadline = clock.steady() + timeoutMs;
-    const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(timeoutMs)]);
     const list = await this.#members.list();
     if (list.filter(({ learner }) => !learner).length < 2) return;
-    await this.#lead.handOver();
-    for (;;) {
-      const leader = this.#link.get();
-      if (leader && !this.#open?.standing.leading) {
-        await leader.channel.client(Managers).leave({}, { signal, timeoutMs: Math.max(1, deadline - clock.steady()) });
-        return;
-      }
-      if (clock.steady() > deadline) throw noLeader();
-      signal.throwIfAborted();
-      await this.#looks.next();
-    }
+    const { signal } = this.#closing;
+    const leader = () => (this.#open?.standing.leading ? undefined : this.#link.get());
+    const resignation: Resignation = {
+      clock: this.#options.clock,
+      handOver: () => this.#lead.handOver(),
+      ask: (timeoutMs) => leader()?.channel.client(Managers).leave({}, { signal, timeoutMs }),
+      isRemoved: () => this.#removed,
+      pause: () => this.#looks.next(),
+    };
+    await resign(resignation, timeoutMs);
   }
 
   reloadCertificate(): void {

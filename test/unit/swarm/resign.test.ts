@@ -1,0 +1,45 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { VirtualClock } from "../../../src/base/clock.ts";
+import { resign } from "../../../src/swarm/manager/leadership/resign.ts";
+
+/** Each step of `handOvers` and `answers` is taken once; the last one stays. */
+function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "nobody" | "removed")[]) {
+  const clock = new VirtualClock();
+  const next = <T>(steps: T[]) => (steps.length > 1 ? steps.shift() : steps[0]);
+  let removed = false;
+  const done = resign(
+    {
+      clock,
+      handOver: async () => {
+        const step = next(handOvers);
+        if (step instanceof Error) throw step;
+      },
+      ask: () => {
+        const step = next(answers);
+        removed = step === "removed";
+        if (step === "nobody") return undefined;
+        return step === "ok" ? Promise.resolve({}) : Promise.reject(step);
+      },
+      isRemoved: () => removed,
+      pause: async () => void clock.advance(50),
+    },
+    6_000,
+  );
+  return done.then(() => clock.steady());
+}
+
+test("a manager that leaves tries again while the lead changes", async () => {
+  const began = new VirtualClock().steady();
+  const spent = await leaving([new Error("not leader"), "ok"], ["nobody", new Error("another manager leads"), "ok"]);
+  assert.equal(spent - began, 150);
+});
+
+test("its removal is an answer, too", async () => {
+  await leaving(["ok"], ["removed"]);
+});
+
+test("it gives up in time, with the last reason", async () => {
+  await assert.rejects(leaving(["ok"], ["nobody", new Error("refused")]), /refused/);
+  await assert.rejects(leaving(["ok"], ["nobody"]), /does not have a leader/);
+});
