@@ -231,6 +231,25 @@ test("networks that are not attachable are refused, by run and by connect", asyn
   await lab.ok("manager", "network", "rm", "closed");
 });
 
+test("on a worker the name of an overlay network goes before a local network whose id begins so", async () => {
+  const id = await lab.ok("worker-1", "network", "inspect", "--format", "{{.Id}}", "bridge");
+  const [name, prefix] = [id.slice(0, 6), id.slice(0, 7)];
+  await create(name, "--attachable", "--subnet", "10.0.77.0/24");
+  const addresses = (container: string) => lab.ok("worker-1", "exec", container, "ip", "-o", "-4", "addr");
+  await start("worker-1", "by-prefix", prefix);
+  const format = "{{range $name, $_ := .NetworkSettings.Networks}}{{$name}} {{end}}";
+  assert.equal(await lab.ok("worker-1", "inspect", "--format", format, "by-prefix"), "bridge");
+  await lab.ok("worker-1", "network", "connect", name, "by-prefix");
+  assert.match(await addresses("by-prefix"), /10\.0\.77\./);
+  await gone(["worker-1", "by-prefix"]);
+  const isHere = async () => (await lab.ok("worker-1", "network", "ls", "--format", "{{.Name}}")).includes(name);
+  await eventually("the network to leave the worker", async () => !(await isHere()));
+  await start("worker-1", "by-name", name);
+  assert.match(await addresses("by-name"), /10\.0\.77\./);
+  await gone(["worker-1", "by-name"]);
+  await eventually("its removal", async () => (await lab.try("manager", "network", "rm", name)).code === 0);
+});
+
 test("networks are apart; a container on both is on both, for as long as it is", async () => {
   await create("front", "--attachable");
   await start("worker-1", "edge", "front");

@@ -4,6 +4,7 @@ import type { EngineContext } from "../context.ts";
 import type { EndpointSettings } from "../shapes.ts";
 import type { Container } from "./container.ts";
 import { checkSettings, use } from "./create.ts";
+import { findNetworks } from "./network-refs.ts";
 import { connectUse, disconnectUse, writeEtc } from "./networking.ts";
 import { refuseOverlap } from "./overlap.ts";
 
@@ -42,7 +43,7 @@ export async function connect(
       );
     }
     refuseShared(container);
-    const network = ctx.networks.find(networkRef);
+    const network = (await findNetworks(ctx, container.id, [networkRef]))(networkRef);
     if (!network && ctx.swarm()?.node.local().state !== "active") throw notFound(`network ${networkRef} not found`);
     const key = network?.name ?? networkRef;
     if (network?.driver === "host") {
@@ -63,7 +64,7 @@ export async function connect(
       if (network?.scope === "swarm") throw conflict(`${record.name} is already attached to network ${key}`);
       throw forbidden(`endpoint with name ${record.name} already exists in network ${key}`);
     }
-    checkSettings(key, settings, ctx);
+    checkSettings(key, settings, network);
     const wanted = use(known ? combined(known.settings, settings) : settings, network?.id ?? "");
     refuseOverlap(ctx, network, Object.keys(record.networks));
     if (container.up) {

@@ -7,6 +7,7 @@ import { conflict, invalid, messageOf, notFound } from "../../base/errors.ts";
 import { hexId, shortId } from "../../base/id.ts";
 import { formatPlatform, hostPlatform, normalPlatform, parsePlatform, runsOn } from "../../base/platform.ts";
 import { cgroupVersion } from "../../kernel/cgroup.ts";
+import type { NetworkSpec } from "../../network/types.ts";
 import { checkParent } from "../../runtime/cgroups.ts";
 import { runtimeNamed } from "../../runtime/oci.ts";
 import type { Image } from "../../runtime/types.ts";
@@ -24,6 +25,7 @@ import { checkLinks } from "./links.ts";
 import { commandLine, mergeConfig } from "./merge.ts";
 import { planMounts } from "./mounts.ts";
 import { checkName, randomName } from "./names.ts";
+import { type FindNetwork, findNetworks } from "./network-refs.ts";
 import { refuseOverlap } from "./overlap.ts";
 import type { ContainerRecord, NetworkUse } from "./record.ts";
 import { removeVolumes } from "./remove.ts";
@@ -121,6 +123,10 @@ async function build(
     config.Hostname = hostConfig.NetworkMode === "host" || hostConfig.UTSMode === "host" ? ctx.hostname : shortId(id);
   }
   const images = await mountedImages(ctx, hostConfig);
+  const find = await findNetworks(ctx, id, [
+    hostConfig.NetworkMode,
+    ...Object.keys(request.networking.EndpointsConfig),
+  ]);
   const mounts = planMounts(config, hostConfig, {
     volume: (wanted) => {
       const { volume, made } = ctx.volumes.create(wanted);
@@ -145,7 +151,7 @@ async function build(
     args,
     config,
     hostConfig,
-    networks: planNetworks(ctx, hostConfig, request),
+    networks: planNetworks(ctx, hostConfig, request, find),
     mounts,
     state: { status: "created", pid: 0, exitCode: 0, error: "", oomKilled: false, startedAt: NEVER, finishedAt: NEVER },
     restartCount: 0,
@@ -197,7 +203,12 @@ function cgroupnsMode({ Privileged }: HostConfig, defaults: ContainerDefaults): 
 }
 
 /** The networks of a new container by name, its main one first. */
-function planNetworks(ctx: EngineContext, host: HostConfig, request: ContainerCreate): Record<string, NetworkUse> {
+function planNetworks(
+  ctx: EngineContext,
+  host: HostConfig,
+  request: ContainerCreate,
+  find: FindNetwork,
+): Record<string, NetworkUse> {
   const mode = host.NetworkMode;
   if (request.task && request.task.attachments.length > 0) {
     return Object.fromEntries(
@@ -210,7 +221,7 @@ function planNetworks(ctx: EngineContext, host: HostConfig, request: ContainerCr
     existing(ctx, ref);
     return {};
   }
-  const nameOf = (key: string) => (key === "default" ? "bridge" : (ctx.networks.find(key)?.name ?? key));
+  const nameOf = (key: string) => (key === "default" ? "bridge" : (find(key)?.name ?? key));
   const main = nameOf(mode);
   const wanted = new Map<string, EndpointSettings>([[main, emptySettings()]]);
   for (const [key, settings] of Object.entries(request.networking.EndpointsConfig)) wanted.set(nameOf(key), settings);
@@ -223,15 +234,16 @@ function planNetworks(ctx: EngineContext, host: HostConfig, request: ContainerCr
   }
   const out: Record<string, NetworkUse> = {};
   for (const [name, settings] of wanted) {
-    checkSettings(name, settings, ctx);
-    refuseOverlap(ctx, ctx.networks.find(name), Object.keys(out));
-    out[name] = use(settings, ctx.networks.find(name)?.id ?? "");
+    const network = find(name);
+    checkSettings(name, settings, network);
+    refuseOverlap(ctx, network, Object.keys(out));
+    out[name] = use(settings, network?.id ?? "");
   }
   return out;
 }
 
 /** What only user-defined networks can do. */
-export function checkSettings(name: string, settings: EndpointSettings, ctx: EngineContext): void {
+export function checkSettings(name: string, settings: EndpointSettings, network: NetworkSpec | undefined): void {
   const isDefault = ["bridge", "host", "none"].includes(name);
   const { IPv4Address = "", IPv6Address = "", LinkLocalIPs = [] } = settings.IPAMConfig ?? {};
   if (IPv4Address && isIP(IPv4Address) !== 4) throw invalid(`invalid IPv4 address: ${IPv4Address}`);
@@ -243,7 +255,6 @@ export function checkSettings(name: string, settings: EndpointSettings, ctx: Eng
     throw invalid("network-scoped aliases are only supported for user-defined networks");
   }
   if (LinkLocalIPs.length > 0) throw conflict("link-local addresses are not supported by skein");
-  const network = ctx.networks.find(name);
   if (network?.configOnly) throw invalid(`cannot connect container to config-only network ${name}`);
 }
 

@@ -168,7 +168,7 @@ export async function connectUse(
   key: string,
   use: NetworkUse,
 ): Promise<void> {
-  const known = (use.networkId && ctx.networks.find(use.networkId)) || ctx.networks.find(key);
+  const known = (use.networkId && ctx.networks.find(use.networkId)) || ctx.networks.recorded(key);
   const network = known?.scope === "local" ? known : await attachThroughManagers(ctx, container, key, known, use);
   refuseOverlap(ctx, network, connected(ctx, container));
   const { settings } = use;

@@ -8,7 +8,7 @@ import type { EngineContext } from "../context.ts";
 export function refuseOverlap(ctx: EngineContext, network: NetworkSpec | undefined, others: Iterable<string>): void {
   if (!network) return;
   for (const ref of others) {
-    const other = ctx.networks.find(ref);
+    const other = ctx.networks.recorded(ref);
     if (!other || other.id === network.id) continue;
     const shared = network.ipam.config.find((pool) => other.ipam.config.some((one) => meet(pool, one)));
     if (!shared) continue;

@@ -3,6 +3,8 @@ import { invalid, notFound } from "../../base/errors.ts";
 import type { NetworkController, NetworkSpec } from "../../network/types.ts";
 import type { SwarmNetworkSource } from "../types.ts";
 
+const SHORT_ID = 12;
+
 export class NetworkDirectory {
   readonly #local: NetworkController;
   readonly #swarm: () => SwarmNetworkSource | undefined;
@@ -58,6 +60,18 @@ export class NetworkDirectory {
       throw invalid(`network ${ref} is ambiguous (${prefixed.length} matches found based on ID prefix)`);
     // The CLI looks for a service's network in the swarm: bridge and host have an object of their own there.
     return prefixed[0] ?? (scope === "swarm" ? this.#swarm()?.predefined(ref)?.spec : undefined);
+  }
+
+  /** Whether only the first few digits of an id speak for a network: that may be chance. */
+  isGuess(ref: string): boolean {
+    if (ref === "" || ref.length >= SHORT_ID) return false;
+    const all = this.all();
+    return all.some(({ id }) => id.startsWith(ref)) && !all.some(({ id, name }) => id === ref || name === ref);
+  }
+
+  /** For what a container's record has: a few digits of an id have become a name there, so what looks like them is a name. */
+  recorded(ref: string): NetworkSpec | undefined {
+    return this.isGuess(ref) ? undefined : this.find(ref);
   }
 
   #here(id: string, scope: string | undefined): NetworkSpec | undefined {
