@@ -15,7 +15,8 @@
  *   are of a machine on which wrk and nginx want the same cores. And how long the daemon takes to answer meanwhile.
  * - A program of the host by IPv6, which the daemon carries, beside IPv4, which the kernel translates.
  *
- * Root, wrk. `bin/node bench/services.ts [rounds] [here elsewhere outside proxy ipv6 …]`
+ * Root, wrk. `bin/node bench/services.ts [rounds] [here elsewhere outside proxy ipv6 …] [at-connect]`. The last word starts the
+ * client's host with `--vip-at-connect`.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -25,13 +26,18 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { inside } from "../src/lab/host.ts";
 import { hostOf } from "../src/lab/lab.ts";
 import { run } from "../src/lab/process.ts";
+import { restartAtConnect, showUnified } from "../test/support/at-connect.ts";
 import { eventually, TestLab } from "../test/support/lab.ts";
 import { median } from "./support/rows.ts";
 
 const rounds = Number(process.argv[2] ?? 5);
-const chosen = process.argv.slice(3);
+const chosen = process.argv.slice(3).filter((word) => word !== "at-connect");
 const [here, there] = ["here", "there"];
 await using lab = await TestLab.up("bsv", "10.60.0.0/24", { names: [here, there], images: ["basic", "web"] });
+if (process.argv.includes("at-connect")) {
+  await showUnified(lab, here);
+  await restartAtConnect(lab, here, true);
+}
 await lab.swarm();
 const docker = (...args: string[]) => lab.ok(here, ...args);
 

@@ -187,6 +187,7 @@ async function start(
         ...(config.addressPools.length > 0 && { defaultAddressPools: config.addressPools }),
         ...(config.meshRouting !== undefined && { meshRouting: config.meshRouting }),
         forwardsAll: config.forwardsAll,
+        vipAtConnect: config.vipAtConnect,
         log: log.with({ room: "network" }),
       }),
       log,

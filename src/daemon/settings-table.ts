@@ -285,6 +285,12 @@ export const settings: readonly Setting[] = [
     help: "packet mark and routing table of the routing mesh on this host, nobody else's; off: all of it goes by ingress_sbox",
   },
   {
+    name: "vip-at-connect",
+    kind: "switch",
+    value: "",
+    help: "containers' TCP connections to a service get their task at connect(), and no packet of them is translated",
+  },
+  {
     name: "ip-forward-no-drop",
     kind: "switch",
     value: "",

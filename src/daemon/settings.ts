@@ -40,6 +40,7 @@ export interface DaemonConfig {
   readonly meshRouting: MeshRouting | false | undefined;
   /** The host may forward for everybody, not only for containers. */
   readonly forwardsAll: boolean;
+  readonly vipAtConnect: boolean;
   readonly registries: RegistryRules;
   /** Commands in containers may come by way of the managers. */
   readonly remoteExec: boolean;
@@ -157,6 +158,7 @@ export function readSettings(
       addressPools: many("default-address-pool").map(addressPool),
       meshRouting: meshRouting(one("mesh-routing")),
       forwardsAll: one("ip-forward-no-drop") === "true",
+      vipAtConnect: one("vip-at-connect") === "true",
       remoteExec: one("no-remote-exec") !== "true",
       registries: parseRules(many("insecure-registry"), many("registry-mirror")),
       transfers: {

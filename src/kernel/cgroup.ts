@@ -1,5 +1,5 @@
 /** Where containers' cgroups lie and what they tell; cgroup v1 (each controller its own tree) and v2. */
-import { readdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, rmdirSync, statfsSync, writeFileSync } from "node:fs";
 import { errnoOf } from "../base/errors.ts";
 import { readFileIfAny } from "../base/file.ts";
 
@@ -45,6 +45,15 @@ export function hasMixedControllers(mountinfo = readFileSync("/proc/self/mountin
   if (unified) return false;
   const beside = roots.filter((root) => ![...mounts.values()].includes(root));
   return beside.some((root) => (readFileIfAny(`${root}/cgroup.controllers`) ?? "").trim() !== "");
+}
+
+/** Where the tree of version 2 is mounted, alone or beside those of version 1, and no other mount covers it. */
+export function unifiedRoot(): string | undefined {
+  const CGROUP2_MAGIC = 0x63677270;
+  const places = [...readFileSync("/proc/self/mounts", "utf8").matchAll(/^\S+ (\S+) cgroup2 /gm)];
+  return places
+    .map(([, place = ""]) => place)
+    .find((place) => existsSync(place) && statfsSync(place).type === CGROUP2_MAGIC);
 }
 
 /** As `docker info` tells it: "2" only where the unified tree has the controllers. */

@@ -133,13 +133,12 @@ export function beginConnection(address: string, port: number): number {
 }
 
 const value = Buffer.alloc(4);
-const SOL_SOCKET = 1;
 
 /** Whether the socket has failed; it is told once. */
 export function hasFailed(fd: number): boolean {
   const SO_ERROR = 4;
   length.writeUInt32LE(4);
-  return raw.getsockopt(fd, SOL_SOCKET, SO_ERROR, value, length) < 0 || value.readInt32LE(0) !== 0;
+  return raw.getsockopt(fd, libc.SOL_SOCKET, SO_ERROR, value, length) < 0 || value.readInt32LE(0) !== 0;
 }
 
 /** No more is sent; what was sent still arrives, and the other direction stays open. */
@@ -152,7 +151,7 @@ export function endSending(fd: number): void {
 export function resetAndClose(fd: number): void {
   const SO_LINGER = 13;
   const atOnce = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0]);
-  raw.setsockopt(fd, SOL_SOCKET, SO_LINGER, atOnce, atOnce.length);
+  raw.setsockopt(fd, libc.SOL_SOCKET, SO_LINGER, atOnce, atOnce.length);
   libc.close(fd);
 }
 
@@ -164,7 +163,7 @@ export function prepareStream(fd: number): void {
   const IPPROTO_TCP = 6;
   const [TCP_NODELAY, TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT, SO_KEEPALIVE] = [1, 4, 5, 6, 9];
   libc.setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, 1);
-  libc.setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, 1);
+  libc.setsockopt(fd, libc.SOL_SOCKET, SO_KEEPALIVE, 1);
   libc.setsockopt(fd, IPPROTO_TCP, TCP_KEEPIDLE, KEEPALIVE_S);
   libc.setsockopt(fd, IPPROTO_TCP, TCP_KEEPINTVL, 1);
   libc.setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, 10);

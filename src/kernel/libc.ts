@@ -41,6 +41,9 @@ const raw = {
   >,
   memfd: lib.func("int memfd_create(str name, uint flags)") as Call<[string, number]>,
   ioctl: lib.func("int ioctl(int fd, unsigned long request, int argument)") as Call<[number, number, number]>,
+  syscall: lib.func("long syscall(long number, long command, void *attributes, long length)") as Call<
+    [number, number, Buffer, number]
+  >,
   close: lib.func("int close(int fd)") as Call<[number]>,
   flock: lib.func("int flock(int fd, int operation)") as Call<[number, number]>,
   sigmask: lib.func("int pthread_sigmask(int how, void *set, void *old)") as Call<[number, Buffer, Buffer | null]>,
@@ -86,6 +89,7 @@ export const SOCK_DGRAM = 2;
 export const SOCK_RAW = 3;
 export const SOCK_NONBLOCK = 0x800;
 export const SOCK_CLOEXEC = 0x80000;
+export const SOL_SOCKET = 1;
 
 export function setns(fd: number, type: number): void {
   check("setns", () => raw.setns(fd, type));
@@ -192,9 +196,7 @@ export const rawStream = {
   send: raw.send,
   recv: raw.recv,
   shutdown: raw.shutdown,
-  getsockopt: lib.func("int getsockopt(int fd, int level, int name, void *value, void *length)") as Call<
-    [number, number, number, Buffer, Buffer]
-  >,
+  getsockopt: raw.getsockopt,
   setsockopt: raw.setsockopt,
   epollWait: lib.func("int epoll_wait(int fd, void *events, int most, int timeout)") as Call<
     [number, Buffer, number, number]
@@ -247,11 +249,23 @@ export function duplicateTo(fd: number, to: number): void {
   check("dup3", () => raw.dup3(fd, to, SOCK_CLOEXEC));
 }
 
-export function getsockopt(fd: number, level: number, name: number): number {
-  const [value, length] = [Buffer.alloc(4), Buffer.alloc(4)];
+export function getsockoptBytes(fd: number, level: number, name: number, bytes: number): Buffer {
+  const [value, length] = [Buffer.alloc(bytes), Buffer.alloc(4)];
   length.writeUInt32LE(value.length);
   check("getsockopt", () => raw.getsockopt(fd, level, name, value, length));
-  return value.readInt32LE();
+  return value;
+}
+
+export const getsockopt = (fd: number, level: number, name: number): number =>
+  getsockoptBytes(fd, level, name, 4).readInt32LE();
+
+/** For structures that point to a buffer, which stays in its place from now on. */
+export const addressOf = (buffer: Buffer): bigint => koffi.address(buffer);
+
+/** The C library has no function for it, and its number is the one that differs between processors. */
+export function bpf(command: number, attributes: Buffer, operation: string): number {
+  const SYS_BPF = process.arch === "arm64" ? 280 : 321;
+  return check(operation, () => raw.syscall(SYS_BPF, command, attributes, attributes.length));
 }
 
 export function ioctl(fd: number, request: number, argument: number): number {

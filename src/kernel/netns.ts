@@ -77,6 +77,17 @@ function inodeOf(fd: number): number {
   return fstatSync(fd).ino;
 }
 
+/** The eight bytes by which BPF programs know a namespace. No other gets them before the next boot. */
+export function cookieOf(ns: NetNs): Buffer {
+  const SO_NETNS_COOKIE = 71;
+  const fd = ns.run(() => libc.socket(libc.AF_INET, libc.SOCK_DGRAM, 0));
+  try {
+    return libc.getsockoptBytes(fd, libc.SOL_SOCKET, SO_NETNS_COOKIE, 8);
+  } finally {
+    libc.close(fd);
+  }
+}
+
 /** The namespace that the calling thread is in. */
 export function currentNetNs(): NetNs {
   return new Handle(openSync(OWN, "r"));

@@ -11,7 +11,7 @@ import * as libc from "./libc.ts";
 import { NETLINK_NETFILTER } from "./netlink/socket.ts";
 
 const FD_SETSIZE = 1024;
-const [SOL_SOCKET, SO_PROTOCOL, SO_DOMAIN] = [1, 38, 39];
+const [SO_PROTOCOL, SO_DOMAIN] = [38, 39];
 const [SOL_NETLINK, NETLINK_EXT_ACK] = [270, 11];
 /** Other threads open files, too, and may take the number that was free. */
 const TRIES = 100;
@@ -145,7 +145,7 @@ function createAtKnownNumber(lib: NftLibrary): [context: unknown, fd: number] {
 
 function isOfNetfilter(fd: number): boolean {
   try {
-    const option = (name: number) => libc.getsockopt(fd, SOL_SOCKET, name);
+    const option = (name: number) => libc.getsockopt(fd, libc.SOL_SOCKET, name);
     return option(SO_DOMAIN) === libc.AF_NETLINK && option(SO_PROTOCOL) === NETLINK_NETFILTER;
   } catch {
     return false;

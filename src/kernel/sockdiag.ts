@@ -14,6 +14,7 @@ const SOCK_DESTROY = 21;
 const IPPROTO_TCP = 6;
 const INET_DIAG_INFO = 2;
 const ESTABLISHED = 1;
+const SYN_SENT = 2;
 const SYN_RECV = 3;
 const LISTEN = 10;
 /** Sets of states. To look for connections, the kernel goes through a table for those of all namespaces: milliseconds. */
@@ -90,14 +91,14 @@ function tcpInUse(ns: NetNs): number {
   return texts.reduce((sum, text) => sum + Number(/^TCP6?: inuse (\d+)/m.exec(text)?.[1] ?? 0), 0);
 }
 
-/** Connections of `ns` to any of these addresses, each as its socket sees it. */
+/** Connections of `ns` to any of these addresses, answered or not, each as its socket sees it. */
 export function tcpConnectionsTo(ns: NetNs, addresses: ReadonlySet<string>): TcpConnection[] {
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
   const listeners = families.flatMap((family) => listed(socket, family, LISTENING));
   if (tcpInUse(ns) <= listeners.length) return [];
   return families.flatMap((family) =>
     socket
-      .dump("list sockets", SOCK_DIAG_BY_FAMILY, new MessageBuilder(request(family, CONNECTED)))
+      .dump("list sockets", SOCK_DIAG_BY_FAMILY, new MessageBuilder(request(family, CONNECTED | (1 << SYN_SENT))))
       .flatMap(({ body }) => {
         if (body.length < fieldOffsets.attributes) return [];
         const dst = addressAt(family, body, fieldOffsets.remote);

@@ -11,7 +11,6 @@ import { familyOf, sockaddr } from "./inet.ts";
 import * as libc from "./libc.ts";
 import type { NetNs } from "./types.ts";
 
-const SOL_SOCKET = 1;
 const SO_REUSEADDR = 2;
 const IPPROTO_IP = 0;
 const IP_FREEBIND = 15;
@@ -31,7 +30,7 @@ function bound(type: number, protocol: number, address: string, port: number, op
   const fd = libc.socket(family === 4 ? libc.AF_INET : libc.AF_INET6, type | libc.SOCK_NONBLOCK, protocol);
   try {
     if (family === 6) libc.setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, 1);
-    if (options.reuse) libc.setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, 1);
+    if (options.reuse) libc.setsockopt(fd, libc.SOL_SOCKET, SO_REUSEADDR, 1);
     if (options.early) libc.setsockopt(fd, IPPROTO_IP, IP_FREEBIND, 1);
     libc.bind(fd, sockaddr(address, port), `bind ${address}:${port}`);
     return fd;
@@ -187,7 +186,7 @@ function reserveOne(protocol: "tcp" | "udp" | "sctp", address: string, port: num
     // socket only keeps the port, without reuse, and refuses who comes here after all instead of letting him wait.
     libc.listen(fd, 1, `listen ${address}:${port}`);
     libc.shutdown(fd);
-    libc.setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, 0);
+    libc.setsockopt(fd, libc.SOL_SOCKET, SO_REUSEADDR, 0);
     return fd;
   } catch (error) {
     libc.close(fd);

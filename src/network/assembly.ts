@@ -70,7 +70,10 @@ export function assemble(core: Core) {
     joining: (sandbox) => presence.serve(sandbox),
     joined: (sandbox, endpoint) => presence.joined(sandbox, endpoint),
     leaving: (_sandbox, endpoint) => presence.leaving(endpoint),
-    left: (sandbox, endpoint) => presence.left(sandbox, endpoint),
+    left: (sandbox, endpoint) => {
+      if (!core.sandboxes.has(sandbox.id)) datapath.atConnect?.forget(sandbox.id);
+      presence.left(sandbox, endpoint);
+    },
     sandboxGone: (sandbox) => presence.sandboxGone(sandbox),
   });
   const pathMtu = new PathMtu(core, () => cluster.hosts());
@@ -121,6 +124,7 @@ export function assemble(core: Core) {
     table: () => firewalldTable(core.namespaces.host.nft),
     log: core.log,
   });
+  core.sandboxSettled = (id) => datapath.sandboxSettled(id);
   core.hostSettled = async (touched) => {
     const devices = core.namespaces.host.settled?.passages;
     const joined = devices && firewalld.follow(devices, touched);

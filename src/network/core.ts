@@ -57,6 +57,8 @@ export class Core {
   discovered: Discovered = nothingDiscovered;
   /** Called when the host is as planned. `touched`: others may have changed it. */
   hostSettled: (touched: boolean) => Promise<void> = async () => {};
+  /** Called when a sandbox is as planned. */
+  sandboxSettled: (sandboxId: string) => void = () => {};
   readonly #reconciler: Reconciler;
   readonly #breathe = breather();
   /** The leg could not be made: the host and its other networks must not wait for it. */
@@ -209,6 +211,7 @@ export class Core {
     const run = async () => {
       const steps = await this.#reconciler.run(key, () => this.planOf(key), depth);
       if (steps.some((step) => step.do === "load table" || step.do === "delete table")) this.#noteLater();
+      if (key.startsWith("sandbox/")) this.sandboxSettled(key.slice("sandbox/".length));
       return steps;
     };
     try {

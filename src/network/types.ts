@@ -328,6 +328,8 @@ export interface NetworkControllerOptions {
   readonly meshRouting?: MeshRouting | false;
   /** Where forwarding was off until our networks needed it, the host may forward for others, too. */
   readonly forwardsAll?: boolean;
+  /** TCP connections to virtual IPs get their task at `connect()`. The controller is not made where the kernel cannot do it. */
+  readonly vipAtConnect?: boolean;
   readonly log: import("../base/log.ts").Logger;
   readonly clock?: import("../base/clock.ts").Clock;
 }

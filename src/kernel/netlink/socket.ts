@@ -26,7 +26,6 @@ const SOL_NETLINK = 270;
 const NETLINK_CAP_ACK = 10;
 const NETLINK_EXT_ACK = 11;
 const NETLINK_GET_STRICT_CHK = 12;
-const SOL_SOCKET = 1;
 const SO_RCVTIMEO = 20;
 const SO_RCVBUFFORCE = 33;
 const NLMSGERR_ATTR_MSG = 1;
@@ -60,8 +59,8 @@ export class NetlinkSocket implements Disposable {
     this.#protocol = protocol;
     this.#fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW, protocol);
     // An answer is there when the request returns. Were one lost, the whole process would wait for it for ever.
-    libc.setTimeoutOption(this.#fd, SOL_SOCKET, SO_RCVTIMEO, ANSWER_SECONDS);
-    libc.setsockopt(this.#fd, SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER);
+    libc.setTimeoutOption(this.#fd, libc.SOL_SOCKET, SO_RCVTIMEO, ANSWER_SECONDS);
+    libc.setsockopt(this.#fd, libc.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER);
     // Without CAP_ACK the explanation would sit behind an echo of the whole request.
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_CAP_ACK, 1);
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_EXT_ACK, 1);

@@ -25,6 +25,7 @@ import { attachedTo, type NetworkWorld } from "../plan/world.ts";
 import { resolverTable, translatingTable } from "../resolver/table.ts";
 import { type NetworkState, type SandboxState, sandboxKey } from "../state.ts";
 import type { PublishedPort } from "../types.ts";
+import { AtConnect } from "./at-connect.ts";
 import { hostState, ingressOf, meshEntries, meshHost, meshPorts, meshSandbox, meshTask } from "./balancer-state.ts";
 import { forgetUntranslated } from "./datagrams.ts";
 import type { HostPorts } from "./host-ports.ts";
@@ -42,6 +43,8 @@ export class Datapath {
   readonly #cluster: GossipCluster;
   readonly #names: Names;
   readonly #vips: VipTables;
+  /** Where it is asked for. */
+  readonly atConnect: AtConnect | undefined;
   #mesh: readonly MeshPort[] | undefined;
   /** Addresses that took part at the last look, by network: those that are gone leave connections behind. */
   readonly #known = new Map<string, ReadonlyMap<string, string>>();
@@ -57,6 +60,7 @@ export class Datapath {
     this.#cluster = cluster;
     this.#names = names;
     this.#vips = new VipTables(core, cluster);
+    this.atConnect = core.options.vipAtConnect ? new AtConnect(core.log) : undefined;
     this.#reservations = new MeshReservations(ports, core.log);
   }
 
@@ -91,6 +95,14 @@ export class Datapath {
     if (!task) return { tables };
     const mesh = planMeshTask(task);
     return { ...mesh, tables: [...tables, ...mesh.tables] };
+  }
+
+  /** Its tables are in the kernel. */
+  sandboxSettled(sandboxId: string): void {
+    if (!this.atConnect) return;
+    const sandbox = this.#core.sandboxes.get(sandboxId);
+    const ns = this.#core.namespaces.find(sandboxKey(sandboxId))?.ns;
+    if (sandbox && ns) this.atConnect.follow(sandboxId, ns, this.#vips.callableBy(sandbox));
   }
 
   hostTables(): PlannedTable[] {
@@ -256,6 +268,7 @@ export class Datapath {
   close(): void {
     for (const cancel of this.#waiting) cancel();
     this.#waiting.clear();
+    this.atConnect?.[Symbol.dispose]();
   }
 
   forget(networkId: string): void {

@@ -10,6 +10,7 @@ import type { GossipCluster } from "../discovery/cluster.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import type { PlannedTable } from "../plan/table.ts";
 import type { SandboxState } from "../state.ts";
+import type { Callable } from "./at-connect.ts";
 import { callableNetworks, vipsOf } from "./balancer-state.ts";
 
 type Family = 4 | 6;
@@ -50,6 +51,16 @@ export class VipTables {
     const networks = callableNetworks(this.#core.world, sandbox);
     const dual = networks.filter((id) => this.#dual(id));
     return [this.#tableOf(4, networks), this.#tableOf(6, dual)].flatMap((table) => table ?? []);
+  }
+
+  /** The same as its tables have. */
+  callableBy(sandbox: SandboxState): Callable {
+    const networks = callableNetworks(this.#core.world, sandbox);
+    const lists = networks.flatMap((id) => [
+      this.#servicesOf(id, 4),
+      ...(this.#dual(id) ? [this.#servicesOf(id, 6)] : []),
+    ]);
+    return { key: networks.join(" "), lists };
   }
 
   #dual(networkId: string) {

@@ -14,6 +14,8 @@ export interface TraceInputs {
   readonly services: readonly ServiceLook[];
   /** Addresses as the sandbox's resolver gives them; undefined for names that no network of its knows. */
   readonly resolve: (name: string) => readonly string[] | undefined;
+  /** Whether its TCP connections to a virtual IP get their task before the first packet. */
+  readonly atConnect?: (vip: string) => boolean;
   /** The gateway of the default route and its network, where there is a way out. */
   readonly wayOut: { readonly gateway: string; readonly ifName: string; readonly network: string } | undefined;
 }
@@ -49,6 +51,8 @@ export function trace(to: string, inputs: TraceInputs): Trace {
     const serving = backends.filter(({ state }) => state === "serving");
     const choice =
       serving.length === 0 ? "no task serves: refused" : `DNAT to one of ${serving.length}, chosen at random`;
+    if (inputs.atConnect?.(address))
+      step(`connect(): TCP to ${address} gets a task of ${service.name} at once; other protocols meet the table`);
     step(
       `nft ${address.includes(":") ? "ip6" : "ip"} skein-vips: ${address} is the VIP of ${service.name}, ${choice}`,
       serving.length > 0,

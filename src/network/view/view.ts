@@ -130,7 +130,7 @@ export class View implements NetworkView {
   };
 
   readonly trace = async (sandboxId: string, from: string, to: string): Promise<Trace | undefined> => {
-    const { core, names } = this.#parts;
+    const { core, names, datapath } = this.#parts;
     const sandbox = core.sandboxes.get(sandboxId);
     if (!sandbox) return undefined;
     const out = wayOut(core.world, sandbox)?.endpoint;
@@ -141,6 +141,7 @@ export class View implements NetworkView {
       networks: await this.networks(),
       services: this.services(),
       resolve: (name) => names.lookup(sandboxId, name),
+      atConnect: (vip) => datapath.atConnect?.translates(sandboxId, vip) ?? false,
       wayOut: out && through && { gateway: gatewayOf(through, 4), ifName: out.ifName, network: through.spec.name },
     });
   };

@@ -1,0 +1,110 @@
+/** `--vip-at-connect`: whom a container's socket is connected to when it calls a service. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { end } from "../../src/base/process.ts";
+import { hostOf } from "../../src/lab/lab.ts";
+import { run } from "../../src/lab/process.ts";
+import { hasUnified, restartAtConnect, showUnified, unifiedOptions } from "../support/at-connect.ts";
+import { eventually, soonStable, TestLab } from "../support/lab.ts";
+
+/** Calls port 80 sixty times; says each peer, as the kernel tells it to the socket, or the error. */
+const CALLS = `
+const found = new Set();
+for (let times = 0; times < 60; times++) {
+  const socket = net.connect({ host: process.argv[1], port: 80, signal: AbortSignal.timeout(1000) });
+  found.add(await events.once(socket, "connect").then(() => socket.remoteAddress, (error) => error.code));
+  socket.destroy();
+  if (found.has("ABORT_ERR")) break;
+}
+console.log([...found].sort().join(" "));`;
+
+const skip = unifiedOptions === undefined && "no cgroups of version 2";
+
+test("virtual IPs at connect()", { skip }, async (t) => {
+  await using lab = await TestLab.up("atc", "10.141.0.0/24", { names: ["a", "b"] });
+  const docker = (...args: string[]) => lab.ok("a", ...args);
+
+  await t.test(
+    "a host that cannot do it says so",
+    { skip: (await hasUnified(lab, "a")) && "this one can" },
+    async () => {
+      await assert.rejects(restartAtConnect(lab, "a", true), /--vip-at-connect needs .* version 2: none is mounted/);
+    },
+  );
+
+  await showUnified(lab, "a");
+  await restartAtConnect(lab, "a", true);
+  await lab.swarm();
+  await docker(
+    "network",
+    "create",
+    "-d",
+    "overlay",
+    "--attachable",
+    "--ipv6",
+    "--subnet",
+    "10.9.0.0/24",
+    "--subnet",
+    "fd09::/64",
+    "net",
+  );
+  const service = ["--name", "web", "--replicas", "3", "--network", "net", "--stop-grace-period", "0s"];
+  await docker("service", "create", "-q", "--no-resolve-image", ...soonStable, ...service, "skein/hello");
+  await docker("run", "-d", "--name", "client", "--network", "net", "skein/box", "sleep", "1000");
+  const pin = await docker("inspect", "--format", "{{.NetworkSettings.SandboxKey}}", "client");
+  const inClient = (...command: string[]) => lab.in("a", "nsenter", `--net=${pin}`, ...command);
+  const named = async (name: string, type = "A") =>
+    (await inClient("dig", "+short", "@127.0.0.11", name, type)).stdout.split("\n").filter(Boolean).sort();
+  const peers = async (address: string) =>
+    (await inClient(process.execPath, "--input-type=module", "-e", CALLS, address)).stdout.trim().split(" ");
+  const reachesTasks = (count: number) =>
+    eventually(`calls to reach ${count} tasks`, async () => {
+      const tasks = await named("tasks.web");
+      return tasks.length === count && `${await peers(vip)}` === `${tasks}` && tasks;
+    });
+  const vip = await eventually("the service's name", async () => (await named("web"))[0]);
+
+  await t.test("TCP is connected to the tasks themselves, by sockets of both families", async () => {
+    const tasks = await reachesTasks(3);
+    assert.deepEqual(
+      await peers(`::ffff:${vip}`),
+      tasks.map((task) => `::ffff:${task}`),
+    );
+    assert.deepEqual(await peers((await named("web", "AAAA"))[0] ?? ""), await named("tasks.web", "AAAA"));
+    assert.match(await docker("exec", "client", "curl", "-s", "-m", "3", "http://web/"), /^Hello from/);
+    const ways = await run(["bin/skein", "trace", "--host", `unix://${lab.host("a").socket}`, "client", "web"]);
+    assert.match(ways.stdout, /connect\(\): TCP to \S+ gets a task of web at once/);
+  });
+
+  await t.test("other protocols go by the table", async () => {
+    assert.equal((await inClient("ping", "-c1", "-W2", vip)).code, 0);
+  });
+
+  await t.test("the calls follow the tasks; a service without any refuses", async () => {
+    for (const count of [1, 4]) {
+      await docker("service", "scale", "-d", `web=${count}`);
+      await reachesTasks(count);
+    }
+    await docker("service", "scale", "-d", "web=0");
+    await eventually("a refusal", async () => `${await peers(vip)}` === "ECONNREFUSED");
+    await docker("service", "scale", "-d", "web=2");
+    await reachesTasks(2);
+  });
+
+  await t.test("who has left the network keeps the address for itself", async () => {
+    await docker("network", "disconnect", "net", "client");
+    await inClient("ip", "addr", "add", `${vip}/32`, "dev", "lo");
+    assert.deepEqual(await peers(vip), ["ECONNREFUSED"]);
+    await inClient("ip", "addr", "del", `${vip}/32`, "dev", "lo");
+    await docker("network", "connect", "net", "client");
+    await reachesTasks(2);
+  });
+
+  await t.test("without the daemon the table translates, and the next daemon takes over", async () => {
+    const { daemon } = hostOf(lab.lab, "a").state;
+    assert.ok(daemon && (await end(daemon, "SIGKILL", 5_000)));
+    await eventually("calls to go by the table", async () => `${await peers(vip)}` === vip);
+    await restartAtConnect(lab, "a", true);
+    await reachesTasks(2);
+  });
+});
