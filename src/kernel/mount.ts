@@ -105,3 +105,14 @@ export function unmountAll(target: string): void {
 export function touch(path: string): void {
   closeSync(openSync(path, "a", 0o444));
 }
+
+/**
+ * Runs `fn` with the root of a process at a path. Its mount namespace is held meanwhile: with the last process the kernel would
+ * take the mounts apart, and who walks on would find their empty places.
+ */
+export async function withRootOf<T>(pid: number, fn: (path: string) => Promise<T>): Promise<T> {
+  using held = new DisposableStack();
+  held.adopt(openSync(`/proc/${pid}/ns/mnt`, "r"), closeSync);
+  const root = held.adopt(openSync(`/proc/${pid}/root`, "r"), closeSync);
+  return await fn(`/proc/self/fd/${root}`);
+}

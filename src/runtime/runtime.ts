@@ -3,12 +3,12 @@ import { execFile } from "node:child_process";
 import { mkdirSync, rmdirSync } from "node:fs";
 import { promisify } from "node:util";
 import { KeyedMutex } from "../base/async.ts";
-import { messageOf } from "../base/errors.ts";
+import { conflict, messageOf } from "../base/errors.ts";
 import { makeDirectory } from "../base/file.ts";
 import type { Logger } from "../base/log.ts";
 import { cgroupTrees, hasMixedControllers, liftPidsLimit, removeCgroups } from "../kernel/cgroup.ts";
 import { expectMove } from "../kernel/cgroup-moves.ts";
-import { mountWith, unmount } from "../kernel/mount.ts";
+import { mountWith, unmount, withRootOf } from "../kernel/mount.ts";
 import { OomLog } from "../kernel/oom.ts";
 import { AppArmor } from "./apparmor.ts";
 import { type CgroupDriver, type CgroupPlace, cgroupOf, cgroupPlace, scopeNamed, scopeOf } from "./cgroups.ts";
@@ -340,9 +340,10 @@ class ContainerdRuntime implements Runtime {
   #views = 0;
 
   /** A running container is seen through its own process, mounts and all; another one's layers are mounted. */
-  async withRootfs<T>(id: string, fn: (path: string) => Promise<T>): Promise<T> {
+  async withRootfs<T>(id: string, fn: (path: string) => Promise<T>, options: { running?: boolean } = {}): Promise<T> {
     const pid = await this.#containers.runningPid(id);
-    if (pid !== undefined) return await fn(`/proc/${pid}/root`);
+    if (pid !== undefined) return await withRootOf(pid, fn);
+    if (options.running) throw conflict(`container ${id} is not running`);
     return await this.#rootfs.run(id, async () => {
       const [layer] = await this.#stored.mountsOf(id);
       if (!layer) throw new Error(`container ${id} has no root file system`);

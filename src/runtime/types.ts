@@ -556,8 +556,11 @@ export interface Runtime extends AsyncDisposable {
   sweep(): void;
   /** Mounts the files of one of a container's `mountedImages` at `place`, read-only. */
   mountImage(id: string, imageId: string, place: string): Promise<void>;
-  /** Runs `fn` with the container's root file system at a path (mounted if it is not running). */
-  withRootfs<T>(id: string, fn: (path: string) => Promise<T>): Promise<T>;
+  /**
+   * Runs `fn` with the container's root file system at a path (mounted if it is not running). `running`: as its process sees
+   * it, with all that is mounted there, or not at all; that stays so if the process ends meanwhile.
+   */
+  withRootfs<T>(id: string, fn: (path: string) => Promise<T>, options?: { running?: boolean }): Promise<T>;
   /** Runs `fn` with a read-only view of the container's own files: of its layers, never of what is mounted in it. */
   withLayers<T>(id: string, fn: (path: string) => Promise<T>): Promise<T>;
   /** The numbers of "user[:group]" by the container's own /etc/passwd and /etc/group. */

@@ -203,6 +203,43 @@ test("cp: a container that does not run has its volumes in their places", async 
   assert.doesNotMatch((await on("cat", "/proc/self/mounts")).stdout, /rootfs\//);
 });
 
+test("cp: a container that ends in the middle of it keeps its volumes in their places, both ways", async () => {
+  const dir = join(host.scratch, "midway");
+  mkdirSync(join(dir, "in/db"), { recursive: true });
+  writeFileSync(join(dir, "in/db/new"), "new");
+  // Far more than sockets and pipes hold lies before the volumes, in whichever order they are read.
+  const volumes = ["db", "other"].flatMap((name) => ["-v", `midway-${name}:/var/lib/${name}`]);
+  const script = "for d in db other; do head -c 8000000 /dev/zero > /var/lib/$d/big; done; echo ready; exec sleep 1000";
+  await host.docker("run", "-d", "--name", "midway", ...volumes, "alpine", "sh", "-c", script);
+  await eventually("its files", async () => (await host.docker("logs", "midway")) === "ready");
+  const cp = (...args: string[]) => host.command(["cp", ...args]).join(" ");
+  const ended = `until [ -e ${dir}/ended ]; do sleep 0.05; done`;
+  const copies = Promise.all([
+    run(["sh", "-c", `(${ended}; tar c -C ${dir}/in db) | ${cp("-", "midway:/var/lib")}`]),
+    run([
+      "sh",
+      "-c",
+      `${cp("midway:/var/lib", "-")} | (dd bs=512 count=1 2>/dev/null; : > ${dir}/begun; ${ended}; cat) | tar t`,
+    ]),
+  ]);
+  await eventually("the copy out to begin", async () => existsSync(`${dir}/begun`));
+  await new Promise((resolve) => setTimeout(resolve, 300));
+  await host.docker("kill", "midway");
+  await new Promise((resolve) => setTimeout(resolve, 300));
+  writeFileSync(`${dir}/ended`, "");
+  const [into, out] = await copies;
+  assert.equal(into.code, 0, into.stderr);
+  assert.deepEqual(
+    lines(out.stdout)
+      .filter((name) => name.endsWith("/big"))
+      .sort(),
+    ["lib/db/big", "lib/other/big"],
+  );
+  assert.equal(await host.docker("run", "--rm", ...volumes, "alpine", "cat", "/var/lib/db/new"), "new");
+  await host.docker("rm", "midway");
+  await host.docker("volume", "rm", "midway-db", "midway-other");
+});
+
 test("logs: ranges, details, drivers that keep nothing", async () => {
   await host.docker(
     ...["run", "--name", "l1", "--log-opt", "labels=x,y", "--log-opt", "env=E", "--log-opt", "tag={{.Name}}"],

@@ -16,6 +16,7 @@ import { claimExec, createExec, execDocument, execSession, findExec, launchDetac
 import { inspectContainer } from "./inspect.ts";
 import { linked, removeLink } from "./links.ts";
 import { listContainers, writeContainers } from "./list.ts";
+import { reach, withProcess } from "./live.ts";
 import { remove } from "./remove.ts";
 import { streamStats, top } from "./stats.ts";
 import { kill, pause, stop, unpause } from "./stop.ts";
@@ -86,8 +87,10 @@ export function createContainers(ctx: EngineContext): Containers {
     async resize(ref, width, height) {
       const container = get(ref);
       container.size = { width, height };
-      if (!container.up) throw new SkeinError("conflict", `container ${container.id} is not running`);
-      await ctx.runtime.resize(container.id, width, height);
+      await withProcess(ctx, container, () => {
+        if (!container.up) throw new SkeinError("conflict", `container ${container.id} is not running`);
+        return reach(ctx.runtime.resize(container.id, width, height));
+      });
       emitContainer(ctx, container, "resize", { height: String(height), width: String(width) });
     },
     top: async (ref, psArgs) => top(ctx, get(ref), psArgs),

@@ -14,6 +14,7 @@ import { borrowVolumes } from "../volumes/mounting.ts";
 import { openParts } from "../volumes/subpath.ts";
 import type { Container } from "./container.ts";
 import { resolveInRoot } from "./copyup.ts";
+import { hasEnded } from "./live.ts";
 import type { MountPoint } from "./record.ts";
 import { openInRoot } from "./rootpath.ts";
 
@@ -51,8 +52,23 @@ async function withFiles<T>(
 ): Promise<T> {
   const { id } = container;
   for (;;) {
-    await endDealtWith(container);
-    if (container.up) return await ctx.runtime.withRootfs(id, use);
+    const { run } = container;
+    if (container.up) {
+      let isOpen = false;
+      const begin: Use<T> = (root) => {
+        isOpen = true;
+        return use(root);
+      };
+      try {
+        return await ctx.runtime.withRootfs(id, begin, { running: run !== undefined });
+      } catch (error) {
+        // A process that has ended counts as running until its exit has been dealt with.
+        if (isOpen || !run || !(await hasEnded(ctx, run))) throw error;
+        await run.over.promise;
+        if (container.run === run) throw error;
+        continue;
+      }
+    }
     const rested = await ctx.locks.run(id, async () => {
       if (ctx.registry.byId(id) !== container) throw notFound(`No such container: ${id}`);
       // Started meanwhile: one that runs is not locked while files are copied.
@@ -71,13 +87,6 @@ async function opened<T>(open: (use: Use<T>) => Promise<T>, use: Use<T>): Promis
   });
   await Promise.race([isOpen.promise, done]);
   return { done };
-}
-
-/** A process that has ended counts as running until its exit has been dealt with. */
-async function endDealtWith({ run }: Container): Promise<void> {
-  if (!run) return;
-  const runs = Symbol("runs");
-  if ((await Promise.race([run.process.exit, Promise.resolve(runs)])) !== runs) await run.over.promise;
 }
 
 async function inPlace<T>(

@@ -9,6 +9,7 @@ import type { EngineContext } from "../context.ts";
 import { NEVER } from "../time.ts";
 import type { Json } from "../types.ts";
 import type { Container } from "./container.ts";
+import { reach, withProcess } from "./live.ts";
 
 const NS_PER_TICK = 1e7;
 
@@ -153,10 +154,13 @@ export async function top(
   container: Container,
   psArgs: string,
 ): Promise<{ Titles: string[]; Processes: string[][] }> {
-  if (!container.up) throw conflict(`container ${container.id} is not running`);
+  const found = await withProcess(ctx, container, () => {
+    if (!container.up) throw conflict(`container ${container.id} is not running`);
+    return reach(ctx.runtime.pids(container.id));
+  });
   const args = (psArgs || "-ef").split(/\s+/).filter(Boolean);
   if (args.some((arg) => !/^[\w\-,.:=%+]+$/.test(arg))) throw invalid(`ps: invalid arguments: ${psArgs}`);
-  const pids = new Set(await ctx.runtime.pids(container.id));
+  const pids = new Set(found);
   let output: string;
   try {
     ({ stdout: output } = await run("ps", args, { maxBuffer: 16 * 1024 * 1024 }));

@@ -1,0 +1,110 @@
+/**
+ * Requests that meet a container at the moment of its end. Each is answered, as one to a running container or as one to an ended
+ * one, and none changes what the process said or how it ended. `SKEIN_ROUNDS`: more containers than the usual few.
+ */
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { type IncomingMessage, request } from "node:http";
+import { once } from "node:events";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { EngineHost, skipControl } from "../support/engine.ts";
+import { eventually } from "../support/lab.ts";
+import { random } from "../support/random.ts";
+
+const ROUNDS = Number(process.env.SKEIN_ROUNDS ?? 48);
+const AT_ONCE = 4;
+const EXIT_CODE = 7;
+/** The process lives for this long, and requests come during twice that. */
+const LIFE_MS = 40;
+
+test("requests at the moment of a container's end", skipControl, async () => {
+  await using host = await EngineHost.make("ending", "10.142.0.0/24");
+  const { socket, logFile } = host.host("host");
+  await host.docker("network", "create", "side");
+  const faults: string[] = [];
+
+  /** Undefined where it is refused with one of these statuses. */
+  async function ask(method: string, path: string, refusals: number[] = [], body?: object) {
+    const headers = { "content-type": "application/json" };
+    const call = request({ socketPath: socket, method, path, headers, signal: AbortSignal.timeout(30_000) });
+    try {
+      const [answer] = (await once(call.end(body && JSON.stringify(body)), "response")) as [IncomingMessage];
+      const said = await text(answer);
+      const { statusCode = 0 } = answer;
+      if (statusCode < 400) return said;
+      if (!refusals.includes(statusCode)) faults.push(`${method} ${path}: ${statusCode} ${said}`);
+    } catch (error) {
+      faults.push(`${method} ${path}: ${error}`);
+    }
+    return undefined;
+  }
+
+  const expect = (what: string, found: string | undefined, wanted: RegExp) => {
+    if (found !== undefined && !wanted.test(found)) faults.push(`${what}: ${JSON.stringify(found)}`);
+  };
+  const whole = /first\r?\n.*last\r?\n$/s;
+  const exited = new RegExp(`"StatusCode":${EXIT_CODE}\\b`);
+  const requests: ((at: string, id: string) => Promise<unknown>)[] = [
+    async (at) => expect(`${at}: logs`, await ask("GET", `${at}/logs?stdout=1&follow=1`), whole),
+    async (at) => expect(`${at}: wait`, await ask("POST", `${at}/wait`), exited),
+    async (at) => {
+      const made = await ask("POST", `${at}/exec`, [409], { Cmd: ["sleep", "0.02"], AttachStdout: true });
+      if (made === undefined) return;
+      const exec = `/exec/${JSON.parse(made).Id}`;
+      await ask("POST", `${exec}/start`, [404, 409], {});
+      expect(`${at}: exec`, await ask("GET", `${exec}/json`, [404]), /"Running":false/);
+    },
+    async (at) => {
+      if ((await ask("POST", `${at}/pause`, [409])) !== undefined) await ask("POST", `${at}/unpause`, [409]);
+    },
+    async (_, id) => {
+      await ask("POST", "/networks/side/connect", [], { Container: id });
+      await ask("POST", "/networks/side/disconnect", [], { Container: id });
+    },
+    (at) => ask("POST", `${at}/kill?signal=WINCH`, [409]),
+    (at) => ask("POST", `${at}/stop?signal=WINCH&t=60`),
+    (at) => ask("POST", `${at}/update`, [], { CpuShares: 512 }),
+    (at) => ask("POST", `${at}/resize?h=20&w=80`, [409]),
+    (at) => ask("GET", `${at}/top`, [409]),
+    (at) => ask("GET", `${at}/stats?stream=false&one-shot=true`),
+    (at) => ask("GET", `${at}/archive?path=/etc/passwd`),
+    (at) => ask("GET", `${at}/changes`),
+    (at) => ask("GET", `${at}/json?size=1`),
+  ];
+
+  async function round(seed: number): Promise<void> {
+    const below = random(seed);
+    const made = await ask("POST", "/containers/create", [], {
+      Image: "skein/box",
+      Cmd: ["sh", "-c", `echo first; sleep ${below(LIFE_MS) / 1000}; echo last; exit ${EXIT_CODE}`],
+      Tty: below(2) === 0,
+      ExposedPorts: { "80/tcp": {} },
+      HostConfig: { PublishAllPorts: below(2) === 0 },
+    });
+    assert.ok(made, `${faults}`);
+    const { Id: id } = JSON.parse(made);
+    const at = `/containers/${id}`;
+    await ask("POST", `${at}/start`);
+    const chosen = requests.filter(() => below(3) === 0);
+    await Promise.all(chosen.map((one) => delay(below(2 * LIFE_MS)).then(() => one(at, id))));
+    expect(`${at}: its end`, await ask("POST", `${at}/wait`), exited);
+    expect(`${at}: its log`, await ask("GET", `${at}/logs?stdout=1`), whole);
+    await ask("DELETE", at);
+  }
+
+  let next = 0;
+  const lane = async () => {
+    while (next < ROUNDS) await round(next++);
+  };
+  await Promise.all(Array.from({ length: AT_ONCE }, lane));
+  const told = readFileSync(logFile, "utf8")
+    .split("\n")
+    .filter((line) => /level=(warn|error)/.test(line));
+  assert.deepEqual([...faults, ...told], []);
+  await eventually(
+    "no shim to be left",
+    async () => (await host.in("host", "pgrep", "-f", "^[^ ]*shim-runc")).code !== 0,
+  );
+});
