@@ -112,7 +112,6 @@ export function assemble(core: Core) {
     core,
     repairs,
     before: () => compareAll(),
-    isBehind: () => cluster.hasNews || propagation.isUnderWay,
     look: () => names.followHost(),
     repin: (which) => overlays.repin(which),
     after: () => {

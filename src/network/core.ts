@@ -20,7 +20,7 @@ import { type Discovered, nothingDiscovered, type NetworkWorld } from "./plan/wo
 import { describe, type RepairStep } from "./reconcile/diff.ts";
 import { BIG_TABLE, lookIntoLarge } from "./reconcile/intact.ts";
 import { Namespaces } from "./reconcile/namespaces.ts";
-import { type Comparison, Reconciler } from "./reconcile/reconciler.ts";
+import { type Comparison, type Drifted, Reconciler } from "./reconcile/reconciler.ts";
 import type { Depth } from "./reconcile/snapshot.ts";
 import { overlayKey, type SandboxState } from "./state.ts";
 import { NetworkStore } from "./store.ts";
@@ -127,7 +127,11 @@ export class Core {
   }
 
   /** Reconciles these namespaces: those that make devices first. Gives what was done, as text by namespace. */
-  async settle(keys: Iterable<NamespaceKey>, depth: Depth = "quick"): Promise<Map<NamespaceKey, string[]>> {
+  async settle(
+    keys: Iterable<NamespaceKey>,
+    depth: Depth = "quick",
+    drifted?: Drifted,
+  ): Promise<Map<NamespaceKey, string[]>> {
     const done = new Map<NamespaceKey, string[]>();
     const note = (key: NamespaceKey, steps: readonly RepairStep[]) => {
       if (steps.length > 0) done.set(key, [...(done.get(key) ?? []), ...steps.map(describe)]);
@@ -136,18 +140,19 @@ export class Core {
     for (const key of ordered) {
       // A service's change goes to each container of its networks, and the next one waits already.
       if (depth === "tables" && ordered.length > 1) await this.#breathe();
-      let steps = await this.#run(key, depth);
+      let steps = await this.#run(key, depth, drifted);
       note(key, steps);
       const plan = steps.some((step) => step.do === "await inner") ? this.planOf(key) : undefined;
       if (!plan) continue;
-      for (const outer of this.#reconciler.markBroken(plan, steps)) note(outer, await this.#run(outer, "quick"));
-      steps = await this.#run(key, depth);
+      for (const outer of this.#reconciler.markBroken(plan, steps))
+        note(outer, await this.#run(outer, "quick", drifted));
+      steps = await this.#run(key, depth, drifted);
       note(key, steps);
       const lost = steps.filter((step) => step.do === "await inner").map(describe);
       if (lost.length === 0) continue;
       if (key !== "host") throw new Error(`${key}: ${lost.join(", ")}`);
       this.#withoutLeg(lost.join(", "));
-      note(key, await this.#run(key, depth));
+      note(key, await this.#run(key, depth, drifted));
     }
     if (ordered[0] === "host" && depth !== "tables") await this.hostSettled(depth !== "change");
     return done;
@@ -207,9 +212,9 @@ export class Core {
     this.namespaces[Symbol.dispose]();
   }
 
-  async #run(key: NamespaceKey, depth: Depth): Promise<RepairStep[]> {
+  async #run(key: NamespaceKey, depth: Depth, drifted?: Drifted): Promise<RepairStep[]> {
     const run = async () => {
-      const steps = await this.#reconciler.run(key, () => this.planOf(key), depth);
+      const steps = await this.#reconciler.run(key, () => this.planOf(key), depth, drifted);
       if (steps.some((step) => step.do === "load table" || step.do === "delete table")) this.#noteLater();
       if (key.startsWith("sandbox/")) this.sandboxSettled(key.slice("sandbox/".length));
       return steps;

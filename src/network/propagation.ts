@@ -33,14 +33,9 @@ export class Propagation {
   readonly #waiting = new Map<string, { changed: Set<Changed>; done: Promise<void> }>();
   /** Endpoints of other nodes that the kernel's tables here send connections to, by network. */
   readonly #serving = new Map<string, ReadonlySet<string>>();
-  #underWay = 0;
 
   constructor(parts: PropagationParts) {
     this.#parts = parts;
-  }
-
-  get isUnderWay(): boolean {
-    return this.#underWay > 0;
   }
 
   /** Resolves when a state that includes the caller's change is in the kernel. */
@@ -48,10 +43,9 @@ export class Propagation {
     let next = this.#waiting.get(networkId);
     if (!next) {
       const all = new Set<Changed>();
-      this.#underWay++;
       const done = this.#parts.core.locks.run(`follow ${networkId}`, () => {
         this.#waiting.delete(networkId);
-        return this.#follow(networkId, all).finally(() => this.#underWay--);
+        return this.#follow(networkId, all);
       });
       next = { changed: all, done };
       this.#waiting.set(networkId, next);

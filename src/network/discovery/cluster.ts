@@ -245,11 +245,6 @@ export class GossipCluster {
     for (const [networkId, tables] of this.#tables) if (tables.owns(event.name)) this.#mark(networkId, "endpoints");
   }
 
-  /** Something has changed, and is told in a moment. */
-  get hasNews(): boolean {
-    return this.#dirty.size > 0;
-  }
-
   #mark(networkId: string, ...changed: Changed[]): void {
     const set = this.#dirty.get(networkId) ?? new Set();
     this.#dirty.set(networkId, set);

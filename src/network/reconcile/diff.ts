@@ -113,6 +113,12 @@ export function diff(plan: NamespacePlan, actual: Actual): RepairStep[] {
   ];
 }
 
+/** The steps that the plan which was applied last would need, too. The others are a change of our own that was on its way. */
+export function driftAmong(steps: readonly RepairStep[], applied: NamespacePlan, actual: Actual): RepairStep[] {
+  const needed = new Set(diff(applied, actual).map(describe));
+  return steps.filter((step) => needed.has(describe(step)));
+}
+
 function diffPassages(plan: NamespacePlan, forwarding: readonly ForwardPolicy[] | undefined): RepairStep[] {
   if (!plan.passages || !forwarding) return [];
   const { add, remove } = passageChanges(forwarding, plan.passages);

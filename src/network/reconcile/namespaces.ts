@@ -28,6 +28,8 @@ export class OpenNamespace implements Disposable {
   surveyed = false;
   /** The plan that this namespace was brought to as a whole, as far as we know. */
   settled: NamespacePlan | undefined;
+  /** What we last made of it, whoever has touched it since. */
+  applied: NamespacePlan | undefined;
   /** Devices for which iptables' own tables were last seen to. */
   passages: readonly string[] | undefined;
   /** Of the host. */

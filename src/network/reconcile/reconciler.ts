@@ -4,7 +4,7 @@ import type { Logger } from "../../base/log.ts";
 import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
 import { apply } from "./apply.ts";
 import { planChange } from "./change.ts";
-import { type Actual, describe, diff, diffTables, type RepairStep } from "./diff.ts";
+import { type Actual, describe, diff, diffTables, driftAmong, type RepairStep } from "./diff.ts";
 import type { Namespaces, OpenNamespace } from "./namespaces.ts";
 import { type Depth, glance, snapshot } from "./snapshot.ts";
 import { recall } from "./tables-note.ts";
@@ -15,6 +15,8 @@ export interface Comparison {
   readonly actual: Actual;
   readonly steps: readonly RepairStep[];
 }
+
+export type Drifted = (key: NamespaceKey, steps: readonly RepairStep[]) => void;
 
 export class Reconciler {
   readonly #namespaces: Namespaces;
@@ -32,16 +34,21 @@ export class Reconciler {
 
   /**
    * Brings a namespace to its plan. `plan` is called when it is this namespace's turn, so that it is never
-   * older than the last one applied. Gives the steps that were taken.
+   * older than the last one applied. Gives the steps that were taken; `drifted` is told of those that others made necessary.
    */
-  async run(key: NamespaceKey, plan: () => NamespacePlan | undefined, depth: Depth): Promise<RepairStep[]> {
+  async run(
+    key: NamespaceKey,
+    plan: () => NamespacePlan | undefined,
+    depth: Depth,
+    drifted?: Drifted,
+  ): Promise<RepairStep[]> {
     return this.#busy.run(key, async () => {
       const open = this.#namespaces.find(key);
       const wanted = open && plan();
       if (!wanted) return [];
       const steps =
         (depth === "change" && this.#change(open, wanted)) ||
-        this.#difference(open, wanted, depth === "change" ? "quick" : depth);
+        this.#difference(open, wanted, depth === "change" ? "quick" : depth, drifted);
       const waits = steps.some((step) => step.do === "await inner");
       // Only the host has much that stays as it is while one thing comes.
       const before = open.settled;
@@ -56,6 +63,8 @@ export class Reconciler {
         open.forget();
         this.#log.debug("reconciled", { namespace: key, steps: steps.map(describe).join("; ") });
       }
+      if (!waits)
+        open.applied = depth === "tables" && open.applied ? { ...open.applied, tables: wanted.tables } : wanted;
       if (key === "host" && !waits) open.settled = depth === "tables" ? before : wanted;
       return steps;
     });
@@ -91,7 +100,7 @@ export class Reconciler {
     return diff(change.plan, actual);
   }
 
-  #difference(open: OpenNamespace, wanted: NamespacePlan, depth: Depth): RepairStep[] {
+  #difference(open: OpenNamespace, wanted: NamespacePlan, depth: Depth, drifted?: Drifted): RepairStep[] {
     if (depth === "tables" && open.surveyed) {
       return diffTables(wanted, { tables: new Map([...open.loaded].map(([id, { table }]) => [id, table.body])) });
     }
@@ -103,7 +112,9 @@ export class Reconciler {
     // A name that is wanted again is no longer let go: its old link is deleted, and its new one is not hidden.
     const again = new Set(wanted.links.flatMap(({ name }) => (leaving?.delete(name) ? [name] : [])));
     const staying = leaving ? actual.links.filter((link) => !leaving.has(link.name)) : actual.links;
-    const steps = diff(wanted, { ...actual, links: staying, brokenPairs: new Set([...actual.brokenPairs, ...again]) });
+    const found = { ...actual, links: staying, brokenPairs: new Set([...actual.brokenPairs, ...again]) };
+    const steps = diff(wanted, found);
+    if (drifted && open.applied && steps.length > 0) drifted(open.key, driftAmong(steps, open.applied, found));
     this.#broken.delete(open.key);
     return steps;
   }

@@ -8,6 +8,8 @@ import { messageOf } from "../../base/errors.ts";
 import { MountWatch } from "../../kernel/mount-watch.ts";
 import type { Core } from "../core.ts";
 import type { NamespaceKey } from "../plan/types.ts";
+import { describe } from "../reconcile/diff.ts";
+import type { Drifted } from "../reconcile/reconciler.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
 import { Drift, LOOK_MS } from "./drift.ts";
 import type { Repairs } from "./repairs.ts";
@@ -16,8 +18,6 @@ import type { Repairs } from "./repairs.ts";
 const PASS_MS = 30_000;
 const MANY_LINKS = 300;
 const PASSES_AT_MANY = 20;
-/** What follows from gossip. A table is renewed where it is as we loaded it. */
-const followsGossip = /^(renew table|(set|delete) (neighbour|fdb)) /;
 
 export interface UpkeepParts {
   readonly core: Core;
@@ -26,8 +26,6 @@ export interface UpkeepParts {
   readonly before: () => Promise<void>;
   /** Puts back pins of namespaces that somebody removed, and the namespaces themselves; gives what was missing. */
   readonly repin: (which: "pins" | "all") => readonly (readonly [NamespaceKey, string])[];
-  /** Whether changes of networks are on their way to the kernel. */
-  readonly isBehind: () => boolean;
   /** Of each look: cheap. */
   readonly look: () => void;
   /** Last of a pass. */
@@ -71,7 +69,7 @@ export class Upkeep {
     await this.#passes.run(() => this.#pass("restored"));
   }
 
-  /** One pass over every namespace; gives what was mended. */
+  /** One pass over every namespace; gives what it did, be it for a change of our own that was on its way. */
   pass(): Promise<string[]> {
     return this.#passes.run(() => this.#pass("drift"));
   }
@@ -112,13 +110,14 @@ export class Upkeep {
   async #mend(key: NamespaceKey, depth: Depth, reason: "restored" | "drift"): Promise<string[]> {
     const { core } = this.#parts;
     const mended: string[] = [];
+    const drift = new Map<NamespaceKey, string[]>();
+    const drifted: Drifted = (namespace, steps) => {
+      if (steps.length > 0) drift.set(namespace, [...(drift.get(namespace) ?? []), ...steps.map(describe)]);
+    };
     try {
-      for (const [namespace, differences] of await core.settle([key], depth)) {
-        // Who comes before our own change does its work, and has found nobody's doing.
-        const drift = this.#parts.isBehind() ? differences.filter((one) => !followsGossip.test(one)) : differences;
-        if (reason === "drift" && drift.length > 0) this.#tell(namespace, drift);
-        mended.push(...drift.map((difference) => `${namespace}: ${difference}`));
-      }
+      for (const [namespace, differences] of await core.settle([key], depth, drifted))
+        mended.push(...differences.map((difference) => `${namespace}: ${difference}`));
+      if (reason === "drift") for (const [namespace, differences] of drift) this.#tell(namespace, differences);
     } catch (error) {
       core.log.error("cannot reconcile a namespace", { namespace: key, error: messageOf(error) });
     }

@@ -4,7 +4,7 @@ import type { Link } from "../../../src/kernel/types.ts";
 import { planOverlay } from "../../../src/network/plan/overlay.ts";
 import { chain, tableOf } from "../../../src/network/plan/table.ts";
 import { ALIAS_PREFIX, emptyPlan, type NamespacePlan, type PlannedLink } from "../../../src/network/plan/types.ts";
-import { type Actual, describe, diff } from "../../../src/network/reconcile/diff.ts";
+import { type Actual, describe, diff, driftAmong } from "../../../src/network/reconcile/diff.ts";
 import { ipam, network, world } from "./fixtures.ts";
 
 const nothing: Actual = {
@@ -264,4 +264,15 @@ test("who else may be forwarded: closed before forwarding begins, opened again w
   const opened = found("accept", "1", { closed: new Set(["ip"]), forwarding: chain(true) });
   assert.deepEqual(opened, ["set table ip filter to accept what the host forwards for others"]);
   assert.deepEqual(found("accept", "1", { forwarding: chain(true) }), passages, "somebody else's firewall");
+});
+
+test("drift is what the plan applied last would need too, not a change of our own on its way", () => {
+  const moved = planOverlay(world([overlay], []), overlay, [
+    { endpointId: "e", address: "10.0.1.5", prefix: 24, mac: "02:42:00:00:00:05", vtep: "192.0.2.2" },
+    { endpointId: "f", address: "10.0.1.6", prefix: 24, mac: "02:42:00:00:00:06", vtep: "192.0.2.3" },
+  ]);
+  const drift = (actual: Actual) => driftAmong(diff(moved, actual), plan, actual).map(describe);
+  assert.equal(diff(moved, asPlanned).length, 2);
+  assert.deepEqual(drift(asPlanned), []);
+  assert.deepEqual(drift({ ...asPlanned, neighs: [] }), ["set neighbour 10.0.1.5 at 02:42:00:00:00:05 on vxlan0"]);
 });

@@ -161,6 +161,9 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
       await h1.call("remove", net1.id);
       await h1.call("create", net1, { lbAddress: "10.0.1.2/24" });
     }
+    // Gossip tells of the other host a moment later.
+    const entries = () => h1.run("bridge fdb show dev vxlan0", `1-${net1.id.slice(0, 10)}`);
+    await eventually(async () => (await entries()).out.includes(h2.address));
     assert.deepEqual(await h1.call("reconcile"), []);
     if (!hasFeature("esp")) {
       await assert.rejects(

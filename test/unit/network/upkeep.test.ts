@@ -20,7 +20,7 @@ function host() {
     },
   } as unknown as Core;
   const parts = { core, repairs: new Repairs(), before: nothing, repin: () => [], look: () => {}, after: () => {} };
-  return { compared, upkeep: new Upkeep({ ...parts, isBehind: () => false }) };
+  return { compared, upkeep: new Upkeep(parts) };
 }
 
 test("others get their turn during a pass, however many namespaces there are", async () => {
@@ -40,32 +40,4 @@ test("a pass ends with its daemon", async () => {
   upkeep.close();
   await pass;
   assert.ok(compared.length <= 2, `after ${compared.length}`);
-});
-
-test("a pass that overtakes a change of our own reports no drift for it", async () => {
-  const own = ["renew table ip skein-vips", "set neighbour 10.0.0.5 at 02:42:0a:00:00:05 on vxlan0"];
-  const foreign = ["load table ip skein-dns", "add link br0"];
-  const nothing = async () => {};
-  const core = {
-    ...{ clock: new VirtualClock(), log: nullLogger, events: { emit: nothing } },
-    ...{ retryLeg: nothing, sweep: nothing, lookIntoLarge: nothing },
-    namespaces: { keys: () => ["host"], find: () => undefined },
-    settle: async () => new Map([["host", [...own, ...foreign]]]),
-  } as unknown as Core;
-  for (const isBehind of [true, false]) {
-    const repairs = new Repairs();
-    const parts = { core, repairs, before: nothing, look: nothing, after: nothing, repin: () => [] };
-    const upkeep = new Upkeep({ ...parts, isBehind: () => isBehind });
-    const mended = await upkeep.pass();
-    upkeep.close();
-    const drift = isBehind ? foreign : [...own, ...foreign];
-    assert.deepEqual(
-      repairs.recent().map(({ difference }) => difference),
-      drift,
-    );
-    assert.deepEqual(
-      mended,
-      drift.map((difference) => `host: ${difference}`),
-    );
-  }
 });
