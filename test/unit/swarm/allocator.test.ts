@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
-import { NetworkSchema, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NetworkSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { EndpointSpec_ResolutionMode, NetworkSpecSchema, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { RestartPolicy_RestartCondition } from "#proto/docker/swarmkit/types_pb.js";
+import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatSubnet, overlaps, parseIpv4, parseIpv4Subnet } from "../../../src/base/address.ts";
 import { ipv6Twin } from "../../../src/swarm/manager/allocator/ipv6.ts";
 import { type DefaultPools, planNetwork } from "../../../src/swarm/manager/allocator/plan.ts";
@@ -426,5 +426,24 @@ test("a task takes over no endpoint but the present one of its service, whoever 
     }
     assert.equal(now()?.endpoint?.virtualIps.length, mode === "vip" ? networks.length : 0);
   }
+  world.close();
+});
+
+test("a network is not removed under a container that waits for its address", async () => {
+  const world = await createWorld();
+  await world.addNode("n1");
+  const { id } = await world.control.createNetwork(
+    create(NetworkSpecSchema, { annotations: { name: "net" }, attachable: true }),
+  );
+  const spec = { runtime: { case: "attachment", value: {} } } as const;
+  const task = create(TaskSchema, {
+    id: "waits",
+    nodeId: "n1",
+    desiredState: TaskState.RUNNING,
+    spec: { ...spec, networks: [{ target: id, addresses: ["192.0.2.1"] }] },
+    status: { state: TaskState.NEW },
+  });
+  await world.store.update((tx) => tx.create("task", task));
+  await assert.rejects(world.control.removeNetwork(id), /is in use by task waits/);
   world.close();
 });
