@@ -11,7 +11,7 @@ import {
   PortConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { type Clock, sleep } from "../../base/clock.ts";
-import { messageOf } from "../../base/errors.ts";
+import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NetworkController } from "../../network/types.ts";
 import type { Containers } from "../types.ts";
@@ -111,6 +111,8 @@ async function acknowledged({ network, log }: TrafficHost, id: string, signal: A
       });
   } catch (error) {
     if (signal.aborted) throw error;
+    // It has ended by itself, and left its networks.
+    if (error instanceof SkeinError && error.code === "notFound") return;
     log.warn("other nodes could not be asked whether they know of a task's start or end", { error: messageOf(error) });
   }
 }
