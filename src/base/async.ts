@@ -104,8 +104,29 @@ export class KeyedMutex extends Keyed {
 
 /** So many jobs at a time for each key. */
 export class KeyedSlots extends Keyed {
+  readonly #limit: number;
+
   constructor(limit: number) {
     super(() => new Slots(() => limit));
+    this.#limit = limit;
+  }
+
+  /** Takes all slots of the key: after the jobs that came before, and before those that come later. */
+  async alone<T>(key: string, job: () => Promise<T>): Promise<T> {
+    const [all, done] = [deferred<void>(), deferred<void>()];
+    let held = 0;
+    for (let slot = 0; slot < this.#limit; slot++) {
+      void this.run(key, () => {
+        if (++held === this.#limit) all.resolve();
+        return done.promise;
+      });
+    }
+    await all.promise;
+    try {
+      return await job();
+    } finally {
+      done.resolve();
+    }
   }
 }
 

@@ -292,8 +292,11 @@ class ContainerdRuntime implements Runtime {
     await this.#call((call) => this.#containerd.tasks.resizePty({ containerId: id, execId, width, height }, call));
   }
 
+  /** A command that is frozen while it begins keeps the shim waiting, which then does nothing more: least of all thaw it. */
   async pause(id: string): Promise<void> {
-    await this.#call((call) => this.#containerd.tasks.pause({ containerId: id }, call));
+    await this.#containers.betweenExecs(id, () =>
+      this.#call((call) => this.#containerd.tasks.pause({ containerId: id }, call)),
+    );
   }
 
   async unpause(id: string): Promise<void> {

@@ -240,6 +240,41 @@ test("cp: a container that ends in the middle of it keeps its volumes in their p
   await host.docker("volume", "rm", "midway-db", "midway-other");
 });
 
+test("export of a container that is removed in the middle of it fails, or is whole", skipControl, async () => {
+  const script = "for d in a b; do mkdir /$d; head -c 8000000 /dev/zero > /$d/big; done";
+  await host.docker("run", "--name", "going", "alpine", "sh", "-c", script);
+  const [program = "", ...args] = host.command(["export", "going"]);
+  const exporting = spawn(program, args, { stdio: ["ignore", "pipe", "ignore"] });
+  const ended = once(exporting, "close");
+  await once(exporting.stdout, "readable");
+  await host.docker("rm", "going");
+  const left = async () => (await host.in("host", "find", host.host("host").stateDir, "-path", "*/fs/[ab]/big")).stdout;
+  await eventually("its layer to be gone", async () => (await left()) === "");
+  const { stdout } = await run(["tar", "t"], { input: exporting.stdout });
+  const [code] = await ended;
+  assert.ok(code !== 0 || lines(stdout).filter((name) => name.endsWith("/big")).length === 2, stdout);
+});
+
+test("pause among commands that begin: it thaws, and is no less healthy for it", skipControl, async () => {
+  const check = ["--health-cmd", "true", "--health-interval", "20ms", "--health-retries", "1"];
+  await host.docker("run", "-d", "--name", "frozen", ...check, "alpine", "sleep", "1000");
+  const health = () => host.inspect("frozen", "{{.State.Health.Status}}");
+  await eventually("healthy", async () => (await health()) === "healthy");
+  const container = new Docker({ socketPath: host.host("host").socket, timeout: 20_000 }).getContainer("frozen");
+  for (let wait = 0; wait < 24; wait++) {
+    const execs = await Promise.all([1, 2, 3].map(() => container.exec({ Cmd: ["true"] })));
+    const begun = Promise.allSettled(execs.map((exec) => exec.start({ Detach: true })));
+    await new Promise((resolve) => setTimeout(resolve, wait));
+    await container.pause();
+    await container.unpause();
+    await begun;
+  }
+  await container.pause();
+  await new Promise((resolve) => setTimeout(resolve, 200));
+  assert.equal(await health(), "healthy");
+  await container.unpause();
+});
+
 test("logs: ranges, details, drivers that keep nothing", async () => {
   await host.docker(
     ...["run", "--name", "l1", "--log-opt", "labels=x,y", "--log-opt", "env=E", "--log-opt", "tag={{.Name}}"],

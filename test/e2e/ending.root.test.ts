@@ -71,6 +71,7 @@ test("requests at the moment of a container's end", skipControl, async () => {
     (at) => ask("GET", `${at}/stats?stream=false&one-shot=true`),
     (at) => ask("GET", `${at}/archive?path=/etc/passwd`),
     (at) => ask("GET", `${at}/changes`),
+    (_, id) => ask("POST", `/commit?container=${id}`),
     (at) => ask("GET", `${at}/json?size=1`),
   ];
 

@@ -16,14 +16,17 @@ declare module "dockerode" {
     logs(options: object): Promise<Buffer>;
     inspect(): Promise<Stats>;
     remove(options?: object): Promise<void>;
+    pause(): Promise<void>;
+    unpause(): Promise<void>;
     exec(options: object): Promise<Exec>;
   }
   export default class Docker {
-    constructor(options: { socketPath: string; version?: string });
+    constructor(options: { socketPath: string; version?: string; timeout?: number });
     readonly modem: {
       demuxStream(stream: NodeJS.ReadableStream, out: NodeJS.WritableStream, err: NodeJS.WritableStream): void;
     };
     createContainer(options: object): Promise<Container>;
+    getContainer(name: string): Container;
     listContainers(): Promise<object[]>;
     getEvents(options: object): Promise<NodeJS.ReadableStream>;
     createVolume(options: object): Promise<object>;

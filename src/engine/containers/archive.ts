@@ -1,7 +1,7 @@
 /** Files of containers as tar streams: `docker cp` and `export`. */
 import { constants, lstatSync, readlinkSync, type Stats } from "node:fs";
 import { posix } from "node:path";
-import { errnoOf, forbidden, invalid, notFound } from "../../base/errors.ts";
+import { conflict, errnoOf, forbidden, invalid, notFound } from "../../base/errors.ts";
 import type { EngineContext } from "../context.ts";
 import { rfc3339Nano } from "../time.ts";
 import type { Containers, Json } from "../types.ts";
@@ -73,6 +73,11 @@ export function archives(
 ): Pick<Containers, "export" | "changes" | "archiveStat" | "archiveGet" | "archivePut"> {
   const get = (ref: string) => ctx.registry.get(ref);
   const shown = (container: Container, path: string) => `${path} in container ${container.name}`;
+  /** Its files go after its record, and to tar one that is gone is no error. */
+  const requireWhole = (container: Container) => {
+    if (ctx.registry.byId(container.id) !== container)
+      throw conflict(`container ${container.name} was removed while it was read`);
+  };
   const stat = (container: Container, path: string) => {
     const { dir, name } = splitPath(path);
     return readFiles(ctx, container, posix.join(dir, name), async (root) => {
@@ -88,6 +93,7 @@ export function archives(
         ctx.runtime.withLayers(container.id, async (root) => {
           using open = openInRoot(root, "/");
           await pack(open.fd, ".", out, ["--transform=flags=rSH;s,^\\./,,"]);
+          requireWhole(container);
           emitContainer(ctx, container, "export");
         }),
       );
@@ -109,6 +115,7 @@ export function archives(
         readFiles(ctx, container, posix.join(dir, name), async (root) => {
           using open = openInRoot(root, dir, { shown: shown(container, path) });
           await pack(open.fd, name, out);
+          requireWhole(container);
           emitContainer(ctx, container, "archive-path");
         }),
       );

@@ -61,6 +61,8 @@ export class Container {
   holdsVolumes = false;
   /** So many copies of files have them mounted, whether it runs or not. */
   copies = 0;
+  /** A commit has frozen it, which its state does not tell. */
+  isStill = false;
   /** Somebody removes it: nothing starts it any more. */
   removal = false;
   /** So many `docker restart`s are going to start it again: its end is not the end of a --rm container. */
@@ -89,6 +91,10 @@ export class Container {
     const created = this.#created ?? parseRfc3339(this.record.created) ?? 0;
     this.#created = created;
     return created;
+  }
+
+  get frozen(): boolean {
+    return this.isStill || this.record.state.status === "paused";
   }
 
   get up(): boolean {

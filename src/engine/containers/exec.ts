@@ -18,8 +18,7 @@ const REMEMBERED = 100;
 
 export function requireRunning(container: Container, doing: string): void {
   const { status } = container.record.state;
-  if (status === "paused")
-    throw conflict(`Container ${container.name} is paused, unpause the container before ${doing}`);
+  if (container.frozen) throw conflict(`Container ${container.name} is paused, unpause the container before ${doing}`);
   if (status === "restarting")
     throw conflict(`Container ${container.id} is restarting, wait until the container is running`);
   if (status !== "running") throw conflict(`container ${container.id} is not running`);

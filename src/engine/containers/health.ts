@@ -49,6 +49,8 @@ export interface HealthMonitorOptions {
   readonly clock: Clock;
   /** Runs the probe; rejects when it could not be run or took longer than the timeout (the signal aborts then). */
   readonly probe: (signal: AbortSignal) => Promise<{ exitCode: number; output: string }>;
+  /** A frozen container is not probed, and a probe that it has frozen with it does not count. */
+  readonly isFrozen: () => boolean;
   readonly onChange: (status: HealthStatus) => void;
 }
 
@@ -87,7 +89,8 @@ export class HealthMonitor {
   }
 
   async #round(): Promise<void> {
-    const { check, clock, probe } = this.#options;
+    const { check, clock, isFrozen, probe } = this.#options;
+    if (isFrozen()) return this.#schedule();
     const timeout = check.Timeout * MS || defaults.timeout;
     const abort = new AbortController();
     const began = clock.now();
@@ -109,6 +112,7 @@ export class HealthMonitor {
       timer();
     }
     if (this.#stopped) return;
+    if (isFrozen()) return this.#schedule();
     const result: ProbeResult = {
       Start: rfc3339Nano(began),
       End: rfc3339Nano(clock.now()),

@@ -2,6 +2,7 @@
 import type { ImageConfig } from "../../runtime/types.ts";
 import { emitContainer } from "../containers/attributes.ts";
 import type { Container } from "../containers/container.ts";
+import { reach, withProcess } from "../containers/live.ts";
 import type { EngineContext } from "../context.ts";
 import type { ContainerConfig } from "../shapes.ts";
 import type { CommitRequest } from "../types.ts";
@@ -13,7 +14,7 @@ export async function commit(ctx: EngineContext, request: CommitRequest): Promis
   const reference = request.repo ? withDefaultTag(request.tag ? `${request.repo}:${request.tag}` : request.repo) : "";
   const own = imageConfig(container.record.config);
   const config = applyChanges(request.config ? over(imageConfig(request.config), own) : own, request.changes);
-  const id = await ctx.locks.run(container.id, () =>
+  const id = await withProcess(ctx, container, () =>
     still(ctx, container, request.pause, () =>
       ctx.runtime.images.commit({
         containerId: container.id,
@@ -37,11 +38,16 @@ export async function commit(ctx: EngineContext, request: CommitRequest): Promis
 
 async function still<T>(ctx: EngineContext, container: Container, wanted: boolean, work: () => Promise<T>): Promise<T> {
   if (!wanted || container.record.state.status !== "running") return work();
-  await ctx.runtime.pause(container.id);
+  container.isStill = true;
   try {
-    return await work();
+    await reach(ctx.runtime.pause(container.id));
+    try {
+      return await work();
+    } finally {
+      await ctx.runtime.unpause(container.id);
+    }
   } finally {
-    await ctx.runtime.unpause(container.id);
+    container.isStill = false;
   }
 }
 

@@ -350,6 +350,10 @@ export class TaskContainers {
     return this.#execs.start(id, spec);
   }
 
+  betweenExecs(id: string, job: () => Promise<unknown>): Promise<unknown> {
+    return this.#execs.between(id, job);
+  }
+
   /** Removes task, container record and writable layer, whatever of them is there. */
   remove(id: string): Promise<void> {
     return this.#locks.run(id, async () => {

@@ -56,6 +56,11 @@ export class Execs implements Disposable {
     return this.#turns.run(id, () => withQuickMoves(() => this.#start(id, spec)));
   }
 
+  /** Runs `job` while no command of the container begins. */
+  between(id: string, job: () => Promise<unknown>): Promise<unknown> {
+    return this.#turns.alone(id, job);
+  }
+
   async #start(id: string, spec: ExecSpec): Promise<StartedProcess> {
     const { containerd, dirOf, exits, stored } = this.#options;
     const { execId } = spec;
