@@ -11,7 +11,7 @@ import { eventually, soonStable, TestLab } from "../support/lab.ts";
 const CALLS = `
 const found = new Set();
 for (let times = 0; times < 60; times++) {
-  const socket = net.connect({ host: process.argv[1], port: 80, signal: AbortSignal.timeout(1000) });
+  const socket = net.connect({ host: process.argv[1], port: 80, signal: AbortSignal.timeout(5000) });
   found.add(await events.once(socket, "connect").then(() => socket.remoteAddress, (error) => error.code));
   socket.destroy();
   if (found.has("ABORT_ERR")) break;

@@ -1,4 +1,5 @@
 /** `docker commit`: the configuration of a container, with what the client changes, becomes that of an image. */
+import { notFound } from "../../base/errors.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
 import { emitContainer } from "../containers/attributes.ts";
 import type { Container } from "../containers/container.ts";
@@ -37,6 +38,8 @@ export async function commit(ctx: EngineContext, request: CommitRequest): Promis
 }
 
 async function still<T>(ctx: EngineContext, container: Container, wanted: boolean, work: () => Promise<T>): Promise<T> {
+  // Removed while this waited for its turn: its files are going.
+  if (ctx.registry.byId(container.id) !== container) throw notFound(`No such container: ${container.id}`);
   if (!wanted || container.record.state.status !== "running") return work();
   container.isStill = true;
   try {

@@ -22,6 +22,8 @@ export interface Saved {
 export async function saveArchive(containerd: Containerd, wanted: readonly Saved[], out: Writable): Promise<void> {
   const tar = pack();
   const writing = pipeline(tar, out);
+  // Told below, also where the reader leaves before that.
+  writing.catch(() => {});
   try {
     await writeAll(containerd, wanted, tar);
     tar.finalize();

@@ -314,6 +314,15 @@ test("killed in the middle of pause, unpause or commit: the container goes on, a
   assert.equal(host.engine.containers.state("thawed").status, "running", "it is on disk");
 });
 
+test("a commit that waited while its container was removed makes no image of what is left", async () => {
+  await using host = await testHost();
+  const { containers, images } = host.engine;
+  const { Id: id } = await containers.create(request({ name: "going" }));
+  const removed = containers.remove(id, { force: false, volumes: false });
+  const commit = images.commit({ container: id, repo: "", tag: "", comment: "", author: "", pause: true, changes: [] });
+  await Promise.all([removed, assert.rejects(commit, /No such container/)]);
+});
+
 test("killed in the middle of network connect, disconnect or rename: what the record says is true", async () => {
   await using host = await testHost();
   const { id } = await start(host, { name: "web" });
