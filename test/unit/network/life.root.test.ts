@@ -143,6 +143,16 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
     });
   }
 
+  await t.test("a connection that is not answered yet ends with its peer, too", async () => {
+    await container(h2, "f", [{ id: net1.id, ipv4: "10.0.1.22" }]);
+    await eventually(async () => (await h1.run("dig +short @127.0.0.11 c-f", pin("a"))).out.includes("10.0.1.22"));
+    await h2.run("nft 'table ip deaf { chain in { type filter hook input priority 0; drop; }; }'", pin("f"));
+    const calling = h1.run("socat -u /dev/null TCP:10.0.1.22:80,connect-timeout=10", pin("a"));
+    await eventually(async () => (await h1.run("ss -Htn state syn-sent", pin("a"))).out.includes("10.0.1.22"));
+    await h2.call("removeSandbox", id("f"));
+    assert.match((await calling).out, /connection abort/i);
+  });
+
   await t.test("a network that the managers take away goes with its last container", async () => {
     await h1.call("setLoadBalancers", [[net1.id, "10.0.1.2/24"]]);
     const names = async () => (await h1.call<NetworkSpec[]>("list")).map((n) => n.name).sort();
