@@ -63,6 +63,8 @@ export class Container {
   copies = 0;
   /** A commit has frozen it, which its state does not tell. */
   isStill = false;
+  /** How often it was frozen and has gone on. */
+  thaws = 0;
   /** Somebody removes it: nothing starts it any more. */
   removal = false;
   /** So many `docker restart`s are going to start it again: its end is not the end of a --rm container. */

@@ -16,7 +16,7 @@ import { claimExec, createExec, execDocument, execSession, findExec, launchDetac
 import { inspectContainer } from "./inspect.ts";
 import { linked, removeLink } from "./links.ts";
 import { listContainers, writeContainers } from "./list.ts";
-import { reach, withProcess } from "./live.ts";
+import { askProcess, reach } from "./live.ts";
 import { remove } from "./remove.ts";
 import { streamStats, top } from "./stats.ts";
 import { kill, pause, stop, unpause } from "./stop.ts";
@@ -87,7 +87,7 @@ export function createContainers(ctx: EngineContext): Containers {
     async resize(ref, width, height) {
       const container = get(ref);
       container.size = { width, height };
-      await withProcess(ctx, container, () => {
+      await askProcess(ctx, container, () => {
         if (!container.up) throw new SkeinError("conflict", `container ${container.id} is not running`);
         return reach(ctx.runtime.resize(container.id, width, height));
       });

@@ -49,8 +49,8 @@ export interface HealthMonitorOptions {
   readonly clock: Clock;
   /** Runs the probe; rejects when it could not be run or took longer than the timeout (the signal aborts then). */
   readonly probe: (signal: AbortSignal) => Promise<{ exitCode: number; output: string }>;
-  /** A frozen container is not probed, and a probe that it has frozen with it does not count. */
-  readonly isFrozen: () => boolean;
+  /** How often the container was thawed; undefined while it is frozen. No probe begins then, and one that met it does not count. */
+  readonly thaws: () => number | undefined;
   readonly onChange: (status: HealthStatus) => void;
 }
 
@@ -89,8 +89,9 @@ export class HealthMonitor {
   }
 
   async #round(): Promise<void> {
-    const { check, clock, isFrozen, probe } = this.#options;
-    if (isFrozen()) return this.#schedule();
+    const { check, clock, probe, thaws } = this.#options;
+    const thawed = thaws();
+    if (thawed === undefined) return this.#schedule();
     const timeout = check.Timeout * MS || defaults.timeout;
     const abort = new AbortController();
     const began = clock.now();
@@ -112,7 +113,7 @@ export class HealthMonitor {
       timer();
     }
     if (this.#stopped) return;
-    if (isFrozen()) return this.#schedule();
+    if (thaws() !== thawed) return this.#schedule();
     const result: ProbeResult = {
       Start: rfc3339Nano(began),
       End: rfc3339Nano(clock.now()),

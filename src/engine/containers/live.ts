@@ -11,7 +11,7 @@ const TOLD_MS = 1_000;
 
 class Missed extends Error {}
 
-/** Wraps a call of the runtime within `withProcess`. */
+/** Wraps a call of the runtime within `withProcess` or `askProcess`. */
 export async function reach<T>(call: Promise<T>): Promise<T> {
   try {
     return await call;
@@ -22,11 +22,15 @@ export async function reach<T>(call: Promise<T>): Promise<T> {
 }
 
 /** Runs `job` under the container's lock, and again where the process that it was about had ended. */
-export async function withProcess<T>(ctx: EngineContext, container: Container, job: () => Promise<T>): Promise<T> {
+export const withProcess = <T>(ctx: EngineContext, container: Container, job: () => Promise<T>): Promise<T> =>
+  askProcess(ctx, container, () => ctx.locks.run(container.id, job));
+
+/** The same without the lock, for what changes no state. */
+export async function askProcess<T>(ctx: EngineContext, container: Container, job: () => Promise<T>): Promise<T> {
   for (;;) {
     const run = container.run;
     try {
-      return await ctx.locks.run(container.id, job);
+      return await job();
     } catch (error) {
       if (!(error instanceof Missed)) throw error;
       if (container.run === run && !(run && (await hasEnded(ctx, run)))) throw error.cause;

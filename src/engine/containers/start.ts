@@ -177,7 +177,7 @@ function beginHealth(ctx: EngineContext, container: Container): void {
     check,
     clock: ctx.clock,
     probe: (signal) => ctx.tally.probe(runProbe(ctx, container, command, signal)),
-    isFrozen: () => container.frozen,
+    thaws: () => (container.frozen ? undefined : container.thaws),
     onChange: (status) => emitContainer(ctx, container, `health_status: ${status}`),
   });
 }

@@ -9,7 +9,7 @@ import type { EngineContext } from "../context.ts";
 import { NEVER } from "../time.ts";
 import type { Json } from "../types.ts";
 import type { Container } from "./container.ts";
-import { reach, withProcess } from "./live.ts";
+import { askProcess, reach } from "./live.ts";
 
 const NS_PER_TICK = 1e7;
 
@@ -154,7 +154,7 @@ export async function top(
   container: Container,
   psArgs: string,
 ): Promise<{ Titles: string[]; Processes: string[][] }> {
-  const found = await withProcess(ctx, container, () => {
+  const found = await askProcess(ctx, container, () => {
     if (!container.up) throw conflict(`container ${container.id} is not running`);
     return reach(ctx.runtime.pids(container.id));
   });

@@ -173,6 +173,7 @@ export async function unpause(ctx: EngineContext, container: Container): Promise
 /** Call it under the container's lock. */
 async function thaw(ctx: EngineContext, container: Container): Promise<void> {
   await reach(ctx.runtime.unpause(container.id));
+  container.thaws++;
   const { state } = container.record;
   state.status = next(state.status, "unpause");
   ctx.registry.note(container);

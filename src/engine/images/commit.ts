@@ -3,7 +3,7 @@ import { notFound } from "../../base/errors.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
 import { emitContainer } from "../containers/attributes.ts";
 import type { Container } from "../containers/container.ts";
-import { reach, withProcess } from "../containers/live.ts";
+import { hasEnded, reach, withProcess } from "../containers/live.ts";
 import type { EngineContext } from "../context.ts";
 import type { ContainerConfig } from "../shapes.ts";
 import type { CommitRequest } from "../types.ts";
@@ -47,10 +47,20 @@ async function still<T>(ctx: EngineContext, container: Container, wanted: boolea
     try {
       return await work();
     } finally {
-      await ctx.runtime.unpause(container.id);
+      await thaw(ctx, container);
     }
   } finally {
     container.isStill = false;
+    container.thaws++;
+  }
+}
+
+/** A process that was on its way out is not held by a pause. */
+async function thaw(ctx: EngineContext, { id, run }: Container): Promise<void> {
+  try {
+    await ctx.runtime.unpause(id);
+  } catch (error) {
+    if (!run || !(await hasEnded(ctx, run))) throw error;
   }
 }
 
