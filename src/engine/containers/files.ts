@@ -14,7 +14,7 @@ import { borrowVolumes } from "../volumes/mounting.ts";
 import { openParts } from "../volumes/subpath.ts";
 import type { Container } from "./container.ts";
 import { resolveInRoot } from "./copyup.ts";
-import { hasEnded } from "./live.ts";
+import { askProcess, reach } from "./live.ts";
 import type { MountPoint } from "./record.ts";
 import { openInRoot } from "./rootpath.ts";
 
@@ -52,23 +52,12 @@ async function withFiles<T>(
 ): Promise<T> {
   const { id } = container;
   for (;;) {
-    const { run } = container;
-    if (container.up) {
-      let isOpen = false;
-      const begin: Use<T> = (root) => {
-        isOpen = true;
-        return use(root);
-      };
-      try {
-        return await ctx.runtime.withRootfs(id, begin, { running: run !== undefined });
-      } catch (error) {
-        // A process that has ended counts as running until its exit has been dealt with.
-        if (isOpen || !run || !(await hasEnded(ctx, run))) throw error;
-        await run.over.promise;
-        if (container.run === run) throw error;
-        continue;
-      }
-    }
+    // A process that has ended counts as running until its exit has been dealt with.
+    const live = await askProcess(ctx, container, async () => {
+      const running = container.run !== undefined;
+      return container.up && (await reach(opened((use) => ctx.runtime.withRootfs(id, use, { running }), use)));
+    });
+    if (live) return await live.done;
     const rested = await ctx.locks.run(id, async () => {
       if (ctx.registry.byId(id) !== container) throw notFound(`No such container: ${id}`);
       // Started meanwhile: one that runs is not locked while files are copied.
