@@ -96,6 +96,11 @@ export class BulkSyncer {
     this.#running.get(peer)?.done(false);
   }
 
+  /** No answer can come any more: whoever waits for one is told so. */
+  close(): void {
+    for (const exchange of this.#running.values()) exchange.done(false);
+  }
+
   /** A peer's request or answer, or a part of either. */
   async receive(sync: BulkSync): Promise<void> {
     this.#deps.counters.add("bulkSyncs");

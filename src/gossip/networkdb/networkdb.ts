@@ -56,6 +56,7 @@ export class NetworkDb implements Delegate {
     for (const cancel of this.#timers) cancel();
     this.#core.later.close();
     this.#core.gossip.close();
+    this.#core.bulk.close();
   }
 
   /** Joins the cluster through the node at this address. */

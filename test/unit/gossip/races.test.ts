@@ -99,6 +99,24 @@ test("others' words about ourselves change nothing here", async () => {
   assert.equal(node.gossip.peers("n").length, 1);
 });
 
+test("a node that is stopped waits for no answer any more", async () => {
+  const { cluster, node, alive, user } = await setUp(7);
+  await using _ = cluster;
+  alive();
+  user({ kind: "network", type: "join", ltime: 3n, node: hand, networkId: "other" });
+  await cluster.pass(0.1);
+  let joined = false;
+  // The stranger takes the request for its entries and says nothing.
+  node.gossip.joinNetwork("other").then(() => {
+    joined = true;
+  });
+  await cluster.pass(0.5);
+  assert.equal(joined, false);
+  await cluster.crash(node);
+  await cluster.pass(0);
+  assert.equal(joined, true);
+});
+
 test("a stalled process reads before it judges", async () => {
   const { cluster } = await setUp(6);
   await using _ = cluster;
