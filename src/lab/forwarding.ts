@@ -15,11 +15,16 @@ export function holdForwarding(): void {
   writeSysctl(FORWARDING_KEY, "1");
 }
 
-/** Gives it back when no lab but the named one is there. */
-export function releaseForwarding(lab: string): void {
-  const others = globSync("/run/skein/*/lab.json").filter((path) => path !== `/run/skein/${lab}/lab.json`);
+const anyLab = (): boolean => globSync("/run/skein/*/lab.json").length > 0;
+
+/** Gives it back when no lab is there. A lab forgets its state first: of two that go at once, the later one then sees none. */
+export function releaseForwarding(): void {
   const before = readFileIfAny(NOTE);
-  if (others.length > 0 || before === undefined) return;
+  if (before === undefined || anyLab()) return;
   if (before === "0" || before === "1") writeSysctl(FORWARDING_KEY, before);
-  rmSync(NOTE);
+  rmSync(NOTE, { force: true });
+  // One that came meanwhile may have switched it on just before it was switched off here.
+  if (!anyLab()) return;
+  writeFileAtomic(NOTE, before, 0o644);
+  holdForwarding();
 }

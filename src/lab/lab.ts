@@ -10,6 +10,7 @@ import { isAlive, isStopped, type ProcessRef } from "../base/process.ts";
 import { removeTreeLater } from "../base/remove-tree.ts";
 import { leftoverCgroups, removeCgroup, thawCgroup } from "./cgroup.ts";
 import { stopConsole } from "./console.ts";
+import { releaseForwarding } from "./forwarding.ts";
 import { type LabHostState, patience, startDaemon, startHost, stopHost } from "./host.ts";
 import { killAllIn } from "./kill.ts";
 import { checkDisk, checkHosts, checkMachine } from "./machine.ts";
@@ -203,6 +204,7 @@ export async function down(name = "lab", options: { keepLogs?: boolean } = {}): 
   await sweepCgroups(spec.cgroup);
   await removeWhenQuiet(spec.stateDir);
   forgetState(name);
+  releaseForwarding();
   if (!options.keepLogs) await removeWhenQuiet(spec.runDir);
   for (const dir of [spec.runDir, dirname(spec.runDir), dirname(spec.stateDir)]) removeIfEmpty(dir);
   return found;

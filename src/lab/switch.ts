@@ -14,7 +14,7 @@ import { openNft } from "../kernel/nft.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
 import { writeSysctl } from "../kernel/sysctl.ts";
 import type { Nft, Rtnl } from "../kernel/types.ts";
-import { FORWARDING_KEY, holdForwarding, releaseForwarding } from "./forwarding.ts";
+import { FORWARDING_KEY, holdForwarding } from "./forwarding.ts";
 import { type HostSpec, type LabSpec, overlaps } from "./spec.ts";
 
 const table = (spec: LabSpec) => `skein-${spec.name}`;
@@ -72,7 +72,6 @@ export async function removeSwitch(spec: LabSpec): Promise<void> {
   using nft = openNft();
   nft.run(`table ip ${table(spec)}\ndelete table ip ${table(spec)}`);
   letPass(nft, spec, []);
-  releaseForwarding(spec.name);
 }
 
 /** Makes a host's namespace and plugs it in. */
