@@ -19,6 +19,7 @@ import { begins, boundsOf } from "./support/bounds.ts";
 import { inLanes } from "./support/lanes.ts";
 import { scratchInMemory } from "./support/scratch.ts";
 import { makeSeeds } from "./support/seeds.ts";
+import { childWith, threadsOf } from "./support/threads.ts";
 
 const root = new URL("..", import.meta.url).pathname;
 process.chdir(root);
@@ -104,11 +105,17 @@ const owned = new URL("support/owned.ts", import.meta.url).href;
 async function tests(path: string, print: (text: string) => void): Promise<Result> {
   const result: Result = { passed: 0, skipped: 0, failures: [] };
   const { testS, fileS } = boundsOf(path);
-  const tooLong = AbortSignal.timeout(fileS * 1000);
+  const tooLong = new AbortController();
+  let threads: string[] = [];
+  using _bound = setTimeout(() => {
+    const pid = childWith(path);
+    if (pid !== undefined) threads = threadsOf(pid);
+    tooLong.abort();
+  }, fileS * 1000);
   const stream = run({
     files: [path],
     execArgv: ["--disable-warning=ExperimentalWarning", `--import=${owned}`, `--test-timeout=${testS * 1000}`],
-    signal: AbortSignal.any([stop.signal, tooLong]),
+    signal: AbortSignal.any([stop.signal, tooLong.signal]),
   });
   const lastNesting = new Map<string, number>();
   let begun = "no test";
@@ -136,7 +143,8 @@ async function tests(path: string, print: (text: string) => void): Promise<Resul
         const error =
           event.type === "test:fail" ? (event.data.details.error.cause ?? event.data.details.error) : undefined;
         let text = error instanceof Error ? (error.stack ?? error.message) : String(error ?? "");
-        if (isFile && tooLong.aborted) text = `not at its end within ${fileS} s; begun last: ${begun}`;
+        if (isFile && tooLong.signal.aborted)
+          text = [`not at its end within ${fileS} s; begun last: ${begun}`, ...threads].join("\n");
         else if (isFile) text = `${text}\n${lastWords}`;
         if (event.type === "test:pass") result.passed++;
         else result.failures.push(where + indented(text.split("\n", REASON_LINES).join("\n")));
