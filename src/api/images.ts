@@ -92,8 +92,7 @@ const platformIn = ({ query }: ApiRequest): { platform?: Platform } => {
 
 async function saveAll(engine: Engine, request: ApiRequest, names: string[]): Promise<Reply> {
   const { platform } = platformIn(request);
-  await engine.images.require(names, platform);
-  return save(engine, names, platform);
+  return save(engine, await engine.images.toSave(names, platform), platform);
 }
 
 /** Fields that later versions of the API dropped go to the clients that may read them. */

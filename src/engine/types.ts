@@ -297,8 +297,8 @@ export interface Images {
     options: { reference?: string; config?: ImageConfig; comment?: string; changes: string[]; platform?: string },
   ): AsyncIterable<Json>;
   save(references: string[], out: Writable, platform?: Platform): Promise<void>;
-  /** Throws where one of them is not here. */
-  require(references: string[], platform?: Platform): Promise<void>;
+  /** What is saved for these: a repository without a tag stands for all its tags. Throws where one is not here. */
+  toSave(references: string[], platform?: Platform): Promise<string[]>;
   tag(ref: string, repo: string, tag: string): Promise<void>;
   remove(ref: string, options: { force: boolean; platforms?: Platform[] }): Promise<Json[]>;
   prune(filters: Filters): Promise<Json>;

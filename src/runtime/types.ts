@@ -160,6 +160,8 @@ export interface ImageStore {
   members(): (image: Image) => Promise<IndexMember[]>;
   /** One look at the images for who asks about many. */
   finder(): Promise<(nameOrId: string) => Image | undefined>;
+  /** A repository that is named without tag or digest gives way to all its tags, where it has any. */
+  withAllTags(references: readonly string[]): Promise<string[]>;
   /**
    * Reads a docker or OCI archive. Gives the references (or ids where untagged) loaded. `platform`: this one of an image
    * that is there for several, and no other.

@@ -53,6 +53,27 @@ test("diff tells added, changed and deleted paths, and nothing of the engine's o
   await host.clear();
 });
 
+test("save of a repository without a tag has all its tags, with or without a latest", async () => {
+  const saved = async (name: string) => {
+    const file = join(host.scratch, "repository.tar");
+    await host.docker("save", "-o", file, name);
+    const manifest = JSON.parse((await run(["tar", "-xOf", file, "manifest.json"])).stdout) as { RepoTags: string[] }[];
+    return manifest.flatMap(({ RepoTags }) => RepoTags).sort();
+  };
+  await host.docker("tag", "alpine", "kept:1");
+  await host.docker("tag", "busybox", "kept:2");
+  await host.docker("tag", "alpine", "kept/other:1");
+  assert.deepEqual(await saved("kept"), ["kept:1", "kept:2"]);
+  await host.docker("tag", "alpine", "kept:latest");
+  assert.deepEqual(await saved("docker.io/library/kept"), ["kept:1", "kept:2", "kept:latest"]);
+  assert.deepEqual(await saved("kept:latest"), ["kept:latest"]);
+  await host.docker("rmi", "kept:1", "kept:2", "kept:latest", "kept/other:1");
+  assert.match(
+    (await host.attempt("save", "-o", join(host.scratch, "none.tar"), "kept")).stderr,
+    /No such image|not exist/,
+  );
+});
+
 test("commit: files, configuration, changes, history and sizes", async () => {
   await host.docker(
     ...["run", "--name", "c1", "-e", "A=1", "-l", "k=v", "alpine", "sh", "-c"],

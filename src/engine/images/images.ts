@@ -142,13 +142,15 @@ export function createImages(ctx: EngineContext): Images {
       yield { status: id };
     },
 
-    async require(references, platform) {
+    async toSave(asked, platform) {
+      const references = await store.withAllTags(asked);
       const find = await store.finder();
       for (const ref of references) {
         const image = platform ? await store.find(ref, platform) : find(ref);
         if (!image) throw notFound(`No such image: ${ref}`);
         requirePlatform(ref, image, platform);
       }
+      return references;
     },
 
     async save(references, out, platform) {

@@ -2,7 +2,7 @@
 import { invalid } from "../../base/errors.ts";
 import { oncePer } from "../../base/memo.ts";
 import type { Image } from "../types.ts";
-import { normalise } from "./reference.ts";
+import { familiar, normalise, parseReference, repositoryOf } from "./reference.ts";
 
 interface Found<T extends Image> {
   readonly image: T;
@@ -44,6 +44,18 @@ export function finderOf<T extends Image>(all: readonly T[]): Finder<T> {
     if (!known.has(nameOrId)) known.set(nameOrId, find(nameOrId));
     return known.get(nameOrId);
   };
+}
+
+/** A repository that is named without tag or digest gives way to all its tags, where it has any. */
+export function withAllTags(asked: readonly string[], all: readonly Image[]): string[] {
+  const tags = Map.groupBy(all.flatMap(({ references }) => references).sort(), (name) =>
+    name.slice(0, name.lastIndexOf(":")),
+  );
+  return asked.flatMap((text) => {
+    const reference = nameIfAny(text) === undefined ? undefined : parseReference(text);
+    const isBare = reference && reference.tag === undefined && reference.digest === undefined;
+    return (isBare && tags.get(repositoryOf(reference))?.map(familiar)) || text;
+  });
 }
 
 function nameIfAny(nameOrId: string): string | undefined {

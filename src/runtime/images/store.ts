@@ -29,7 +29,7 @@ import { imageOfLayer, keepImage } from "./assemble.ts";
 import { commitContainer } from "./commit.ts";
 import { inspectDistribution } from "./distribution.ts";
 import { registrySink, registrySource } from "./elsewhere.ts";
-import { finderOf } from "./find.ts";
+import { finderOf, withAllTags } from "./find.ts";
 import { ContainerdLayers } from "./layers.ts";
 import { loadArchive } from "./load.ts";
 import { mediaTypes } from "./manifest.ts";
@@ -110,6 +110,10 @@ export class ContainerdImages implements ImageStore {
   async finder(): Promise<(nameOrId: string) => Image | undefined> {
     const find = finderOf(await this.#records.list());
     return (nameOrId) => find(nameOrId)?.image;
+  }
+
+  async withAllTags(references: readonly string[]): Promise<string[]> {
+    return withAllTags(references, await this.#records.list());
   }
 
   async #resolve(

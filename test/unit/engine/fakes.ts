@@ -83,6 +83,7 @@ export class FakeRuntime implements Runtime {
   readonly images: Runtime["images"] = {
     list: async () => [busybox],
     finder: async () => (name) => (["alpine", "alpine:latest", busybox.id].includes(name) ? busybox : undefined),
+    withAllTags: async (references) => [...references],
     members: () => async () => [],
     find: async (name) => (["alpine", "alpine:latest", busybox.id].includes(name) ? busybox : undefined),
     load: async () => [],
