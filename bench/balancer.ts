@@ -117,7 +117,7 @@ try {
         nft.run(renderVips([...services(count), target]));
         const found = results.get(what) ?? new Map<number, number[]>();
         results.set(what, found.set(count, [...(found.get(count) ?? []), await measure()]));
-        conntrack.flush({ family: 4 });
+        await conntrack.flush({ family: 4 });
       }
     }
   }

@@ -2,6 +2,8 @@
  * The connection table (ctnetlink). Changing a map of backends does not move live connections: they follow
  * their entry here until it is deleted.
  */
+import { Slots } from "../base/async.ts";
+import { breather } from "../base/breath.ts";
 import { KernelError } from "./error.ts";
 import { fromBytes, toBytes } from "./inet.ts";
 import { AF_INET, AF_INET6 } from "./libc.ts";
@@ -25,6 +27,7 @@ const CTA_FILTER_ORIG_FLAGS = 1;
 const CTA_FILTER_REPLY_FLAGS = 2;
 const FILTER_IP_SRC = 1;
 const FILTER_IP_DST = 2;
+const FILTER_PROTO_NUM = 1 << 3;
 const CTA_TUPLE_IP = 1;
 const CTA_TUPLE_PROTO = 2;
 const CTA_IP_V4_SRC = 1;
@@ -43,6 +46,12 @@ const CTA_STATS_EARLY_DROP = 11;
 /** Deletions per system call: their acknowledgements must fit the socket's buffer. */
 const BATCH = 100;
 
+/**
+ * A listing walks the table of the whole machine, all namespaces' connections: ten milliseconds where it is empty. One at a time,
+ * so that the pool has threads for files.
+ */
+const walks = new Slots(() => 1);
+
 /** struct nfgenmsg */
 const header = (family: number) => Buffer.from([family, 0, 0, 0]);
 
@@ -59,21 +68,19 @@ class Table implements Conntrack {
     this.#socket = socket;
   }
 
-  flush(filter: ConntrackFilter): number {
-    return this.take(filter).length;
+  async flush(filter: ConntrackFilter): Promise<number> {
+    return (await this.take(filter)).length;
   }
 
-  take(filter: ConntrackFilter): ConntrackFlow[] {
-    // Listing walks the table of the whole machine, all namespaces' connections: not for a namespace that has none.
+  async take(filter: ConntrackFilter): Promise<ConntrackFlow[]> {
     if (this.count() === 0) return [];
     const family = filter.family === 4 ? AF_INET : AF_INET6;
-    const matches = matcher(filter);
-    const found = this.#dump(family, filter)
-      .map(({ body }) => attributes(body, 4))
-      .filter(matches);
+    const found = await walks.run(() => this.#search(family, filter));
+    const breath = breather();
     const deleted: ConntrackFlow[] = [];
     for (let at = 0; at < found.length; at += BATCH) {
-      const batch = found.slice(at, at + BATCH);
+      await breath();
+      const batch = found.slice(at, at + BATCH).map(entryOf);
       const errors = this.#socket.batch(
         "delete connections",
         batch.map((entry) => ({ type: CT_DELETE, flags: 0, builder: deletion(family, entry) })),
@@ -89,12 +96,15 @@ class Table implements Conntrack {
   }
 
   /** Kernels before 5.8 ignore or refuse the filter: what comes is always matched here again. */
-  #dump(family: number, filter: ConntrackFilter): NetlinkMessage[] {
+  async #search(family: number, filter: ConntrackFilter): Promise<NetlinkMessage[]> {
+    const matches = matcher(filter);
+    const search = (request: MessageBuilder) =>
+      this.#socket.search("list connections", CT_GET, request, (message) => matches(entryOf(message)));
     try {
-      return this.#socket.dump("list connections", CT_GET, filtered(family, filter));
+      return await search(filtered(family, filter));
     } catch (error) {
       if (!(error instanceof KernelError) || !["EINVAL", "EOPNOTSUPP"].includes(error.code)) throw error;
-      return this.#socket.dump("list connections", CT_GET, new MessageBuilder(header(family)));
+      return await search(new MessageBuilder(header(family)));
     }
   }
 
@@ -115,6 +125,8 @@ class Table implements Conntrack {
     this.#socket[Symbol.dispose]();
   }
 }
+
+const entryOf = ({ body }: NetlinkMessage): NetlinkAttributes => attributes(body, 4);
 
 function flowOf(entry: NetlinkAttributes): ConntrackFlow {
   const orig = nested(entry, CTA_TUPLE_ORIG);
@@ -149,23 +161,26 @@ function deletion(family: number, entry: NetlinkAttributes): MessageBuilder {
   return builder;
 }
 
-/** A request for the entries with the filter's addresses only. */
+/** A request for the entries with the filter's addresses and protocol only. */
 function filtered(family: number, filter: ConntrackFilter): MessageBuilder {
   const [src, dst] = filter.family === 4 ? [CTA_IP_V4_SRC, CTA_IP_V4_DST] : [CTA_IP_V6_SRC, CTA_IP_V6_DST];
   const builder = new MessageBuilder(header(family));
-  const tuple = (type: number, from: string | undefined, to: string | undefined): number => {
-    if (from === undefined && to === undefined) return 0;
+  const tuple = (type: number, from?: string, to?: string, protocol?: number): number => {
+    const addresses = (from === undefined ? 0 : FILTER_IP_SRC) | (to === undefined ? 0 : FILTER_IP_DST);
+    if (!addresses && protocol === undefined) return 0;
     builder.nest(type, (inner) => {
       inner.nest(CTA_TUPLE_IP, (ip) => {
         if (from !== undefined) ip.attr(src, toBytes(from));
         if (to !== undefined) ip.attr(dst, toBytes(to));
       });
+      if (protocol === undefined) return;
+      inner.nest(CTA_TUPLE_PROTO, (proto) => proto.attr(CTA_PROTO_NUM, Buffer.of(protocol)));
     });
-    return (from === undefined ? 0 : FILTER_IP_SRC) | (to === undefined ? 0 : FILTER_IP_DST);
+    return addresses | (protocol === undefined ? 0 : FILTER_PROTO_NUM);
   };
-  const orig = tuple(CTA_TUPLE_ORIG, filter.origSrc, filter.origDst);
+  const orig = tuple(CTA_TUPLE_ORIG, filter.origSrc, filter.origDst, filter.protocol);
   const sources = [filter.replySrc ?? []].flat();
-  const reply = sources.length === 1 ? tuple(CTA_TUPLE_REPLY, sources[0], undefined) : 0;
+  const reply = sources.length === 1 ? tuple(CTA_TUPLE_REPLY, sources[0]) : 0;
   if (orig || reply) {
     builder.nest(CTA_FILTER, (flags) => {
       if (orig) flags.u32(CTA_FILTER_ORIG_FLAGS, orig);
@@ -181,7 +196,7 @@ function matcher(filter: ConntrackFilter): (entry: NetlinkAttributes) => boolean
   const replySrc =
     filter.replySrc && new Set([filter.replySrc].flat().map((address) => toBytes(address).toString("latin1")));
   const [src, dst] = filter.family === 4 ? [CTA_IP_V4_SRC, CTA_IP_V4_DST] : [CTA_IP_V6_SRC, CTA_IP_V6_DST];
-  const { mark, protocol, origDstPort } = filter;
+  const { mark, protocol, origDstPorts } = filter;
   return (entry) => {
     const orig = nested(entry, CTA_TUPLE_ORIG);
     if (origSrc || origDst) {
@@ -193,10 +208,10 @@ function matcher(filter: ConntrackFilter): (entry: NetlinkAttributes) => boolean
       const ip = nested(nested(entry, CTA_TUPLE_REPLY), CTA_TUPLE_IP);
       if (!replySrc.has(ip.get(src)?.toString("latin1") ?? "")) return false;
     }
-    if (protocol !== undefined || origDstPort !== undefined) {
+    if (protocol !== undefined || origDstPorts) {
       const proto = nested(orig, CTA_TUPLE_PROTO);
       if (protocol !== undefined && proto.get(CTA_PROTO_NUM)?.readUInt8() !== protocol) return false;
-      if (origDstPort !== undefined && proto.get(CTA_PROTO_DST_PORT)?.readUInt16BE() !== origDstPort) return false;
+      if (origDstPorts && !origDstPorts.has(proto.get(CTA_PROTO_DST_PORT)?.readUInt16BE() ?? 0)) return false;
     }
     if (mark) {
       const value = entry.get(CTA_MARK)?.readUInt32BE() ?? 0;

@@ -168,18 +168,26 @@ export function send(fd: number, data: Buffer): void {
 const pooled = new Slots(() => 64);
 
 /** As `send`, on a pool thread: for requests during which the kernel sleeps. */
-export const sendAsync = (fd: number, data: Buffer): Promise<void> => pooled.run(() => sendOnPool(fd, data));
-
-function sendOnPool(fd: number, data: Buffer): Promise<void> {
-  return new Promise((resolve, reject) => {
-    raw.send.async(fd, data, data.length, 0, (error, result) => {
-      // errno belongs to the pool's thread and is lost here; netlink reports errors in its reply anyway.
-      if (error) reject(error);
-      else if (result < 0) reject(new KernelError("EIO", "send"));
-      else resolve();
-    });
-  });
+export async function sendAsync(fd: number, data: Buffer): Promise<void> {
+  await onPool("send", [fd, data, data.length, 0]);
 }
+
+/** As `recv`, on a pool thread: for answers that the kernel makes only when they are read. */
+export const recvAsync = (fd: number, buffer: Buffer, flags = 0): Promise<number> =>
+  onPool("recv", [fd, buffer, buffer.length, flags]);
+
+const onPool = (call: "send" | "recv", args: [number, Buffer, number, number]): Promise<number> =>
+  pooled.run(
+    () =>
+      new Promise((resolve, reject) => {
+        raw[call].async(...args, (error, result) => {
+          // errno belongs to the pool's thread and is lost here; netlink reports errors in its reply anyway.
+          if (error) reject(error);
+          else if (result < 0) reject(new KernelError("EIO", call));
+          else resolve(result);
+        });
+      }),
+  );
 
 /** Receives one datagram into `buffer`; gives its length. MSG_TRUNC makes that the true length. */
 export function recv(fd: number, buffer: Buffer, flags = 0): number {

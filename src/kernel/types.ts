@@ -335,7 +335,7 @@ export interface ConntrackFilter {
   readonly protocol?: number;
   readonly origSrc?: string;
   readonly origDst?: string;
-  readonly origDstPort?: number;
+  readonly origDstPorts?: ReadonlySet<number>;
   /** One address, or any of several: a listing each would walk the machine's whole table each time. */
   readonly replySrc?: string | readonly string[];
   readonly mark?: { value: number; mask: number };
@@ -354,10 +354,10 @@ export interface ConntrackFlow {
 }
 
 export interface Conntrack extends Disposable {
-  /** Deletes the entries that match; gives their number. The kernel looks for addresses, so few come up here. */
-  flush(filter: ConntrackFilter): number;
+  /** Deletes the entries that match; gives their number. Nothing else may be asked of this handle meanwhile. */
+  flush(filter: ConntrackFilter): Promise<number>;
   /** The same; gives what they were. */
-  take(filter: ConntrackFilter): ConntrackFlow[];
+  take(filter: ConntrackFilter): Promise<ConntrackFlow[]>;
   count(): number;
   losses(): TrackingLosses;
 }

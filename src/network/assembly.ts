@@ -42,7 +42,7 @@ export function assemble(core: Core) {
         routeOf: (port, client, at) => proxies.routeOf(datapath.meshPort(port), client, at),
       }),
     }),
-    relaying: (relayed) => core.runOnHost(relayedScript(relayed)),
+    relaying: (relayed, which) => core.runOnHost(relayedScript(relayed, which)),
     log: core.log,
   });
   const networks = new NetworkLifecycle(core);

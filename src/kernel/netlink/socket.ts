@@ -40,7 +40,10 @@ const RECEIVE_BUFFER = 1 << 20;
 /** Dumps that keep being interrupted by changes are given as they came after this many attempts. */
 const DUMP_ATTEMPTS = 10;
 
-/** All reading is synchronous and copies what it keeps, so one buffer serves every socket. */
+/** The most that the kernel puts into one part of a dump. */
+const DUMP_PART = 1 << 15;
+
+/** Reading on this thread copies what it keeps, so one buffer serves every socket. */
 const scratch = Buffer.alloc(1 << 18);
 
 export interface NetlinkRequest {
@@ -136,6 +139,31 @@ export class NetlinkSocket implements Disposable {
     }
   }
 
+  /**
+   * A listing for which the kernel works long, on a pool thread, and not begun anew. Gives the messages that are `wanted`; the
+   * others are not kept. Nothing else may be asked of this socket meanwhile.
+   */
+  async search(
+    operation: string,
+    type: number,
+    builder: MessageBuilder,
+    wanted: (message: NetlinkMessage) => boolean,
+  ): Promise<NetlinkMessage[]> {
+    const seq = this.#next();
+    await libc.sendAsync(this.#fd, builder.finish(type, NLM_F_REQUEST | NLM_F_DUMP, seq));
+    const buffer = Buffer.allocUnsafe(DUMP_PART);
+    const found: NetlinkMessage[] = [];
+    for (;;) {
+      const length = await libc.recvAsync(this.#fd, buffer, MSG_TRUNC);
+      if (length > buffer.length) throw new KernelError("EMSGSIZE", operation);
+      for (const message of messages(buffer.subarray(0, length))) {
+        if (message.seq !== seq) continue;
+        if (isEnd(operation, message)) return found;
+        if (wanted(message)) found.push({ ...message, body: Buffer.from(message.body) });
+      }
+    }
+  }
+
   #pending: NetlinkMessage[] = [];
 
   /** Reads up to the end of the answer to `seq`. What belongs to later requests of a batch is kept. */
@@ -146,11 +174,7 @@ export class NetlinkSocket implements Disposable {
       const message = this.#pending.shift() ?? this.#receive(operation);
       if (!message || message.seq !== seq) continue;
       if (message.flags & NLM_F_DUMP_INTR) interrupted = true;
-      if (message.type === NLMSG_ERROR || message.type === NLMSG_DONE) {
-        const errno = message.body.length >= 4 ? -message.body.readInt32LE() : 0;
-        if (errno !== 0) throw new KernelError(errno, operation, explanation(message));
-        return { messages: found, interrupted };
-      }
+      if (isEnd(operation, message)) return { messages: found, interrupted };
       found.push(message);
     }
   }
@@ -190,6 +214,14 @@ export class NetlinkSocket implements Disposable {
  */
 export function closeNetfilter(fd: number): void {
   close(fd, () => {});
+}
+
+/** Whether an answer ends with this message; throws where that is a refusal. */
+function isEnd(operation: string, message: NetlinkMessage): boolean {
+  if (message.type !== NLMSG_ERROR && message.type !== NLMSG_DONE) return false;
+  const errno = message.body.length >= 4 ? -message.body.readInt32LE() : 0;
+  if (errno !== 0) throw new KernelError(errno, operation, explanation(message));
+  return true;
 }
 
 /** The text of the extended acknowledgement. */

@@ -29,15 +29,15 @@ export function userChainScript(relayed: readonly RelayedPort[] = []): string {
     `flush chain ${TABLE} input`,
     `add rule ${TABLE} forward jump skein-user`,
     `add rule ${TABLE} input ct state new meta l4proto . th dport @relayed jump skein-user`,
-    relayedScript(relayed),
+    relayedScript(relayed, "all"),
   ].join("\n");
 }
 
-/** What the set of relayed ports should be now. */
-export function relayedScript(relayed: readonly RelayedPort[]): string {
+/** What the set of relayed ports should be now, or what comes to it. */
+export function relayedScript(relayed: readonly RelayedPort[], which: "all" | "more"): string {
   const elements = [...new Set(relayed.map(({ protocol, port }) => `${protocol} . ${port}`))];
   return [
-    `flush set ${TABLE} relayed`,
+    ...(which === "all" ? [`flush set ${TABLE} relayed`] : []),
     ...(elements.length > 0 ? [`add element ${TABLE} relayed { ${elements.join(", ")} }`] : []),
     "",
   ].join("\n");

@@ -4,24 +4,49 @@
  * goes on: who tells of logs or figures would not be heard again after the container is started anew. So it is forgotten
  * when the tables are in place, and its next packet is translated. What already is translated, or only passes by, stays.
  */
+import { plainIp } from "../../base/address.ts";
 import { messageOf } from "../../base/errors.ts";
 import { openConntrack } from "../../kernel/conntrack.ts";
 import type { Core } from "../core.ts";
+import type { EndpointState } from "../state.ts";
 
 const IPPROTO_UDP = 17;
 
 /** Ports of this host that are published from now on. */
-export function forgetUntranslated(core: Core, ports: ReadonlySet<number>): void {
-  if (ports.size === 0) return;
+export async function forgetUntranslated(core: Core, origDstPorts: ReadonlySet<number>): Promise<void> {
+  if (origDstPorts.size === 0) return;
   try {
     using conntrack = openConntrack();
     const addresses = core.namespaces.host.rtnl.addrs();
     for (const family of [4, 6] as const) {
       const replySrc = addresses.filter((one) => one.family === family).map(({ address }) => address);
       if (replySrc.length === 0) continue;
-      for (const origDstPort of ports) conntrack.flush({ family, protocol: IPPROTO_UDP, origDstPort, replySrc });
+      await conntrack.flush({ family, protocol: IPPROTO_UDP, origDstPorts, replySrc });
     }
   } catch (error) {
     core.log.warn("senders of datagrams to new ports may go unheard for a while", { error: messageOf(error) });
+  }
+}
+
+/**
+ * Translations outlive their rule, and would lead the next user's clients astray. Only when the rule is out of the kernel, or a
+ * sender's next packet makes them anew; and before the addresses are another container's.
+ */
+export async function forgetTranslated(
+  core: Core,
+  sandbox: string,
+  endpoints: readonly EndpointState[],
+): Promise<void> {
+  try {
+    using conntrack = openConntrack();
+    for (const { ipv4, ipv6 } of endpoints) {
+      if (ipv4) await conntrack.flush({ family: 4, replySrc: plainIp(ipv4) });
+      if (ipv6) await conntrack.flush({ family: 6, replySrc: plainIp(ipv6) });
+    }
+  } catch (error) {
+    core.log.warn(
+      "translations of an ended container's ports could not be removed: UDP clients may reach nobody for a while",
+      { sandbox, error: messageOf(error) },
+    );
   }
 }

@@ -203,12 +203,12 @@ export class Datapath {
   }
 
   /** The mesh's tables are in the kernel. */
-  forgetEarly(): void {
+  async forgetEarly(): Promise<void> {
     const ports = this.#meshPorts().filter(({ protocol }) => protocol === "udp");
     const now = new Set(ports.map(({ publishedPort }) => publishedPort));
     const added = new Set([...now].filter((port) => !this.#datagrams.has(port)));
     this.#datagrams = now;
-    forgetUntranslated(this.#core, added);
+    await forgetUntranslated(this.#core, added);
   }
 
   /**
@@ -221,17 +221,19 @@ export class Datapath {
     const spec = core.networks.get(networkId)?.spec;
     const dual = spec && dualStack(spec);
     const twins = dual ? addresses.flatMap((address) => toIpv6(dual, address) ?? []) : [];
-    this.#flushLeg(networkId, addresses);
+    await this.#flushLeg(networkId, addresses);
     for (const { sandbox } of attachedTo(core.world, networkId)) {
       await new Promise(setImmediate);
-      const ns = core.namespaces.find(sandboxKey(sandbox.id))?.ns;
+      const space = () => core.namespaces.find(sandboxKey(sandbox.id))?.ns;
+      const ns = space();
       if (!ns || sandbox.kind === "lb") continue;
       try {
         using conntrack = openConntrack(ns);
         const flows = [
-          ...conntrack.take({ family: 4, replySrc: addresses }),
-          ...(twins.length > 0 ? conntrack.take({ family: 6, replySrc: twins }) : []),
+          ...(await conntrack.take({ family: 4, replySrc: addresses })),
+          ...(twins.length > 0 ? await conntrack.take({ family: 6, replySrc: twins }) : []),
         ];
+        if (space() !== ns) continue;
         // One that was not answered is dealt to another task when it is tried again.
         const streams = flows.filter(({ protocol, answered }) => protocol === IPPROTO_TCP && answered);
         // Where nothing is translated nothing is tracked.
@@ -247,16 +249,16 @@ export class Datapath {
   }
 
   /** Connections that went by the host's own leg: those of the host's own to the same addresses elsewhere are not ours. */
-  #flushLeg(networkId: string, replySrc: readonly string[]): void {
+  async #flushLeg(networkId: string, replySrc: readonly string[]): Promise<void> {
     const { world } = this.#core;
-    if (legOf(world)?.network.spec.id === networkId) this.#flushMarked(world, { replySrc });
+    if (legOf(world)?.network.spec.id === networkId) await this.#flushMarked(world, { replySrc });
   }
 
-  #flushMarked({ meshRouting }: NetworkWorld, of: { replySrc?: readonly string[] }): void {
+  async #flushMarked({ meshRouting }: NetworkWorld, of: { replySrc?: readonly string[] }): Promise<void> {
     const { mark: value, mask } = meshRouting || defaultRouting;
     try {
       using conntrack = openConntrack();
-      conntrack.flush({ family: 4, ...of, mark: { value, mask } });
+      await conntrack.flush({ family: 4, ...of, mark: { value, mask } });
     } catch (error) {
       this.#core.log.warn(
         "connections to tasks that are gone could not be ended: their clients wait until they give up",
@@ -277,7 +279,7 @@ export class Datapath {
     this.#core.forgetLeg();
     const { world } = this.#core;
     // The leg went with it, and what was on its way there would now go anywhere.
-    if (!legOf(world)) this.#flushMarked(world, {});
+    if (!legOf(world)) void this.#flushMarked(world, {});
     this.#mesh = undefined;
     this.reserve();
   }

@@ -37,8 +37,8 @@ export interface Publishing {
 export interface HostPortsOptions {
   /** Where an owner's ports lead at this moment. */
   readonly reach: (owner: string) => Reach;
-  /** Ports that the daemon carries itself: told before the first client can come. */
-  readonly relaying: (ports: readonly RelayedPort[]) => void;
+  /** Ports that the daemon carries itself, all or more of them: told before the first client can come. */
+  readonly relaying: (ports: readonly RelayedPort[], which: "all" | "more") => void;
   readonly log: Logger;
 }
 
@@ -59,7 +59,9 @@ const words: Record<string, string> = {
 
 export class HostPorts {
   readonly #options: HostPortsOptions;
-  #held: Held[] = [];
+  readonly #byOwner = new Map<string, Set<Held>>();
+  /** By protocol and number. */
+  readonly #byPort = new Map<string, readonly Held[]>();
   /** Relayed ports that were told of. */
   #told = new Set<string>();
   #next = ephemeral.first;
@@ -70,75 +72,108 @@ export class HostPorts {
 
   /** Takes the ports of a container, all or none. */
   take(owner: string, bindings: readonly PortBinding[], how: Publishing): PublishedPort[] {
-    const before = this.#held.length;
+    const taken: Held[] = [];
+    const ipv6 = hasIpv6();
     try {
-      return bindings.flatMap((binding) => this.#takeOne(owner, binding, how));
+      const wishes = bindings.map((binding) => ({ binding, ...this.#addressesOf(owner, binding, how, ipv6) }));
+      this.#announceOf(
+        owner,
+        wishes.flatMap(({ binding, addresses }) =>
+          binding.hostPortEnd > binding.hostPort ? [] : addresses.map((hostIp) => ({ ...binding, hostIp })),
+        ),
+      );
+      return wishes.flatMap(({ binding, routed, addresses }) => {
+        const { protocol, containerPort } = binding;
+        const held = addresses.length > 0 ? this.#takeAt(owner, binding, addresses) : [];
+        taken.push(...held);
+        const open = routed.map((hostIp) => ({ protocol, containerPort, hostIp, hostPort: 0 }));
+        return [...open, ...held.map(({ port }) => port)];
+      });
     } catch (error) {
-      this.#give(this.#held.splice(before));
+      this.#give(taken, bindings.length > 1);
       throw error;
     }
   }
 
   /** Ports of a container that outlived the daemon. One that was lost meanwhile is still translated. */
   adopt(owner: string, ports: readonly PublishedPort[]): void {
-    for (const port of ports) {
-      if (port.hostPort === 0) continue;
+    for (const [index, port] of ports.entries()) {
       try {
-        this.#held.push(this.#keep(owner, port));
+        if (index === 0) this.#announceOf(owner, ports);
+        if (port.hostPort !== 0) this.#add(this.#keep(owner, port));
       } catch (error) {
         // Someone else listens there now: the translation goes first, as it did.
         this.#options.log.warn("a published port is in use by another program", {
           port: `${port.hostIp}:${port.hostPort}/${port.protocol}`,
           error: messageOf(error),
         });
-        this.#held.push({ owner, port, relayed: false, release: () => {} });
+        this.#add({ owner, port, relayed: false, release: () => {} });
       }
     }
   }
 
-  release(...owners: readonly string[]): void {
-    const ending = new Set(owners);
-    const gone = this.#held.filter((held) => ending.has(held.owner));
-    this.#held = this.#held.filter((held) => !ending.has(held.owner));
-    this.#give(gone);
+  release(owners: readonly string[]): void {
+    this.#give(owners.flatMap((owner) => [...(this.#byOwner.get(owner) ?? [])]));
   }
 
   /** Ports that will be taken: many of them are told of as one change, not one by one. */
   announce(ports: readonly RelayedPort[]): void {
-    if (ports.some((port) => !this.#told.has(keyOf(port)))) this.#tell([...this.relayed(), ...ports]);
+    const more = ports.filter((port) => !this.#told.has(keyOf(port)));
+    if (more.length === 0) return;
+    this.#options.relaying(more, "more");
+    for (const port of more) this.#told.add(keyOf(port));
   }
 
-  #tell(ports: readonly RelayedPort[]): void {
-    this.#options.relaying(ports);
-    this.#told = new Set(ports.map(keyOf));
+  #announceOf(owner: string, ports: readonly PublishedPort[]): void {
+    const reach = this.#options.reach(owner);
+    this.announce(ports.filter((port) => port.hostPort !== 0 && isRelayed(port, reach)).map(numberOf));
   }
 
   relayed(): RelayedPort[] {
-    return this.#held
-      .filter(({ relayed }) => relayed)
-      .map(({ port: { protocol, hostPort } }) => ({ protocol, port: hostPort }));
+    return [...this.#byPort.values()].flatMap((all) =>
+      all.filter(({ relayed }) => relayed).map(({ port }) => numberOf(port)),
+    );
   }
 
   close(): void {
-    for (const held of this.#held.splice(0)) held.release();
+    for (const all of this.#byOwner.values()) for (const held of all) held.release();
+    this.#byOwner.clear();
+    this.#byPort.clear();
   }
 
-  #give(gone: readonly Held[]): void {
-    for (const held of gone) held.release();
-    if (gone.some(({ relayed }) => relayed)) this.#tell(this.relayed());
+  #add(held: Held): void {
+    const key = keyOf(numberOf(held.port));
+    this.#byPort.set(key, [...(this.#byPort.get(key) ?? []), held]);
+    this.#byOwner.set(held.owner, (this.#byOwner.get(held.owner) ?? new Set<Held>()).add(held));
   }
 
-  #takeOne(owner: string, binding: PortBinding, how: Publishing): PublishedPort[] {
+  /** `announced`: more than these may have been told of. */
+  #give(gone: readonly Held[], announced = false): void {
+    for (const held of gone) {
+      held.release();
+      const key = keyOf(numberOf(held.port));
+      const others = this.#byPort.get(key)?.filter((other) => other !== held) ?? [];
+      if (others.length > 0) this.#byPort.set(key, others);
+      else this.#byPort.delete(key);
+      const own = this.#byOwner.get(held.owner);
+      own?.delete(held);
+      if (own?.size === 0) this.#byOwner.delete(held.owner);
+    }
+    if (!announced && !gone.some(({ relayed }) => relayed)) return;
+    const ports = this.relayed();
+    this.#options.relaying(ports, "all");
+    this.#told = new Set(ports.map(keyOf));
+  }
+
+  /** Where the container is reached at its own address, and at which addresses a port of the host is taken. */
+  #addressesOf(owner: string, binding: PortBinding, how: Publishing, ipv6: boolean) {
     const hostIp = binding.hostIp || how.defaultIp;
-    const wanted = hostIp ? [hostIp] : this.#everywhere(owner, binding);
-    const routed = (address: string) => (address.includes(":") ? how.routed6 : how.routed4);
-    const { protocol, containerPort } = binding;
-    const open = wanted.filter(routed).map((address) => ({ protocol, containerPort, hostIp: address, hostPort: 0 }));
-    const addresses = wanted.filter((address) => !routed(address));
-    return [...open, ...(addresses.length > 0 ? this.#takeAt(owner, binding, addresses) : [])];
+    const wanted = hostIp ? [hostIp] : this.#everywhere(owner, binding, ipv6);
+    const isRouted = (address: string) => (address.includes(":") ? how.routed6 : how.routed4);
+    return { routed: wanted.filter(isRouted), addresses: wanted.filter((address) => !isRouted(address)) };
   }
 
-  #takeAt(owner: string, binding: PortBinding, addresses: readonly string[]): PublishedPort[] {
+  #takeAt(owner: string, binding: PortBinding, addresses: readonly string[]): Held[] {
     const last = Math.max(binding.hostPort, binding.hostPortEnd);
     if (binding.hostPort !== 0) {
       for (let port = binding.hostPort; ; port++) {
@@ -163,22 +198,21 @@ export class HostPorts {
   }
 
   /** All addresses of both families. What is not translated is relayed, and SCTP cannot be. */
-  #everywhere(owner: string, { protocol }: PortBinding): string[] {
+  #everywhere(owner: string, { protocol }: PortBinding, hostHasIpv6: boolean): string[] {
     const { ipv4, ipv6 } = this.#options.reach(owner);
     const four = ipv4 !== "" || protocol !== "sctp";
-    const six = (ipv6 !== "" || protocol !== "sctp") && hasIpv6();
+    const six = (ipv6 !== "" || protocol !== "sctp") && hostHasIpv6;
     return [...(four ? ["0.0.0.0"] : []), ...(six ? ["::"] : [])];
   }
 
-  #hold(owner: string, binding: PortBinding, addresses: readonly string[], hostPort: number): PublishedPort[] {
+  #hold(owner: string, binding: PortBinding, addresses: readonly string[], hostPort: number): Held[] {
     const { protocol, containerPort } = binding;
     const taken: Held[] = [];
     try {
       for (const hostIp of addresses) {
-        const rival = this.#held.find(
-          (held) =>
-            held.port.protocol === protocol && held.port.hostPort === hostPort && meet(held.port.hostIp, hostIp),
-        );
+        const rival = this.#byPort
+          .get(keyOf({ protocol, port: hostPort }))
+          ?.some(({ port }) => meet(port.hostIp, hostIp));
         const shown = `${hostIp.includes(":") ? `[${hostIp}]` : hostIp}:${hostPort}`;
         if (rival) throw new SkeinError("internal", `Bind for ${shown} failed: port is already allocated`);
         try {
@@ -197,18 +231,14 @@ export class HostPorts {
       this.#give(taken);
       throw error;
     }
-    this.#held.push(...taken);
-    return taken.map((held) => held.port);
+    for (const held of taken) this.#add(held);
+    return taken;
   }
 
   /** The socket behind a port. */
   #keep(owner: string, port: PublishedPort): Held {
     const { protocol, hostIp, hostPort, containerPort } = port;
-    const { ipv4, ipv6 } = this.#options.reach(owner);
-    const address = hostIp || "0.0.0.0";
-    const translated = address.includes(":") ? ipv6 !== "" && address !== "::1" : ipv4 !== "";
-    // Linux translates [::1] nowhere else: programs of this host that say so come to the wildcard's socket.
-    const relayed = !translated || (address === "::" && protocol !== "sctp");
+    const relayed = isRelayed(port, this.#options.reach(owner));
     if (!relayed) {
       const reservation = reserve(protocol, hostIp, hostPort);
       return { owner, port, relayed, release: () => reservation?.[Symbol.dispose]() };
@@ -223,7 +253,7 @@ export class HostPorts {
     const { lingers = false, routeOf } = this.#options.reach(owner);
     const relay = openRelay({
       protocol,
-      address,
+      address: hostIp || "0.0.0.0",
       port: hostPort,
       target,
       lingers,
@@ -235,6 +265,14 @@ export class HostPorts {
 }
 
 const keyOf = ({ protocol, port }: RelayedPort): string => `${protocol} ${port}`;
+
+const numberOf = ({ protocol, hostPort }: PublishedPort): RelayedPort => ({ protocol, port: hostPort });
+
+function isRelayed({ protocol, hostIp }: PublishedPort, { ipv4, ipv6 }: Reach): boolean {
+  const translated = hostIp.includes(":") ? ipv6 !== "" && hostIp !== "::1" : ipv4 !== "";
+  // Linux translates [::1] nowhere else: programs of this host that say so come to the wildcard's socket.
+  return !translated || (hostIp === "::" && protocol !== "sctp");
+}
 
 /** Whether this host speaks IPv6 at all. Asked each time: it can be switched off while the daemon runs. */
 function hasIpv6(): boolean {

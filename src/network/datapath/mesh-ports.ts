@@ -39,7 +39,7 @@ export class MeshReservations {
     for (const owner of gone) this.#held.delete(owner);
     const added = [...wanted].filter(([owner, { address }]) => !this.#held.has(owner) && address.includes(":"));
     try {
-      if (gone.length > 0) this.#ports.release(...gone);
+      if (gone.length > 0) this.#ports.release(gone);
       this.#ports.announce(added.map(([, { port }]) => ({ protocol: port.protocol, port: port.publishedPort })));
     } catch (error) {
       // Those that are translated do not depend on it.

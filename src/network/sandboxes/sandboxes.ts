@@ -1,10 +1,8 @@
 /** Sandboxes and their endpoints: making, connecting, disconnecting, removing. */
-import { plainIp } from "../../base/address.ts";
 import { turnstile } from "../../base/breath.ts";
 import { forbidden, messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { openConntrack } from "../../kernel/conntrack.ts";
 import type { Core } from "../core.ts";
-import { forgetUntranslated } from "../datapath/datagrams.ts";
+import { forgetTranslated, forgetUntranslated } from "../datapath/datagrams.ts";
 import type { HostPorts } from "../datapath/host-ports.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import type { NamespaceKey } from "../plan/types.ts";
@@ -102,16 +100,21 @@ export class Sandboxes {
       await this.#hooks.sandboxGone(sandbox);
       const endpoints = sandbox.endpoints.splice(0);
       core.sandboxes.delete(id);
-      const published = sandbox.ports.length > 0;
-      this.#unpublish(sandbox, endpoints);
+      const unpublished = this.#unpublish(sandbox);
       core.store.deleteSandbox(id);
       // With its last process gone the kernel takes the namespace apart, both halves of each pair included, without
       // anybody waiting for it. What is left after a while is deleted.
       for (const endpoint of endpoints) {
-        this.#endpoints.release(endpoint);
         for (const key of this.#outer(endpoint)) core.letGo(key, endpoint.outerName);
       }
-      if (published) await core.settle(["host"], "tables");
+      try {
+        if (unpublished) {
+          await core.settle(["host"], "tables");
+          await forgetTranslated(core, id, endpoints);
+        }
+      } finally {
+        for (const endpoint of endpoints) this.#endpoints.release(endpoint);
+      }
       const file = sandbox.path?.split("/").at(-1);
       if (file) core.namespaces.destroy(sandboxKey(id), file);
       for (const endpoint of endpoints) {
@@ -182,7 +185,7 @@ export class Sandboxes {
       if (role === "user" && !published) this.#publish(sandbox, endpoint);
       await this.#hooks.joining(sandbox);
       await this.#settle(sandbox, added);
-      if (!published) forgetUntranslated(core, udpPorts(sandbox.ports));
+      if (!published) await forgetUntranslated(core, udpPorts(sandbox.ports));
       core.store.saveSandbox(sandbox);
       for (const one of added) await this.#hooks.joined(sandbox, one);
       if (gateway && !needs) await this.#detach(sandbox, [gateway]);
@@ -204,16 +207,18 @@ export class Sandboxes {
     for (const endpoint of endpoints) this.#hooks.leaving(sandbox, endpoint);
     const { rtnl } = sandbox.path ? core.namespaces.get(sandboxKey(sandbox.id)) : { rtnl: undefined };
     sandbox.endpoints = sandbox.endpoints.filter((endpoint) => !endpoints.includes(endpoint));
-    for (const endpoint of endpoints) {
-      this.#endpoints.release(endpoint);
-      // Devices without an outer half (macvlan) have no plan left that would remove them.
-      const link = endpoint.outerName === "" && endpoint.ifName ? rtnl?.link(endpoint.ifName) : undefined;
-      if (link) await rtnl?.delLink(link.index);
+    try {
+      for (const endpoint of endpoints) {
+        // Devices without an outer half (macvlan) have no plan left that would remove them.
+        const link = endpoint.outerName === "" && endpoint.ifName ? rtnl?.link(endpoint.ifName) : undefined;
+        if (link) await rtnl?.delLink(link.index);
+      }
+      const unpublished = !wayOut(core.world, sandbox) && this.#unpublish(sandbox);
+      await this.#settle(sandbox, endpoints);
+      if (unpublished) await forgetTranslated(core, sandbox.id, endpoints);
+    } finally {
+      for (const endpoint of endpoints) this.#endpoints.release(endpoint);
     }
-    if (sandbox.ports.length > 0 && !wayOut(core.world, sandbox)) {
-      this.#unpublish(sandbox, endpoints);
-    }
-    await this.#settle(sandbox, endpoints);
     if (core.sandboxes.has(sandbox.id)) core.store.saveSandbox(sandbox);
     for (const endpoint of endpoints) {
       this.#hooks.left(sandbox, endpoint);
@@ -267,23 +272,12 @@ export class Sandboxes {
     }
   }
 
-  /** Gives the ports back. Translations of UDP outlive their rule, and would lead the next user's clients astray. */
-  #unpublish(sandbox: SandboxState, endpoints: readonly EndpointState[]): void {
-    if (sandbox.ports.length === 0) return;
-    this.#ports.release(sandbox.id);
+  /** Gives the ports back; false where there were none. */
+  #unpublish(sandbox: SandboxState): boolean {
+    if (sandbox.ports.length === 0) return false;
+    this.#ports.release([sandbox.id]);
     sandbox.ports = [];
-    try {
-      using conntrack = openConntrack();
-      for (const { ipv4, ipv6 } of endpoints) {
-        if (ipv4) conntrack.flush({ family: 4, replySrc: plainIp(ipv4) });
-        if (ipv6) conntrack.flush({ family: 6, replySrc: plainIp(ipv6) });
-      }
-    } catch (error) {
-      this.#core.log.warn(
-        "translations of an ended container's ports could not be removed: UDP clients may reach nobody for a while",
-        { sandbox: sandbox.id, error: messageOf(error) },
-      );
-    }
+    return true;
   }
 
   /** The way out is the last device: before the container runs, it makes room for those that come later. */

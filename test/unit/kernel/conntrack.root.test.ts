@@ -30,7 +30,7 @@ function callAll(ns: NetNs, backend: string, first = "") {
   ns.run(() => execFileSync(process.execPath, ["--input-type=module", "--eval", calls]));
 }
 
-test("a client that uses its port again while a backend's connections are forgotten keeps its new one", (t) => {
+test("a client that uses its port again while a backend's connections are forgotten keeps its new one", async (t) => {
   using ns = scratchNetNs();
   using conntrack = openConntrack(ns);
   callAll(ns, "127.0.0.11");
@@ -45,16 +45,36 @@ test("a client that uses its port again while a backend's connections are forgot
       return batch.apply(this, args);
     },
   );
-  assert.equal(conntrack.flush({ family: 4, replySrc: "127.0.0.11" }), 0);
-  assert.equal(conntrack.flush({ family: 4, replySrc: "127.0.0.12" }), CLIENTS);
+  assert.equal(await conntrack.flush({ family: 4, replySrc: "127.0.0.11" }), 0);
+  assert.equal(await conntrack.flush({ family: 4, replySrc: "127.0.0.12" }), CLIENTS);
 });
 
-test("connections in a zone are forgotten, whether it holds for one direction or both", () => {
+test("connections in a zone are forgotten, whether it holds for one direction or both", async () => {
   for (const zoning of ["ct zone set 7", "ct original zone set 7"]) {
     using ns = scratchNetNs();
     using conntrack = openConntrack(ns);
     callAll(ns, "127.0.0.11", zoning);
-    assert.equal(conntrack.flush({ family: 4, replySrc: "127.0.0.11" }), CLIENTS, zoning);
+    assert.equal(await conntrack.flush({ family: 4, replySrc: "127.0.0.11" }), CLIENTS, zoning);
     assert.equal(conntrack.count(), 0, zoning);
   }
+});
+
+test("the table is walked beside this thread, once for any number of ports, and in as many parts as it takes", async (t) => {
+  using ns = scratchNetNs();
+  using conntrack = openConntrack(ns);
+  callAll(ns, "127.0.0.11");
+  ns.run(() => execFileSync("bash", ["-c", "for port in {2001..3000}; do echo > /dev/udp/127.0.0.1/$port; done"]));
+  assert.equal(conntrack.count(), CLIENTS + 1000);
+  let turns = 0;
+  const turn = () => {
+    turns++;
+    next = setImmediate(turn);
+  };
+  let next = setImmediate(turn);
+  t.after(() => clearImmediate(next));
+  const origDstPorts = new Set([80, ...Array.from({ length: 600 }, (_, n) => 2001 + n)]);
+  const taken = await conntrack.take({ family: 4, protocol: 17, origDstPorts });
+  assert.deepEqual(new Set([80, ...taken.map(({ dstPort }) => dstPort)]), origDstPorts);
+  assert.equal(conntrack.count(), CLIENTS + 400);
+  assert.ok(turns > 2, `${turns} turns`);
 });

@@ -365,11 +365,11 @@ test("sockets work inside a namespace and their connections can be forgotten", a
     assert.equal(await promise, "re: hello");
     using conntrack = openConntrack(ns);
     assert.equal(conntrack.count(), 1);
-    assert.equal(conntrack.flush({ family: 4, replySrc: "127.0.0.12" }), 0);
-    assert.equal(conntrack.flush({ family: 4, protocol: 6 }), 0);
-    assert.equal(conntrack.flush({ family: 4, origSrc: "127.0.0.1", origDst: "127.0.0.12" }), 0);
-    assert.equal(conntrack.flush({ family: 6, origSrc: "::1" }), 0);
-    assert.equal(conntrack.flush({ family: 4, protocol: 17, replySrc: "127.0.0.11" }), 1);
+    assert.equal(await conntrack.flush({ family: 4, replySrc: "127.0.0.12" }), 0);
+    assert.equal(await conntrack.flush({ family: 4, protocol: 6 }), 0);
+    assert.equal(await conntrack.flush({ family: 4, origSrc: "127.0.0.1", origDst: "127.0.0.12" }), 0);
+    assert.equal(await conntrack.flush({ family: 6, origSrc: "::1" }), 0);
+    assert.equal(await conntrack.flush({ family: 4, protocol: 17, replySrc: "127.0.0.11" }), 1);
     assert.equal(conntrack.count(), 0);
   } finally {
     server.close();

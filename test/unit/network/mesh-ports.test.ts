@@ -22,7 +22,7 @@ function setup() {
       held.set(owner, place);
       return [];
     },
-    release(...owners: string[]) {
+    release(owners: readonly string[]) {
       for (const owner of owners) held.delete(owner);
     },
     announce: (list: readonly unknown[]) => void announced.push(list.length),

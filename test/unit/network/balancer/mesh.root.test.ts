@@ -370,7 +370,7 @@ test("connections of a task that went are forgotten in the sandbox", { skip }, a
   await askTcp(client, first.address, 8080);
   setBackends({ address: second.taskAddress, returnsToEntry: true });
   using conntrack = openConntrack(first.sandbox);
-  assert.equal(conntrack.flush({ family: 4, replySrc: first.taskAddress }), 1);
+  assert.equal(await conntrack.flush({ family: 4, replySrc: first.taskAddress }), 1);
   assert.equal(await askTcp(client, first.address, 8080), "task2 192.168.50.100");
 });
 

@@ -134,7 +134,7 @@ test("small updates: added, moved, changed, removed; a gone task's connections a
   changeVips(nft, [one], [other]);
   assert.equal(await askTcp(caller, "10.0.1.2", 80), "b 10.0.1.3");
   using conntrack = openConntrack(caller);
-  assert.ok(conntrack.flush({ family: 4, origDst: one.vip, replySrc: "10.0.1.4" }) >= 1);
+  assert.ok((await conntrack.flush({ family: 4, origDst: one.vip, replySrc: "10.0.1.4" })) >= 1);
   socket.write("?");
   assert.equal(await failure, "ECONNRESET");
 
@@ -219,7 +219,7 @@ test("a program that only waits for a gone task is told at once; one that was ne
   while (conntrack.count() < 2) await new Promise((resolve) => setTimeout(resolve, 5));
   lab.nft(caller, renderVips([{ ...web, backends: ["10.0.1.4"] }]));
 
-  const flows = conntrack.take({ family: 4, replySrc: ["10.0.1.4", "10.0.1.5"] });
+  const flows = await conntrack.take({ family: 4, replySrc: ["10.0.1.4", "10.0.1.5"] });
   const { localPort } = waiting;
   const told = { protocol: 6, src: "10.0.1.3", dst: "10.0.1.2", dstPort: 80 };
   assert.deepEqual(

@@ -1,0 +1,83 @@
+/** Ports of a host, by the thousand. Makes its own namespace. */
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import { nullLogger } from "../../../src/base/log.ts";
+import { scratchNetNs } from "../../../src/kernel/netns.ts";
+import { bindHostPort } from "../../../src/kernel/socket.ts";
+import { HostPorts } from "../../../src/network/datapath/host-ports.ts";
+
+const MANY = 200;
+const how = { defaultIp: "", routed4: false, routed6: false };
+const bindings = (hostPortOf: (n: number) => number) =>
+  Array.from({ length: MANY }, (_, n) => ({
+    protocol: "udp" as const,
+    containerPort: 1000 + n,
+    hostIp: "",
+    hostPort: hostPortOf(n),
+    hostPortEnd: 0,
+  }));
+
+/** `told` is the kernel's set of relayed ports; `calls` how many ports were named each time. */
+function setUp(t: TestContext) {
+  const ns = scratchNetNs();
+  const told = new Set<number>();
+  const calls: number[] = [];
+  const ports = new HostPorts({
+    reach: () => ({ ipv4: "172.17.0.2", ipv6: "" }),
+    relaying(relayed, which) {
+      calls.push(relayed.length);
+      if (which === "all") told.clear();
+      for (const { port } of relayed) told.add(port);
+    },
+    log: nullLogger,
+  });
+  t.after(() => {
+    ports.close();
+    ns[Symbol.dispose]();
+  });
+  return { ns, ports, told, calls };
+}
+
+test("a range of ports is one change of the tables, also when it is taken over after a restart", (t) => {
+  const { ns, ports, calls } = setUp(t);
+  const taken = ns.run(() =>
+    ports.take(
+      "a",
+      bindings((n) => 20_000 + n),
+      how,
+    ),
+  );
+  assert.equal(taken.length, 2 * MANY);
+  assert.deepEqual(calls, [MANY]);
+  const next = setUp(t);
+  next.ns.run(() => next.ports.adopt("a", taken));
+  assert.deepEqual(next.calls, [MANY]);
+});
+
+test("of ports that are chosen each is named once", (t) => {
+  const { ns, ports, calls, told } = setUp(t);
+  ns.run(() =>
+    ports.take(
+      "a",
+      bindings(() => 0),
+      how,
+    ),
+  );
+  assert.deepEqual(calls, Array(MANY).fill(1));
+  assert.equal(told.size, MANY);
+});
+
+test("a range of which one port is in use leaves nothing: no socket, and no entry in the tables", (t) => {
+  const { ns, ports, told } = setUp(t);
+  const range = bindings((n) => 20_000 + n);
+  for (const busy of [20_000, 20_100]) {
+    using _other = bindHostPort("udp", "0.0.0.0", busy, ns);
+    assert.throws(() => ns.run(() => ports.take("a", range, how)), /address already in use/);
+    assert.deepEqual([...told], []);
+  }
+  ns.run(() => ports.take("b", range, how));
+  assert.throws(() => ns.run(() => ports.take("c", range.slice(50), how)), /20050 failed: port is already allocated/);
+  assert.equal(told.size, MANY);
+  ports.release(["b"]);
+  assert.deepEqual([...told], []);
+});
