@@ -20,6 +20,7 @@ import { unlink } from "node:fs/promises";
 import { resolve } from "node:path";
 import { breather } from "./breath.ts";
 import { errnoOf, messageOf, SkeinError } from "./errors.ts";
+import { pushAll } from "./list.ts";
 
 /** Opens no more than the name: neither rights to read nor a living file server are needed. Node has no name for it. */
 const O_PATH = 0o10000000;
@@ -126,7 +127,7 @@ function* removal(tree: string | Buffer): Generator<PathLike, void, unknown> {
         const next = level(name, here);
         levels.push(next);
         try {
-          next.todo.push(...readdirSync(`/proc/self/fd/${here}`, "buffer"));
+          pushAll(next.todo, readdirSync(`/proc/self/fd/${here}`, "buffer"));
         } catch (error) {
           next.kept = true;
           left.push(`${levels.map((each) => each.name).join("/")}: ${wordsOf(error)}`);

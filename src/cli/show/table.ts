@@ -1,10 +1,11 @@
 /** Text for a terminal: columns as wide as they must be, fields one below the other. */
+import { maxOf } from "../../base/list.ts";
 
 /** Blanks at the end of lines are cut; an empty table gives nothing. */
 export function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
   if (rows.length === 0) return "";
   const all = [header, ...rows];
-  const widths = header.map((_, column) => Math.max(...all.map((row) => row[column]?.length ?? 0)));
+  const widths = header.map((_, column) => maxOf(all.map((row) => row[column]?.length ?? 0)));
   return all
     .map((row) => `${row.map((cell, column) => (cell || "-").padEnd(widths[column] ?? 0)).join("  ")}`.trimEnd())
     .map((line) => `${line}\n`)
@@ -14,7 +15,10 @@ export function table(header: readonly string[], rows: readonly (readonly string
 /** `[name, value]` pairs; those without a value are left out. */
 export function fields(pairs: readonly (readonly [string, string | undefined])[]): string {
   const kept = pairs.filter((pair): pair is readonly [string, string] => pair[1] !== undefined && pair[1] !== "");
-  const width = Math.max(0, ...kept.map(([name]) => name.length));
+  const width = maxOf(
+    kept.map(([name]) => name.length),
+    0,
+  );
   return kept.map(([name, value]) => `${name.padEnd(width)}  ${value}\n`).join("");
 }
 

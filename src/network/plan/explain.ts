@@ -1,4 +1,5 @@
 /** A plan as a person reads it: what is there, line by line, in the order of how a packet meets it. */
+import { pushAll } from "../../base/list.ts";
 import { tableId } from "./table.ts";
 import { type NamespacePlan, type PlannedLink, settingPath, settingsOf } from "./types.ts";
 
@@ -35,8 +36,9 @@ export function explain(plan: NamespacePlan, options: { tables: boolean } = { ta
   for (const table of plan.tables) {
     lines.push(`  nftables ${tableId(table)}`);
     if (options.tables)
-      lines.push(
-        ...table.body
+      pushAll(
+        lines,
+        table.body
           .trimEnd()
           .split("\n")
           .map((line) => `    ${line}`),

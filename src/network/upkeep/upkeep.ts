@@ -5,6 +5,7 @@
 import { Mutex } from "../../base/async.ts";
 import { breather } from "../../base/breath.ts";
 import { messageOf } from "../../base/errors.ts";
+import { pushAll } from "../../base/list.ts";
 import { MountWatch } from "../../kernel/mount-watch.ts";
 import type { Core } from "../core.ts";
 import type { NamespaceKey } from "../plan/types.ts";
@@ -88,7 +89,7 @@ export class Upkeep {
       await breathe();
       if (this.#closed) return mended;
       if (depth === "deep") await core.lookIntoLarge(key);
-      mended.push(...(await this.#mend(key, this.#isSpared(key) ? "change" : depth, reason)));
+      pushAll(mended, await this.#mend(key, this.#isSpared(key) ? "change" : depth, reason));
     }
     after();
     this.#restored = true;
@@ -116,7 +117,10 @@ export class Upkeep {
     };
     try {
       for (const [namespace, differences] of await core.settle([key], depth, drifted))
-        mended.push(...differences.map((difference) => `${namespace}: ${difference}`));
+        pushAll(
+          mended,
+          differences.map((difference) => `${namespace}: ${difference}`),
+        );
       if (reason === "drift") for (const [namespace, differences] of drift) this.#tell(namespace, differences);
     } catch (error) {
       core.log.error("cannot reconcile a namespace", { namespace: key, error: messageOf(error) });

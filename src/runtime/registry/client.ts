@@ -2,6 +2,7 @@
 import { setTimeout as delay } from "node:timers/promises";
 import * as z from "zod";
 import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { pushAll } from "../../base/list.ts";
 import { sha256 } from "../images/content.ts";
 import { mediaTypes } from "../images/manifest.ts";
 import { familiar, type Reference, repositoryOf } from "../images/reference.ts";
@@ -268,7 +269,7 @@ export class RegistryClient {
       const response = await this.#authorized(next, {});
       if (response.status !== 200) throw await this.refusal(response, undefined);
       const page = tagsAnswer.parse(JSON.parse((await bodyOf(response)).toString("utf8"))).tags ?? [];
-      tags.push(...page);
+      pushAll(tags, page);
       const more = /<([^>]+)>\s*;\s*rel="?next"?/.exec(String(response.headers.link ?? ""))?.[1];
       next = more !== undefined && page.length > 0 ? this.follow(new URL(more, next).href) : undefined;
     }

@@ -1,5 +1,6 @@
 /** From "user[:group]" to numbers, by the container's own /etc/passwd and /etc/group. Pure. */
 import { invalid } from "../../base/errors.ts";
+import { pushAll } from "../../base/list.ts";
 import type { OciUser } from "./oci.ts";
 
 interface Account {
@@ -66,7 +67,10 @@ export function resolveUser(
   else if (account) {
     additional = knownGroups.filter((g) => g.gid !== gid && g.members.includes(account.name)).map((g) => g.gid);
   }
-  additional.push(...extraGroups.map((group) => groupId(group, knownGroups)));
+  pushAll(
+    additional,
+    extraGroups.map((group) => groupId(group, knownGroups)),
+  );
   // As in Docker, the process's own group is among its supplementary ones.
   const all = [...new Set([gid, ...additional])];
   return { uid, gid, additionalGids: all, home: account?.home || "/" };

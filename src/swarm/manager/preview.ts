@@ -12,6 +12,7 @@ import {
   UpdateConfig_UpdateOrder,
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../base/clock.ts";
+import { pushAll } from "../../base/list.ts";
 import type { Reader } from "../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
 import { Actions } from "./orchestrator/actions.ts";
@@ -63,7 +64,7 @@ export function previewNode(node: Node, view: Reader, clusterId: string, clock: 
     const anyway = new Set([...before.gone, ...before.wishes.map(({ fresh }) => fresh)].map(slotOf));
     const isNew = (task: Task) => !anyway.has(slotOf(task));
     const wishes = plan.wishes.filter(({ fresh }) => isNew(fresh));
-    steps.push(...settle({ ...plan, wishes, gone: plan.gone.filter(isNew) }, nodes, false, clock.steady()));
+    pushAll(steps, settle({ ...plan, wishes, gone: plan.gone.filter(isNew) }, nodes, false, clock.steady()));
   }
   const moved = new Set(
     steps.filter(({ from }) => from === node.id).map(({ serviceId, slot }) => `${serviceId}/${slot}`),

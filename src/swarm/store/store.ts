@@ -7,6 +7,7 @@
  */
 import type { Clock } from "../../base/clock.ts";
 import { SkeinError, unavailable } from "../../base/errors.ts";
+import { pushAll } from "../../base/list.ts";
 import type { Logger } from "../../base/log.ts";
 import { type StoreBackend, type Entry, TooLarge } from "./backend.ts";
 import { type Reader, ObjectTables } from "./memory.ts";
@@ -177,7 +178,7 @@ export class ObjectStore {
       } catch (error) {
         this.#releaseWatch();
         if (error instanceof TooLarge && jobs.length > 1) {
-          this.#queue.unshift(...jobs);
+          this.#queue = [...jobs, ...this.#queue];
           alone = jobs.length;
         } else {
           for (const job of jobs) job.reject(error);
@@ -249,7 +250,7 @@ export class ObjectStore {
       const change = this.#apply(kind, id, object());
       if (change) changes.push(change);
     }
-    if (complete) changes.push(...this.#removeAllBut(entries, upTo));
+    if (complete) pushAll(changes, this.#removeAllBut(entries, upTo));
     this.#watched = upTo;
     if (upTo > this.#revision) this.#revision = upTo;
     this.#caughtUp = this.#caughtUp.filter(({ revision, resolve }) => {

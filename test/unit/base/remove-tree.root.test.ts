@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import {
   existsSync,
+  linkSync,
   mkdirSync,
   mkdtempSync,
   readdirSync,
@@ -93,6 +94,15 @@ for (const [when, remove] of both) {
     assert.deepEqual(readdirSync(join(dir, "tree")), ["a"]);
   });
 }
+
+test("a directory may have more files than a call has arguments", { timeout: 60_000 }, async () => {
+  mkdirSync(join(dir, "memory"));
+  mount("-t", "tmpfs", "none", join(dir, "memory"));
+  const first = file("memory", "tree", "first");
+  for (let at = 0; at < 150_000; at++) linkSync(first, `${first}${at}`);
+  await removeTreeLater(join(dir, "memory", "tree"));
+  assert.deepEqual(readdirSync(join(dir, "memory")), []);
+});
 
 test("a tree may be deeper than any path is long", { timeout: 60_000 }, () => {
   // Every level is made around the last one: no path gets long.

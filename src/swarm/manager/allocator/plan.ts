@@ -33,6 +33,7 @@ import {
   type Subnet,
 } from "../../../base/address.ts";
 import { toIpv4 } from "../../../base/dual-stack.ts";
+import { pushAll } from "../../../base/list.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isLost } from "../tasks.ts";
 import { driverName, isAllocated, isIngress, isNodeLocal, VNI_OPTION } from "./drivers.ts";
@@ -104,7 +105,7 @@ export function planNetwork(network: Network, state: AllocatorState, pools: Defa
 function planVnis(network: Network, state: AllocatorState, asked: string | undefined, count: number): number[] {
   const vnis: number[] = [];
   if (asked) {
-    vnis.push(...asked.split(",").map(Number));
+    pushAll(vnis, asked.split(",").map(Number));
     for (const vni of vnis) {
       if (!Number.isInteger(vni) || vni < 1 || vni >= 2 ** 24) throw new CannotAllocate(`invalid VXLAN id ${asked}`);
       const owner = state.vniOwner(vni);

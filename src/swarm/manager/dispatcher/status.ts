@@ -12,6 +12,7 @@ import {
   TaskStatusSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/clock.ts";
+import { pushAll } from "../../../base/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
@@ -60,7 +61,7 @@ class Reports<T> {
     if (!entry) this.#waiting.set(id, { report, done });
     else {
       if (newer) entry.report = report;
-      entry.done.push(...done);
+      pushAll(entry.done, done);
     }
   }
 

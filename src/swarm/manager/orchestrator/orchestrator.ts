@@ -7,6 +7,7 @@ import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
+import { minOf } from "../../../base/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { obstacleTo } from "../control/validate.ts";
@@ -118,7 +119,7 @@ export class Orchestrator {
       this.#wakeAt.set(id, now + 500);
     }
     if (this.#rest.size > 0) this.#loop.mark();
-    const next = Math.min(...this.#wakeAt.values());
+    const next = minOf(this.#wakeAt.values());
     if (next !== Number.POSITIVE_INFINITY) this.#loop.markIn(next - this.#clock.steady());
   }
 

@@ -15,6 +15,7 @@ import {
   UpdateStatus_UpdateState,
   UpdateStatusSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { maxOf } from "../../../base/list.ts";
 import { durationMs, UPDATE_MONITOR_MS } from "../defaults.ts";
 import { isGlobal, isInvalid, isOver, isWanted, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
@@ -189,7 +190,10 @@ function work(
   const busy = run.workers.some((worker) => worker.job !== undefined);
   if (busy || dirty.length > 0) return run;
   // All replaced: the last ones are watched to the end before the update counts as done.
-  const end = Math.max(0, ...[...run.watched.values()].map((since) => since + monitorMs));
+  const end = maxOf(
+    [...run.watched.values()].map((since) => since + monitorMs),
+    0,
+  );
   if (end > now) {
     actions.wake(end);
     return run;

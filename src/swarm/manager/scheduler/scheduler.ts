@@ -3,6 +3,7 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/clock.ts";
+import { pushAll } from "../../../base/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
@@ -103,7 +104,10 @@ export class Scheduler {
     const message = "scheduler assigned task to node";
     for (const group of groups.values()) {
       const placed = place(group, all, now);
-      placements.push(...placed.placements.map((placement) => ({ ...placement, message })));
+      pushAll(
+        placements,
+        placed.placements.map((placement) => ({ ...placement, message })),
+      );
       for (const task of placed.unplaced) refuse(task, placed.explanation);
     }
     await this.#write(placements, reasons);
