@@ -35,14 +35,13 @@ import {
   DSTNAT,
   intervalSet,
   MANGLE,
-  namedMap,
   namedSet,
   type PlannedTable,
   SRCNAT,
   tableOf,
   type TablePart,
 } from "../plan/table.ts";
-import { CLAMP_MSS, dealing, hex, portChain, portKey, quoted, toPortChain } from "./text.ts";
+import { CLAMP_MSS, dealingPorts, hex, portKey, quoted } from "./text.ts";
 import type { MeshHost, MeshLeg } from "./types.ts";
 
 /** After the host's own marks (-150), before translation (-100). */
@@ -88,11 +87,12 @@ function shortWay(leg: MeshLeg, toSandbox: string): TablePart[] {
   const others = hex(~leg.mask >>> 0);
   const marked = `ct mark and ${hex(leg.mask)} == ${hex(leg.mark)}`;
   const mark = `meta mark set meta mark and ${others} or ${hex(leg.mark)}`;
+  const tasks = dealingPorts("tasks", leg.ports);
   return [
     intervalSet("near", "ipv4_addr", leg.near),
     namedSet("short", "inet_proto . inet_service", leg.ports.map(portKey)),
-    namedMap("tasks", "inet_proto . inet_service : verdict", leg.ports.map(toPortChain)),
-    ...leg.ports.map((port) => dealing(portChain(port), port.tasks, [])),
+    tasks.map,
+    ...tasks.chains,
     chain("published", [
       `ip saddr @near ${toSandbox}`,
       `meta l4proto . th dport != @short ${toSandbox}`,

@@ -11,36 +11,21 @@
  *    Overlay packets are smaller than others: `clamping` tells both ends of TCP connections.
  * 3. The answer arrives here, is translated back and leaves by the default route, docker_gwbridge.
  */
-import {
-  baseChain,
-  DSTNAT,
-  MANGLE,
-  namedMap,
-  namedSet,
-  type PlannedTable,
-  SRCNAT,
-  tableOf,
-  type TablePart,
-} from "../plan/table.ts";
-import { CLAMP_MSS, dealing, portChain, quoted, refusalRules, toPortChain } from "./text.ts";
-import type { MeshPort, MeshSandbox } from "./types.ts";
-
-const chainOf = (port: MeshPort): TablePart =>
-  dealing(
-    portChain(port),
-    port.backends.map(({ address }) => address),
-    refusalRules,
-  );
+import { baseChain, DSTNAT, MANGLE, namedSet, type PlannedTable, SRCNAT, tableOf } from "../plan/table.ts";
+import { CLAMP_MSS, dealingPorts, quoted } from "./text.ts";
+import type { MeshSandbox } from "./types.ts";
 
 export function meshSandboxTable(state: MeshSandbox): PlannedTable {
   const hidden = new Set(
     state.ports.flatMap(({ backends }) => backends.filter((one) => !one.returnsToEntry).map((one) => one.address)),
   );
+  const ports = state.ports.map((port) => ({ ...port, tasks: port.backends.map(({ address }) => address) }));
+  const services = dealingPorts("services", ports);
   const out = `oifname ${quoted(state.ingressDevice)}`;
   return tableOf("ip", "skein-mesh", [
-    namedMap("services", "inet_proto . inet_service : verdict", state.ports.map(toPortChain)),
+    services.map,
     namedSet("hidden", "ipv4_addr", [...hidden]),
-    ...state.ports.map(chainOf),
+    ...services.chains,
     baseChain("prerouting", "nat", "prerouting", DSTNAT, [
       `iifname ${quoted(state.gatewayDevice)} fib daddr type local meta l4proto . th dport vmap @services`,
     ]),

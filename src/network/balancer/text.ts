@@ -1,19 +1,14 @@
 /** Pieces of rules and elements that several tables have. */
 
-import { chain, type TablePart } from "../plan/table.ts";
+import { chain, namedMap, type TablePart } from "../plan/table.ts";
 
 interface Port {
   readonly protocol: string;
   readonly publishedPort: number;
 }
 
-/** The chain of a published port, and the element of a verdict map that leads to it. */
-export const portChain = ({ protocol, publishedPort }: Port): string => `${protocol}-${publishedPort}`;
-
 /** As sets and maps have it. */
 export const portKey = ({ protocol, publishedPort }: Port): string => `${protocol} . ${publishedPort}`;
-
-export const toPortChain = (port: Port): string => `${portKey(port)} : goto ${portChain(port)}`;
 
 /**
  * One of several addresses at random for each new connection, whatever its protocol. When the chain is written anew, a connection
@@ -48,3 +43,22 @@ export const quoted = (name: string): string => JSON.stringify(name);
 /** A chain that deals each new connection to one of several addresses, or does something else where there is none. */
 export const dealing = (name: string, addresses: readonly string[], otherwise: readonly string[]): TablePart =>
   addresses.length > 0 ? { ...chain(name, dnatToOneOf(addresses)), deals: addresses } : chain(name, otherwise);
+
+/**
+ * A verdict map from published ports to chains that deal, and those chains. Ports with the same tasks share the chain of the first:
+ * each has a map of its own, and the kernel walks all of those for every new one.
+ */
+export function dealingPorts(
+  name: string,
+  ports: readonly (Port & { readonly tasks: readonly string[] })[],
+): { readonly map: TablePart; readonly chains: TablePart[] } {
+  const chains = new Map<string, TablePart>();
+  const elements = ports.map((port) => {
+    const own = `${port.protocol}-${port.publishedPort}`;
+    const key = port.tasks.join() || own;
+    const shared = chains.get(key) ?? dealing(own, port.tasks, refusalRules);
+    chains.set(key, shared);
+    return `${portKey(port)} : goto ${shared.name}`;
+  });
+  return { map: namedMap(name, "inet_proto . inet_service : verdict", elements), chains: [...chains.values()] };
+}

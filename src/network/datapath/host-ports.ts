@@ -73,7 +73,7 @@ export class HostPorts {
   /** Takes the ports of a container, all or none. */
   take(owner: string, bindings: readonly PortBinding[], how: Publishing): PublishedPort[] {
     const taken: Held[] = [];
-    const ipv6 = hasIpv6();
+    const ipv6 = bindings.some(({ hostIp }) => !hostIp) && hasIpv6();
     try {
       const wishes = bindings.map((binding) => ({ binding, ...this.#addressesOf(owner, binding, how, ipv6) }));
       this.#announceOf(

@@ -10,6 +10,7 @@ import { markOf, planMeshTask } from "../../../../src/network/balancer/mesh-task
 import { portsTable } from "../../../../src/network/balancer/ports.ts";
 import { userChainScript } from "../../../../src/network/balancer/user.ts";
 import { renderVips } from "../../../../src/network/balancer/vip.ts";
+import { stepBetween } from "../../../../src/network/plan/step.ts";
 import { replaceScript } from "../../../../src/network/plan/table.ts";
 import { nftTable, translatingTable } from "../../../../src/network/resolver/table.ts";
 import { examples } from "./examples.ts";
@@ -44,6 +45,30 @@ test("tables are the agreed text", () => {
   );
   golden("dns", nftTable({ udp: 41000, tcp: 41001 }));
   golden("dns-translated", replaceScript(translatingTable({ udp: 41000, tcp: 41001 })));
+});
+
+test("the ports of one service share a chain, and a change of its tasks writes that one anew", () => {
+  const port = (publishedPort: number, ...addresses: string[]) => ({
+    protocol: "udp" as const,
+    publishedPort,
+    backends: addresses.map((address) => ({ address, returnsToEntry: true })),
+  });
+  const tableWith = (...tasks: string[]) =>
+    meshSandboxTable({
+      ...examples.meshSandbox,
+      ports: [port(53, "10.0.0.9"), port(5000, ...tasks), port(5001, ...tasks), port(5002, ...tasks), port(6000)],
+    });
+  const table = tableWith("10.0.0.5", "10.0.0.6");
+  assert.deepEqual(table.parts.find(({ name }) => name === "services")?.members, [
+    "udp . 53 : goto udp-53",
+    "udp . 5000 : goto udp-5000",
+    "udp . 5001 : goto udp-5000",
+    "udp . 5002 : goto udp-5000",
+    "udp . 6000 : goto udp-6000",
+  ]);
+  assert.deepEqual(stepBetween(table, tableWith("10.0.0.5", "10.0.0.7")), [
+    { family: 4, table: "skein-mesh", chain: "udp-5000", addresses: ["10.0.0.5", "10.0.0.7"] },
+  ]);
 });
 
 test("a task's plan without the egress hook changes nothing but tables", () => {
