@@ -1,8 +1,10 @@
 import { randomBytes } from "node:crypto";
 import {
   chmodSync,
+  close,
   closeSync,
   constants,
+  fstatSync,
   fsyncSync,
   mkdirSync,
   openSync,
@@ -59,6 +61,16 @@ export function syncDirectory(dir: string): void {
   } finally {
     closeSync(fd);
   }
+}
+
+/** Bytes of a file that takes the kernel longer to free than a turn: a gigabyte takes a second. */
+export const LARGE_FILE = 16 * 1024 * 1024;
+
+/** Closes a file that may have been removed meanwhile. Its last user frees it: a large one on another thread. */
+export function closeLast(fd: number): void {
+  const { nlink, size } = fstatSync(fd);
+  if (nlink === 0 && size > LARGE_FILE) close(fd, () => {});
+  else closeSync(fd);
 }
 
 /** The file's text, or undefined when it is not there. */

@@ -16,18 +16,18 @@ import {
   rmdirSync,
   unlinkSync,
 } from "node:fs";
-import { unlink } from "node:fs/promises";
+import { readdir, unlink } from "node:fs/promises";
 import { resolve } from "node:path";
 import { breather } from "./breath.ts";
 import { errnoOf, messageOf, SkeinError } from "./errors.ts";
-import { pushAll } from "./list.ts";
+import { closeLast, LARGE_FILE } from "./file.ts";
 
 /** Opens no more than the name: neither rights to read nor a living file server are needed. Node has no name for it. */
 const O_PATH = 0o10000000;
 /** How often a directory is emptied again that somebody fills meanwhile. */
 const AGAIN = 10;
-/** Bytes of a file that takes the kernel longer than a turn. */
-const LARGE = 16 * 1024 * 1024;
+/** Bytes of a directory whose listing takes longer than a turn: some ten thousand names. */
+const LARGE_DIRECTORY = 256 * 1024;
 
 /**
  * Removes a tree, or a file, or a link (not what it points to). No error when nothing is there. What cannot go stays,
@@ -35,48 +35,69 @@ const LARGE = 16 * 1024 * 1024;
  */
 export function removeTree(path: string | Buffer): void {
   // Most are one file, or not there: one step, in which the way cannot change.
-  const failure = attempt(() => unlinkSync(typeof path === "string" ? resolve(path) : path));
+  const failure = attempt(() => unlinkNow(typeof path === "string" ? resolve(path) : path));
   if (!failure || errnoOf(failure) === "ENOENT") return;
   const walk = removal(path);
   for (let step = walk.next(); !step.done; ) {
-    const { value } = step;
-    step = walk.next(attempt(() => unlinkSync(value)));
+    const job = step.value;
+    step = walk.next(
+      attempt(() => ("list" in job ? job.take(readdirSync(job.list, "latin1")) : unlinkNow(job.unlink))),
+    );
+  }
+}
+
+/** The name goes at once. A large file is held meanwhile and freed on another thread. */
+function unlinkNow(path: PathLike): void {
+  const held = sizeOf(path) > LARGE_FILE ? openSync(path, O_PATH | constants.O_NOFOLLOW) : undefined;
+  try {
+    unlinkSync(path);
+  } finally {
+    if (held !== undefined) closeLast(held);
   }
 }
 
 /**
- * The same for trees of any size: others get their turn every few milliseconds, and large files are freed on another thread.
- * Not the small ones: on a busy machine each would wait for its turn there and back, a hundred files a second.
+ * The same for trees of any size: others get their turn every few milliseconds, and what is large is listed and freed on another
+ * thread. Not what is small: on a busy machine each would wait for its turn there and back, a hundred files a second.
  */
 export async function removeTreeLater(path: string): Promise<void> {
   const walk = removal(path);
   const breath = breather();
   for (let step = walk.next(); !step.done; ) {
     await breath();
-    const { value } = step;
-    const large = (lstatSync(value, { throwIfNoEntry: false })?.size ?? 0) > LARGE;
-    const failure = large
-      ? await unlink(value).then(
-          () => undefined,
-          (error: unknown) => error,
-        )
-      : attempt(() => unlinkSync(value));
+    let failure: unknown;
+    try {
+      const job = step.value;
+      if ("list" in job) {
+        job.take(
+          sizeOf(job.list) > LARGE_DIRECTORY ? await readdir(job.list, "latin1") : readdirSync(job.list, "latin1"),
+        );
+      } else if (sizeOf(job.unlink) > LARGE_FILE) await unlink(job.unlink);
+      else unlinkSync(job.unlink);
+    } catch (error) {
+      failure = error;
+    }
     step = walk.next(failure);
   }
 }
 
-/** A directory on the way down. Names are bytes: a container may use any. */
+const sizeOf = (path: PathLike): number => lstatSync(path, { throwIfNoEntry: false })?.size ?? 0;
+
+/** What takes its time. Names are bytes, since a container may use any: here strings with one character for each. */
+type Job = { readonly unlink: PathLike } | { readonly list: PathLike; readonly take: (names: string[]) => void };
+
+/** A directory on the way down. */
 interface Level {
   readonly name: Buffer;
   readonly identity: string;
-  readonly todo: Buffer[];
+  todo: string[];
   /** Something in it stays. */
   kept: boolean;
   again: number;
 }
 
-/** Yields what is to be unlinked, and wants to hear what came of it. Holds one directory open, however deep the tree is. */
-function* removal(tree: string | Buffer): Generator<PathLike, void, unknown> {
+/** Yields what is to be done, and wants to hear what came of it. Holds one directory open, however deep the tree is. */
+function* removal(tree: string | Buffer): Generator<Job, void, unknown> {
   const whole = typeof tree === "string" ? Buffer.from(resolve(tree)) : tree;
   const path = whole.toString();
   if (path === "/") throw new SkeinError("internal", "refusing to remove /");
@@ -87,15 +108,15 @@ function* removal(tree: string | Buffer): Generator<PathLike, void, unknown> {
   if (here === undefined) return;
   try {
     const mount = mountOf(here);
-    const levels: Level[] = [{ ...level(above, here), todo: [whole.subarray(cut + 1)] }];
+    const levels: Level[] = [{ ...level(above, here), todo: [whole.toString("latin1", cut + 1)] }];
     const at = (name: Buffer): Buffer => Buffer.concat([Buffer.from(`/proc/self/fd/${here}/`), name]);
     const keep = (where: Level, name: Buffer, why: string): void => {
       where.kept = true;
       left.push(`${[...levels.map((each) => each.name), name].join("/")}: ${why}`);
     };
     for (let current = levels[0]; current; current = levels.at(-1)) {
-      const name = current.todo.pop();
-      if (name === undefined) {
+      const text = current.todo.pop();
+      if (text === undefined) {
         levels.pop();
         const parent = levels.at(-1);
         if (!parent) break;
@@ -103,12 +124,14 @@ function* removal(tree: string | Buffer): Generator<PathLike, void, unknown> {
         if (current.kept) parent.kept = true;
         else {
           const failure = attempt(() => rmdirSync(at(current.name)));
-          if (errnoOf(failure) === "ENOTEMPTY" && parent.again++ < AGAIN) parent.todo.push(current.name);
+          if (errnoOf(failure) === "ENOTEMPTY" && parent.again++ < AGAIN)
+            parent.todo.push(current.name.toString("latin1"));
           else if (failure && errnoOf(failure) !== "ENOENT") keep(parent, current.name, wordsOf(failure));
         }
         continue;
       }
-      const failure = yield at(name);
+      const name = Buffer.from(text, "latin1");
+      const failure = yield { unlink: at(name) };
       if (!failure || errnoOf(failure) === "ENOENT") continue;
       if (errnoOf(failure) !== "EISDIR") {
         keep(current, name, wordsOf(failure));
@@ -117,7 +140,7 @@ function* removal(tree: string | Buffer): Generator<PathLike, void, unknown> {
       const below = openDirectory(at(name), constants.O_NOFOLLOW);
       if (below === undefined) {
         // No directory any more.
-        if (current.again++ < AGAIN) current.todo.push(name);
+        if (current.again++ < AGAIN) current.todo.push(text);
       } else if (mountOf(below) !== mount) {
         closeSync(below);
         keep(current, name, "something is mounted there");
@@ -126,11 +149,13 @@ function* removal(tree: string | Buffer): Generator<PathLike, void, unknown> {
         here = below;
         const next = level(name, here);
         levels.push(next);
-        try {
-          pushAll(next.todo, readdirSync(`/proc/self/fd/${here}`, "buffer"));
-        } catch (error) {
+        const take = (names: string[]) => {
+          next.todo = names;
+        };
+        const unlisted = yield { list: `/proc/self/fd/${here}/`, take };
+        if (unlisted) {
           next.kept = true;
-          left.push(`${levels.map((each) => each.name).join("/")}: ${wordsOf(error)}`);
+          left.push(`${levels.map((each) => each.name).join("/")}: ${wordsOf(unlisted)}`);
         }
       }
     }

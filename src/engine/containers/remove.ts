@@ -1,4 +1,5 @@
 /** `docker rm` and the end of --rm containers. */
+import { breather } from "../../base/breath.ts";
 import { sleep } from "../../base/clock.ts";
 import { conflict, messageOf } from "../../base/errors.ts";
 import type { EngineContext } from "../context.ts";
@@ -87,7 +88,9 @@ async function removeBehind(ctx: EngineContext, id: string): Promise<void> {
 
 /** Removes volumes of a container that is gone, or never came to be; those that others have come to use stay. */
 export async function removeVolumes(ctx: EngineContext, own: readonly string[]): Promise<void> {
+  const breath = breather();
   for (const name of own) {
+    await breath();
     if (volumeUsers(ctx, name).length > 0) continue;
     try {
       if (await ctx.volumes.remove(name, true)) {

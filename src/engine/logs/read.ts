@@ -1,12 +1,12 @@
 /**
  * Reads a log back, and on while it grows. Always from its files: who reads slowly holds a place in them and nothing in memory.
  */
-import { closeSync, fstatSync, openSync, readSync, unlinkSync, writeSync } from "node:fs";
+import { fstatSync, openSync, readSync, unlinkSync, writeSync } from "node:fs";
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { setImmediate as breathe } from "node:timers/promises";
 import { createGunzip } from "node:zlib";
-import { blocksOf } from "../../base/file.ts";
+import { blocksOf, closeLast } from "../../base/file.ts";
 import type { LogEntry } from "../types.ts";
 import { type LogFile, openLogFile, openSnapshot } from "./files.ts";
 import { decodeEntry } from "./format.ts";
@@ -44,7 +44,7 @@ export async function* readEntries(path: string, growth: Growth, options: ReadOp
     const from = { turn, at: last?.size ?? 0 };
     yield* followed(path, growth, options.follow, from, last?.fd, options.signal);
   } finally {
-    for (const { fd } of files) closeSync(fd);
+    for (const { fd } of files) closeLast(fd);
   }
 }
 
@@ -82,7 +82,7 @@ export async function unpack(file: LogFile, path: string): Promise<LogFile> {
   await pipeline(Readable.from(blocksOf(file.fd)), createGunzip(), async (plain: AsyncIterable<Buffer>) => {
     for await (const chunk of plain) for (let done = 0; done < chunk.length; ) done += writeSync(fd, chunk, done);
   }).catch(() => {});
-  closeSync(file.fd);
+  closeLast(file.fd);
   return { fd, size: fstatSync(fd).size, compressed: false };
 }
 
@@ -118,14 +118,14 @@ async function* followed(
       }
       if (end && end.turn <= turn) return;
       if (growth.turns > turn) {
-        if (fd !== undefined) closeSync(fd);
+        if (fd !== undefined) closeLast(fd);
         fd = undefined;
         turn++;
         at = 0;
       } else if (growth.told === told) await growth.next(signal);
     }
   } finally {
-    if (fd !== undefined) closeSync(fd);
+    if (fd !== undefined) closeLast(fd);
   }
 }
 

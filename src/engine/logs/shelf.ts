@@ -3,12 +3,13 @@
  * beside the container's work, one at a time; it may have grown older by the time that is done. Its place is taken in one
  * step, so that a reader finds it either way, and one way only.
  */
-import { closeSync, createWriteStream, openSync, renameSync, rmSync, unlinkSync } from "node:fs";
+import { createWriteStream, openSync, renameSync, rmSync } from "node:fs";
 import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { createGzip } from "node:zlib";
 import { errnoOf } from "../../base/errors.ts";
-import { blocksOf } from "../../base/file.ts";
+import { blocksOf, closeLast } from "../../base/file.ts";
+import { removeTree } from "../../base/remove-tree.ts";
 import type { Growth } from "./growth.ts";
 
 export interface ShelfOptions {
@@ -42,11 +43,11 @@ export class Shelf {
     const { maxFiles, compress } = this.#options;
     this.#growth.turns++;
     if (maxFiles <= 1) {
-      rmSync(this.#path, { force: true });
+      removeTree(this.#path);
       return;
     }
-    rmSync(`${this.#path}.${maxFiles - 1}`, { force: true });
-    rmSync(`${this.#path}.${maxFiles - 1}.gz`, { force: true });
+    removeTree(`${this.#path}.${maxFiles - 1}`);
+    removeTree(`${this.#path}.${maxFiles - 1}.gz`);
     for (let n = maxFiles - 2; n >= 1; n--) {
       for (const end of ["", ".gz"]) moveIfThere(`${this.#path}.${n}${end}`, `${this.#path}.${n + 1}${end}`);
     }
@@ -79,9 +80,9 @@ export class Shelf {
       if (job.age >= this.#options.maxFiles) return;
       const place = `${this.#path}.${job.age}`;
       renameSync(fresh, `${place}.gz`);
-      unlinkSync(place);
+      removeTree(place);
     } finally {
-      closeSync(fd);
+      closeLast(fd);
       rmSync(fresh, { force: true });
     }
   }

@@ -1,20 +1,25 @@
 /** The one recursive removal of the house, on trees as containers and administrators leave them. */
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import {
+  closeSync,
   existsSync,
   linkSync,
   mkdirSync,
   mkdtempSync,
+  openSync,
   readdirSync,
   readFileSync,
   renameSync,
   symlinkSync,
+  truncateSync,
   writeFileSync,
 } from "node:fs";
+import { open } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { removeTree, removeTreeLater } from "../../../src/base/remove-tree.ts";
 
 let dir = "";
@@ -102,6 +107,24 @@ test("a directory may have more files than a call has arguments", { timeout: 60_
   for (let at = 0; at < 150_000; at++) linkSync(first, `${first}${at}`);
   await removeTreeLater(join(dir, "memory", "tree"));
   assert.deepEqual(readdirSync(join(dir, "memory")), []);
+});
+
+test("a large file loses its name at once, and is freed on another thread", async () => {
+  const large = file("log");
+  truncateSync(large, 2 ** 30);
+  const isHeld = () => spawnSync("ls", ["-l", `/proc/${process.pid}/fd/`]).stdout.includes(`${large} (deleted)`);
+  // All threads of the pool wait for a writer.
+  const fifo = join(dir, "fifo");
+  run("mkfifo", fifo);
+  const readers = Array.from({ length: 4 }, () => open(fifo, "r"));
+  removeTree(large);
+  const meanwhile = { named: existsSync(large), held: isHeld() };
+  const writer = openSync(fifo, "r+");
+  for (const reader of readers) await (await reader).close();
+  closeSync(writer);
+  assert.deepEqual(meanwhile, { named: false, held: true });
+  for (let tries = 500; tries > 0 && isHeld(); tries--) await sleep(20);
+  assert.equal(isHeld(), false);
 });
 
 test("a tree may be deeper than any path is long", { timeout: 60_000 }, () => {
