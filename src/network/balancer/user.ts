@@ -11,6 +11,7 @@ import type { Protocol } from "./types.ts";
 /** Before `filter` (0), after connection tracking and destination translation. */
 const PRIORITY = -10;
 const TABLE = "inet operator";
+const RELAYED_TYPE = "type inet_proto . inet_service;";
 
 export interface RelayedPort {
   readonly protocol: Protocol;
@@ -21,7 +22,7 @@ export interface RelayedPort {
 export function userChainScript(relayed: readonly RelayedPort[] = []): string {
   return [
     `add table ${TABLE}`,
-    `add set ${TABLE} relayed { type inet_proto . inet_service; }`,
+    `add set ${TABLE} relayed { ${RELAYED_TYPE} }`,
     `add chain ${TABLE} skein-user`,
     `add chain ${TABLE} forward { type filter hook forward priority ${PRIORITY}; policy accept; }`,
     `add chain ${TABLE} input { type filter hook input priority ${PRIORITY}; policy accept; }`,
@@ -38,7 +39,10 @@ export function relayedScript(relayed: readonly RelayedPort[], which: "all" | "m
   const elements = [...new Set(relayed.map(({ protocol, port }) => `${protocol} . ${port}`))];
   return [
     ...(which === "all" ? [`flush set ${TABLE} relayed`] : []),
-    ...(elements.length > 0 ? [`add element ${TABLE} relayed { ${elements.join(", ")} }`] : []),
+    // Not `add element`, for which libnftables reads others' sets (`confinedTo` in ../plan/table.ts).
+    ...(elements.length > 0
+      ? [`add set ${TABLE} relayed { ${RELAYED_TYPE} elements = { ${elements.join(", ")} }; }`]
+      : []),
     "",
   ].join("\n");
 }

@@ -1,6 +1,6 @@
 /** nftables brought from what is loaded to what should be. */
 import { stepBetween } from "../plan/step.ts";
-import { type PlannedTable, replaceScript, type TableStep, tableId } from "../plan/table.ts";
+import { confinedTo, type PlannedTable, replaceScript, type TableStep, tableId } from "../plan/table.ts";
 import type { RepairStep } from "./diff.ts";
 import { BIG_TABLE, fingerprint } from "./intact.ts";
 import type { OpenNamespace } from "./namespaces.ts";
@@ -12,7 +12,7 @@ export function loadTable(open: Holder, { table, had }: Extract<RepairStep, { do
   const loaded = open.loaded.get(id)?.table;
   // One that others altered has lost its claim to be what it was loaded with.
   const step = loaded?.body === had ? loaded && stepBetween(loaded, table) : undefined;
-  const changed = step !== undefined && takes(open, step);
+  const changed = step !== undefined && takes(open, open.key === "host" ? confined(step, table) : step);
   if (!changed) replaceTable(open, table);
   // The host's filters are worth a listing at once; elsewhere, and of large ones, a pass takes the first look.
   const worth = open.key === "host" && table.body.length <= (changed ? SMALL_TABLE : BIG_TABLE);
@@ -33,6 +33,13 @@ function replaceTable({ key, nft }: Holder, table: PlannedTable): void {
   if (isThere) nft.run(replaceScript(meanwhile));
   nft.run(replaceScript(table));
   if (isThere) nft.run(`delete table ${tableId(meanwhile)}`);
+}
+
+/** Others have their tables on the host. */
+function confined(step: TableStep, table: PlannedTable): TableStep {
+  const chain = table.parts.find(({ kind, head }) => kind === "chain" && head.length > 0);
+  const hasElements = typeof step === "string" && /^\w+ element /m.test(step);
+  return hasElements && chain ? step + confinedTo(tableId(table), chain.name) : step;
 }
 
 /** False when the kernel does not take it: the whole table is right wherever a step is not, and is not tried again and again. */

@@ -35,7 +35,11 @@ function contentOf(nft: Nft, table: PlannedTable): string[] {
     .sort();
 }
 
-function walk(steps: number, next: () => PlannedTable): void {
+function walk(
+  steps: number,
+  next: () => PlannedTable,
+  take: (nft: Nft, from: PlannedTable, to: PlannedTable) => unknown = change,
+): void {
   using ns = scratchNetNs();
   using nft = openNft(ns);
   let loaded = next();
@@ -43,7 +47,7 @@ function walk(steps: number, next: () => PlannedTable): void {
   const [first] = nft.tables();
   for (let step = 1; step <= steps; step++) {
     const wanted = next();
-    change(nft, loaded, wanted);
+    take(nft, loaded, wanted);
     loaded = wanted;
     if (step % 20 > 0) continue;
     using other = scratchNetNs();
@@ -65,33 +69,49 @@ test("from any set of services to any other, whoever takes whose address", () =>
   });
 });
 
-test("from any table to any other: sets, maps, counters, chains that lead to chains", () => {
-  walk(300, () => {
-    const chains = some(5);
-    const last = chains.at(-1);
-    return tableOf("ip", "skein-t", [
-      namedMap(
-        "ways",
-        "inet_service : verdict",
-        some(6).flatMap((port) => (last === undefined ? [] : `${port} : goto c${chains[pick(chains.length)]}`)),
-      ),
-      ...(random() < 0.5 ? [namedSet("ports", "inet_service", some(9).map(String))] : []),
-      intervalSet(
-        "nets",
-        "ipv4_addr",
-        some(4).map((n) => `10.${n}.0.0/${16 + pick(3)}`),
-      ),
-      ...some(2).map((n) => counter(`n${n}`)),
-      ...chains.map((n) =>
-        chain(`c${n}`, n === last ? ["drop"] : [`tcp dport ${pick(9) + 1} accept`, `jump c${last}`]),
-      ),
-      baseChain("in", "filter", "input", 0, [
-        "ip saddr @nets tcp dport vmap @ways",
-        ...some(2).map((n) => `mark ${n} drop`),
-      ]),
-      ...some(2).map((n) => baseChain(`hook${n}`, "filter", "forward", n, ["accept"])),
-    ]);
+function anyTable(): PlannedTable {
+  const chains = some(5);
+  const last = chains.at(-1);
+  return tableOf("ip", "skein-t", [
+    namedMap(
+      "ways",
+      "inet_service : verdict",
+      some(6).flatMap((port) => (last === undefined ? [] : `${port} : goto c${chains[pick(chains.length)]}`)),
+    ),
+    ...(random() < 0.5 ? [namedSet("ports", "inet_service", some(9).map(String))] : []),
+    intervalSet(
+      "nets",
+      "ipv4_addr",
+      some(4).map((n) => `10.${n}.0.0/${16 + pick(3)}`),
+    ),
+    ...some(2).map((n) => counter(`n${n}`)),
+    ...chains.map((n) => chain(`c${n}`, n === last ? ["drop"] : [`tcp dport ${pick(9) + 1} accept`, `jump c${last}`])),
+    baseChain("in", "filter", "input", 0, [
+      "ip saddr @nets tcp dport vmap @ways",
+      ...some(2).map((n) => `mark ${n} drop`),
+    ]),
+    ...some(2).map((n) => baseChain(`hook${n}`, "filter", "forward", n, ["accept"])),
+  ]);
+}
+
+test("from any table to any other: sets, maps, counters, chains that lead to chains", () => walk(300, anyTable));
+
+test("the same on the host, where no change of elements has libnftables read the sets of others", () => {
+  const scripts: string[] = [];
+  walk(300, anyTable, (nft, from, table) => {
+    const watched = {
+      list: (what: string) => nft.list(what),
+      run: (script: string) => {
+        scripts.push(script);
+        nft.run(script);
+      },
+    } as Nft;
+    const loaded = new Map([[tableId(from), { table: from, fingerprint: undefined, looks: 0, suspect: false }]]);
+    loadTable({ key: "host", loaded, nft: watched }, { do: "load table", table, had: from.body });
   });
+  const ofElements = scripts.filter((script) => script.includes(" element "));
+  assert.ok(ofElements.length > 200);
+  for (const script of ofElements) assert.match(script, /\nlist chain ip skein-t in\n$/);
 });
 
 test("what replaces a table of the host stands beside it until it is done; a stranger's change is healed so", () => {
