@@ -2,12 +2,11 @@
  * Everyday requests on a host that has been in use for long, beside the real Docker Engine of this machine with as much on it. By
  * the API: the command line's own start would hide what grows. Root. `bin/node bench/crowded.ts`.
  */
-import { setTimeout as delay } from "node:timers/promises";
 import { inParallel } from "../src/base/async.ts";
 import type { HostSpec } from "../src/lab/spec.ts";
 import { TestLab } from "../test/support/lab.ts";
-import { ask } from "./support/api.ts";
-import { inTurns, row, timed } from "./support/rows.ts";
+import { ask, watched } from "./support/api.ts";
+import { inTurns, row } from "./support/rows.ts";
 
 const TIMES = 15;
 /** Of images, containers that do not run, and volumes. */
@@ -69,16 +68,9 @@ async function burst(host: HostSpec): Promise<{ ms: number; waited: number }> {
     await ask(host, ...create(name, { ...sleeper, ExposedPorts: { "80/tcp": {} }, HostConfig }));
     await ask(host, ...start(name));
   });
-  let ms = 0;
-  let waited = 0;
-  const removed = timed(() => Promise.all(names.map((name) => ask(host, "DELETE", `/containers/${name}?force=1`))));
-  const ping = async () => {
-    for (; ms === 0; await delay(20)) waited = Math.max(waited, (await ask(host, "GET", "/_ping")).ms);
-  };
-  const pinged = ping();
-  ms = await removed;
-  await pinged;
-  return { ms, waited };
+  return await watched(host, () =>
+    Promise.all(names.map((name) => ask(host, "DELETE", `/containers/${name}?force=1`))),
+  );
 }
 
 const [mine, docker] = [await burst(ours), await burst(theirs)];

@@ -19,6 +19,7 @@ const groups = [
   "everyday",
   "crowded",
   "crowded-swarm",
+  "large",
   "overlay",
   "encrypted",
   "tasks",

@@ -1,7 +1,9 @@
 /** The Engine API without a command line, whose own start takes longer than many answers. */
 import { Agent, request } from "node:http";
 import { performance } from "node:perf_hooks";
+import { setTimeout as delay } from "node:timers/promises";
 import type { HostSpec } from "../../src/lab/spec.ts";
+import { timed } from "./rows.ts";
 
 const agent = new Agent({ keepAlive: true });
 
@@ -28,4 +30,18 @@ export async function ask(host: HostSpec, method: string, path: string, body?: o
   const { status, text } = await promise;
   if (status >= 400) throw new Error(`${host.name}: ${method} ${path}: ${status} ${text}`);
   return { ms: performance.now() - start, text };
+}
+
+/** How long a job takes, and the longest that a `/_ping` waits meanwhile. */
+export async function watched(host: HostSpec, job: () => Promise<unknown>): Promise<{ ms: number; waited: number }> {
+  let isOver = false;
+  let waited = 0;
+  const done = timed(job).finally(() => {
+    isOver = true;
+  });
+  const ping = async () => {
+    for (; !isOver; await delay(20)) waited = Math.max(waited, (await ask(host, "GET", "/_ping")).ms);
+  };
+  const [ms] = await Promise.all([done, ping()]);
+  return { ms, waited };
 }

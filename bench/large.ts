@@ -1,0 +1,68 @@
+/**
+ * What is large, beside the real Docker Engine of this machine: ranges of ports, somebody's blocklist, a long log. How long it takes,
+ * and how long others wait meanwhile: the daemon's thread also answers names and sends heartbeats. Root. `bin/node bench/large.ts`.
+ */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { HostSpec } from "../src/lab/spec.ts";
+import { TestLab } from "../test/support/lab.ts";
+import { ask, watched } from "./support/api.ts";
+import { row } from "./support/rows.ts";
+
+const TIMES = 3;
+/** Docker has two processes for each. */
+const PORTS = 300;
+const BLOCKED = 200_000;
+
+await using lab = await TestLab.up("large", "10.74.16.0/24", { names: ["skein", "docker"], dockerd: ["docker"] });
+const hosts = [lab.host("skein"), lab.host("docker")];
+
+async function both(
+  name: string,
+  job: (host: HostSpec) => Promise<unknown>,
+  prepare?: (host: HostSpec) => Promise<unknown>,
+): Promise<void> {
+  const found = hosts.map((host) => ({ host, ms: [] as number[], waited: [] as number[] }));
+  for (let turn = 0; turn < TIMES; turn++) {
+    for (const { host, ms, waited } of found) {
+      await prepare?.(host);
+      const one = await watched(host, () => job(host));
+      ms.push(one.ms);
+      waited.push(one.waited);
+    }
+  }
+  const [ours, theirs] = found;
+  if (!ours || !theirs) return;
+  row(name, "ms", ours.ms, theirs.ms);
+  row(`${name}: the longest /_ping`, "ms", ours.waited, theirs.waited);
+}
+
+const run = (host: HostSpec, ...options: string[]) => lab.ok(host.name, "run", "--rm", ...options, "alpine", "true");
+
+for (const { name, address } of hosts) {
+  // A host that has connections.
+  await lab.ok(name, "run", "-d", "-p", "81:81", "alpine", "sleep", "100000");
+  await lab.in(name, "curl", "-m", "1", `${address}:81`);
+}
+const range = `10001-${10_000 + PORTS}`;
+await both(`run --rm -p, ${PORTS} UDP ports`, (host) => run(host, "-p", `${range}:${range}/udp`));
+
+await both(
+  "rm of a container with a log of 500 MB",
+  (host) => ask(host, "DELETE", "/containers/talker"),
+  async (host) => {
+    const talk = "yes $(printf %01000d 0) | head -470000";
+    await lab.ok(host.name, "run", "-d", "--name", "talker", "alpine", "sh", "-c", talk);
+    await ask(host, "POST", "/containers/talker/wait");
+    await lab.in(host.name, "sync");
+  },
+);
+
+const subnets = Array.from({ length: BLOCKED }, (_, n) => `${20 + (n >> 16)}.${(n >> 8) & 255}.${n & 255}.0/25`);
+for (const { name, stateDir } of hosts) {
+  const file = join(stateDir, "blocklist.nft");
+  writeFileSync(file, `table inet other { set bad { type ipv4_addr; flags interval; elements = { ${subnets} }; }; }\n`);
+  const { code, stderr } = await lab.in(name, "nft", "-f", file);
+  if (code !== 0) throw new Error(`${name}: no blocklist: ${stderr}`);
+}
+await both("run --rm -p beside a blocklist of 200,000 subnets", (host) => run(host, "-p", "80:80"));
