@@ -6,7 +6,7 @@ import { KeyedMutex } from "../base/async.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { hexId } from "../base/id.ts";
 import type { Logger } from "../base/log.ts";
-import { removeTree } from "../base/remove-tree.ts";
+import { removeTree, removeTreeLater } from "../base/remove-tree.ts";
 import { withDefaultTag } from "../engine/images/references.ts";
 import type { Engine } from "../engine/types.ts";
 import type { LayerWork } from "../runtime/types.ts";
@@ -103,7 +103,7 @@ export async function createBuilder({
       return await done;
     } finally {
       running.delete(over);
-      removeTree(dir);
+      await removeTreeLater(dir);
       tidy();
     }
   };

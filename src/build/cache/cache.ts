@@ -56,7 +56,7 @@ export function buildCache(host: BuildHost, records: StepRecords, directories: C
       for (const record of chosen) {
         const step = records.list().find(({ id }) => id === record.id);
         if (step) await records.remove(step);
-        else if (!directories.remove(record.id)) continue;
+        else if (!(await directories.remove(record.id))) continue;
         removed.push(record);
       }
       if (removed.length > 0) await host.engine.runtime.layers.collect();

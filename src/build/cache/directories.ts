@@ -1,11 +1,12 @@
 /** Directories that `RUN --mount=type=cache` keeps from build to build. */
 
 import { createHash } from "node:crypto";
-import { existsSync, mkdirSync, readdirSync, rmSync, statSync, utimesSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync, utimesSync } from "node:fs";
 import { join } from "node:path";
 import { deferred } from "../../base/async.ts";
 import { readFileIfAny, writeFileWhole } from "../../base/file.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { hexId } from "../../base/id.ts";
+import { removeTree, removeTreeLater } from "../../base/remove-tree.ts";
 import type { RunMount } from "../plan/mounts.ts";
 
 export interface CacheDirectory {
@@ -30,8 +31,8 @@ export class CacheDirectories {
   constructor(root: string) {
     this.#root = root;
     mkdirSync(root, { recursive: true, mode: 0o700 });
-    // Made, and no build got as far as to use it.
-    for (const entry of readdirSync(root)) if (!existsSync(join(root, entry, "name"))) this.#remove(entry);
+    // Made, and no build got as far as to use it; or half removed.
+    for (const entry of readdirSync(root)) if (!existsSync(join(root, entry, "name"))) removeTree(join(root, entry));
   }
 
   /**
@@ -85,15 +86,14 @@ export class CacheDirectories {
   }
 
   /** Gives false for one that is used. */
-  remove(id: string): boolean {
+  async remove(id: string): Promise<boolean> {
     if (this.#uses.has(id)) return false;
-    this.#remove(id);
-    return true;
-  }
-
-  #remove(id: string): void {
+    // A build that comes meanwhile gets a new one.
+    const gone = join(this.#root, hexId());
     rmSync(join(this.#root, id, "name"), { force: true });
-    removeTree(join(this.#root, id));
+    if (existsSync(join(this.#root, id))) renameSync(join(this.#root, id), gone);
+    await removeTreeLater(gone);
+    return true;
   }
 }
 

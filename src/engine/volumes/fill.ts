@@ -5,8 +5,10 @@
  */
 import { execFile } from "node:child_process";
 import { linkSync, lstatSync, readdirSync, renameSync, statSync, unlinkSync, utimesSync } from "node:fs";
+import { readdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
+import { breather } from "../../base/breath.ts";
 import { errnoOf } from "../../base/errors.ts";
 import { removeTreeLater } from "../../base/remove-tree.ts";
 import { isMounted } from "../../kernel/mount.ts";
@@ -31,9 +33,12 @@ export async function fillIfEmpty(volume: string, from: string): Promise<void> {
   await removeTreeLater(copy);
   try {
     await run("cp", ["-aT", "--", from, copy]);
-    if (!isEmpty(volume)) return;
     const { atime, mtime } = statSync(copy);
-    for (const name of readdirSync(copy, "buffer")) {
+    const names = await readdir(copy, "buffer");
+    if (!isEmpty(volume)) return;
+    const breath = breather();
+    for (const name of names) {
+      await breath();
       const [source, target] = [copy, volume].map((dir) => Buffer.concat([Buffer.from(`${dir}/`), name]));
       if (source && target) move(source, target);
     }

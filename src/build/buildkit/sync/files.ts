@@ -42,13 +42,13 @@ export function sessionFiles(session: BuildSession, name: string, mirrors: Mirro
           mirror.finish();
         } catch (error) {
           await mirror.abandon();
-          place[Symbol.dispose]();
+          await place[Symbol.asyncDispose]();
           throw error;
         }
         return {
           dir: mirror.files,
           digestOf: (path) => mirror.digestOf(path),
-          [Symbol.asyncDispose]: async () => place[Symbol.dispose](),
+          [Symbol.asyncDispose]: async () => await place[Symbol.asyncDispose](),
         };
       });
     },

@@ -3,9 +3,10 @@
  * one session that want the same files share them.
  */
 import { createHash } from "node:crypto";
-import { mkdirSync, readdirSync, statSync } from "node:fs";
+import { mkdirSync, readdirSync, renameSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { removeTree } from "../../../base/remove-tree.ts";
+import { hexId } from "../../../base/id.ts";
+import { removeTreeLater } from "../../../base/remove-tree.ts";
 import type { FileTree } from "../../types.ts";
 
 /** As BuildKit's own: what nobody used for two days goes. */
@@ -48,7 +49,7 @@ export class Mirrors {
   }
 
   /** A directory that nobody else uses, with what was there under this name before. */
-  take(name: string): Disposable & { readonly dir: string } {
+  take(name: string): AsyncDisposable & { readonly dir: string } {
     const key = createHash("sha256").update(name).digest("hex").slice(0, 32);
     for (let place = 0; ; place++) {
       const id = place === 0 ? key : `${key}-${place}`;
@@ -58,20 +59,29 @@ export class Mirrors {
       mkdirSync(dir, { recursive: true, mode: 0o700 });
       return {
         dir,
-        [Symbol.dispose]: () => {
-          this.#busy.delete(id);
+        [Symbol.asyncDispose]: async () => {
           // The second of a kind was for two builds at once.
-          if (place > 0) removeTree(dir);
-          this.#collect();
+          if (place > 0) await this.#remove(id);
+          else this.#busy.delete(id);
+          await this.#collect();
         },
       };
     }
   }
 
-  #collect(): void {
+  async #collect(): Promise<void> {
     for (const id of readdirSync(this.#root)) {
-      const dir = join(this.#root, id);
-      if (!this.#busy.has(id) && statSync(dir).mtimeMs < this.#now() - KEPT_MS) removeTree(dir);
+      const used = statSync(join(this.#root, id), { throwIfNoEntry: false })?.mtimeMs;
+      if (!this.#busy.has(id) && used !== undefined && used < this.#now() - KEPT_MS) await this.#remove(id);
     }
+  }
+
+  /** Under another name first: half a mirror must never be taken for one. */
+  async #remove(id: string): Promise<void> {
+    const gone = `gone-${hexId()}`;
+    this.#busy.delete(id);
+    renameSync(join(this.#root, id), join(this.#root, gone));
+    this.#busy.add(gone);
+    await removeTreeLater(join(this.#root, gone)).finally(() => this.#busy.delete(gone));
   }
 }
