@@ -1,6 +1,6 @@
 /**
- * What is large, beside the real Docker Engine of this machine: ranges of ports, somebody's blocklist, a long log. How long it takes,
- * and how long others wait meanwhile: the daemon's thread also answers names and sends heartbeats. Root. `bin/node bench/large.ts`.
+ * What is large, beside the real Docker Engine of this machine: ranges of ports, somebody's blocklist, a long log, a busy disk.
+ * How long it takes, and how long others wait meanwhile. Root. `bin/node bench/large.ts`.
  */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -56,6 +56,17 @@ await both(
     await ask(host, "POST", "/containers/talker/wait");
     await lab.in(host.name, "sync");
   },
+);
+
+/** A gigabyte that somebody has written and the disk has not got yet. */
+const unwritten = ({ name, stateDir }: HostSpec) =>
+  lab.in(name, "sh", "-c", 'rm -f "$0"; sync; dd if=/dev/zero of="$0" bs=1M count=1000', join(stateDir, "unwritten"));
+await both("run --rm with a new volume beside 1 GB not yet flushed", (host) => run(host, "-v", "/etc"), unwritten);
+for (const { name } of hosts) await lab.ok(name, "create", "--name", "stopped", "alpine");
+await both(
+  "cp into a stopped container beside the same",
+  ({ name }) => lab.ok(name, "cp", "/etc/hostname", "stopped:/"),
+  unwritten,
 );
 
 const subnets = Array.from({ length: BLOCKED }, (_, n) => `${20 + (n >> 16)}.${(n >> 8) & 255}.${n & 255}.0/25`);

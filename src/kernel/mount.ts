@@ -1,5 +1,6 @@
 /** Mounts, by the system call itself. */
 import { closeSync, openSync, readFileSync } from "node:fs";
+import { open } from "node:fs/promises";
 import { errnoOf } from "../base/errors.ts";
 import * as libc from "./libc.ts";
 
@@ -77,6 +78,16 @@ export function unmount(target: string): void {
     const code = errnoOf(error);
     if (code !== "EINVAL" && code !== "ENOENT") throw error;
   }
+}
+
+/**
+ * The same for a directory whose file system ends with this mount, which is waited for on another thread: an overlay that can be
+ * written to first flushes the whole disk below it, whoever wrote there.
+ */
+export async function unmountAside(target: string): Promise<void> {
+  // The last who has it ends it.
+  await using _held = await open(target, "r").catch(() => undefined);
+  unmount(target);
 }
 
 /**

@@ -8,7 +8,7 @@ import { makeDirectory } from "../base/file.ts";
 import type { Logger } from "../base/log.ts";
 import { cgroupTrees, hasMixedControllers, liftPidsLimit, removeCgroups } from "../kernel/cgroup.ts";
 import { expectMove } from "../kernel/cgroup-moves.ts";
-import { mountWith, unmount, withRootOf } from "../kernel/mount.ts";
+import { mountWith, unmountAside, withRootOf } from "../kernel/mount.ts";
 import { OomLog } from "../kernel/oom.ts";
 import { AppArmor } from "./apparmor.ts";
 import { type CgroupDriver, type CgroupPlace, cgroupOf, cgroupPlace, scopeNamed, scopeOf } from "./cgroups.ts";
@@ -368,7 +368,7 @@ class ContainerdRuntime implements Runtime {
       try {
         return await fn(path);
       } finally {
-        unmount(path);
+        await unmountAside(path);
       }
     } finally {
       rmdirSync(path);

@@ -118,6 +118,6 @@ async function unpackInto(
 ): Promise<void> {
   composer.directory(dest, owner);
   const writable = { upper: layer.upper, work: posix.join(posix.dirname(layer.upper), "work") };
-  using mounted = mountLayers(job.host.paths.run, layer.lower, writable);
+  await using mounted = mountLayers(job.host.paths.run, layer.lower, writable);
   for (const archive of archives) await extract(mounted.path, dest, archive, chown && owner ? { owner } : {});
 }

@@ -3,19 +3,22 @@ import { existsSync, mkdirSync, readdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
-import { mountWith, unmount } from "../../kernel/mount.ts";
+import { mountWith, unmount, unmountAside } from "../../kernel/mount.ts";
 
 export interface Mounted extends Disposable {
   readonly path: string;
 }
 
-/** What is written goes to `writable.upper`; without it nothing can be. Both are on one file system. */
+/**
+ * What is written goes to `writable.upper`; without it nothing can be. Both are on one file system. One that can be
+ * written to is for `await using`.
+ */
 export function mountLayers(
   run: string,
   layers: readonly string[],
   writable?: { readonly upper: string; readonly work: string },
   path = join(run, "mounts", hexId().slice(0, 16)),
-): Mounted {
+): Mounted & AsyncDisposable {
   mkdirSync(path, { recursive: true, mode: 0o700 });
   const options = [`lowerdir=${(layers.length > 0 ? layers : [path]).join(":")}`];
   if (writable !== undefined) {
@@ -29,6 +32,10 @@ export function mountLayers(
     path,
     [Symbol.dispose]: () => {
       unmount(path);
+      rmdirSync(path);
+    },
+    [Symbol.asyncDispose]: async () => {
+      await unmountAside(path);
       rmdirSync(path);
     },
   };

@@ -47,7 +47,8 @@ export async function copyUp(ctx: EngineContext, container: Container): Promise<
   const { record } = container;
   const fresh = record.mounts.filter((mount) => mount.copyUp);
   if (fresh.length === 0) return;
-  await ctx.runtime.withRootfs(record.id, async (root) => {
+  // Read-only: the end of a mount that can be written to waits until the whole disk is flushed.
+  await ctx.runtime.withLayers(record.id, async (root) => {
     const sources = fresh.flatMap(({ name, target }) => {
       const path = resolveInRoot(root, target);
       return lstatSync(path, { throwIfNoEntry: false })?.isDirectory() ? [{ name, path }] : [];

@@ -32,7 +32,7 @@ const withFiles = (host: TestHost, files: Record<string, string>) => {
     mkdirSync(join(root, "data", name, ".."), { recursive: true });
     writeFileSync(join(root, "data", name), text);
   }
-  host.runtime.withRootfs = async (_id, fn) => await fn(root);
+  host.runtime.withLayers = async (_id, fn) => await fn(root);
 };
 
 test("a container takes with it what was made for its own unnamed mounts, and no volume that anybody named", async () => {
@@ -99,7 +99,7 @@ test("records of format 1, which tell of the volume and not of the mount: in dou
 test("a container that cannot be made takes no volume that others may use, and leaves in it what was there", async () => {
   await using host = await testHost();
   let other = "";
-  host.runtime.withRootfs = async () => {
+  host.runtime.withLayers = async () => {
     other = (await host.engine.containers.create(request({ host: { Binds: ["shared:/data:nocopy"] } }))).Id;
     throw new Error("no space left on device");
   };
@@ -120,11 +120,11 @@ test("a fresh volume gets the image's files whole or not at all, once, and never
   assert.deepEqual(readdirSync(join(path, "..")).sort(), ["_data", "volume.json"], "nothing is left beside it");
 
   const { path: busy } = await make(host, "busy");
-  const { withRootfs } = host.runtime;
-  host.runtime.withRootfs = async (id, fn) => {
+  const { withLayers } = host.runtime;
+  host.runtime.withLayers = async (id, fn) => {
     // A container that runs writes after it was found that the volume is empty.
     writeFileSync(join(busy, "conf"), "written");
-    return await withRootfs(id, fn);
+    return await withLayers(id, fn);
   };
   await host.engine.containers.create(request({ host: { Binds: ["busy:/data"] } }));
   assert.deepEqual([readdirSync(busy), read(busy, "conf")], [["conf"], "written"]);
@@ -160,7 +160,7 @@ test("a volume that shows a directory of the host gets the image's files if that
 test("a copy that nobody reads or sends any further holds up no start", async () => {
   await using host = await testHost();
   withFiles(host, { big: "x".repeat(3_000_000) });
-  host.runtime.withLayers = host.runtime.withRootfs;
+  host.runtime.withRootfs = host.runtime.withLayers;
   const { containers } = host.engine;
   const { Id: read } = await containers.create(request({ host: { Binds: ["vol:/data/vol"] } }));
   const { body } = await containers.archiveGet(read, "/data");
