@@ -28,6 +28,7 @@ const CTA_FILTER_REPLY_FLAGS = 2;
 const FILTER_IP_SRC = 1;
 const FILTER_IP_DST = 2;
 const FILTER_PROTO_NUM = 1 << 3;
+const FILTER_PROTO_DST_PORT = 1 << 5;
 const CTA_TUPLE_IP = 1;
 const CTA_TUPLE_PROTO = 2;
 const CTA_IP_V4_SRC = 1;
@@ -161,11 +162,11 @@ function deletion(family: number, entry: NetlinkAttributes): MessageBuilder {
   return builder;
 }
 
-/** A request for the entries with the filter's addresses and protocol only. */
+/** A request for the entries that the kernel can pick itself: by one address, protocol and port. */
 function filtered(family: number, filter: ConntrackFilter): MessageBuilder {
   const [src, dst] = filter.family === 4 ? [CTA_IP_V4_SRC, CTA_IP_V4_DST] : [CTA_IP_V6_SRC, CTA_IP_V6_DST];
   const builder = new MessageBuilder(header(family));
-  const tuple = (type: number, from?: string, to?: string, protocol?: number): number => {
+  const tuple = (type: number, from?: string, to?: string, protocol?: number, port?: number): number => {
     const addresses = (from === undefined ? 0 : FILTER_IP_SRC) | (to === undefined ? 0 : FILTER_IP_DST);
     if (!addresses && protocol === undefined) return 0;
     builder.nest(type, (inner) => {
@@ -174,11 +175,16 @@ function filtered(family: number, filter: ConntrackFilter): MessageBuilder {
         if (to !== undefined) ip.attr(dst, toBytes(to));
       });
       if (protocol === undefined) return;
-      inner.nest(CTA_TUPLE_PROTO, (proto) => proto.attr(CTA_PROTO_NUM, Buffer.of(protocol)));
+      inner.nest(CTA_TUPLE_PROTO, (proto) => {
+        proto.attr(CTA_PROTO_NUM, Buffer.of(protocol));
+        if (port !== undefined) proto.attr(CTA_PROTO_DST_PORT, Buffer.of(port >> 8, port & 0xff));
+      });
     });
-    return addresses | (protocol === undefined ? 0 : FILTER_PROTO_NUM);
+    if (protocol === undefined) return addresses;
+    return addresses | FILTER_PROTO_NUM | (port === undefined ? 0 : FILTER_PROTO_DST_PORT);
   };
-  const orig = tuple(CTA_TUPLE_ORIG, filter.origSrc, filter.origDst, filter.protocol);
+  const [onlyPort] = filter.origDstPorts?.size === 1 ? filter.origDstPorts : [];
+  const orig = tuple(CTA_TUPLE_ORIG, filter.origSrc, filter.origDst, filter.protocol, onlyPort);
   const sources = [filter.replySrc ?? []].flat();
   const reply = sources.length === 1 ? tuple(CTA_TUPLE_REPLY, sources[0]) : 0;
   if (orig || reply) {

@@ -77,4 +77,5 @@ test("the table is walked beside this thread, once for any number of ports, and 
   assert.deepEqual(new Set([80, ...taken.map(({ dstPort }) => dstPort)]), origDstPorts);
   assert.equal(conntrack.count(), CLIENTS + 400);
   assert.ok(turns > 2, `${turns} turns`);
+  assert.equal(await conntrack.flush({ family: 4, protocol: 17, origDstPorts: new Set([2999]) }), 1);
 });
