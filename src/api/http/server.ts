@@ -29,7 +29,8 @@ export interface HttpOptions {
   readonly tls?: ApiTlsFiles | undefined;
 }
 
-const MAX_URL = 64 * 1024;
+/** With the headers, as Go has it: a build brings its arguments there, and the credentials of all registries. */
+const MAX_URL = 1024 * 1024;
 /** How long a client may take to close a connection whose output has ended. */
 const LINGER_MS = 5_000;
 

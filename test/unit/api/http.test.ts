@@ -124,6 +124,13 @@ test("version prefix is optional and bounded with Docker's words", async () => {
   assert.match((await call("GET", "/v1.99/_ping")).body, /too new\. Maximum supported API version is 1\.51/);
 });
 
+test("a request's line and headers may be as long as Docker takes them", async () => {
+  const asking = (bytes: number) =>
+    `GET /_ping?x=${"x".repeat(bytes)} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`;
+  assert.match(await raw(asking(1_000_000)), /^HTTP\/1.1 200/);
+  assert.match(await raw(asking(1 << 20)), /^HTTP\/1.1 400/);
+});
+
 test("names may contain slashes and escapes", async () => {
   assert.equal(
     JSON.parse((await call("GET", "/v1.41/images/localhost:5000/a/b%3Ac/json")).body).name,
