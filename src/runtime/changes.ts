@@ -51,7 +51,7 @@ async function walk(
   hidden = false,
 ): Promise<void> {
   const dir = ["", ...at].join("/");
-  const { kept, gone, opaque } = sortEntries(upper, lower, at, await entries(`${upper}${dir}`), hidden);
+  const { kept, gone, opaque } = await sortEntries(upper, lower, at, await entries(`${upper}${dir}`), hidden);
   const breath = breather();
   for (const entry of kept) {
     await breath();
@@ -66,7 +66,10 @@ async function walk(
     }
     if (entry.isDirectory()) await walk(upper, below?.isDirectory() ? lower : [], parts, found, opaque);
   }
-  for (const name of gone) if (lookup(lower, [...at, name]) !== undefined) found.set(`${dir}/${name}`, "deleted");
+  for (const name of gone) {
+    await breath();
+    if (lookup(lower, [...at, name]) !== undefined) found.set(`${dir}/${name}`, "deleted");
+  }
 }
 
 /** A directory's time changes with its entries, which tell for themselves. */

@@ -3,6 +3,7 @@
  * the overlay's layers, and a file is that of the topmost layer that has it or has whited it out.
  */
 import { type Dirent, lstatSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { breather } from "../base/breath.ts";
 import { errnoOf } from "../base/errors.ts";
 import { extendedAttribute } from "./libc.ts";
 
@@ -84,18 +85,26 @@ export function lookup(layers: readonly string[], parts: readonly string[]): str
  * The entries of a directory of the uppermost layer, as overlay means them. `kept`: what lies there. `gone`: names that hide
  * whatever the lower layers have under them. `hidden`: a directory above it is opaque.
  */
-export function sortEntries(
+export async function sortEntries(
   upper: string,
   lower: readonly string[],
   at: readonly string[],
   entries: readonly Dirent[],
   hidden: boolean,
-): { kept: Dirent[]; gone: string[]; opaque: boolean } {
+): Promise<{ kept: Dirent[]; gone: string[]; opaque: boolean }> {
   const dir = [upper, ...at].join("/");
   const opaque = hidden || (at.length > 0 && isOpaque(dir));
-  const kept = entries.filter((entry) => !isWhiteout(entry, dir));
-  const gone = new Set([...(opaque ? namesBelow(lower, at) : []), ...entries.map(({ name }) => name)]);
-  for (const { name } of kept) gone.delete(name);
+  const breath = breather();
+  const kept: Dirent[] = [];
+  const gone = new Set(opaque ? namesBelow(lower, at) : []);
+  for (const entry of entries) {
+    await breath();
+    if (isWhiteout(entry, dir)) gone.add(entry.name);
+    else {
+      kept.push(entry);
+      gone.delete(entry.name);
+    }
+  }
   return { kept, gone: [...gone], opaque };
 }
 

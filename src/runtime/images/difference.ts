@@ -5,6 +5,7 @@
  */
 import { readdirSync } from "node:fs";
 import { readdir } from "node:fs/promises";
+import { breather } from "../../base/breath.ts";
 import { readFileIfAny } from "../../base/file.ts";
 import { hexId } from "../../base/id.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
@@ -62,11 +63,12 @@ function compared(
 async function listed({ upper, lower }: Directories): Promise<LayerListing | undefined> {
   const written: string[] = [];
   const deleted: string[] = [];
+  const breath = breather();
   const todo = [{ at: [] as string[], hidden: false }];
   for (let next = todo.pop(); next; next = todo.pop()) {
     const { at, hidden } = next;
     const entries = await readdir([upper, ...at].join("/"), { withFileTypes: true });
-    const { kept, gone, opaque } = sortEntries(upper, lower, at, entries, hidden);
+    const { kept, gone, opaque } = await sortEntries(upper, lower, at, entries, hidden);
     if (![...kept.map(({ name }) => name), ...gone].every(isText)) return undefined;
     for (const entry of kept) {
       // No archive has sockets.
@@ -74,7 +76,10 @@ async function listed({ upper, lower }: Directories): Promise<LayerListing | und
       else written.push([...at, entry.name].join("/"));
       if (entry.isDirectory()) todo.push({ at: [...at, entry.name], hidden: opaque });
     }
-    for (const name of gone) if (lookup(lower, [...at, name]) !== undefined) deleted.push([...at, name].join("/"));
+    for (const name of gone) {
+      await breath();
+      if (lookup(lower, [...at, name]) !== undefined) deleted.push([...at, name].join("/"));
+    }
   }
   return { written: written.sort(), deleted: deleted.sort() };
 }

@@ -7,6 +7,7 @@ import { once } from "node:events";
 import { basename, dirname, join } from "node:path";
 import { buffer, text } from "node:stream/consumers";
 import { pack } from "tar-stream";
+import { breather } from "../../base/breath.ts";
 
 /** Paths from the layer's root. */
 export interface LayerListing {
@@ -19,6 +20,8 @@ export interface LayerListing {
 const END = 1024;
 /** Blocks that tar writes at a time; it fills the last piece with zeroes. */
 const BLOCKS = 64;
+/** Marks of deleted files in one part. */
+const MARKS = 256;
 /** Of tar: a file changed while it was read, as those of a container do that was not paused. */
 const CHANGED = 1;
 
@@ -36,15 +39,22 @@ export async function* layerTar(dir: string, { written, deleted }: LayerListing)
   const { first, rest = [] } = Object.groupBy(written, (path) => (parents.has(path) ? "first" : "rest"));
   // Archives without their ends are one: the marks of what was deleted come after their directories, and before all else.
   if (first) yield (await buffer(archived(dir, first, 1))).subarray(0, -END);
-  if (deleted.length > 0) yield (await whiteouts(deleted)).subarray(0, -END);
+  yield* whiteouts(deleted);
   yield* archived(dir, rest, BLOCKS);
 }
 
-function whiteouts(paths: readonly string[]): Promise<Buffer> {
-  const tar = pack();
-  for (const path of paths) tar.entry({ name: join(dirname(path), `.wh.${basename(path)}`), mtime: new Date(0) }, "");
-  tar.finalize();
-  return buffer(tar);
+/** In parts: what waits in a `pack` is moved up for each entry that leaves it. */
+async function* whiteouts(paths: readonly string[]): AsyncGenerator<Uint8Array> {
+  const breath = breather();
+  for (let at = 0; at < paths.length; at += MARKS) {
+    await breath();
+    const tar = pack();
+    for (const path of paths.slice(at, at + MARKS)) {
+      tar.entry({ name: join(dirname(path), `.wh.${basename(path)}`), mtime: new Date(0) }, "");
+    }
+    tar.finalize();
+    yield (await buffer(tar)).subarray(0, -END);
+  }
 }
 
 async function* archived(dir: string, paths: readonly string[], blocks: number): AsyncGenerator<Uint8Array> {

@@ -93,6 +93,15 @@ test("the same files give the same archive; one that cannot be read gives none",
   await assert.rejects(buffer(layerTar(lower, { written: ["none"], deleted: [] })), /cannot archive the layer: .*none/);
 });
 
+test("many deleted files are all marked in one archive", async () => {
+  const deleted = Array.from({ length: 1000 }, (_, n) => `gone${n}`);
+  const input = await buffer(layerTar(lower, { written: ["top"], deleted }));
+  assert.deepEqual(execFileSync("tar", ["-t"], { input, encoding: "utf8" }).trim().split("\n"), [
+    ...deleted.map((name) => `.wh.${name}`),
+    "top",
+  ]);
+});
+
 test("a directory that was made anew hides what was in it, at any depth", async () => {
   const { upper } = written("rm -r a; mkdir -p a/b");
   assert.equal(lookup([upper, lower], ["a", "b", "c"]), undefined);
