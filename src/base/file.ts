@@ -64,13 +64,14 @@ export function syncDirectory(dir: string): void {
 }
 
 /** Bytes of a file that takes the kernel longer to free than a turn: a gigabyte takes a second. */
-export const LARGE_FILE = 16 * 1024 * 1024;
+const LARGE_FILE = 16 * 1024 * 1024;
 
-/** Closes a file that may have been removed meanwhile. Its last user frees it: a large one on another thread. */
-export function closeLast(fd: number): void {
+/** Closes a file that may have been removed. Its last user frees it: a large one on another thread, which need not be waited for. */
+export function closeLast(fd: number): Promise<void> | undefined {
   const { nlink, size } = fstatSync(fd);
-  if (nlink === 0 && size > LARGE_FILE) close(fd, () => {});
-  else closeSync(fd);
+  if (nlink === 0 && size > LARGE_FILE) return new Promise((resolve) => close(fd, () => resolve()));
+  closeSync(fd);
+  return undefined;
 }
 
 /** The file's text, or undefined when it is not there. */

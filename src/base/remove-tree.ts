@@ -16,11 +16,11 @@ import {
   rmdirSync,
   unlinkSync,
 } from "node:fs";
-import { readdir, unlink } from "node:fs/promises";
+import { readdir } from "node:fs/promises";
 import { resolve } from "node:path";
 import { breather } from "./breath.ts";
 import { errnoOf, messageOf, SkeinError } from "./errors.ts";
-import { closeLast, LARGE_FILE } from "./file.ts";
+import { closeLast } from "./file.ts";
 
 /** Opens no more than the name: neither rights to read nor a living file server are needed. Node has no name for it. */
 const O_PATH = 0o10000000;
@@ -46,15 +46,22 @@ export function removeTree(path: string | Buffer): void {
   }
 }
 
-/** The name goes at once. A large file is held meanwhile and freed on another thread. */
-function unlinkNow(path: PathLike): void {
-  const held = sizeOf(path) > LARGE_FILE ? openSync(path, O_PATH | constants.O_NOFOLLOW) : undefined;
+/**
+ * Takes a file's name and gives the file, which is freed when that is closed. Its size is asked only then: what has the name may
+ * be a mount, whose server may be silent.
+ */
+function unlinkHeld(path: PathLike): number {
+  const held = openSync(path, O_PATH | constants.O_NOFOLLOW);
   try {
     unlinkSync(path);
-  } finally {
-    if (held !== undefined) closeLast(held);
+  } catch (error) {
+    closeSync(held);
+    throw error;
   }
+  return held;
 }
+
+const unlinkNow = (path: PathLike): void => void closeLast(unlinkHeld(path));
 
 /**
  * The same for trees of any size: others get their turn every few milliseconds, and what is large is listed and freed on another
@@ -69,19 +76,15 @@ export async function removeTreeLater(path: string): Promise<void> {
     try {
       const job = step.value;
       if ("list" in job) {
-        job.take(
-          sizeOf(job.list) > LARGE_DIRECTORY ? await readdir(job.list, "latin1") : readdirSync(job.list, "latin1"),
-        );
-      } else if (sizeOf(job.unlink) > LARGE_FILE) await unlink(job.unlink);
-      else unlinkSync(job.unlink);
+        const isLarge = lstatSync(job.list).size > LARGE_DIRECTORY;
+        job.take(isLarge ? await readdir(job.list, "latin1") : readdirSync(job.list, "latin1"));
+      } else await closeLast(unlinkHeld(job.unlink));
     } catch (error) {
       failure = error;
     }
     step = walk.next(failure);
   }
 }
-
-const sizeOf = (path: PathLike): number => lstatSync(path, { throwIfNoEntry: false })?.size ?? 0;
 
 /** What takes its time. Names are bytes, since a container may use any: here strings with one character for each. */
 type Job = { readonly unlink: PathLike } | { readonly list: PathLike; readonly take: (names: string[]) => void };

@@ -101,9 +101,9 @@ export class Propagation {
     await core.settle(datapath.affected(network), "tables");
     // It went meanwhile, and is forgotten.
     if (!core.networks.has(networkId)) return;
+    const early = network.spec.ingress && datapath.forgetEarly();
     this.#serving.set(networkId, new Set(serving.map(({ endpointId }) => endpointId)));
     applied(networkId);
-    await datapath.forgetDead(network);
-    if (network.spec.ingress) await datapath.forgetEarly();
+    await Promise.all([early, datapath.forgetDead(network)]);
   }
 }

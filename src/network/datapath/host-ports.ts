@@ -73,6 +73,7 @@ export class HostPorts {
   /** Takes the ports of a container, all or none. */
   take(owner: string, bindings: readonly PortBinding[], how: Publishing): PublishedPort[] {
     const taken: Held[] = [];
+    const told = this.#told.size;
     const ipv6 = bindings.some(({ hostIp }) => !hostIp) && hasIpv6();
     try {
       const wishes = bindings.map((binding) => ({ binding, ...this.#addressesOf(owner, binding, how, ipv6) }));
@@ -90,7 +91,7 @@ export class HostPorts {
         return [...open, ...held.map(({ port }) => port)];
       });
     } catch (error) {
-      this.#give(taken, bindings.length > 1);
+      this.#give(taken, this.#told.size !== told);
       throw error;
     }
   }

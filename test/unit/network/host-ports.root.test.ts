@@ -74,6 +74,9 @@ test("a range of which one port is in use leaves nothing: no socket, and no entr
     using _other = bindHostPort("udp", "0.0.0.0", busy, ns);
     assert.throws(() => ns.run(() => ports.take("a", range, how)), /address already in use/);
     assert.deepEqual([...told], []);
+    const alone = range.filter(({ hostPort }) => hostPort === busy);
+    assert.throws(() => ns.run(() => ports.take("a", alone, how)), /address already in use/);
+    assert.deepEqual([...told], []);
   }
   ns.run(() => ports.take("b", range, how));
   assert.throws(() => ns.run(() => ports.take("c", range.slice(50), how)), /20050 failed: port is already allocated/);
