@@ -111,6 +111,8 @@ export class Sandboxes {
         if (unpublished) {
           await core.settle(["host"], "tables");
           await forgetTranslated(core, id, endpoints);
+          // All who waited for the same change of the tables go on at once.
+          await this.#turn();
         }
       } finally {
         for (const endpoint of endpoints) this.#endpoints.release(endpoint);
