@@ -2,7 +2,7 @@
  * The connection table (ctnetlink). Changing a map of backends does not move live connections: they follow
  * their entry here until it is deleted.
  */
-import { Slots } from "../base/async.ts";
+import { Mutex } from "../base/async.ts";
 import { breather } from "../base/breath.ts";
 import { KernelError } from "./error.ts";
 import { fromBytes, toBytes } from "./inet.ts";
@@ -51,7 +51,7 @@ const BATCH = 100;
  * A listing walks the table of the whole machine, all namespaces' connections: ten milliseconds where it is empty. One at a time,
  * so that the pool has threads for files.
  */
-const walks = new Slots(() => 1);
+const walks = new Mutex();
 
 /** struct nfgenmsg */
 const header = (family: number) => Buffer.from([family, 0, 0, 0]);

@@ -1,5 +1,6 @@
 /** Where the threads of a process are, as the kernel sees it: all that one can tell of a process that answers nothing. */
 import { readdirSync, readFileSync } from "node:fs";
+import { childrenOf } from "../../src/base/process.ts";
 
 function read(path: string): string {
   try {
@@ -10,13 +11,8 @@ function read(path: string): string {
 }
 
 /** The child of this process that has that argument. */
-export function childWith(argument: string): number | undefined {
-  const isIt = (pid: string) =>
-    read(`/proc/${pid}/status`).includes(`\nPPid:\t${process.pid}\n`) &&
-    read(`/proc/${pid}/cmdline`).split("\0").includes(argument);
-  const found = readdirSync("/proc").find((pid) => /^\d+$/.test(pid) && isIt(pid));
-  return found === undefined ? undefined : Number(found);
-}
+export const childWith = (argument: string): number | undefined =>
+  childrenOf(process.pid).find((pid) => read(`/proc/${pid}/cmdline`).split("\0").includes(argument));
 
 /** A line for each kind of thread, the main one first: name, state, number of the system call, and where it waits. */
 export function threadsOf(pid: number): string[] {
