@@ -3,6 +3,7 @@
  *
  * As many files run side by side as the processors have room for (support/lanes.ts). Those that hold the machine to a time come
  * first, one after another, and beside them only files that mostly wait; then what takes longest, so that the end is short.
+ * The unit tests of a folder share a process (support/batches.ts).
  * No test and no file takes longer than its bound (support/bounds.ts); what hangs is named. What an interrupted run made is
  * taken down, by itself or, where it was killed, by the next.
  * `test/run.ts PATTERN…` runs the files whose path contains one.
@@ -15,6 +16,7 @@ import { removeOrphans } from "../src/lab/orphans.ts";
 import { ownLabs } from "../src/lab/owner.ts";
 import { run as execute } from "../src/lab/process.ts";
 import { imageCache } from "../src/lab/tour.ts";
+import { type Batch, batchesOf, needsMachine } from "./support/batches.ts";
 import { begins, boundsOf } from "./support/bounds.ts";
 import { inLanes } from "./support/lanes.ts";
 import { scratchInMemory } from "./support/scratch.ts";
@@ -59,10 +61,14 @@ const LONGEST = [
   "test/unit/gossip/convergence.",
   "test/unit/runtime/images.",
   "test/e2e/",
+  "test/unit/runtime/output.",
   "test/interop/",
   "test/swarm/",
   "test/unit/swarm/manager.",
 ];
+
+/** Unit tests that change their process, or measure it. */
+const APART = ["test/unit/engine/follow.", "test/unit/runtime/proxy."];
 
 interface Result {
   passed: number;
@@ -102,18 +108,22 @@ async function check(name: string, command: string, ...args: string[]): Promise<
 const stop = new AbortController();
 const owned = new URL("support/owned.ts", import.meta.url).href;
 
-async function tests(path: string, print: (text: string) => void): Promise<Result> {
+const together = "test/support/together.ts";
+
+async function tests({ name: batch, files }: Batch, print: (text: string) => void): Promise<Result> {
   const result: Result = { passed: 0, skipped: 0, failures: [] };
-  const { testS, fileS } = boundsOf(path);
+  const [path, argv] = files.length > 1 ? [together, [...files]] : [batch, []];
+  const { testS, fileS } = boundsOf(batch);
   const tooLong = new AbortController();
   let threads: string[] = [];
   using _bound = setTimeout(() => {
-    const pid = childWith(path);
+    const pid = childWith(files[0] ?? path);
     if (pid !== undefined) threads = threadsOf(pid);
     tooLong.abort();
   }, fileS * 1000);
   const stream = run({
     files: [path],
+    argv,
     execArgv: ["--disable-warning=ExperimentalWarning", `--import=${owned}`, `--test-timeout=${testS * 1000}`],
     signal: AbortSignal.any([stop.signal, tooLong.signal]),
   });
@@ -132,10 +142,11 @@ async function tests(path: string, print: (text: string) => void): Promise<Resul
       // A test made of subtests is counted by them, unless it failed on its own.
       const ofSubtests = nesting < (lastNesting.get(file ?? "") ?? 0);
       lastNesting.set(file ?? "", nesting);
-      if (details.type === "suite" || (isFile && event.type === "test:pass")) continue;
-      if (ofSubtests && (event.type === "test:pass" || event.data.details.error.failureType === "subtestsFailed"))
+      if (isFile && event.type === "test:pass") continue;
+      const isGroup = ofSubtests || details.type === "suite";
+      if (isGroup && (event.type === "test:pass" || event.data.details.error.failureType === "subtestsFailed"))
         continue;
-      const where = `${relative(root, file ?? "")}: ${name}`;
+      const where = `${file?.endsWith(together) ? batch : relative(root, file ?? "")}: ${name}`;
       if (skip !== undefined && skip !== false) {
         result.skipped++;
         print(`skip ${where} (${typeof skip === "string" ? skip : "skipped"})`);
@@ -176,7 +187,7 @@ async function makeImages(files: number): Promise<void> {
 async function inOnePiece(file: string): Promise<Result> {
   const lines: string[] = [];
   const began = performance.now();
-  const result = await tests(file, (text) => lines.push(text));
+  const result = await tests({ name: file, files: [file] }, (text) => lines.push(text));
   // A file that had to be ended could not clean up.
   if (result.failures.length > 0) await removeOrphans();
   const seconds = Math.round((performance.now() - began) / 1000);
@@ -188,20 +199,21 @@ async function inOnePiece(file: string): Promise<Result> {
 const isOneOf = (prefixes: string[]) => (file: string) => prefixes.some((prefix) => file.startsWith(prefix));
 
 /** Those of the first prefix first, and last those of none. */
-function inOrder(prefixes: string[], files: string[]): string[] {
-  const rank = (file: string) => {
-    const index = prefixes.findIndex((prefix) => file.startsWith(prefix));
+function inOrder(prefixes: string[], batches: Batch[]): Batch[] {
+  const rank = ({ name }: Batch) => {
+    const index = prefixes.findIndex((prefix) => name.startsWith(prefix));
     return index < 0 ? prefixes.length : index;
   };
-  return files.toSorted((a, b) => rank(a) - rank(b));
+  return batches.toSorted((a, b) => rank(a) - rank(b));
 }
 
 /** Files that drive daemons, peers and labs in real time, and failed. */
 const failed: { file: string; first: Result }[] = [];
 
-async function runFile(file: string): Promise<void> {
+async function runBatch(batch: Batch): Promise<void> {
+  const file = batch.name;
   if (!needsMachine(file)) {
-    add(await tests(file, (text) => console.log(text)));
+    add(await tests(batch, (text) => console.log(text)));
     return;
   }
   const result = await inOnePiece(file);
@@ -213,23 +225,24 @@ async function runFile(file: string): Promise<void> {
 function turns(files: string[]): () => (() => Promise<void>) | undefined {
   const isAlone = isOneOf(ALONE);
   const waits = isOneOf(WAITING);
-  const left = inOrder([...ALONE, ...LONGEST], files);
+  const isApart = isOneOf([...APART, ...WAITING, ...LONGEST]);
+  const left = inOrder([...ALONE, ...LONGEST], batchesOf(files, isApart));
   const running = new Set<string>();
   const choose = () => {
     if (stop.signal.aborted) return undefined;
     // Short ones, or `ALONE` would have to wait for them.
-    if (!hasImages) return left.findLast((file) => file.startsWith("test/unit/"));
+    if (!hasImages) return left.findLast(({ name }) => name.startsWith("test/unit/"));
     const works = [...running].filter((file) => !waits(file));
-    const alone = left.find(isAlone);
-    if (works.some(isAlone) || (alone && works.length > 0)) return left.find(waits);
+    const alone = left.find(({ name }) => isAlone(name));
+    if (works.some(isAlone) || (alone && works.length > 0)) return left.find(({ name }) => waits(name));
     return alone ?? left[0];
   };
   return () => {
-    const file = choose();
-    if (file === undefined) return undefined;
-    left.splice(left.indexOf(file), 1);
-    running.add(file);
-    return () => runFile(file).finally(() => running.delete(file));
+    const batch = choose();
+    if (batch === undefined) return undefined;
+    left.splice(left.indexOf(batch), 1);
+    running.add(batch.name);
+    return () => runBatch(batch).finally(() => running.delete(batch.name));
   };
 }
 
@@ -249,7 +262,6 @@ async function runAgain(): Promise<void> {
 
 const wanted = (file: string) => patterns.length === 0 || patterns.some((pattern) => file.includes(pattern));
 const all = globSync("test/**/*.test.ts").sort().filter(wanted);
-const needsMachine = (file: string) => file.endsWith(".root.test.ts") || !file.startsWith("test/unit/");
 const started = performance.now();
 
 let interrupted: number | undefined;
