@@ -2,6 +2,8 @@
  * What is large, beside the real Docker Engine of this machine: ranges of ports, somebody's blocklist, a long log, a busy disk.
  * How long it takes, and how long others wait meanwhile. Root. `bin/node bench/large.ts`.
  */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { HostSpec } from "../src/lab/spec.ts";
@@ -68,6 +70,23 @@ await both(
   ({ name }) => lab.ok(name, "cp", "/etc/hostname", "stopped:/"),
   unwritten,
 );
+
+for (const { name, stateDir } of hosts) await lab.in(name, "rm", join(stateDir, "unwritten"));
+const busy = join(lab.host("skein").stateDir, "busy");
+const write = 'until [ -e "$0.end" ]; do dd if=/dev/zero of="$0" bs=1M count=1000 conv=fsync; done; rm "$0"';
+const writer = spawn("sh", ["-c", write, busy], { stdio: "ignore" });
+try {
+  await both("a volume, a network and a container made and removed beside a writer at full speed", async (host) => {
+    for (const kind of ["volumes", "networks"]) await ask(host, "POST", `/${kind}/create`, { Name: "busy" });
+    const HostConfig = { NetworkMode: "busy", Binds: ["busy:/data"] };
+    await ask(host, "POST", "/containers/create?name=busy", { Image: "alpine", Cmd: ["true"], HostConfig });
+    for (const step of ["start", "wait"]) await ask(host, "POST", `/containers/busy/${step}`);
+    for (const kind of ["containers", "networks", "volumes"]) await ask(host, "DELETE", `/${kind}/busy`);
+  });
+} finally {
+  writeFileSync(`${busy}.end`, "");
+  await once(writer, "exit");
+}
 
 const subnets = Array.from({ length: BLOCKED }, (_, n) => `${20 + (n >> 16)}.${(n >> 8) & 255}.${n & 255}.0/25`);
 for (const { name, stateDir } of hosts) {

@@ -5,7 +5,6 @@
 import { mkdirSync } from "node:fs";
 import { hostname } from "node:os";
 import { join } from "node:path";
-import { KeyedMutex } from "../base/async.ts";
 import { type Clock, systemClock } from "../base/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import { makeDirectory } from "../base/file.ts";
@@ -16,6 +15,7 @@ import { noRules, type RegistryRules } from "../runtime/registry/rules.ts";
 import type { Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import { createContainers } from "./containers/containers.ts";
+import { ContainerLocks } from "./containers/locks.ts";
 import { followDns } from "./containers/networking.ts";
 import { powerOff } from "./containers/power-off.ts";
 import { ContainerRegistry, volumeUsers } from "./containers/registry.ts";
@@ -81,6 +81,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   let swarm: { node: SwarmNode; networks: SwarmNetworkSource } | undefined;
   const leftovers = new Leftovers(clock, log);
   const forwarding = new Forwarding(join(options.root, "unsent-logs"), clock, log, leftovers);
+  const registry = new ContainerRegistry(paths.containers, log, leftovers, forwarding);
   const ctx: EngineContext = {
     runtime,
     network,
@@ -91,11 +92,11 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     hostname: options.hostname ?? hostname(),
     defaults: options.defaults ?? containerDefaults,
     tally: new Tally(),
-    registry: new ContainerRegistry(paths.containers, log, leftovers, forwarding),
+    registry,
     leftovers,
     volumes: new VolumeStore(paths.volumes, clock, log, (name) => volumeUsers(ctx, name)),
     networks: new NetworkDirectory(network, () => swarm?.networks),
-    locks: new KeyedMutex(),
+    locks: new ContainerLocks(registry),
     ending: new AbortController(),
     swarm: () => swarm,
   };
@@ -149,6 +150,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
         container.health?.stop();
         container.run?.intake.handOver();
       }
+      await registry.allWritten();
       await history[Symbol.asyncDispose]();
       forwarding[Symbol.dispose]();
     },

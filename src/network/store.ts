@@ -6,6 +6,7 @@
 import { mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import * as z from "zod";
+import { DurableFiles } from "../base/durable.ts";
 import { readFileIfAny, writeFileAtomic } from "../base/file.ts";
 import { parseDocument } from "../base/format.ts";
 import type { Logger } from "../base/log.ts";
@@ -156,6 +157,7 @@ export class NetworkStore {
   readonly #cluster: string;
   readonly #wireguard: string;
   readonly #log: Logger;
+  readonly #files = new DurableFiles();
   readonly #unread = new Map<string, Unread>();
 
   constructor(dir: string, log: Logger) {
@@ -170,12 +172,14 @@ export class NetworkStore {
     mkdirSync(this.#records, { recursive: true, mode: 0o700 });
   }
 
-  saveNetwork(state: NetworkState): void {
-    writeFileAtomic(join(this.#networks, fileOf(state.spec.id)), JSON.stringify(state));
+  saveNetwork(state: NetworkState): Promise<void> {
+    return this.#files.write(join(this.#networks, fileOf(state.spec.id)), JSON.stringify(state));
   }
 
   deleteNetwork(id: string): void {
-    rmSync(join(this.#networks, fileOf(id)), { force: true });
+    const path = join(this.#networks, fileOf(id));
+    this.#files.giveUp(path);
+    rmSync(path, { force: true });
   }
 
   /** A sandbox does not outlive the machine's run, so its file need not either: no wait for the disk. */

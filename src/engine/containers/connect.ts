@@ -73,7 +73,7 @@ export async function connect(
       if (!record.task) await ctx.network.setActivity(record.id, "active");
     }
     record.networks[key] = wanted;
-    ctx.registry.save(container);
+    await ctx.registry.save(container);
   });
 }
 
@@ -110,7 +110,7 @@ export async function disconnect(ctx: EngineContext, container: Container, netwo
     // The record first: an endpoint that it does not know is taken away at the next start (`mend.ts`).
     const before = record.networks;
     record.networks = Object.fromEntries(Object.entries(before).filter(([name]) => name !== key));
-    ctx.registry.save(container);
+    await ctx.registry.save(container);
     try {
       if (container.up) await disconnectUse(ctx, container, known);
     } catch (error) {

@@ -36,13 +36,14 @@ export function createContainers(ctx: EngineContext): Containers {
     rename: async (ref, name) => rename(ctx, get(ref), name),
     async remove(ref, options) {
       if (options.link) {
-        removeLink(ctx, ref);
+        await removeLink(ctx, ref);
         return;
       }
       await remove(ctx, get(ref), options);
     },
     wait(ref, condition, signal) {
-      const end = waitFor(get(ref), condition, signal);
+      const container = get(ref);
+      const end = waitFor(container, condition, signal).finally(() => ctx.registry.written(container.id));
       return { exit: end.then(({ exitCode }) => ({ StatusCode: exitCode })) };
     },
     update: async (ref, change) => update(ctx, get(ref), change),
@@ -72,7 +73,13 @@ export function createContainers(ctx: EngineContext): Containers {
     },
 
     resolve: (ref) => get(ref).id,
-    inspect: async (ref, options = {}) => inspectContainer(ctx, get(ref), options.size ?? false),
+    async inspect(ref, options = {}) {
+      const container = get(ref);
+      const document = await inspectContainer(ctx, container, options.size ?? false);
+      // What is told is so after a crash, too.
+      await ctx.registry.written(container.id);
+      return document;
+    },
     list: (options) => listContainers(ctx, options),
     written: (options) => writeContainers(ctx, options),
     state: (ref) => get(ref).status(),

@@ -165,7 +165,7 @@ async function build(
   undo.defer(() => {
     // For those who wait to start it.
     record.state.status = "dead";
-    ctx.registry.drop(container);
+    return ctx.registry.drop(container);
   });
   undo.defer(() =>
     ctx.runtime.remove(id).catch((error) =>
@@ -176,9 +176,10 @@ async function build(
     ),
   );
   await ctx.runtime.create(rootfsSpec(record));
+  for (const { type, name } of mounts) if (type === "volume") await ctx.volumes.whole(name);
   await copyUp(ctx, container);
   // Last: what has no record when a daemon was killed was promised to nobody, and is swept.
-  ctx.registry.save(container);
+  await ctx.registry.save(container);
   return { container, warnings: [...platformWarning(request, image), ...warnings] };
 }
 

@@ -148,7 +148,7 @@ export function linked(ctx: EngineContext, name: string): Container | undefined 
 }
 
 /** `docker rm --link other/alias`. */
-export function removeLink(ctx: EngineContext, name: string): void {
+export async function removeLink(ctx: EngineContext, name: string): Promise<void> {
   const [, parent = "", alias = ""] = /^\/?([^/]+)\/([^/]+)$/.exec(name) ?? [];
   const container = parent ? ctx.registry.get(parent) : undefined;
   const host = container?.record.hostConfig;
@@ -157,5 +157,5 @@ export function removeLink(ctx: EngineContext, name: string): void {
     throw notFound(`Could not get parent name ${name}: no such link`);
   }
   host.Links = kept;
-  ctx.registry.save(container);
+  await ctx.registry.save(container);
 }

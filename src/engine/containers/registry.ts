@@ -6,8 +6,9 @@
  */
 import { existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { DurableFiles, flushDirectory } from "../../base/durable.ts";
 import { conflict, invalid, notFound } from "../../base/errors.ts";
-import { readFileIfAny, syncDirectory, writeFileAtomic, writeFileWhole } from "../../base/file.ts";
+import { readFileIfAny, writeFileWhole } from "../../base/file.ts";
 import { parseDocument } from "../../base/format.ts";
 import type { Logger } from "../../base/log.ts";
 import { type Rest, restOf, withRest } from "../../base/rest.ts";
@@ -28,6 +29,7 @@ export class ContainerRegistry {
   readonly #log: Logger;
   readonly #leftovers: Leftovers;
   readonly #forwarding: Forwarding;
+  readonly #files = new DurableFiles();
   readonly #byId = new Map<string, Container>();
   /** Names in use, also those of containers that are being made. */
   readonly #names = new Map<string, string>();
@@ -148,44 +150,55 @@ export class ContainerRegistry {
   }
 
   /** A power cut ends --rm containers and tasks for good: their records need not outlive it. */
-  save(container: Container): void {
+  async save(container: Container): Promise<void> {
     const { id, record } = container;
     const path = join(this.dir(id), FILE);
     const text = JSON.stringify(withRest(record, this.#rests.get(id)));
     if (isBriefly(record)) writeFileWhole(path, text, BRIEF_MODE);
-    else writeFileAtomic(path, text);
+    else await this.#files.write(path, text);
+  }
+
+  /** Resolves when what was saved or noted of a container is on the disk, or has failed to get there. */
+  written(id: string): Promise<void> {
+    return this.#files.written(join(this.dir(id), FILE));
+  }
+
+  allWritten(): Promise<void> {
+    return this.#files.allWritten();
   }
 
   /**
    * The same of what has happened already and cannot be undone: a full disk keeps no container from ending. The next save
-   * writes it.
+   * writes it. Nobody is answered before it is `written` (`locks.ts`).
    */
   note(container: Container): void {
-    try {
-      this.save(container);
-    } catch (error) {
+    this.save(container).catch((error) =>
       this.#log.warn("a container's state could not be written: its next change writes it", {
         container: container.id,
         error,
-      });
-    }
+      }),
+    );
   }
 
-  /** Forgets the container and its files. That of one being removed stays until `finish`: its layer goes behind it. */
-  drop(container: Container): void {
+  /**
+   * Forgets the container at once, and then its files. The directory of one being removed stays until `finish`: its layer goes
+   * behind it.
+   */
+  async drop(container: Container): Promise<void> {
     const { id, name, record, log } = container;
     if (log.forwarder) this.#forwarding.release(record.hostConfig.LogConfig.Type, log.path, log.forwarder);
     this.#byId.delete(id);
     this.#rests.delete(id);
     this.release(name, id);
     const dir = this.dir(id);
+    this.#files.giveUp(join(dir, FILE));
     if (record.state.status !== "removing") {
       this.#leftovers.remove(dir);
       return;
     }
     // The record first: without it the rest means nothing. No power cut may bring it back, to an empty layer.
     this.#leftovers.remove(join(dir, FILE));
-    if (!isBriefly(record) && existsSync(dir)) syncDirectory(dir);
+    if (!isBriefly(record) && existsSync(dir)) await flushDirectory(dir);
     for (const file of namesIn(dir)) this.#leftovers.remove(join(dir, file));
   }
 

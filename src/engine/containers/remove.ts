@@ -60,9 +60,11 @@ export async function removeNow(
   record.state.status = next(record.state.status, "remove");
   container.cancelRestart?.();
   if (record.task) removeTaskFiles(ctx, record.id);
-  ctx.registry.drop(container);
-  void removeBehind(ctx, record.id);
+  const dropped = ctx.registry.drop(container);
+  // Before whatever takes its name.
   emitContainer(ctx, container, "destroy");
+  await dropped;
+  void removeBehind(ctx, record.id);
   if (options.volumes) await removeVolumes(ctx, ownVolumes(record));
   container.ends.emit({ what: "removed", exitCode: record.state.exitCode });
 }

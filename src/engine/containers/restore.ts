@@ -148,7 +148,7 @@ async function restoreOne(ctx: EngineContext, container: Container, found: Liste
       if (state.status === "exited" && record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
       return;
     }
-    lost(ctx, container);
+    await lost(ctx, container);
     if (record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
   } catch (error) {
     ctx.log.error("a container could not be restored: its state is the one last written", {
@@ -190,7 +190,7 @@ async function adopt(ctx: EngineContext, { id }: Container): Promise<StartedProc
 }
 
 /** It ran when the daemon was last here; nobody saw its end. */
-function lost(ctx: EngineContext, container: Container): void {
+async function lost(ctx: EngineContext, container: Container): Promise<void> {
   const { state } = container.record;
   const ran = container.up;
   state.pid = 0;
@@ -203,7 +203,7 @@ function lost(ctx: EngineContext, container: Container): void {
   }
   unmountVolumes(ctx, container);
   for (const use of Object.values(container.record.networks)) use.attachmentId = "";
-  ctx.registry.save(container);
+  await ctx.registry.save(container);
 }
 
 function wantsStart(container: Container): boolean {

@@ -68,6 +68,8 @@ async function bringDown(ctx: EngineContext, container: Container, signal: numbe
     cancelRestart(ctx, container);
     if (!container.up) return { run: undefined };
     wantDown(ctx, container);
+    // Or a daemon that is killed now would leave its end to the restart policy.
+    await ctx.registry.written(container.id);
     const { run } = container;
     try {
       await signalProcess(ctx, container, signal);

@@ -70,7 +70,7 @@ export async function update(
     if (container.up)
       await reach(ctx.runtime.update(record.id, { ...resourcesOf(host), pidsLimit: host.PidsLimit || -1 }));
     record.hostConfig = host;
-    ctx.registry.save(container);
+    await ctx.registry.save(container);
     emitContainer(ctx, container, "update");
     return { Warnings: warnings };
   });
@@ -94,7 +94,7 @@ export async function rename(ctx: EngineContext, container: Container, wanted: s
         await ctx.network.renameEndpoints(record.id, name);
         writeEtc(ctx, container);
       }
-      ctx.registry.save(container);
+      await ctx.registry.save(container);
     } catch (error) {
       record.name = old;
       ctx.registry.release(name, record.id);

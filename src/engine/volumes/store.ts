@@ -3,8 +3,8 @@ import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, renameSync
 import { join } from "node:path";
 import { KeyedMutex } from "../../base/async.ts";
 import type { Clock } from "../../base/clock.ts";
+import { DurableFiles } from "../../base/durable.ts";
 import { conflict, errnoOf, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { writeFileAtomic } from "../../base/file.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTreeLater } from "../../base/remove-tree.ts";
@@ -26,6 +26,9 @@ export class VolumeStore {
   readonly #log: Logger;
   readonly #usersOf: (name: string) => readonly string[];
   readonly #volumes = new Map<string, Volume>();
+  readonly #files = new DurableFiles();
+  /** Of volumes whose record is on its way to the disk, or has not got there. */
+  readonly #making = new Map<string, Promise<void>>();
   readonly #filling = new KeyedMutex();
 
   /** `usersOf` gives the ids of the containers that mount a volume: asked at every removal, whoever wants it. */
@@ -70,7 +73,7 @@ export class VolumeStore {
     return volume;
   }
 
-  /** Gives the volume of that name, made when it is not there. `made` tells which. */
+  /** Gives the volume of that name, made when it is not there. `made` tells which. Nothing is put into it before it is `whole`. */
   create(request: {
     name: string;
     driver?: string;
@@ -98,10 +101,24 @@ export class VolumeStore {
     chmodSync(path, 0o755);
     const labels = { ...request.labels, ...(anonymous && { "com.docker.volume.anonymous": "" }) };
     const record = { name, created: rfc3339Nano(this.#clock.now()), labels, options, anonymous };
-    writeFileAtomic(join(this.#dir, name, "volume.json"), JSON.stringify(record));
     const volume: Volume = { ...record, path, unread: undefined };
     this.#volumes.set(name, volume);
+    const making = this.#files.write(this.#recordOf(name), JSON.stringify(record));
+    this.#making.set(name, making);
+    making.then(
+      () => this.#making.get(name) === making && this.#making.delete(name),
+      () => this.#making.get(name) === making && this.#volumes.delete(name),
+    );
     return { volume, made: true };
+  }
+
+  /** Resolves when a power cut leaves the volume what it is. Throws where its record could not be written: then there is none. */
+  async whole(name: string): Promise<void> {
+    await this.#making.get(name);
+  }
+
+  #recordOf(name: string): string {
+    return join(this.#dir, name, "volume.json");
   }
 
   /**
@@ -109,6 +126,7 @@ export class VolumeStore {
    * all of it can go, the volume stays, with the rest. Gives false when there is none and `force` takes that for done.
    */
   async remove(name: string, force: boolean): Promise<boolean> {
+    while (this.#making.has(name) && this.#volumes.has(name)) await this.whole(name).catch(() => {});
     const volume = this.find(name);
     if (!volume) {
       if (force) return false;

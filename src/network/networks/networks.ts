@@ -58,13 +58,13 @@ export class NetworkLifecycle {
     ] as const) {
       if (have(name)) continue;
       const id = unread(name)?.id ?? hexId();
-      this.#keep({ spec: { ...blank, id, name, driver, created: created(), ipam, options: {} } });
+      await this.#keep({ spec: { ...blank, id, name, driver, created: created(), ipam, options: {} } });
     }
     const { ipv6 = false, pools = [], options = {} } = core.options.bridge ?? {};
     const config = [...pools];
     const there = core.networks.named("bridge")[0];
     if (there) {
-      this.#adaptBridge(there, { ipv6, pools, options });
+      await this.#adaptBridge(there, { ipv6, pools, options });
       return;
     }
     const spec: NetworkSpec = {
@@ -77,11 +77,11 @@ export class NetworkLifecycle {
       ipam: { ...ipam, config },
       options: { ...defaultBridgeOptions, ...options },
     };
-    this.#keep(completeLocal(core, spec));
+    await this.#keep(completeLocal(core, spec));
   }
 
   /** The settings may be others than those that it was made by. Its addresses stay while containers have some of them. */
-  #adaptBridge(there: NetworkState, wanted: DefaultBridge): void {
+  async #adaptBridge(there: NetworkState, wanted: DefaultBridge): Promise<void> {
     const core = this.#core;
     const { spec } = there;
     const options = { ...spec.options, ...wanted.options };
@@ -99,7 +99,7 @@ export class NetworkLifecycle {
       core.log.warn("the default bridge keeps its addresses: containers are on it, and the next start looks again");
     }
     if (sameAddresses || !free) {
-      this.#keep({ ...there, spec: { ...spec, options } });
+      await this.#keep({ ...there, spec: { ...spec, options } });
       return;
     }
     core.networks.delete(spec.id);
@@ -111,7 +111,7 @@ export class NetworkLifecycle {
       );
     });
     const ipam = { ...spec.ipam, config: [...wanted.pools, ...kept] };
-    this.#keep(completeLocal(core, { ...spec, enableIPv6: wanted.ipv6, options, ipam }));
+    await this.#keep(completeLocal(core, { ...spec, enableIPv6: wanted.ipv6, options, ipam }));
   }
 
   /** The bridge by which containers on overlays reach the outside; one that a user made is left as it is. */
@@ -146,6 +146,10 @@ export class NetworkLifecycle {
    * the name, and this host's own configuration decides.
    */
   async createSwarm(spec: NetworkSpec, lbAddress: string | undefined): Promise<NetworkState> {
+    return this.#core.locks.run(`swarm network ${spec.id}`, () => this.#ensureSwarm(spec, lbAddress));
+  }
+
+  async #ensureSwarm(spec: NetworkSpec, lbAddress: string | undefined): Promise<NetworkState> {
     const core = this.#core;
     const there = core.networks.get(spec.id);
     if (there) {
@@ -160,7 +164,9 @@ export class NetworkLifecycle {
     }
     parseOverlay(spec);
     const state: NetworkState = { spec, userSubnets: true, bridgeByUser: false, lbAddress };
-    this.#keep(state);
+    // Known only when it is stored: whoever sees it may put a balancer on it.
+    await this.#store(state);
+    core.networks.set(spec.id, state);
     core.events.emit({ kind: "create", network: spec });
     return state;
   }
@@ -186,8 +192,8 @@ export class NetworkLifecycle {
 
   async #establish(state: NetworkState): Promise<NetworkState> {
     const core = this.#core;
-    this.#keep(state);
     try {
+      await this.#keep(state);
       await core.settle(["host"], "change");
     } catch (error) {
       this.#forget(state);
@@ -198,11 +204,17 @@ export class NetworkLifecycle {
     return state;
   }
 
-  #keep(state: Pick<NetworkState, "spec"> & Partial<NetworkState>): void {
+  /** Its name and subnets are taken at once. */
+  #keep(state: Pick<NetworkState, "spec"> & Partial<NetworkState>): Promise<void> {
     const full: NetworkState = { userSubnets: false, bridgeByUser: false, ...state };
     this.#core.networks.set(full.spec.id, full);
     if (hasPools(full.spec)) this.#core.pools.add(full.spec);
-    if (!this.#core.store.unread().some(({ id }) => id === full.spec.id)) this.#core.store.saveNetwork(full);
+    return this.#store(full);
+  }
+
+  async #store(state: NetworkState): Promise<void> {
+    const { store } = this.#core;
+    if (!store.unread().some(({ id }) => id === state.spec.id)) await store.saveNetwork(state);
   }
 
   #forget(state: NetworkState): void {

@@ -91,8 +91,11 @@ export class Overlays {
       const has = there?.endpoints.find((endpoint) => endpoint.networkId === network.spec.id);
       if (has && (has.ipv4 === address || has.ipv4.split("/")[0] === address)) return;
       if (there) await this.#sandboxes.remove(id);
+      const isRemoved = () => core.networks.get(network.spec.id) !== network;
+      if (network.lbAddress !== address && !isRemoved())
+        await core.store.saveNetwork({ ...network, lbAddress: address });
+      if (isRemoved()) return;
       network.lbAddress = address;
-      core.store.saveNetwork(network);
       await this.#sandboxes.create(
         {
           id,

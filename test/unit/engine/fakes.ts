@@ -24,6 +24,7 @@ import type {
   Runtime,
   StartedProcess,
 } from "../../../src/runtime/types.ts";
+import { flushAtOnce } from "../../support/disks.ts";
 
 export class FakeProcess implements StartedProcess {
   static nextPid = 1000;
@@ -328,6 +329,7 @@ export interface TestHost extends AsyncDisposable {
 }
 
 export async function testHost(): Promise<TestHost> {
+  flushAtOnce();
   const root = mkdtempSync(join(tmpdir(), "skein-engine-"));
   const runtime = new FakeRuntime();
   const net = fakeNetwork();

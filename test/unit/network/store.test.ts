@@ -7,7 +7,7 @@ import { createLogger, nullLogger } from "../../../src/base/log.ts";
 import { NetworkStore } from "../../../src/network/store.ts";
 import { endpoint, ipam, network, sandbox } from "./fixtures.ts";
 
-test("what is kept comes back; what is broken is passed over, loudly, and stays where it is", () => {
+test("what is kept comes back; what is broken is passed over, loudly, and stays where it is", async () => {
   const dir = mkdtempSync(join(tmpdir(), "nw-store-"));
   const lines: string[] = [];
   const store = new NetworkStore(
@@ -40,7 +40,7 @@ test("what is kept comes back; what is broken is passed over, loudly, and stays 
       dataPathPort: 4789,
     };
     const record = { table: "endpoint_table", key: "e", value: "AAEC", owner: "node1", ownerAddress: "192.0.2.2" };
-    store.saveNetwork(net);
+    await store.saveNetwork(net);
     store.saveSandbox(box);
     store.saveCluster(place);
     store.saveRecords("n1", [record]);
@@ -78,7 +78,7 @@ test("what is kept comes back; what is broken is passed over, loudly, and stays 
   }
 });
 
-test("a network that a later version wrote keeps what this one does not know, or is told of and left", () => {
+test("a network that a later version wrote keeps what this one does not know, or is told of and left", async () => {
   const dir = mkdtempSync(join(tmpdir(), "nw-store-"));
   try {
     const store = new NetworkStore(dir, nullLogger);
@@ -89,7 +89,7 @@ test("a network that a later version wrote keeps what this one does not know, or
     writeFileSync(join(dir, "networks", "n2.json"), other);
     const [read] = store.networks();
     assert.ok(read);
-    store.saveNetwork(read);
+    await store.saveNetwork(read);
     assert.deepEqual(JSON.parse(readFileSync(join(dir, "networks", "n1.json"), "utf8")), written);
     const [unread] = store.unread();
     assert.deepEqual([unread?.id, unread?.name], ["n2", "their"]);

@@ -1,0 +1,20 @@
+/** One change of a container at a time. Whoever made one goes on when the record tells of it; the next change need not wait for that. */
+import { KeyedMutex } from "../../base/async.ts";
+import type { ContainerRegistry } from "./registry.ts";
+
+export class ContainerLocks extends KeyedMutex {
+  readonly #registry: ContainerRegistry;
+
+  constructor(registry: ContainerRegistry) {
+    super();
+    this.#registry = registry;
+  }
+
+  override async run<T>(id: string, job: () => Promise<T> | T): Promise<T> {
+    try {
+      return await super.run(id, job);
+    } finally {
+      await this.#registry.written(id);
+    }
+  }
+}

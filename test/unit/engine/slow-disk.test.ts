@@ -1,0 +1,72 @@
+/** While the disk flushes the engine goes on, and tells nobody what a crash would take back. */
+import assert from "node:assert/strict";
+import { existsSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { volumeCreate } from "../../../src/engine/shapes.ts";
+import { SlowDisk } from "../../support/disks.ts";
+import { request, settle, type TestHost, testHost } from "./fakes.ts";
+
+const pathOf = (host: TestHost, id: string) => join(host.root, "data/containers", id, "container.json");
+const stored = (host: TestHost, id: string) => JSON.parse(readFileSync(pathOf(host, id), "utf8"));
+
+async function afterFlush<T>(disk: SlowDisk, work: Promise<T>, meanwhile = () => {}): Promise<T> {
+  assert.equal(await disk.isOver(work), false, "answered before the disk has it");
+  meanwhile();
+  await disk.flush();
+  return await work;
+}
+
+test("each step of a container's life is answered when it is on the disk", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  using disk = new SlowDisk();
+  const { Id } = await afterFlush(disk, containers.create(request({ name: "web" })));
+  await afterFlush(disk, containers.start(Id));
+  assert.equal(stored(host, Id).state.status, "running");
+  await afterFlush(disk, containers.rename(Id, "site"));
+  await afterFlush(disk, containers.stop(Id, {}), () => assert.deepEqual(host.runtime.signals, []));
+  assert.deepEqual([stored(host, Id).manuallyStopped, stored(host, Id).state.status], [true, "exited"]);
+  const removal = containers.remove(Id, { force: false, volumes: false });
+  await afterFlush(disk, removal, () => assert.deepEqual(host.runtime.removed, [], "its layer goes after its record"));
+});
+
+test("an exit code is told when it is on the disk", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const { Id } = await containers.create(request());
+  await containers.start(Id);
+  using disk = new SlowDisk();
+  const early = containers.wait(Id, "next-exit").exit;
+  host.runtime.processes.get(Id)?.end(7);
+  await settle();
+  const told = [early, containers.wait(Id, "not-running").exit, containers.inspect(Id)];
+  await afterFlush(disk, Promise.race(told));
+  assert.deepEqual([await early, stored(host, Id).state.exitCode], [{ StatusCode: 7 }, 7]);
+});
+
+test("a container that is removed while its end is being written stays removed", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const { Id } = await containers.create(request());
+  await containers.start(Id);
+  using disk = new SlowDisk();
+  host.runtime.processes.get(Id)?.end(0);
+  await afterFlush(disk, containers.remove(Id, { force: true, volumes: false }));
+  assert.equal(existsSync(join(pathOf(host, Id), "..")), false);
+});
+
+test("a volume is used when its record is on the disk, and is none where that fails", async () => {
+  await using host = await testHost();
+  const { containers, volumes } = host.engine;
+  const create = () => volumes.create(volumeCreate({ Name: "data", Labels: { a: "b" } }, ""));
+  using disk = new SlowDisk();
+  const refused = [create(), create()].map((one) => assert.rejects(one, /no space/));
+  await disk.flush(new Error("no space"));
+  await Promise.all(refused);
+  await assert.rejects(volumes.inspect("data"), /no such volume/);
+  // One whose own record waits for no disk.
+  await afterFlush(disk, containers.create(request({ host: { AutoRemove: true, Binds: ["other:/d"] } })));
+  await afterFlush(disk, Promise.all([create(), volumes.remove("data", false)]));
+  assert.equal(existsSync(join(host.root, "data/volumes/data")), false);
+});
