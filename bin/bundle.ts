@@ -1,7 +1,7 @@
 /**
  * Bundles the console's page into dist/console/, `skeind` into dist/skeind/ and the command line into dist/skein/main.js. Of
- * `skeind` its first lines are one file, main.js, all that these load another, daemon.js, and its thread that carries connections a
- * third, carrier.js.
+ * `skeind` its first lines are one file, main.js, all that these load another, daemon.js, its thread that carries connections a
+ * third, carrier.js, and the process that mounts volumes a fourth, mount-child.js.
  * Both programs run from their sources as well, and do so whenever these are newer than the bundle (bin/skeind); the bundle
  * takes a third less memory and starts in half the time: no types to strip, no 500 modules, none of the comments and white
  * space that an engine keeps of every source it has loaded. Packages have no sources: Node strips no types in node_modules.
@@ -27,6 +27,7 @@ const out = join(root, "dist");
 const entries = {
   "skein/main": "src/cli/main.ts",
   "skeind/carrier": "src/network/carrier/thread.ts",
+  "skeind/mount-child": "src/kernel/mount-child.ts",
   "skeind/daemon": "src/daemon/daemon.ts",
   "skeind/main": "src/daemon/main.ts",
 };
@@ -102,7 +103,7 @@ for (const dir of new Set(Object.keys(entries).map((name) => join(out, dirname(n
   mkdirSync(dir, { recursive: true });
   // What a bundling that was killed has left.
   for (const name of readdirSync(dir)) {
-    const pid = /^\w+\.(\d+)\.js$/.exec(name)?.[1];
+    const pid = /^[\w-]+\.(\d+)\.js$/.exec(name)?.[1];
     if (pid && !existsSync(`/proc/${pid}`)) rmSync(join(dir, name), { force: true });
   }
 }

@@ -54,7 +54,7 @@ export async function copyUp(ctx: EngineContext, container: Container): Promise<
       return lstatSync(path, { throwIfNoEntry: false })?.isDirectory() ? [{ name, path }] : [];
     });
     // A file server that is away is in the way of nobody who needs no copy.
-    using _ = borrowVolumes(ctx, container, new Set(sources.map(({ name }) => name)));
+    await using _ = await borrowVolumes(ctx, container, new Set(sources.map(({ name }) => name)));
     for (const { name, path } of sources) await ctx.volumes.fill(name, path);
   });
   for (const mount of fresh) mount.copyUp = false;

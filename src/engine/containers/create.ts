@@ -7,6 +7,7 @@ import { conflict, invalid, messageOf, notFound } from "../../base/errors.ts";
 import { hexId, shortId } from "../../base/id.ts";
 import { formatPlatform, hostPlatform, normalPlatform, parsePlatform, runsOn } from "../../base/platform.ts";
 import { cgroupVersion } from "../../kernel/cgroup.ts";
+import { untilServed } from "../../kernel/file-servers.ts";
 import type { NetworkSpec } from "../../network/types.ts";
 import { checkParent } from "../../runtime/cgroups.ts";
 import { runtimeNamed } from "../../runtime/oci.ts";
@@ -23,7 +24,7 @@ import { copyUp } from "./copyup.ts";
 import { discardUnsupported } from "./limits.ts";
 import { checkLinks } from "./links.ts";
 import { commandLine, mergeConfig } from "./merge.ts";
-import { planMounts } from "./mounts.ts";
+import { hostPaths, planMounts } from "./mounts.ts";
 import { checkName, randomName } from "./names.ts";
 import { type FindNetwork, findNetworks } from "./network-refs.ts";
 import { refuseOverlap } from "./overlap.ts";
@@ -122,6 +123,7 @@ async function build(
   if (!config.Hostname) {
     config.Hostname = hostConfig.NetworkMode === "host" || hostConfig.UTSMode === "host" ? ctx.hostname : shortId(id);
   }
+  await untilServed(hostPaths(hostConfig));
   const images = await mountedImages(ctx, hostConfig);
   const find = await findNetworks(ctx, id, [
     hostConfig.NetworkMode,

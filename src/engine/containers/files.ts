@@ -10,7 +10,7 @@ import { deferred } from "../../base/async.ts";
 import { errnoOf, notFound } from "../../base/errors.ts";
 import { bindMount, makeReadOnly, touch, unmount } from "../../kernel/mount.ts";
 import type { EngineContext } from "../context.ts";
-import { borrowVolumes } from "../volumes/mounting.ts";
+import { borrowVolumes, mountsAnswer } from "../volumes/mounting.ts";
 import { openParts } from "../volumes/subpath.ts";
 import type { Container } from "./container.ts";
 import { resolveInRoot } from "./copyup.ts";
@@ -22,7 +22,7 @@ type Use<T> = (root: string) => Promise<T>;
 
 /** Runs `use` with the container's root at a path, to read there. `wanted`, inside it, is what that is for. */
 export function readFiles<T>(ctx: EngineContext, container: Container, wanted: string, use: Use<T>): Promise<T> {
-  return withFiles(ctx, container, use, async () => {
+  return withFiles(ctx, container, wanted, use, async () => {
     const view = () => opened((use) => inPlace(ctx, container, wanted, use, ctx.runtime.withLayers), use);
     try {
       return await view();
@@ -37,7 +37,7 @@ export function readFiles<T>(ctx: EngineContext, container: Container, wanted: s
 
 /** The same to write there. */
 export function writeFiles<T>(ctx: EngineContext, container: Container, wanted: string, use: Use<T>): Promise<T> {
-  return withFiles(ctx, container, use, async () => {
+  return withFiles(ctx, container, wanted, use, async () => {
     const value = await inPlace(ctx, container, wanted, use, ctx.runtime.withRootfs);
     return { done: Promise.resolve(value) };
   });
@@ -47,10 +47,16 @@ export function writeFiles<T>(ctx: EngineContext, container: Container, wanted: 
 async function withFiles<T>(
   ctx: EngineContext,
   container: Container,
+  wanted: string,
   use: Use<T>,
   atRest: () => Promise<{ done: Promise<T> }>,
 ): Promise<T> {
-  const { id } = container;
+  const { id, record } = container;
+  const path = posix.resolve("/", wanted).replace(/\/$/, "");
+  await mountsAnswer(
+    ctx,
+    record.mounts.filter(({ target }) => overlap(path, target)),
+  );
   for (;;) {
     // A process that has ended counts as running until its exit has been dealt with.
     const live = await askProcess(ctx, container, async () => {
@@ -87,11 +93,12 @@ async function inPlace<T>(
 ): Promise<T> {
   const mounts = container.record.mounts.filter(({ type }) => type !== "tmpfs");
   return (await open.call(ctx.runtime, container.id, async (root) => {
+    await using borrowed = new AsyncDisposableStack();
     using places = new DisposableStack();
     const path = resolveInRoot(root, wanted);
     // A file server that does not answer is in nobody's way who wants other files.
     if (mounts.some(({ target }) => overlap(path, resolveInRoot(root, target)))) {
-      places.use(borrowVolumes(ctx, container));
+      borrowed.use(await borrowVolumes(ctx, container));
       using parts = openParts(ctx.paths.run);
       await parts.openImages(mounts, (image, place) => ctx.runtime.mountImage(container.id, image, place));
       for (const mount of mounts.toSorted((a, b) => depth(a) - depth(b))) {

@@ -213,6 +213,13 @@ function bindMount(
   });
 }
 
+/** The paths of the host that `planMounts` looks at. */
+export const hostPaths = ({ Binds, Mounts }: HostConfig): string[] =>
+  [
+    ...Binds.flatMap((spec) => (spec.includes(":") ? spec.slice(0, spec.indexOf(":")) : [])),
+    ...Mounts.flatMap(({ Type, Source }) => (Type === "bind" ? Source : [])),
+  ].filter((path) => posix.isAbsolute(path));
+
 /** Every mount of a new container, one per target, in the order of Docker's precedence. */
 export function planMounts(
   config: Pick<ContainerConfig, "Volumes">,

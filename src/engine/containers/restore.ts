@@ -143,7 +143,7 @@ async function restoreOne(ctx: EngineContext, container: Container, found: Liste
     // The daemon ended before its layer was there.
     if (!found && !record.started) await ctx.runtime.create(rootfsSpec(record));
     if (state.status === "created" || state.status === "exited") {
-      unmountVolumes(ctx, container);
+      void unmountVolumes(ctx, container);
       // The daemon ended in the middle of its `docker restart`.
       if (state.status === "exited" && record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
       return;
@@ -201,7 +201,7 @@ async function lost(ctx: EngineContext, container: Container): Promise<void> {
     state.finishedAt = rfc3339Nano(ctx.clock.now());
     emitContainer(ctx, container, "die", { exitCode: String(UNSEEN_EXIT) });
   }
-  unmountVolumes(ctx, container);
+  void unmountVolumes(ctx, container);
   for (const use of Object.values(container.record.networks)) use.attachmentId = "";
   await ctx.registry.save(container);
 }

@@ -53,8 +53,8 @@ export async function startNow(
   let process: StartedProcess;
   let mounted = false;
   try {
+    await mountVolumes(ctx, container);
     checkPropagation(record.mounts);
-    mountVolumes(ctx, container);
     tellVolumes(ctx, container, "mount");
     mounted = true;
     const place = await joinNetworks(ctx, container);
@@ -121,7 +121,7 @@ function ipcOf(ctx: EngineContext, ref: string): { containerPid: number; contain
 
 async function failStart(ctx: EngineContext, container: Container, error: unknown): Promise<void> {
   const { state } = container.record;
-  unmountVolumes(ctx, container);
+  await unmountVolumes(ctx, container);
   state.status = next(state.status, "startFailed");
   if (!(error instanceof GivenUp)) {
     state.exitCode = startExitCode(messageOf(error));
@@ -218,7 +218,7 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   state.finishedAt = parseRfc3339(status.exitedAt) === undefined ? rfc3339Nano(ctx.clock.now()) : status.exitedAt;
   record.restartDelay = delay ?? 0;
   container.run = undefined;
-  unmountVolumes(ctx, container);
+  const unmounted = unmountVolumes(ctx, container);
   container.runs.emit("end");
   if (status.oomKilled) emitContainer(ctx, container, "oom");
   emitContainer(ctx, container, "die", {
@@ -231,6 +231,7 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   if (last && record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
   else ctx.registry.note(container);
   container.ends.emit({ what: "exit", exitCode: status.exitCode });
+  await unmounted;
 }
 
 /** Starts it again after the delay, and again after each failure to start, until that works or it is stopped. */

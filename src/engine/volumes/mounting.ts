@@ -5,9 +5,13 @@
  */
 import { existsSync } from "node:fs";
 import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { isMounted, mountWith, unmountAll } from "../../kernel/mount.ts";
+import { untilServed } from "../../kernel/file-servers.ts";
+import { isMounted } from "../../kernel/mount.ts";
+import { mountApart, unmountApart } from "../../kernel/mount-apart.ts";
 import type { Container } from "../containers/container.ts";
+import type { MountPoint } from "../containers/record.ts";
 import type { EngineContext } from "../context.ts";
+import { fileSystemOf, withAddress, withoutPasswords } from "./file-system.ts";
 import { refuseUnread, type Volume } from "./stored.ts";
 
 /** Records name their volumes. Where those are is found out by each daemon: the data root may have been moved. */
@@ -25,34 +29,54 @@ const mountable = (ctx: EngineContext, container: Container): Volume[] =>
     return volume?.options.type ? [volume] : [];
   });
 
-/** Finds the container's volumes and mounts those that need it. Throws Docker's words, with nothing of it left mounted. */
-export function mountVolumes(ctx: EngineContext, container: Container): void {
+/**
+ * Finds the container's volumes and mounts those that need it; resolves when all that it mounts answers. Throws Docker's words,
+ * with nothing of it left mounted.
+ */
+export async function mountVolumes(ctx: EngineContext, container: Container): Promise<void> {
   container.holdsVolumes = true;
   try {
-    mountThose(ctx, container, () => true);
+    await mountThose(ctx, container, () => true);
+    await mountsAnswer(ctx, container.record.mounts);
   } catch (error) {
-    unmountVolumes(ctx, container);
+    await unmountVolumes(ctx, container);
     throw error;
   }
 }
 
 /** The same for a copy of files, until that is over, and only for some of the volumes if so wanted. */
-export function borrowVolumes(ctx: EngineContext, container: Container, names?: ReadonlySet<string>): Disposable {
+export async function borrowVolumes(
+  ctx: EngineContext,
+  container: Container,
+  names?: ReadonlySet<string>,
+): Promise<AsyncDisposable> {
   const giveBack = () => {
     container.copies--;
-    unmountUnused(ctx, container, container.up || container.holdsVolumes);
+    return unmountUnused(ctx, container);
   };
+  const wanted = (name: string) => names?.has(name) !== false;
   container.copies++;
   try {
-    mountThose(ctx, container, (name) => names?.has(name) !== false);
+    await mountThose(ctx, container, wanted);
+    await mountsAnswer(
+      ctx,
+      container.record.mounts.filter(({ name }) => wanted(name)),
+    );
   } catch (error) {
-    giveBack();
+    await giveBack();
     throw error;
   }
-  return { [Symbol.dispose]: giveBack };
+  return { [Symbol.asyncDispose]: giveBack };
 }
 
-function mountThose(ctx: EngineContext, container: Container, wanted: (name: string) => boolean): void {
+/** Before the daemon's own thread touches what is in them. */
+export function mountsAnswer(ctx: EngineContext, mounts: readonly MountPoint[]): Promise<void> {
+  const isElsewhere = ({ type, name }: MountPoint) =>
+    type === "bind" || (type === "volume" && ctx.volumes.find(name)?.options.type);
+  return untilServed(mounts.filter(isElsewhere).map(({ source }) => source));
+}
+
+async function mountThose(ctx: EngineContext, container: Container, wanted: (name: string) => boolean): Promise<void> {
   for (const mount of container.record.mounts) {
     if (mount.type !== "volume" || !wanted(mount.name)) continue;
     const { path, options } = refuseUnread(ctx.volumes.get(mount.name), "mount");
@@ -60,18 +84,22 @@ function mountThose(ctx: EngineContext, container: Container, wanted: (name: str
     // The OCI runtime would make an empty directory in its place. A file server that is mounted there may not answer.
     if (!options.type && !existsSync(path)) throw notFound(`get ${mount.name}: its files are not at ${path}`);
   }
-  for (const { name, path, options } of mountable(ctx, container)) {
-    if (!wanted(name) || isMounted(path)) continue;
-    const { type = "", device = "", o = "" } = options;
-    try {
-      mountWith(type, device, path, o.split(",").filter(Boolean));
-    } catch (error) {
-      throw new SkeinError(
-        "internal",
-        `error while mounting volume '${path}': failed to mount local volume: mount ${device}:${path}, data: ${o}: ${messageOf(error)}`,
-        { cause: error },
+  for (const volume of mountable(ctx, container)) {
+    if (wanted(volume.name)) await ctx.volumes.mounts.run(volume.name, () => mount(volume));
+  }
+}
+
+async function mount({ path, options }: Volume): Promise<void> {
+  if (isMounted(path)) return;
+  try {
+    const { device, o = "" } = options;
+    await mountApart(await withAddress(fileSystemOf(options)), path).catch((error) => {
+      throw new Error(
+        `failed to mount local volume: mount ${device}:${path}, data: ${withoutPasswords(o)}: ${messageOf(error)}`,
       );
-    }
+    });
+  } catch (error) {
+    throw new SkeinError("internal", `error while mounting volume '${path}': ${messageOf(error)}`);
   }
 }
 
@@ -85,16 +113,22 @@ export function tellVolumes(ctx: EngineContext, { record }: Container, action: "
   }
 }
 
-/** Unmounts what no running container has, nor one that is being started or copied from. Call it when this one does not run. */
-export function unmountVolumes(ctx: EngineContext, container: Container): void {
+/**
+ * Unmounts what no running container has, nor one that is being started or copied from. Call it when this one does not run. Never
+ * rejects: what stays mounted is tried again by the next who leaves it, and by `volume rm`.
+ */
+export function unmountVolumes(ctx: EngineContext, container: Container): Promise<void> {
   container.holdsVolumes = false;
-  unmountUnused(ctx, container, false);
+  return unmountUnused(ctx, container);
 }
 
-function unmountUnused(ctx: EngineContext, container: Container, holds: boolean): void {
-  const has = (other: Container) => other.copies > 0 || (other === container ? holds : other.up || other.holdsVolumes);
-  for (const volume of mountable(ctx, container)) {
-    const used = ctx.registry.all().some((other) => has(other) && mountable(ctx, other).includes(volume));
-    if (!used) unmountAll(volume.path);
-  }
+async function unmountUnused(ctx: EngineContext, container: Container): Promise<void> {
+  const has = (other: Container) => other.copies > 0 || other.up || other.holdsVolumes;
+  const unmount = async (volume: Volume) => {
+    if (ctx.registry.all().some((other) => has(other) && mountable(ctx, other).includes(volume))) return;
+    await unmountApart(fileSystemOf(volume.options), volume.path).catch((error) =>
+      ctx.log.warn("a volume that nobody uses stays mounted", { volume: volume.name, error: messageOf(error) }),
+    );
+  };
+  await Promise.all(mountable(ctx, container).map((one) => ctx.volumes.mounts.run(one.name, () => unmount(one))));
 }

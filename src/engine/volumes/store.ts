@@ -8,8 +8,10 @@ import { conflict, errnoOf, invalid, messageOf, notFound, SkeinError } from "../
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTreeLater } from "../../base/remove-tree.ts";
-import { mountPointsIn, unmountAll } from "../../kernel/mount.ts";
+import { mountPointsIn } from "../../kernel/mount.ts";
+import { unmountApart } from "../../kernel/mount-apart.ts";
 import { rfc3339Nano } from "../time.ts";
+import { fileSystemOf } from "./file-system.ts";
 import { copyFor, fillIfEmpty } from "./fill.ts";
 import { verifyOptions } from "./options.ts";
 import { readVolume, refuseUnread, type Volume } from "./stored.ts";
@@ -30,6 +32,8 @@ export class VolumeStore {
   /** Of volumes whose record is on its way to the disk, or has not got there. */
   readonly #making = new Map<string, Promise<void>>();
   readonly #filling = new KeyedMutex();
+  /** Held, by its name, while a volume is mounted or unmounted. */
+  readonly mounts = new KeyedMutex();
 
   /** `usersOf` gives the ids of the containers that mount a volume: asked at every removal, whoever wants it. */
   constructor(dir: string, clock: Clock, log: Logger, usersOf: (name: string) => readonly string[]) {
@@ -126,6 +130,7 @@ export class VolumeStore {
    * all of it can go, the volume stays, with the rest. Gives false when there is none and `force` takes that for done.
    */
   async remove(name: string, force: boolean): Promise<boolean> {
+    if (this.find(name)?.options.type) await this.mounts.run(name, () => this.#unmountUnused(name));
     while (this.#making.has(name) && this.#volumes.has(name)) await this.whole(name).catch(() => {});
     const volume = this.find(name);
     if (!volume) {
@@ -135,7 +140,6 @@ export class VolumeStore {
     const users = this.#usersOf(name);
     if (users.length > 0) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
     refuseUnread(volume, "remove");
-    if (volume.options.type) unmountAll(volume.path);
     const dir = join(this.#dir, name);
     const [mounted] = mountPointsIn(dir);
     if (mounted !== undefined) throw conflict(`remove ${name}: something is mounted at ${mounted}, unmount it first`);
@@ -160,6 +164,13 @@ export class VolumeStore {
     }
     await this.#sweep(gone);
     return true;
+  }
+
+  /** What a daemon that was killed has left mounted. */
+  async #unmountUnused(name: string): Promise<void> {
+    const volume = this.find(name);
+    if (!volume?.options.type || this.#usersOf(name).length > 0) return;
+    await unmountApart(fileSystemOf(volume.options), volume.path);
   }
 
   /** Gives a volume that has no files yet those of a directory. One at a time: of thirty equal containers one copies. */

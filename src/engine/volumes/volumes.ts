@@ -66,6 +66,8 @@ export function createVolumes(ctx: EngineContext): Volumes {
       let SpaceReclaimed = 0;
       for (const volume of ctx.volumes.all()) {
         if ((!all && !volume.anonymous) || volume.unread || volumeUsers(ctx, volume.name).length > 0) continue;
+        // As Docker: one that is a mount takes no room here, and its options may be known nowhere else.
+        if (volume.options.type) continue;
         if (!labels(filters, volume.labels) || !withoutLabels(filters, volume.labels)) continue;
         const size = await layerSize(volume.path);
         // Somebody may have come to use it meanwhile, or have been quicker.

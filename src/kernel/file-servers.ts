@@ -1,0 +1,26 @@
+/**
+ * Paths that users name may lead to a file server, and whoever touches one that is silent waits for it, for good where it is mounted
+ * `hard`. So another process asks first.
+ */
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { dirname } from "node:path";
+
+/** A line of /proc/self/mountinfo whose file system has a server behind it, or may get one. Not systemd's own below /proc. */
+const served =
+  /^(?:\S+ ){4}(?!\/proc\/).* - (?:nfs4?|cifs|smb3|ceph|9p|virtiofs|afs|lustre|beegfs|gpfs|gfs2|ocfs2|autofs|fuse(?:blk)?(?:\.\S+)?) /m;
+
+/** On the host as a whole: a link may lead there from anywhere. */
+export const hasFileServers = (table = readFileSync("/proc/self/mountinfo", "utf8")): boolean => served.test(table);
+
+/** Resolves when whatever serves these paths, and the directories above them, has answered; if only that there is no such file. */
+export async function untilServed(paths: readonly string[]): Promise<void> {
+  if (paths.length === 0 || !hasFileServers()) return;
+  const all = new Set<string>();
+  for (const path of paths) for (let at = path; !all.has(at); at = dirname(at)) all.add(at);
+  // For the size of the file system, which no cache knows.
+  const child = spawn("xargs", ["-0", "stat", "--file-system", "--"], { stdio: ["pipe", "ignore", "ignore"] });
+  child.stdin.on("error", () => {}).end([...all].join("\0"));
+  await once(child, "exit");
+}
