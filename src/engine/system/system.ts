@@ -210,9 +210,9 @@ async function volumeUsage(ctx: EngineContext): Promise<Json[]> {
   const all = ctx.volumes.all();
   const documents: Json[] = [];
   await inParallel(all, VOLUMES_AT_ONCE, async (volume, index) => {
-    // Not known of one that is a mount: its files are elsewhere, perhaps on a server.
+    // The files of one that is a mount are elsewhere, perhaps on a server.
     const UsageData = {
-      Size: volume.options.type ? -1 : await layerSize(volume.path),
+      Size: volume.options.type ? 0 : await layerSize(volume.path),
       RefCount: users(volume.name).length,
     };
     documents[index] = { ...volumeDocument(volume), UsageData };
