@@ -20,8 +20,11 @@ const PREFIX = "daemon-";
 /** Of a checksum. V8 itself believes whatever is in the right form, and dies of it. */
 const SUM = 4;
 
-/** Runs a module that is bundled as one function (`bin/bundle.ts`). `dir`: for what is kept; no less trusted than the code. */
-export function loadKept<T>(file: string, dir: string): Loaded<T> {
+/**
+ * Runs a module that is bundled as one function (`bin/bundle.ts`). `dir`: for what is kept; no less trusted than the code.
+ * `setFlags` is called before it where nothing is still to be kept: code is of use with the flags that it was compiled by only.
+ */
+export function loadKept<T>(file: string, dir: string, setFlags = () => {}): Loaded<T> {
   const bytes = readFileSync(file);
   // Other code, and V8 of another version or with other flags, have another file.
   const tag = cachedDataVersionTag();
@@ -32,9 +35,10 @@ export function loadKept<T>(file: string, dir: string): Loaded<T> {
     ...(cachedData && { cachedData }),
     importModuleDynamically: constants.USE_MAIN_CONTEXT_DEFAULT_LOADER,
   });
+  const isKept = cachedData !== undefined && !script.cachedDataRejected;
+  if (isKept) setFlags();
   const module = { exports: {} as T };
   script.runInThisContext()(module.exports, createRequire(file), module, file, dirname(file));
-  const isKept = cachedData !== undefined && !script.cachedDataRejected;
   return {
     exports: module.exports,
     keep() {

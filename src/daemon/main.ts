@@ -1,6 +1,7 @@
 /** The entry of `skeind`. What was compiled is kept between starts. */
 import { enableCompileCache, flushCompileCache } from "node:module";
 import { fileURLToPath } from "node:url";
+import { compileLittle } from "../kernel/compiling.ts";
 import { loadKept } from "./kept-code.ts";
 
 type Daemon = typeof import("./daemon.ts");
@@ -9,7 +10,7 @@ const pathOf = (relative: string): string => fileURLToPath(new URL(relative, imp
 const kept = pathOf("../../node_modules/.cache/skein");
 
 async function load(): Promise<{ exports: Daemon; keep: () => void }> {
-  if (!import.meta.url.endsWith(".ts")) return loadKept<Daemon>(pathOf("./daemon.js"), kept);
+  if (!import.meta.url.endsWith(".ts")) return loadKept<Daemon>(pathOf("./daemon.js"), kept, compileLittle);
   enableCompileCache(kept);
   // Not by its name, or it would be part of this file's bundle.
   const file = "./daemon.ts";

@@ -9,6 +9,7 @@ import { readFileSync } from "node:fs";
 import { constants, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
+import { compilingFlags } from "./compiling.ts";
 import * as libc from "./libc.ts";
 
 /** Bytes of objects from which on packing them takes so long that others would notice. */
@@ -49,8 +50,7 @@ export const isBusy = (lately: readonly number[], now: number): boolean =>
 /**
  * Has V8 mind its heap more than its speed, while what is in it is small and there is little to do: with thousands of containers
  * each time that it packs the heap would take a tenth of a second, in which the daemon does nothing else; and at work everything
- * would take a fifth longer. While the heap is small, no machine code is made for what runs seldom; what runs often is compiled
- * all the same.
+ * would take a fifth longer. While the heap is small, little is compiled.
  */
 class Thrift {
   readonly #lately: number[] = [];
@@ -82,10 +82,7 @@ class Thrift {
     this.#saves = this.#isSmall && !isBusy(this.#lately, performance.now());
     this.#grew ||= !this.#saves;
     const flags = [
-      this.#isSmall ? "--no-sparkplug" : "--sparkplug",
-      // Most of what a daemon does is called some thousand times: to optimise that takes longer than to run it. V8's: 400, 3,000.
-      `--invocation-count-for-maglev=${this.#isSmall ? 10_000 : 400}`,
-      `--invocation-count-for-turbofan=${this.#isSmall ? 30_000 : 3_000}`,
+      ...compilingFlags(this.#isSmall),
       this.#saves ? "--optimize-for-size" : "--no-optimize-for-size",
       // By how much a small one grows before the whole is collected; 0: as V8 thinks best.
       `--heap-growing-percent=${this.#isSmall && !this.#saves ? 100 : 0}`,

@@ -17,20 +17,24 @@ function place(t: TestContext) {
   const names = () => readdirSync(dir).filter((name) => name !== "daemon.js");
   const start = (word: string) => {
     writeFileSync(file, code(word));
-    const { exports, keep } = loadKept<{ say(): string }>(file, dir);
+    let hasFlags = false;
+    const { exports, keep } = loadKept<{ say(): string }>(file, dir, () => {
+      hasFlags = true;
+    });
     assert.equal(exports.say(), `${word} daemon.js`);
     keep();
+    return hasFlags;
   };
   return { dir, names, start };
 }
 
 test("code is kept once, and for other code of the same length anew", (t) => {
   const { dir, names, start } = place(t);
-  start("one");
+  assert.equal(start("one"), false, "no flags are set while there is code to keep");
   const [first = ""] = names();
   const file = () => statSync(join(dir, first)).ino;
   const kept = file();
-  start("one");
+  assert.equal(start("one"), true);
   assert.deepEqual([names(), file()], [[first], kept], "taken, and not written again");
   start("two");
   assert.equal(names().length, 1, "the other is of no use any more");
