@@ -118,6 +118,9 @@ ends the daemon; containers go on, unless the machine goes down
 .TP
 .B SIGPWR
 stops every container, as before the machine goes down, and ends the daemon
+.TP
+.B SIGUSR1
+writes a report of memory, limits and open sockets into the run directory
 .SH FILES
 .TP
 .I /etc/skein/skeind.json

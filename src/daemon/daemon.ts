@@ -37,6 +37,7 @@ import { serveMetrics } from "./metrics.ts";
 import { systemdSupervisor } from "./notify.ts";
 import { takePidfile } from "./pidfile.ts";
 import { reloadFrom } from "./reload.ts";
+import { writeReport } from "./report.ts";
 import { type DaemonConfig, helpText, readSettings } from "./settings.ts";
 import { listen } from "./sockets.ts";
 import { runtimePlaces } from "./survivors.ts";
@@ -76,6 +77,8 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   } catch (error) {
     return fail(error, EX_CONFIG);
   }
+  // As dockerd, whatever it was started with: with less, users in containers could not enter the root directory of an image.
+  process.umask(0o022);
   const log = createLogger(print, () => config.live.logLevel);
   const stop = new AbortController();
   const asked = new Promise<string>((resolve) => {
@@ -88,6 +91,7 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   });
   let reload = () => log.info("SIGHUP came before the start was over: the settings are those of now");
   process.on("SIGHUP", () => reload());
+  process.on("SIGUSR1", () => writeReport(config.runDir, log));
   useProxies(config.live.proxies);
   // Neither etcd, containerd nor the swarm's own connections go by a proxy that is meant for registries.
   for (const name of ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "ALL_PROXY"]) {

@@ -4,7 +4,9 @@
  * already (`tasks/early-shims.ts`), the second where nothing is left, which is nearly always; and each is two starts of programs
  * written in Go. So a few lines of shell look first.
  */
+import { rmSync } from "node:fs";
 import { writeFileWhole } from "../../base/file.ts";
+import { findProgram } from "../oci.ts";
 import type { OwnPaths } from "./config.ts";
 
 export const SHIM = "containerd-shim-runc-v2";
@@ -43,5 +45,8 @@ exec ${quoted(real)} "$@"
 }
 
 export function writeShimStarter(real: string, paths: OwnPaths, namespace: string): void {
-  writeFileWhole(`${paths.programs}/${SHIM}`, shimStarter(real, paths, namespace), 0o755);
+  const path = `${paths.programs}/${SHIM}`;
+  writeFileWhole(path, shimStarter(real, paths, namespace), 0o755);
+  // On a disk that is mounted `noexec` containerd would find it, and start nothing. It does without.
+  if (!findProgram(path)) rmSync(path);
 }

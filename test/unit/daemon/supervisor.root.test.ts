@@ -3,8 +3,9 @@ import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Writable } from "node:stream";
 import { test } from "node:test";
-import { errorOutput, isJournal } from "../../../src/daemon/journal.ts";
+import { errorOutput, isJournal, lossy } from "../../../src/daemon/journal.ts";
 import { isShutdown } from "../../../src/daemon/machine.ts";
 import { systemdSupervisor } from "../../../src/daemon/notify.ts";
 import * as libc from "../../../src/kernel/libc.ts";
@@ -44,6 +45,23 @@ test("systemd hears of readiness, status and the wish for more time; children do
   rmSync(dir, { recursive: true });
   systemdSupervisor({ NOTIFY_SOCKET: join(dir, "gone") }).ready();
   systemdSupervisor({}).ready();
+});
+
+test("a log whose reader stands still is not kept without end, and says how much is missing", async () => {
+  const lines: string[] = [];
+  const stream = new Writable({
+    write(line, _encoding, done) {
+      lines.push(String(line));
+      done();
+    },
+  });
+  const write = lossy(stream);
+  stream.cork();
+  for (let count = 0; count < 100; count++) write("x".repeat(1024 * 1024));
+  stream.uncork();
+  await new Promise((resolve) => setImmediate(resolve));
+  write("again\n");
+  assert.deepEqual([lines.length, lines.at(-1)], [6, "\n95 messages could not be written\nagain\n"]);
 });
 
 test("the journal gets each line with its priority, others get it as it is", () => {

@@ -1,0 +1,65 @@
+/** What is around a daemon: a log that cannot be written, a hardened host, somebody who asks for its stacks as of dockerd. */
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync, statSync } from "node:fs";
+import { after, before, test } from "node:test";
+import { end } from "../../src/base/process.ts";
+import { answers, daemonCommand, inside } from "../../src/lab/host.ts";
+import { makeImages } from "../../src/lab/tour.ts";
+import { eventually, TestLab } from "../support/lab.ts";
+
+let lab: TestLab;
+before(async () => {
+  lab = await TestLab.up("around", "10.146.0.0/24", { names: ["host"], images: [] });
+});
+after(() => lab?.[Symbol.asyncDispose]());
+
+const running = () => {
+  const state = lab.lab.state.running.host;
+  assert.ok(state?.daemon);
+  return { state, daemon: state.daemon };
+};
+
+test("SIGUSR1 writes a report for root, and opens no debugger", async () => {
+  process.kill(running().daemon.pid, "SIGUSR1");
+  const told = async () => /path=(\S+report-\S+)/.exec(readFileSync(lab.host("host").logFile, "utf8"))?.[1];
+  const path = await eventually("the log tells of a report", told, 10_000);
+  const report = JSON.parse(readFileSync(path, "utf8"));
+  assert.ok(report.javascriptHeap.usedMemory > 0 && report.libuv.length > 0);
+  assert.deepEqual([report.environmentVariables, statSync(path).mode & 0o777], [undefined, 0o600]);
+  assert.doesNotMatch((await lab.in("host", "ss", "-Hlnt")).stdout, /:9229/);
+});
+
+/** In place of the lab's own. `script`: of a shell, in which "$@" is the daemon. */
+async function daemonBy(script: string): Promise<AsyncDisposable> {
+  const { state, daemon } = running();
+  const host = lab.host("host");
+  await end(daemon, "SIGTERM", 20_000);
+  const [program = "", ...args] = inside(state, ["sh", "-ec", script, "sh", ...daemonCommand(host)]);
+  const ended = once(spawn(program, args, { stdio: "ignore" }), "exit");
+  await eventually(`it answers: ${script}`, () => answers(host.socket), 20_000);
+  return {
+    async [Symbol.asyncDispose]() {
+      await lab.in("host", "pkill", "--pidfile", `${host.runDir}/skeind.pid`);
+      await ended;
+    },
+  };
+}
+
+test("a log on a full disk, or one that nobody reads any more, keeps no engine from working", async () => {
+  for (const where of ["2>/dev/full", "2>&1 | true"]) {
+    await using _ = await daemonBy(`"$@" ${where}`);
+    await lab.ok("host", "volume", "create");
+  }
+});
+
+test("on a hardened host, with umask 077 and its data on a disk that runs no programs, containers are as everywhere", async () => {
+  const { stateDir } = lab.host("host");
+  const noexec = `mount -n --bind ${stateDir} ${stateDir}; mount -n -o remount,bind,noexec,nosuid,nodev ${stateDir}`;
+  await using _ = await daemonBy(`${noexec}; umask 077; exec "$@"`);
+  await makeImages(lab.lab, "basic");
+  const modes = ["stat", "-c", "%a", "/", "/etc/hosts", "/etc/resolv.conf", "/data"];
+  const seen = await lab.ok("host", "run", "--rm", "--user", "1000", "-v", "/data", "alpine", ...modes);
+  assert.deepEqual(seen.split("\n"), ["755", "644", "644", "755"]);
+});
