@@ -21,6 +21,7 @@ export async function untilServed(paths: readonly string[]): Promise<void> {
   for (const path of paths) for (let at = path; !all.has(at); at = dirname(at)) all.add(at);
   // For the size of the file system, which no cache knows.
   const child = spawn("xargs", ["-0", "stat", "--file-system", "--"], { stdio: ["pipe", "ignore", "ignore"] });
+  await once(child, "spawn");
   child.stdin.on("error", () => {}).end([...all].join("\0"));
   await once(child, "exit");
 }

@@ -42,6 +42,7 @@ async function inChild(job: MountJob): Promise<void> {
   const child = spawn(process.execPath, [fileURLToPath(new URL(file, import.meta.url))], {
     stdio: ["pipe", "ignore", "pipe"],
   });
+  await once(child, "spawn");
   // Not as arguments, which everybody may read: options have passwords.
   child.stdin.on("error", () => {}).end(JSON.stringify(job));
   const [words, [code, signal]] = await Promise.all([text(child.stderr), once(child, "close")]);

@@ -16,7 +16,7 @@ import { claimExec, createExec, execDocument, execSession, findExec, launchDetac
 import { inspectContainer } from "./inspect.ts";
 import { linked, removeLink } from "./links.ts";
 import { listContainers, writeContainers } from "./list.ts";
-import { askProcess, reach } from "./live.ts";
+import { askProcess, hasEnded, reach } from "./live.ts";
 import { remove } from "./remove.ts";
 import { streamStats, top } from "./stats.ts";
 import { kill, pause, stop, unpause } from "./stop.ts";
@@ -124,7 +124,13 @@ export function createContainers(ctx: EngineContext): Containers {
     async execResize(id, width, height) {
       const { container, exec } = findExec(ctx, id);
       exec.size = { width, height };
-      if (exec.state === "running" && exec.process) await ctx.runtime.resize(container.id, width, height, id);
+      const { state, process } = exec;
+      if (state !== "running" || !process) return;
+      try {
+        await ctx.runtime.resize(container.id, width, height, id);
+      } catch (error) {
+        if (!(await hasEnded(ctx, { process }))) throw error;
+      }
     },
 
     ...archives(ctx),

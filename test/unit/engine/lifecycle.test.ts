@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { SkeinError, unavailable } from "../../../src/base/errors.ts";
-import { volumeCreate } from "../../../src/engine/shapes.ts";
+import { execConfig, volumeCreate } from "../../../src/engine/shapes.ts";
 import { request, settle, type TestHost, testHost } from "./fakes.ts";
 
 const start = async (host: TestHost, fields: Parameters<typeof request>[0] = {}) => {
@@ -438,4 +438,20 @@ test("containers without a name that are made at once get names of their own", a
   await using host = await testHost();
   const made = await Promise.all(Array.from({ length: 200 }, () => host.engine.containers.create(request())));
   assert.equal(new Set(made.map(({ Id }) => host.engine.containers.state(Id).name)).size, 200);
+});
+
+test("a terminal that is resized at the very end of its command is no error", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const { id } = await start(host);
+  const { Id } = await containers.execCreate(id, execConfig({ Cmd: ["true"], Tty: true }, ""));
+  await containers.execStart(Id, { detach: true, tty: true });
+  host.runtime.resize = () => Promise.reject(new Error("bad file descriptor"));
+  const refused = assert.rejects(containers.execResize(Id, 80, 24), /bad file descriptor/, "while it runs on");
+  await settle();
+  await host.clock.advanceAsync(2_000);
+  await refused;
+  const resized = containers.execResize(Id, 80, 24);
+  host.runtime.execs[0]?.process.end(0);
+  await resized;
 });
