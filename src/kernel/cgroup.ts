@@ -66,13 +66,16 @@ export function cgroupDir(path: string, controller: string): string | undefined 
   return mountPoint === undefined ? undefined : `${mountPoint}${path}`;
 }
 
-/** How often the kernel killed for want of memory in this cgroup. */
+/** How often the kernel killed for want of memory in this cgroup. Never throws: a container has ended whatever can be read of it. */
 export function oomKills(path: string): number {
   const dir = cgroupDir(path, "memory");
   if (!dir) return 0;
   const file = cgroupTrees().unified ? "memory.events" : "memory.oom_control";
-  const text = readFileIfAny(`${dir}/${file}`) ?? "";
-  return Number(/^oom_kill (\d+)$/m.exec(text)?.[1] ?? 0);
+  try {
+    return Number(/^oom_kill (\d+)$/m.exec(readFileSync(`${dir}/${file}`, "utf8"))?.[1] ?? 0);
+  } catch {
+    return 0;
+  }
 }
 
 export function liftPidsLimit(path: string): void {

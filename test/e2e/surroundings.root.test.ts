@@ -1,17 +1,16 @@
-/** What is around a daemon: a log that cannot be written, a hardened host, somebody who asks for its stacks as of dockerd. */
+/** What is around a daemon: a log that cannot be written, no files to open, a hardened host, somebody who asks for its stacks as of dockerd. */
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, statSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { end } from "../../src/base/process.ts";
 import { answers, daemonCommand, inside } from "../../src/lab/host.ts";
-import { makeImages } from "../../src/lab/tour.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
 let lab: TestLab;
 before(async () => {
-  lab = await TestLab.up("around", "10.146.0.0/24", { names: ["host"], images: [] });
+  lab = await TestLab.up("around", "10.146.0.0/24", { names: ["host"] });
 });
 after(() => lab?.[Symbol.asyncDispose]());
 
@@ -29,6 +28,28 @@ test("SIGUSR1 writes a report for root, and opens no debugger", async () => {
   assert.ok(report.javascriptHeap.usedMemory > 0 && report.libuv.length > 0);
   assert.deepEqual([report.environmentVariables, statSync(path).mode & 0o777], [undefined, 0o600]);
   assert.doesNotMatch((await lab.in("host", "ss", "-Hlnt")).stdout, /:9229/);
+});
+
+test("containers that end while the daemon can open no file have ended, and can be started and removed", async () => {
+  const { pid } = running().daemon;
+  const docker = (...args: string[]) => lab.ok("host", ...args);
+  await docker("run", "-d", "--name", "kept", "alpine", "sleep", "7777");
+  await docker("run", "-d", "--rm", "--name", "brief", "alpine", "sleep", "7777");
+  const limit = (to: string) => execFileSync("prlimit", ["--pid", String(pid), `--nofile=${to}:`]);
+  const before = /^Max open files +(\d+)/m.exec(readFileSync(`/proc/${pid}/limits`, "utf8"))?.[1] ?? "";
+  limit("3");
+  try {
+    await lab.in("host", "pkill", "-KILL", "-f", "^sleep 7777");
+    const told = async () =>
+      /container's state could not be written/.test(readFileSync(lab.host("host").logFile, "utf8"));
+    await eventually("its end is dealt with", told, 10_000);
+  } finally {
+    limit(before);
+  }
+  const states = () => docker("ps", "-a", "--format", "{{.Names}} {{.State}}");
+  await eventually("one has ended, one is gone", async () => (await states()) === "kept exited", 10_000);
+  await docker("start", "kept");
+  await docker("rm", "-f", "kept");
 });
 
 /** In place of the lab's own. `script`: of a shell, in which "$@" is the daemon. */
@@ -58,7 +79,6 @@ test("on a hardened host, with umask 077 and its data on a disk that runs no pro
   const { stateDir } = lab.host("host");
   const noexec = `mount -n --bind ${stateDir} ${stateDir}; mount -n -o remount,bind,noexec,nosuid,nodev ${stateDir}`;
   await using _ = await daemonBy(`${noexec}; umask 077; exec "$@"`);
-  await makeImages(lab.lab, "basic");
   const modes = ["stat", "-c", "%a", "/", "/etc/hosts", "/etc/resolv.conf", "/data"];
   const seen = await lab.ok("host", "run", "--rm", "--user", "1000", "-v", "/data", "alpine", ...modes);
   assert.deepEqual(seen.split("\n"), ["755", "644", "644", "755"]);

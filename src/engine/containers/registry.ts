@@ -198,7 +198,11 @@ export class ContainerRegistry {
     }
     // The record first: without it the rest means nothing. No power cut may bring it back, to an empty layer.
     this.#leftovers.remove(join(dir, FILE));
-    if (!isBriefly(record) && existsSync(dir)) await flushDirectory(dir);
+    if (!isBriefly(record) && existsSync(dir)) {
+      await flushDirectory(dir).catch((error) =>
+        this.#log.warn("a power cut may bring a removed container back", { container: id, error }),
+      );
+    }
     for (const file of namesIn(dir)) this.#leftovers.remove(join(dir, file));
   }
 

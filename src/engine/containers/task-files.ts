@@ -52,12 +52,17 @@ export function adoptTaskFiles(ctx: Pick<EngineContext, "paths">): void {
   if (statSync(home, { throwIfNoEntry: false })) openHome(home);
 }
 
+/** Never throws: its container is on its way out, and would stay there. */
 export function removeTaskFiles(ctx: EngineContext, id: string): void {
   const home = homeOf(ctx);
-  removeTree(taskDir(ctx, id));
-  if (!statSync(home, { throwIfNoEntry: false }) || readdirSync(home).length > 0) return;
-  if (isMounted(home)) unmount(home);
-  rmdirSync(home);
+  ctx.leftovers.remove(taskDir(ctx, id));
+  try {
+    if (readdirSync(home).length > 0) return;
+    if (isMounted(home)) unmount(home);
+    rmdirSync(home);
+  } catch {
+    // There is none, or it stays for the next task.
+  }
 }
 
 export function storeTask(

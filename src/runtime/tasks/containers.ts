@@ -260,9 +260,16 @@ export class TaskContainers {
       await io.finish(grace);
       await this.#deleteTask(id);
       this.#execs.ended(id);
-      this.#options.early?.ended(id);
-      this.#shm.close(id);
-      removeTree(this.#fifoDir(id));
+      try {
+        this.#options.early?.ended(id);
+        this.#shm.close(id);
+        removeTree(this.#fifoDir(id));
+      } catch (error) {
+        this.#log.warn("files of an ended container stay until its next start or its removal", {
+          container: id,
+          error: messageOf(error),
+        });
+      }
       if (this.#live.get(id) === live) this.#live.delete(id);
     });
     const live: Live = { pid, io, exit, reaped };

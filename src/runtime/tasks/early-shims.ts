@@ -32,6 +32,8 @@ import { shimAt } from "./shims.ts";
 const SOCKETS = "/run/containerd/s";
 /** Every shim says so of itself. */
 const isUsual = (line: string): boolean => line.includes("level=info");
+/** An earlier shim of this container is on its way out, or the host is short of something just now. */
+const passing = new Set(["EADDRINUSE", "EAGAIN", "EMFILE", "ENFILE", "ENOMEM", "ENOSPC"]);
 
 export interface EarlyShim {
   /** containerd has made the task, whose first process is this one. */
@@ -71,8 +73,7 @@ export class EarlyShims {
       pid = this.#spawn(id, this.#program, address);
     } catch (error) {
       this.#answered(id);
-      // Somebody is there already: an earlier one of this container, on its way out.
-      if (errnoOf(error) !== "EADDRINUSE") this.#giveUp(messageOf(error));
+      if (!passing.has(errnoOf(error) ?? "")) this.#giveUp(messageOf(error));
       return undefined;
     }
     let isTheirs = false;
