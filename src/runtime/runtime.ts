@@ -220,8 +220,8 @@ class ContainerdRuntime implements Runtime {
     };
   }
 
-  create(spec: RootfsSpec): Promise<void> {
-    return this.#containers.create(spec);
+  create(spec: RootfsSpec, after?: Promise<void>): Promise<void> {
+    return this.#containers.create(spec, after);
   }
 
   async start(spec: ContainerSpec): Promise<StartedProcess> {

@@ -527,8 +527,8 @@ export interface Runtime extends AsyncDisposable {
   readonly appArmor: AppArmorState;
   readonly cgroupDriver: CgroupDriver;
   version(): Promise<RuntimeVersion>;
-  /** Prepares the root file system; nothing runs yet. Whoever needs it waits for it. Idempotent per id. */
-  create(spec: RootfsSpec): Promise<void>;
+  /** Prepares the root file system, once the disk has done `after`; nothing runs yet. Whoever needs it waits for it. Idempotent per id. */
+  create(spec: RootfsSpec, after?: Promise<void>): Promise<void>;
   /** Creates and starts the process. Throws with runc's message and leaves nothing half-started. */
   start(spec: ContainerSpec): Promise<StartedProcess>;
   /**

@@ -3,6 +3,7 @@
  * in any case, as with Docker: somebody else may have come to use them.
  */
 import { isIP } from "node:net";
+import { deferred } from "../../base/async.ts";
 import { conflict, invalid, messageOf, notFound } from "../../base/errors.ts";
 import { hexId, shortId } from "../../base/id.ts";
 import { formatPlatform, hostPlatform, normalPlatform, parsePlatform, runsOn } from "../../base/platform.ts";
@@ -177,11 +178,17 @@ async function build(
       }),
     ),
   );
-  await ctx.runtime.create(rootfsSpec(record));
   for (const { type, name } of mounts) if (type === "volume") await ctx.volumes.whole(name);
-  await copyUp(ctx, container);
-  // Last: what has no record when a daemon was killed was promised to nobody, and is swept.
-  await ctx.registry.save(container);
+  const recorded = deferred<void>();
+  try {
+    const needsLayer = mounts.some((mount) => mount.copyUp);
+    await ctx.runtime.create(rootfsSpec(record), needsLayer ? undefined : recorded.promise);
+    await copyUp(ctx, container);
+    // Last: what has no record when a daemon was killed was promised to nobody, and is swept.
+    await ctx.registry.save(container);
+  } finally {
+    recorded.resolve();
+  }
   return { container, warnings: [...platformWarning(request, image), ...warnings] };
 }
 

@@ -29,7 +29,8 @@ const stopSignal = (container: Container): number => parseSignal(container.recor
 function wantDown(ctx: EngineContext, container: Container): void {
   if (container.record.manuallyStopped || ctx.ending.signal.aborted) return;
   container.record.manuallyStopped = true;
-  ctx.registry.note(container);
+  // Without one, nothing asks before its end is written.
+  if (container.record.hostConfig.RestartPolicy.Name !== "no") ctx.registry.note(container);
 }
 
 /** A container between two runs of its restart policy comes to rest. Call it under the container's lock. */

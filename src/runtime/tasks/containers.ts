@@ -126,12 +126,13 @@ export class TaskContainers {
    * Resolves when the image's layers are there. For record and snapshot containerd waits for eight writes to the disk: that
    * goes on behind it, after what our caller has to write. Where it fails, or the daemon ends, the start makes them.
    */
-  async create(spec: RootfsSpec): Promise<void> {
+  async create(spec: RootfsSpec, after?: Promise<void>): Promise<void> {
     const { id } = spec;
     const basis = await this.#stored.basisOf(spec).catch((error: unknown) => {
       throw translate(error);
     });
     const made = this.#locks.run(id, async () => {
+      await after;
       await turn();
       await this.#stored.create(spec, basis);
     });

@@ -21,7 +21,10 @@ test("each step of a container's life is answered when it is on the disk", async
   await using host = await testHost();
   const { containers } = host.engine;
   using disk = new SlowDisk();
-  const { Id } = await afterFlush(disk, containers.create(request({ name: "web" })));
+  const { Id } = await afterFlush(
+    disk,
+    containers.create(request({ name: "web", host: { RestartPolicy: { Name: "always" } } })),
+  );
   await afterFlush(disk, containers.start(Id));
   assert.equal(stored(host, Id).state.status, "running");
   await afterFlush(disk, containers.rename(Id, "site"));
