@@ -6,6 +6,7 @@ import { readFileSync, statSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { end } from "../../src/base/process.ts";
 import { answers, daemonCommand, inside } from "../../src/lab/host.ts";
+import { hostOf } from "../../src/lab/lab.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
 let lab: TestLab;
@@ -15,8 +16,8 @@ before(async () => {
 after(() => lab?.[Symbol.asyncDispose]());
 
 const running = () => {
-  const state = lab.lab.state.running.host;
-  assert.ok(state?.daemon);
+  const { state } = hostOf(lab.lab, "host");
+  assert.ok(state.daemon);
   return { state, daemon: state.daemon };
 };
 
