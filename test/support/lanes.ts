@@ -14,8 +14,8 @@ export interface Look {
 
 const LOOK_MS = 1_000;
 /** One more where so much was idle, one less where no more than this was. */
-const ROOM = 0.1;
-const FULL = 0.01;
+const ROOM = 0.3;
+const FULL = 0.05;
 /** What a lab of three hosts and its images take, twice. */
 const ENOUGH_MEMORY = 3 * 2 ** 30;
 
@@ -23,7 +23,7 @@ const ENOUGH_MEMORY = 3 * 2 ** 30;
 export function lanesAfter(lanes: number, { idle, freeBytes }: Look, processors: number): number {
   const least = Math.min(2, processors);
   if (idle <= FULL || freeBytes < ENOUGH_MEMORY) return Math.max(least, lanes - 1);
-  return idle >= ROOM ? Math.min(3 * processors, lanes + 1) : lanes;
+  return idle >= ROOM ? Math.min(2 * processors, lanes + 1) : lanes;
 }
 
 function processorTimes(): { idle: number; all: number } {
