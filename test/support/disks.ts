@@ -32,6 +32,11 @@ export class SlowDisk implements Disposable {
     return await Promise.race([over, turn(false)]);
   }
 
+  /** Ends the one that has waited longest. */
+  flushFirst(): void {
+    this.#waiting.shift()?.(null);
+  }
+
   /** Ends the flushes that are waited for, and those that follow from them. Gives their number. */
   async flush(error: Error | null = null): Promise<number> {
     let count = 0;

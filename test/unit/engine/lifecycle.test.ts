@@ -455,3 +455,12 @@ test("a terminal that is resized at the very end of its command is no error", as
   host.runtime.execs[0]?.process.end(0);
   await resized;
 });
+
+test("a task whose files cannot be looked at is removed all the same", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const { Id } = await containers.create({ ...request(), task: { files: [], attachments: [] } });
+  writeFileSync(join(host.root, "run/tasks"), "");
+  await containers.remove(Id, { force: false, volumes: true });
+  assert.throws(() => containers.state(Id), /No such container/);
+});

@@ -55,7 +55,13 @@ test("a container that is removed while its end is being written stays removed",
   await containers.start(Id);
   using disk = new SlowDisk();
   host.runtime.processes.get(Id)?.end(0);
-  await afterFlush(disk, containers.remove(Id, { force: true, volumes: false }));
+  await settle();
+  const removal = containers.remove(Id, { force: false, volumes: false });
+  await settle();
+  disk.flushFirst();
+  await afterFlush(disk, removal, () =>
+    assert.equal(existsSync(pathOf(host, Id)), false, "a crash would bring it back"),
+  );
   assert.equal(existsSync(join(pathOf(host, Id), "..")), false);
 });
 
