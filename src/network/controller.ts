@@ -259,6 +259,10 @@ class Controller implements NetworkController {
     return this.#parts.liveness.isSilent(host);
   }
 
+  untilTornDown(networkId: string): Promise<void> {
+    return this.#parts.overlays.untilTornDown(networkId);
+  }
+
   setLoadBalancers(addresses: ReadonlyMap<string, string>): Promise<void> {
     return this.#parts.overlays.setLoadBalancers(addresses);
   }

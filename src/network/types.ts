@@ -273,6 +273,8 @@ export interface NetworkController extends AsyncDisposable {
   isSilent(host: string): boolean | undefined;
   /** The load balancer address (CIDR) of this node per swarm network id; networks that vanish are torn down. */
   setLoadBalancers(addresses: ReadonlyMap<string, string>): Promise<void>;
+  /** Resolves when the network is whole, or gone: one that has vanished is still known while it is torn down. */
+  untilTornDown(networkId: string): Promise<void>;
   /** Leaves gossip and removes every swarm network. */
   stopCluster(): Promise<void>;
 

@@ -18,10 +18,11 @@ import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { taskContainerName } from "../../swarm/expand.ts";
 import { type Dependencies, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
-import type { ContainerStatus, Containers, Events, Images, SwarmNetworkSource } from "../types.ts";
+import type { ContainerStatus, Containers, Events, Images } from "../types.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
 import { payloadFiles } from "./payload.ts";
 import { type Verdict, verdict } from "./task-health.ts";
+import type { SwarmNetworks } from "./networks.ts";
 import { ensureImage } from "./task-image.ts";
 import { logAttrs, logMessage } from "./task-io.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./traffic.ts";
@@ -31,7 +32,7 @@ export interface TaskHost extends TrafficHost {
   readonly containers: Containers;
   readonly images: Images;
   readonly events: Events;
-  readonly networks: Pick<SwarmNetworkSource, "attachments">;
+  readonly networks: Pick<SwarmNetworks, "attachments" | "renew">;
 }
 
 const DEFAULT_GRACE_SECONDS = 10;
@@ -87,10 +88,11 @@ export class ContainerController implements TaskController {
   }
 
   async start(signal: AbortSignal): Promise<void> {
-    const { containers } = this.#host;
+    const { containers, networks } = this.#host;
     const before = this.#state();
     if (!before) throw new TaskFailed(`No such container: ${this.#name}`);
     if (before.status === "created") {
+      await networks.renew(this.#task, signal);
       try {
         await containers.start(before.id);
       } catch (error) {

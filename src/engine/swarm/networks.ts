@@ -40,6 +40,11 @@ export function loadBalancersOf(node: Node): Map<string, string> {
   return out;
 }
 
+const overlaysOf = (task: Task): string[] =>
+  task.networks.flatMap(({ network }) =>
+    network && !isPredefined(network) && toNetworkSpec(network).driver === "overlay" ? [network.id] : [],
+  );
+
 export class SwarmNetworks implements SwarmNetworkSource {
   readonly #options: SwarmNetworksOptions;
   #loadBalancers: ReadonlyMap<string, string> = new Map();
@@ -144,10 +149,22 @@ export class SwarmNetworks implements SwarmNetworkSource {
     return attachments;
   }
 
+  /**
+   * Before a task's start. Between a node's last task on a network and its next one the managers take the network away and give it
+   * back, and the next one may have been prepared on what was about to go.
+   */
+  async renew(task: Task, signal: AbortSignal): Promise<void> {
+    const { network } = this.#options;
+    const wanted = overlaysOf(task);
+    for (const id of wanted) await network.untilTornDown(id);
+    if (wanted.some((id) => !network.get(id))) await this.attachments(task, signal);
+  }
+
   /** Creates the network on this host unless it is there. */
   async #realize(spec: NetworkSpec): Promise<void> {
     const { network } = this.#options;
     await this.#creating.run(spec.id, async () => {
+      await network.untilTornDown(spec.id);
       // One of another driver is told that it is wanted, or it might go for want of users.
       if (network.get(spec.id) && spec.driver === "overlay") return;
       const lbAddress = this.#loadBalancers.get(spec.id);
@@ -162,9 +179,7 @@ export class SwarmNetworks implements SwarmNetworkSource {
   }
 
   async #waitForAddresses(task: Task, signal: AbortSignal | undefined): Promise<void> {
-    const wanted = task.networks.flatMap(({ network }) =>
-      network && !isPredefined(network) && toNetworkSpec(network).driver === "overlay" ? [network.id] : [],
-    );
+    const wanted = overlaysOf(task);
     const missing = () => wanted.some((id) => !this.#loadBalancers.has(id));
     if (!missing()) return;
     const { clock } = this.#options;

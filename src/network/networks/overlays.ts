@@ -2,6 +2,7 @@
  * Overlay networks on this host: namespace, gossip, and the sandbox of this node's load balancer address.
  * The ingress network's balancer is `ingress_sbox`, which also has a way to the host.
  */
+import { KeyedMutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
 import type { WireguardTunnels } from "../datapath/wireguard.ts";
@@ -29,6 +30,8 @@ export class Overlays {
   /** Addresses told before their network was created here. */
   #addresses: ReadonlyMap<string, string> = new Map();
   readonly #vanished = new Set<string>();
+  /** Those of them that are being taken apart. */
+  readonly #leaving = new KeyedMutex();
 
   constructor(
     core: Core,
@@ -142,7 +145,13 @@ export class Overlays {
     if (!network || !this.#vanished.has(networkId)) return;
     if (attachedTo(core.world, networkId).some(({ endpoint }) => endpoint.role === "user")) return;
     this.#vanished.delete(networkId);
-    await this.remove(network);
+    await this.#leaving.run(networkId, async () => {
+      if (core.networks.get(networkId) === network) await this.remove(network);
+    });
+  }
+
+  untilTornDown(networkId: string): Promise<void> {
+    return this.#leaving.run(networkId, () => {});
   }
 
   async tearDown(network: NetworkState): Promise<void> {

@@ -78,7 +78,7 @@ export class FakeHost {
       isListening: () => this.listening,
       busyConnections: () => this.busy,
     },
-    networks: { attachments: async () => this.attachments },
+    networks: { attachments: async () => this.attachments, renew: async () => {} },
     images: {
       has: async () => this.hasImage,
       pull: async function* (this: void) {},

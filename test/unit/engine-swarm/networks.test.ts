@@ -31,6 +31,7 @@ function fakeNetwork() {
       return spec;
     },
     remove: async (id: string) => void made.delete(id),
+    untilTornDown: async () => {},
     setLoadBalancers: async (addresses: ReadonlyMap<string, string>) => {
       calls.push(`lb ${[...addresses.values()].join(",")}`);
     },
@@ -54,7 +55,7 @@ function setup() {
   const { calls, made, room } = fakeNetwork();
   const clock = new VirtualClock();
   const networks = new SwarmNetworks({ network: room, node: () => undefined, clock, log: nullLogger });
-  return { calls, made, clock, networks };
+  return { calls, made, room, clock, networks };
 }
 
 test("ingress is made as soon as this node has an address on it", async () => {
@@ -81,6 +82,22 @@ test("a task waits for this node's addresses, then its networks are made once", 
     ],
   );
   assert.equal(calls.filter((call) => call.startsWith("create net1")).length, 1);
+});
+
+test("a task that was prepared on a network which is being torn down gets it anew before its start", async () => {
+  const { made, room, networks } = setup();
+  const { signal } = new AbortController();
+  await networks.configure(nodeWith("ingress", "net"));
+  await networks.attachments(makeTask());
+  const before = [...made.keys()].sort();
+  const tornDown = new Promise((resolve) => setImmediate(resolve)).then(() => made.clear());
+  room.untilTornDown = () => tornDown;
+  await networks.renew(makeTask(), signal);
+  await tornDown;
+  assert.deepEqual([...made.keys()].sort(), before);
+  networks.clear();
+  // With no manager to be heard, what is there will do.
+  await networks.renew(makeTask(), AbortSignal.abort());
 });
 
 test("no address within 30 s is Docker's error; a signal ends the wait before", async () => {

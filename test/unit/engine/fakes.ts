@@ -292,6 +292,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     setKeys: async () => {},
     setManagers: () => {},
     setLoadBalancers: async () => {},
+    untilTornDown: async () => {},
     stopCluster: async () => {},
     reconcile: async () => [],
     paths: () => [],
