@@ -57,11 +57,11 @@ export function removeTaskFiles(ctx: EngineContext, id: string): void {
   const home = homeOf(ctx);
   ctx.leftovers.remove(taskDir(ctx, id));
   try {
-    if (readdirSync(home).length > 0) return;
+    if (!statSync(home, { throwIfNoEntry: false }) || readdirSync(home).length > 0) return;
     if (isMounted(home)) unmount(home);
     rmdirSync(home);
   } catch {
-    // There is none, or it stays for the next task.
+    // It stays for the next task.
   }
 }
 

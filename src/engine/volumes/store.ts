@@ -107,7 +107,7 @@ export class VolumeStore {
     const record = { name, created: rfc3339Nano(this.#clock.now()), labels, options, anonymous };
     const volume: Volume = { ...record, path, unread: undefined };
     this.#volumes.set(name, volume);
-    const making = this.#files.write(this.#recordOf(name), JSON.stringify(record));
+    const making = this.#files.write(join(this.#dir, name, "volume.json"), JSON.stringify(record));
     this.#making.set(name, making);
     making.then(
       () => this.#making.get(name) === making && this.#making.delete(name),
@@ -119,10 +119,6 @@ export class VolumeStore {
   /** Resolves when a power cut leaves the volume what it is. Throws where its record could not be written: then there is none. */
   async whole(name: string): Promise<void> {
     await this.#making.get(name);
-  }
-
-  #recordOf(name: string): string {
-    return join(this.#dir, name, "volume.json");
   }
 
   /**

@@ -10,6 +10,12 @@ import { request, settle, type TestHost, testHost } from "./fakes.ts";
 const pathOf = (host: TestHost, id: string) => join(host.root, "data/containers", id, "container.json");
 const stored = (host: TestHost, id: string) => JSON.parse(readFileSync(pathOf(host, id), "utf8"));
 
+async function running({ engine: { containers } }: TestHost): Promise<string> {
+  const { Id } = await containers.create(request());
+  await containers.start(Id);
+  return Id;
+}
+
 async function afterFlush<T>(disk: SlowDisk, work: Promise<T>, meanwhile = () => {}): Promise<T> {
   assert.equal(await disk.isOver(work), false, "answered before the disk has it");
   meanwhile();
@@ -37,8 +43,7 @@ test("each step of a container's life is answered when it is on the disk", async
 test("an exit code is told when it is on the disk", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
-  const { Id } = await containers.create(request());
-  await containers.start(Id);
+  const Id = await running(host);
   using disk = new SlowDisk();
   const early = containers.wait(Id, "next-exit").exit;
   host.runtime.processes.get(Id)?.end(7);
@@ -51,8 +56,7 @@ test("an exit code is told when it is on the disk", async () => {
 test("a container that is removed while its end is being written stays removed", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
-  const { Id } = await containers.create(request());
-  await containers.start(Id);
+  const Id = await running(host);
   using disk = new SlowDisk();
   host.runtime.processes.get(Id)?.end(0);
   await settle();
