@@ -1,7 +1,7 @@
 /**
  * Overlay networks beside the real Docker Engine of this machine: two hosts of each in one lab, on one switch, in turns.
- * Root, iperf3. `bin/node bench/overlay.ts [throughput] [ping] [names] [memory] [published]`, without words all of these. The word
- * `encrypted` needs a kernel with ESP and WireGuard; `npm run bench -- encrypted` finds one.
+ * Root, iperf3. `bin/node bench/overlay.ts [throughput] [ping] [names] [memory] [published] [big]`, without words all of these. The
+ * word `encrypted` needs a kernel with ESP and WireGuard; `npm run bench -- encrypted` finds one.
  */
 import { spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
@@ -9,6 +9,9 @@ import { createInterface } from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
 import { messageOf } from "../src/base/errors.ts";
 import { readFileIfAny } from "../src/base/file.ts";
+import { hasFeature } from "../src/kernel/feature.ts";
+import { openNetNs } from "../src/kernel/netns.ts";
+import { openRtnl } from "../src/kernel/rtnl.ts";
 import { dockerOk } from "../src/lab/docker.ts";
 import { inside } from "../src/lab/host.ts";
 import { down, hostOf, up } from "../src/lab/lab.ts";
@@ -52,6 +55,7 @@ if (asked("throughput")) await throughput("");
 if (asked("ping")) await pings();
 if (asked("names")) await reaching();
 if (asked("memory")) await memory();
+if (asked("big") && hasFeature("bigTcpInVxlan")) await bigTcp();
 if (asked("published")) await published();
 if (words.includes("encrypted")) await encrypted();
 
@@ -147,6 +151,37 @@ async function published(): Promise<void> {
   ];
   for (const { a } of [ours, theirs]) await dockerOk(lab.host(a), service);
   await throughput(", a port published");
+}
+
+/** Of the devices of all hosts, and of the switch. */
+async function setGsoMax(gsoMax: number): Promise<void> {
+  using machine = openRtnl();
+  const bridge = machine.link(made.spec.bridge)?.index;
+  for (const { index, master } of machine.links()) if (master === bridge) machine.setLink(index, { gsoMax });
+  for (const host of names) {
+    using ns = openNetNs(`/proc/${hostOf(made, host).state.init.pid}/ns/net`);
+    using rtnl = openRtnl(ns);
+    rtnl.setLink(rtnl.link("eth0")?.index ?? 0, { gsoMax });
+  }
+  // Until the engines have compared all.
+  await delay(32_000);
+}
+
+async function bigTcp(): Promise<void> {
+  await setGsoMax(196_608);
+  for (const streams of [1, 4]) {
+    const [mine, docker, bare] = await inTurns(
+      9,
+      () => flow(ours, "overlay", streams, 1),
+      () => flow(theirs, "overlay", streams, 1),
+      () => flow(ours, "bare", streams, 1),
+    );
+    const many = `${streams} stream${streams > 1 ? "s" : ""}, hosts with BIG TCP`;
+    row(`TCP between hosts, ${many}`, "Gb/s", mine, docker);
+    const share = (values: number[]) => [(100 * median(values)) / median(bare)];
+    row(`its share of the bare path, ${many}`, "%", share(mine), share(docker));
+  }
+  await setGsoMax(65_536);
 }
 
 /** Many short turns: the machine's own speed changes within seconds. */

@@ -8,11 +8,17 @@ import type { NetNs, NewLink } from "./types.ts";
 import { openWireguard } from "./wireguard.ts";
 import { openXfrm } from "./xfrm.ts";
 
+const vxlan = { kind: "vxlan", name: "probe", vni: 1, port: 4789, local: "", learning: false, proxy: false } as const;
+
 const probes = {
   bridge: (ns) => tryLink(ns, { kind: "bridge", name: "probe" }),
   veth: (ns) => tryLink(ns, { kind: "veth", name: "probe", peer: { name: "probe1" } }),
-  vxlan: (ns) =>
-    tryLink(ns, { kind: "vxlan", name: "probe", vni: 1, port: 4789, local: "", learning: false, proxy: false }),
+  vxlan: (ns) => tryLink(ns, vxlan),
+  /** More than 64 KiB of TCP pass a tunnel in one piece. A kernel that cannot refuses the size. */
+  bigTcpInVxlan: (ns) => {
+    using rtnl = openRtnl(ns);
+    rtnl.setLink(rtnl.addLink(vxlan).index, { gsoMax: 128 * 1024 });
+  },
   macvlan: (ns) => withLower(ns, (lower) => tryLink(ns, { kind: "macvlan", name: "probe", lower, mode: "bridge" })),
   ipvlan: (ns) => withLower(ns, (lower) => tryLink(ns, { kind: "ipvlan", name: "probe", lower, mode: "l2" })),
   dummy: (ns) => tryLink(ns, { kind: "dummy", name: "probe" }),

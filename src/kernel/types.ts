@@ -26,6 +26,8 @@ export interface Link {
   readonly kind: string;
   readonly mac: string;
   readonly mtu: number;
+  /** Bytes of TCP that the device takes at once, to be cut into packets later, by family. Linux 6.3 and later. */
+  readonly gsoMax?: Readonly<Record<4 | 6, number>>;
   readonly up: boolean;
   /** Carrier and operational state up. */
   readonly running: boolean;
@@ -105,6 +107,8 @@ export type NewLink =
 export interface LinkChange {
   readonly name?: string;
   readonly mtu?: number;
+  /** For both families. */
+  readonly gsoMax?: number;
   readonly mac?: string;
   readonly up?: boolean;
   readonly alias?: string;

@@ -7,6 +7,7 @@ import { breather } from "../base/breath.ts";
 import { type Clock, systemClock } from "../base/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { hasFeature } from "../kernel/feature.ts";
 import { familyOf } from "../kernel/inet.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
 import { Pools } from "./ipam/pools.ts";
@@ -14,7 +15,7 @@ import { NetworkTable } from "./networks/table.ts";
 import { legOf, LEG_NAME, LEG_ON_SWITCH_NAME } from "./plan/leg.ts";
 import { planOf } from "./plan/plan.ts";
 import type { TunnelEnd } from "./plan/tunnels.ts";
-import type { NamespaceKey, NamespacePlan } from "./plan/types.ts";
+import { type NamespaceKey, type NamespacePlan, USUAL_GSO_MAX } from "./plan/types.ts";
 import { WIREGUARD_KEY } from "./plan/wireguard.ts";
 import { type Discovered, nothingDiscovered, type NetworkWorld } from "./plan/world.ts";
 import { describe, type RepairStep } from "./reconcile/diff.ts";
@@ -274,7 +275,14 @@ export class Core {
       .find((addr) => addr !== undefined);
     const device = on && rtnl.link(on.link);
     const wired = device?.name !== "lo" && device?.kind !== "dummy";
-    this.tunnelEnd = on && { address: on.address, wired, ...(device && { device: device.name }) };
+    const gsoMax = device?.gsoMax?.[familyOf(told)] ?? USUAL_GSO_MAX;
+    const isBig = wired && gsoMax > USUAL_GSO_MAX && hasFeature("bigTcpInVxlan");
+    this.tunnelEnd = on && {
+      address: on.address,
+      wired,
+      ...(device && { device: device.name }),
+      ...(isBig && { gsoMax }),
+    };
     this.deviceMtu = Math.min(ETHERNET_MTU, device?.mtu ?? ETHERNET_MTU);
     this.pathMtu = Math.min(this.deviceMtu, measured);
   }

@@ -38,6 +38,8 @@ const IFLA_NET_NS_FD = 28;
 const IFLA_AF_SPEC = 26;
 const IFLA_EXT_MASK = 29;
 const IFLA_PROMISCUITY = 30;
+const IFLA_GSO_MAX_SIZE = 41;
+const IFLA_GSO_IPV4_MAX_SIZE = 63;
 const IFLA_INFO_KIND = 1;
 const IFLA_INFO_DATA = 2;
 const IFLA_INFO_SLAVE_KIND = 4;
@@ -94,6 +96,7 @@ function parse({ type, body }: NetlinkMessage, stats: boolean): Link | undefined
     kind,
     mac: address?.length === 6 ? macFromBytes(address) : "",
     mtu: u32Of(attrs, IFLA_MTU) ?? 0,
+    ...gsoMaxOf(attrs),
     up: (flags & IFF_UP) !== 0,
     running: (flags & IFF_RUNNING) !== 0 && (oper === OPER_UP || oper === OPER_UNKNOWN),
     master: u32Of(attrs, IFLA_MASTER) ?? 0,
@@ -106,6 +109,11 @@ function parse({ type, body }: NetlinkMessage, stats: boolean): Link | undefined
     ...(kind === "macvlan" && { macvlan: { mode: macvlanMode(data) } }),
     ...(stats && statsOf(attrs)),
   };
+}
+
+function gsoMaxOf(attrs: NetlinkAttributes): Pick<Link, "gsoMax"> {
+  const [four, six] = [u32Of(attrs, IFLA_GSO_IPV4_MAX_SIZE), u32Of(attrs, IFLA_GSO_MAX_SIZE)];
+  return four === undefined || six === undefined ? {} : { gsoMax: { 4: four, 6: six } };
 }
 
 const IFLA_INET_CONF = 1;
@@ -216,10 +224,11 @@ export function add(socket: NetlinkSocket, link: NewLink): void {
 }
 
 export function set(socket: NetlinkSocket, index: number, change: LinkChange): void {
-  const { hairpin, isolated, bridgeLearning, filtersFrames, up, master, ...rest } = change;
+  const { hairpin, isolated, bridgeLearning, filtersFrames, gsoMax, up, master, ...rest } = change;
   const builder = new MessageBuilder(header(index, flagsOf(up)));
   common(builder, rest);
   if (master !== undefined) builder.u32(IFLA_MASTER, master);
+  if (gsoMax !== undefined) builder.u32(IFLA_GSO_MAX_SIZE, gsoMax).u32(IFLA_GSO_IPV4_MAX_SIZE, gsoMax);
   if (filtersFrames !== undefined) {
     builder.nest(IFLA_LINKINFO, (info) => {
       info.text(IFLA_INFO_KIND, "bridge");

@@ -7,12 +7,19 @@
  * nothing that was learned (`fdb.ts`), so an address without a record is unreachable rather than flooded.
  */
 
-import { type EncryptionMode, parseOverlay } from "../drivers/overlay.ts";
+import { type EncryptionMode, encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import { type NetworkState, overlayKey, sandboxKey } from "../state.ts";
 import { type RemotePeer, subnetIndex, wayToOthers } from "./fdb.ts";
 import { plainSources, sealedSources } from "./ipsec.ts";
 import { legOnSwitch } from "./leg.ts";
-import { ALIAS_PREFIX, bridgedIsNotRouted, type NamespacePlan, type PlannedAddr, type PlannedLink } from "./types.ts";
+import {
+  ALIAS_PREFIX,
+  bridgedIsNotRouted,
+  type NamespacePlan,
+  type PlannedAddr,
+  type PlannedLink,
+  USUAL_GSO_MAX,
+} from "./types.ts";
 import { insideAddress, WIREGUARD_KEY } from "./wireguard.ts";
 import { attachedTo, encryptedBy, type NetworkWorld } from "./world.ts";
 
@@ -39,10 +46,18 @@ export function wayOf(
   return { own: wireguard && insideAddress(wireguard.key.public), to: (host) => wireguard?.inside.get(host) };
 }
 
+/**
+ * Containers hand over as much TCP at once as the host's device takes (BIG TCP), and never more: the kernel would cut what is too
+ * large for it into single packets, at a fifth of the speed. So not for what is encrypted, nor for answers to the routing mesh's
+ * clients, which may leave by any device.
+ */
+export const gsoMaxOf = ({ tunnelEnd }: Pick<NetworkWorld, "tunnelEnd">, { spec }: NetworkState): number =>
+  (spec.ingress || encryptionOf(spec) !== "none" ? undefined : tunnelEnd?.gsoMax) ?? USUAL_GSO_MAX;
+
 export function planOverlay(world: NetworkWorld, network: NetworkState, remote: readonly RemotePeer[]): NamespacePlan {
   const { spec } = network;
   const options = parseOverlay(spec, world);
-  const { mtu } = options;
+  const sizes = { mtu: options.mtu, gsoMax: gsoMaxOf(world, network) };
   const way = wayOf(world, options.encryption);
   const local = way.own;
   const peers = remote.flatMap((peer) => {
@@ -52,7 +67,7 @@ export function planOverlay(world: NetworkWorld, network: NetworkState, remote: 
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];
   const addrs: PlannedAddr[] = [];
   options.subnets.forEach(({ subnet, gateway, vni }, index) => {
-    links.push({ kind: "bridge", name: `br${index}`, mtu, alias: `${ALIAS_PREFIX}network ${spec.name}` });
+    links.push({ kind: "bridge", name: `br${index}`, ...sizes, alias: `${ALIAS_PREFIX}network ${spec.name}` });
     if (gateway) addrs.push({ link: `br${index}`, address: gateway, prefix: subnet.prefix });
     if (index === 0 && options.dual && options.gateway6) {
       addrs.push({ link: "br0", address: options.gateway6, prefix: options.dual.v6.prefix });
@@ -61,7 +76,7 @@ export function planOverlay(world: NetworkWorld, network: NetworkState, remote: 
     links.push({
       kind: "vxlan",
       name: `vxlan${index}`,
-      mtu,
+      ...sizes,
       vni,
       port: world.cluster.dataPathPort,
       local,
@@ -74,7 +89,7 @@ export function planOverlay(world: NetworkWorld, network: NetworkState, remote: 
     links.push({
       kind: "veth",
       name: endpoint.outerName,
-      mtu,
+      ...sizes,
       master: `br${Math.max(0, subnetIndex(options, endpoint.ipv4))}`,
       isolated: false,
       alias: `${ALIAS_PREFIX}${endpoint.ifName} of ${sandbox.id.slice(0, 12)}`,

@@ -9,6 +9,7 @@ import { parseBridge } from "../drivers/bridge.ts";
 import { parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
 import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
+import { gsoMaxOf } from "./overlay.ts";
 import { trackingTable } from "./tracking.ts";
 import {
   type NamespacePlan,
@@ -124,6 +125,7 @@ function linkOf(network: NetworkState, endpoint: EndpointState, world: NetworkWo
         name,
         mac,
         mtu: parseOverlay(spec, world).mtu,
+        gsoMax: gsoMaxOf(world, network),
         outer: { namespace: overlayKey(spec.id), name: endpoint.outerName },
       };
     case "macvlan": {

@@ -21,6 +21,8 @@ export interface TunnelEnd {
   readonly wired: boolean;
   /** That device, as far as known. */
   readonly device?: string;
+  /** What that device takes of TCP at once, where that is more than usual and tunnels can use it. */
+  readonly gsoMax?: number;
 }
 
 export const TUNNEL_TABLE_NAME = "skein-tunnels";

@@ -12,9 +12,14 @@ export type NamespaceKey = "host" | "wireguard" | `overlay/${string}` | `sandbox
 
 export type DeviceSettings = Readonly<Partial<Record<DeviceSetting, string>>>;
 
+/** Bytes of TCP that a device takes at once unless it is told otherwise. */
+export const USUAL_GSO_MAX = 65_536;
+
 interface LinkBase {
   readonly name: string;
   readonly mtu: number;
+  /** Above the usual size, exactly so much; the usual size, no more than that. Undefined: nobody's matter. */
+  readonly gsoMax?: number;
 }
 
 export type PlannedLink =

@@ -20,6 +20,7 @@ import {
   settingPath,
   settingsOf,
   sysctlName,
+  USUAL_GSO_MAX,
 } from "../plan/types.ts";
 import { afterwards, diffForwarding, type ForwardPolicyStep, type HostForwarding } from "./forwarding.ts";
 import { type ActualIpsec, describeIpsec, diffIpsec, type IpsecStep } from "./ipsec.ts";
@@ -44,6 +45,7 @@ export interface Actual extends HostForwarding {
 
 interface LinkChange {
   readonly mtu?: number;
+  readonly gsoMax?: number;
   readonly mac?: string;
   readonly up?: boolean;
   /** "" frees the link from its bridge. */
@@ -197,14 +199,14 @@ function diffLinks(
       else pushChange(changes, want.name, changeOf(want, have, byIndex));
       continue;
     }
-    if (have && !sameDevice(want, have, actual.brokenPairs)) {
-      deletes.push({ do: "delete link", name: have.name, index: have.index });
-      adds.push({ do: "add link", link: want });
-    } else if (have) {
+    if (have && sameDevice(want, have, actual.brokenPairs)) {
       pushChange(changes, want.name, changeOf(want, have, byIndex));
-    } else {
-      adds.push({ do: "add link", link: want });
+      continue;
     }
+    if (have) deletes.push({ do: "delete link", name: have.name, index: have.index });
+    adds.push({ do: "add link", link: want });
+    // A bridge takes no more than its ports can: they come first.
+    pushChange(changes, want.name, gsoChange(want.gsoMax));
   }
   const order = (step: RepairStep) => (step.do === "add link" && step.link.kind === "bridge" ? 0 : 1);
   adds.sort((a, b) => order(a) - order(b));
@@ -254,6 +256,7 @@ function changeOf(want: PlannedLink, have: Link, byIndex: ReadonlyMap<number, Li
   return {
     // 0: as the kernel made it. A bridge that a user made keeps the user's.
     ...(want.mtu !== 0 && want.mtu !== have.mtu && !(want.kind === "bridge" && want.byUser) ? { mtu: want.mtu } : {}),
+    ...gsoChange(want.gsoMax, have.gsoMax),
     ...mac,
     ...(master !== undefined && master !== hasMaster ? { master } : {}),
     ...(want.kind === "veth" && portChange(want, master === hasMaster ? have.port : undefined)),
@@ -264,6 +267,13 @@ function changeOf(want: PlannedLink, have: Link, byIndex: ReadonlyMap<number, Li
       : {}),
     ...(have.up ? {} : { up: true }),
   };
+}
+
+/** Somebody may have lowered it below the usual size, around a fault of a network card. */
+function gsoChange(gsoMax: number | undefined, has?: Link["gsoMax"]): LinkChange {
+  if (gsoMax === undefined) return {};
+  const sizes = has ? [has[4], has[6]] : [USUAL_GSO_MAX];
+  return sizes.every((size) => Math.max(size, USUAL_GSO_MAX) === gsoMax) ? {} : { gsoMax };
 }
 
 /** A port forgets what it was with its bridge. */

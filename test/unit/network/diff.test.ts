@@ -276,3 +276,21 @@ test("drift is what the plan applied last would need too, not a change of our ow
   assert.deepEqual(drift(asPlanned), []);
   assert.deepEqual(drift({ ...asPlanned, neighs: [] }), ["set neighbour 10.0.1.5 at 02:42:00:00:00:05 on vxlan0"]);
 });
+
+test("BIG TCP is for networks in clear but ingress; a size that somebody lowered stays unless more is wanted", () => {
+  const tunnelEnd = { address: "192.0.2.1", wired: true, gsoMax: 196_608 };
+  const steps = (spec: Partial<typeof overlay.spec>, has: number) => {
+    const one = { ...overlay, spec: { ...overlay.spec, ...spec } };
+    const links = asPlanned.links.map((link) => ({ ...link, gsoMax: { 4: has, 6: has } }));
+    const all = diff(planOverlay({ ...world([one], []), tunnelEnd }, one, []), { ...asPlanned, links });
+    return all.map(describe).filter((step) => step.includes("gsoMax"));
+  };
+  assert.deepEqual(steps({}, 16_384), ["change link br0 gsoMax=196608", "change link vxlan0 gsoMax=196608"]);
+  assert.deepEqual(steps({}, 196_608), []);
+  assert.deepEqual(steps({ options: { ...overlay.spec.options, encrypted: "" } }, 65_536), []);
+  assert.deepEqual(steps({ ingress: true }, 16_384), []);
+  assert.deepEqual(steps({ ingress: true }, 196_608), [
+    "change link br0 gsoMax=65536",
+    "change link vxlan0 gsoMax=65536",
+  ]);
+});

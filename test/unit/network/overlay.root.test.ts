@@ -1,6 +1,9 @@
 /** Two hosts, one overlay network: reachable, found by name, mended, adopted after a crash, gone at the end. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { hasFeature } from "../../../src/kernel/feature.ts";
+import { openNetNs } from "../../../src/kernel/netns.ts";
+import { openRtnl } from "../../../src/kernel/rtnl.ts";
 import type { GossipView, NetworkLook, Trace } from "../../../src/network/view/types.ts";
 import { ipam, spec } from "./fixtures.ts";
 import { eventually, type TestHost, testLab } from "./lab.ts";
@@ -138,8 +141,50 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
     }
   });
 
+  const gsoSizes = async (host: TestHost, id: string) => {
+    const listed = [await host.run("ip -d link show eth0", pin(id)), await host.run("ip -d link", "1-net1aaaaaa")];
+    const all = listed.flatMap(({ out }) => [...out.replace(/^1: lo.*\n.*/, "").matchAll(/gso_max_size (\d+)/g)]);
+    return [...new Set(all.map(([, size]) => Number(size)))];
+  };
+  const setGsoMax = (name: string, gsoMax: number) => {
+    using ns = openNetNs(`${lab.dir}/hosts/${name}`);
+    using rtnl = openRtnl(ns);
+    for (const link of rtnl.links())
+      if (link.name === "eth0" || name === "switch") rtnl.setLink(link.index, { gsoMax });
+  };
+
+  await t.test("containers send as much TCP at once as their host's device takes, where tunnels can", async () => {
+    for (const name of ["switch", "h1", "h2"]) setGsoMax(name, 196_608);
+    for (const host of [h1, h2]) await host.call("reconcile");
+    const size = hasFeature("bigTcpInVxlan") ? 196_608 : 65_536;
+    assert.deepEqual([await gsoSizes(h1, ids.a), await gsoSizes(h2, ids.b)], [[size], [size]]);
+    const later = "c".repeat(64);
+    await container(h1, later, "c3", "10.0.1.12/24");
+    assert.deepEqual(await gsoSizes(h1, later), [size], "one that comes later");
+    await h1.call("removeSandbox", later);
+
+    const node = (script: string) => `${process.execPath} -e '${script}'`;
+    const sink = `const all = crypto.createHash("md5"), server = net.createServer((from) => from
+      .on("data", (part) => all.update(part)).on("end", () => { console.log(all.digest("hex")); server.close(); })).listen(7000)`;
+    const source = `const data = crypto.randomBytes(1 << 26); console.log(crypto.hash("md5", data));
+      const send = () => net.connect(7000, "10.0.1.11").on("error", () => setTimeout(send, 50)).end(data); send()`;
+    const counter = "table ip sizes { chain c { type filter hook input priority 0; meta length > 65536 counter; }; }";
+    await h2.run(`nft '${counter}'`, pin(ids.b));
+    const [got, sent] = await Promise.all([h2.run(node(sink), pin(ids.b)), h1.run(node(source), pin(ids.a))]);
+    assert.match(sent.out, /^\w{32}\n$/);
+    assert.equal(got.out, sent.out);
+    const { out: counted } = await h2.run("nft list table ip sizes; nft delete table ip sizes", pin(ids.b));
+    assert.match(counted, size > 65_536 ? /packets [1-9]/ : /packets 0 /);
+
+    setGsoMax("h2", 65_536);
+    await h2.call("reconcile");
+    assert.deepEqual(await gsoSizes(h2, ids.b), [65_536]);
+    assert.deepEqual(await h2.call("reconcile"), []);
+  });
+
   await t.test("a killed daemon's successor adopts what is there, untouched", async () => {
     const devices = async () =>
+      (await gsoSizes(h1, ids.a)) +
       (await h1.run("ip -o link", pin(ids.a))).out +
       (await h1.run("ip -o link; bridge fdb show dev vxlan0", "1-net1aaaaaa")).out;
     // What the bridge learned by itself comes and goes.
