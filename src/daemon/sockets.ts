@@ -4,6 +4,7 @@ import type { ApiEndpoint } from "../api/http/endpoint.ts";
 import { listenUnix } from "../api/http/listen.ts";
 import { listenTls } from "../api/http/tls.ts";
 import type { Logger } from "../base/log.ts";
+import { acceptSeveral } from "../kernel/accept.ts";
 
 /** Disposing ends the server and all of its connections. */
 export async function listen(
@@ -17,7 +18,9 @@ export async function listen(
     server.closeAllConnections();
     return new Promise<void>((resolve) => server.close(() => resolve()));
   });
-  if (endpoint.kind === "unix") await listenUnix(server, endpoint.path, group);
-  else parts.use(await listenTls(server, endpoint, log));
+  if (endpoint.kind === "unix") {
+    await listenUnix(server, endpoint.path, group);
+    acceptSeveral(server);
+  } else parts.use(await listenTls(server, endpoint, log));
   return parts;
 }

@@ -197,3 +197,9 @@ function reserveOne(protocol: "tcp" | "udp" | "sctp", address: string, port: num
 function withoutIpv6(error: unknown): boolean {
   return error instanceof KernelError && ["EAFNOSUPPORT", "EADDRNOTAVAIL"].includes(errnoOf(error) ?? "");
 }
+
+/** Of a connection or a listener that Node has made; it has no other word for it. */
+export function descriptorOf(socket: net.Socket | net.Server): number | undefined {
+  const { _handle: handle } = socket as { readonly _handle?: { readonly fd?: unknown } | null };
+  return typeof handle?.fd === "number" && handle.fd >= 0 ? handle.fd : undefined;
+}

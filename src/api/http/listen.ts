@@ -4,6 +4,9 @@ import { connect } from "node:net";
 import { dirname } from "node:path";
 import { conflict, errnoOf, invalid } from "../../base/errors.ts";
 
+/** As dockerd's. A client in Go that finds the queue full does not wait, it fails. */
+const BACKLOG = 4096;
+
 /** Group id of `docker` in an /etc/group text, if there is such a group. */
 export function groupId(groupFile: string, name: string): number | undefined {
   for (const line of groupFile.split("\n")) {
@@ -51,7 +54,7 @@ export async function listenUnix(server: Server, path: string, group = "docker")
   try {
     await new Promise<void>((resolve, reject) => {
       server.once("error", reject);
-      server.listen(path, () => {
+      server.listen({ path, backlog: BACKLOG }, () => {
         server.removeListener("error", reject);
         resolve();
       });

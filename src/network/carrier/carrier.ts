@@ -9,6 +9,7 @@ import { MessageChannel, type MessagePort, Worker } from "node:worker_threads";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import * as epoll from "../../kernel/epoll.ts";
+import { descriptorOf } from "../../kernel/socket.ts";
 import type { CarrierData, CarrierTarget, CarrierEnd, FixedRoute, FromCarrier, Parting, ToCarrier } from "./types.ts";
 
 /** Connections of one listener at once. */
@@ -175,12 +176,6 @@ export class Carrier {
 
 function handOver({ id, fd, route, most = MOST_CLIENTS }: Listener): ToCarrier {
   return { kind: "listen", id, fd, route: typeof route === "function" ? undefined : route, most };
-}
-
-/** Of a connection that Node has made; it has no other word for it. */
-function descriptorOf(socket: net.Socket): number | undefined {
-  const { _handle: handle } = socket as net.Socket & { readonly _handle?: { readonly fd?: unknown } | null };
-  return typeof handle?.fd === "number" && handle.fd >= 0 ? handle.fd : undefined;
 }
 
 function routeOf(
