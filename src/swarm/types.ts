@@ -68,11 +68,10 @@ export interface TaskController {
   close(): Promise<void>;
   /** For TaskStatus.container and .port_status; undefined before there is a container. */
   status(): { containerId: string; pid: number; exitCode: number; ports: PortConfig[] } | undefined;
-  logs(
-    options: LogSubscriptionOptions,
-    signal: AbortSignal,
-  ): AsyncIterable<Pick<LogMessage, "timestamp" | "stream" | "data"> & Partial<Pick<LogMessage, "attrs">>>;
+  logs(options: LogSubscriptionOptions, signal: AbortSignal): AsyncIterable<readonly LogLine[]>;
 }
+
+export type LogLine = Pick<LogMessage, "timestamp" | "stream" | "data"> & Partial<Pick<LogMessage, "attrs">>;
 
 /** The task failed by itself; `exitCode` where a process said so. */
 export class TaskFailed extends Error {
@@ -233,7 +232,7 @@ export interface ControlApi {
     selector: { serviceIds: string[]; nodeIds: string[]; taskIds: string[] },
     options: LogSubscriptionOptions,
     signal: AbortSignal,
-  ): AsyncIterable<LogMessage>;
+  ): AsyncIterable<LogMessage[]>;
   /** A connection to the Engine API of one node, for what may be asked of it from here. Throws unavailable where nobody answers. */
   connect(nodeId: string, signal: AbortSignal): Promise<Duplex>;
   /** Changes of the store, for `docker events`. */

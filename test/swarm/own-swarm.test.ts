@@ -145,8 +145,8 @@ describe("a swarm of our own", { skip, timeout: 120_000 }, () => {
       taskIds: [],
     };
     const options = create(LogSubscriptionOptionsSchema);
-    for await (const line of control().logs(selector, options, AbortSignal.timeout(10_000))) {
-      lines.push(Buffer.from(line.data).toString());
+    for await (const some of control().logs(selector, options, AbortSignal.timeout(10_000))) {
+      lines.push(...some.map(({ data }) => Buffer.from(data).toString()));
     }
     assert.deepEqual(lines, ["serve\n", "serve\n"]);
   });

@@ -13,7 +13,7 @@ import { parseTimestamp } from "../../engine/time.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { bytes, MULTIPLEXED_STREAM, RAW_STREAM, type Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
-import { frame, tellingErrors } from "../http/stdcopy.ts";
+import { frames, tellingErrors } from "../http/stdcopy.ts";
 
 /** SwarmKit's tail: 0 is all, -(n+1) the last n lines. */
 function tailOf(text: string): bigint {
@@ -64,11 +64,12 @@ function detailsOf(message: LogMessage): string {
     .join(",");
 }
 
-function logLine(message: LogMessage, options: { timestamps: boolean; details: boolean }): Buffer {
-  const head =
-    (options.timestamps ? `${fixedTime(message.timestamp)} ` : "") + (options.details ? `${detailsOf(message)} ` : "");
-  return head === "" ? Buffer.from(message.data) : Buffer.concat([Buffer.from(head), message.data]);
-}
+const haveSameDetails = ({ attrs, context }: LogMessage, other: LogMessage): boolean =>
+  context?.taskId === other.context?.taskId &&
+  context?.nodeId === other.context?.nodeId &&
+  context?.serviceId === other.context?.serviceId &&
+  attrs.length === other.attrs.length &&
+  attrs.every(({ key, value }, at) => key === other.attrs[at]?.key && value === other.attrs[at].value);
 
 /** The stream for one service or task; a TTY's output is not framed. */
 export function logsReply(
@@ -87,13 +88,24 @@ export function logsReply(
 }
 
 async function* lines(
-  messages: AsyncIterable<LogMessage>,
+  parcels: AsyncIterable<LogMessage[]>,
   shown: { timestamps: boolean; details: boolean },
   tty: boolean,
 ): AsyncIterable<Uint8Array> {
-  for await (const message of messages) {
-    const line = logLine(message, shown);
-    const stream = message.stream === LogStream.STDERR ? "stderr" : "stdout";
-    yield tty ? line : frame(stream, line);
+  // The command line always asks for details, and most lines have those of the one before.
+  let last: { message: LogMessage; details: string } | undefined;
+  const lineOf = (message: LogMessage): Uint8Array => {
+    let head = shown.timestamps ? `${fixedTime(message.timestamp)} ` : "";
+    if (shown.details) {
+      if (!last || !haveSameDetails(message, last.message)) last = { message, details: detailsOf(message) };
+      head += `${last.details} `;
+    }
+    return head === "" ? message.data : Buffer.concat([Buffer.from(head), message.data]);
+  };
+  const streamOf = ({ stream }: LogMessage) => (stream === LogStream.STDERR ? "stderr" : "stdout");
+  for await (const messages of parcels) {
+    yield tty
+      ? Buffer.concat(messages.map(lineOf))
+      : frames(messages.map((message) => ({ stream: streamOf(message), data: lineOf(message) })));
   }
 }

@@ -31,24 +31,27 @@ export function searchRoutes(api: SwarmApi): ApiRoute[] {
   ];
 }
 
-async function* documents(control: ControlApi, messages: AsyncIterable<LogMessage>): AsyncIterable<unknown> {
-  const text = new TextDecoder();
+async function* documents(control: ControlApi, parcels: AsyncIterable<LogMessage[]>): AsyncIterable<unknown> {
   try {
-    for await (const { context, data, stream, timestamp } of messages) {
-      const task = control.task(context?.taskId ?? "");
-      const node = control.node(context?.nodeId ?? "");
-      yield {
-        time: Number(timestamp?.seconds ?? 0n) * 1000 + (timestamp?.nanos ?? 0) / 1e6,
-        stream: stream === LogStream.STDERR ? "stderr" : "stdout",
-        service: task?.serviceAnnotations?.name ?? context?.serviceId ?? "",
-        slot: Number(task?.slot ?? 0n),
-        task: context?.taskId ?? "",
-        node: node ? nodeName(node) : (context?.nodeId ?? ""),
-        line: text.decode(data).replace(/\r?\n$/, ""),
-      };
-    }
+    for await (const messages of parcels) for (const message of messages) yield documentOf(control, message);
   } catch (error) {
     // A node that is away is no reason to lose the others' lines.
     yield { warning: grpcMessageOf(error) };
   }
+}
+
+const text = new TextDecoder();
+
+function documentOf(control: ControlApi, { context, data, stream, timestamp }: LogMessage): unknown {
+  const task = control.task(context?.taskId ?? "");
+  const node = control.node(context?.nodeId ?? "");
+  return {
+    time: Number(timestamp?.seconds ?? 0n) * 1000 + (timestamp?.nanos ?? 0) / 1e6,
+    stream: stream === LogStream.STDERR ? "stderr" : "stdout",
+    service: task?.serviceAnnotations?.name ?? context?.serviceId ?? "",
+    slot: Number(task?.slot ?? 0n),
+    task: context?.taskId ?? "",
+    node: node ? nodeName(node) : (context?.nodeId ?? ""),
+    line: text.decode(data).replace(/\r?\n$/, ""),
+  };
 }

@@ -10,14 +10,14 @@
  * went on running.
  */
 
-import { type LogMessage, LogStream, type LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
+import { LogStream, type LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { orAbort } from "../../base/async.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { taskContainerName } from "../../swarm/expand.ts";
-import { type Dependencies, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
+import { type Dependencies, type LogLine, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers, Events, Images } from "../types.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
 import { payloadFiles } from "./payload.ts";
@@ -195,10 +195,7 @@ export class ContainerController implements TaskController {
     return this.#last;
   }
 
-  async *logs(
-    options: LogSubscriptionOptions,
-    signal: AbortSignal,
-  ): AsyncIterable<Pick<LogMessage, "timestamp" | "stream" | "data" | "attrs">> {
+  async *logs(options: LogSubscriptionOptions, signal: AbortSignal): AsyncIterable<LogLine[]> {
     const { containers } = this.#host;
     const both = options.streams.length === 0;
     const since = options.since ? Number(options.since.seconds) * 1000 + options.since.nanos / 1e6 : undefined;
@@ -215,7 +212,7 @@ export class ContainerController implements TaskController {
       signal: own,
     });
     const attrs = logAttrs(attributes);
-    for await (const some of entries) for (const entry of some) yield { ...logMessage(entry), attrs };
+    for await (const some of entries) yield some.map((entry) => ({ ...logMessage(entry), attrs }));
   }
 
   /** Waits until there is a container that was started: the logs of one that was only created end at once. */

@@ -2,10 +2,9 @@
  * Service logs: a manager asks for the logs of services, nodes or tasks (a subscription); this node answers with
  * what its own tasks have. One publishing stream per subscription. (SwarmKit: agent/agent.go, worker.go)
  */
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { create } from "@bufbuild/protobuf";
 import {
   type LogBroker,
-  type LogMessageSchema,
   LogSubscriptionOptionsSchema,
   type SubscriptionMessage,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -14,11 +13,15 @@ import { deferred, Mutex } from "../../base/async.ts";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { searchOf } from "../log-search.ts";
+import type { LogLine } from "../types.ts";
 import type { TaskRunner } from "./task-runner.ts";
 import type { Worker } from "./worker.ts";
 
-/** Lines that are ready together travel together, up to this many bytes; managers take 4 MiB at most. */
-const BATCH_BYTES = 256 * 1024;
+/** Lines that are ready together travel together. A manager takes 1 MiB at most, and holds sixteen parcels that nobody reads yet. */
+const PARCEL_BYTES = 32 * 1024;
+/** On the wire beside the texts: three ids and a time. */
+const PER_LINE = 112;
+const PER_ATTRIBUTE = 8;
 
 export interface LogPublisherOptions {
   readonly broker: GrpcClient<typeof LogBroker>;
@@ -70,8 +73,6 @@ export function selects(subscription: Pick<SubscriptionMessage, "selector">, tas
   );
 }
 
-type LogLine = MessageInitShape<typeof LogMessageSchema> & { data: Uint8Array };
-
 async function publish(
   { broker, worker, nodeId, log, signal: session }: LogPublisherOptions,
   subscription: SubscriptionMessage,
@@ -82,14 +83,17 @@ async function publish(
   // The call may fail long before it is awaited.
   stream.response.catch(() => {});
   const fits = searchOf(wanted.search);
-  const batch = new Batch((messages) => stream.write({ subscriptionId: subscription.id, messages }));
+  const writing = new Mutex();
 
   const pump = async (runner: TaskRunner) => {
     const { id: taskId, serviceId } = runner.task;
+    const context = { taskId, serviceId, nodeId };
     try {
-      for await (const line of runner.controller.logs(wanted, signal)) {
-        if (!fits(line.data)) continue;
-        await batch.add({ ...line, context: { taskId, serviceId, nodeId } });
+      for await (const lines of runner.controller.logs(wanted, signal)) {
+        for (const parcel of parcels(lines.filter(({ data }) => fits(data)))) {
+          const messages = parcel.map((line) => ({ ...line, context }));
+          await writing.run(() => stream.write({ subscriptionId: subscription.id, messages }));
+        }
       }
     } catch (error) {
       if (!signal.aborted) log.warn("reading a task's logs failed", { task: taskId, error });
@@ -108,7 +112,6 @@ async function publish(
     for (const runner of worker.runners()) consider(runner);
     if (wanted.follow) await ended(signal);
     await Promise.all(pumps);
-    await batch.flush();
   } finally {
     stopWatching();
   }
@@ -129,35 +132,17 @@ function ended(signal: AbortSignal): Promise<void> {
   return promise;
 }
 
-/** Collects lines that come in one turn of the event loop. */
-class Batch {
-  #write: (messages: LogLine[]) => Promise<void>;
-  #lines: LogLine[] = [];
-  #bytes = 0;
-  #scheduled = false;
-  #order = new Mutex();
-
-  constructor(write: (messages: LogLine[]) => Promise<void>) {
-    this.#write = write;
+/** Lines in parts of `PARCEL_BYTES` on the wire, or of one line that is longer. */
+function* parcels(lines: readonly LogLine[]): Generator<LogLine[]> {
+  let parcel: LogLine[] = [];
+  let bytes = 0;
+  for (const line of lines) {
+    parcel.push(line);
+    bytes += PER_LINE + line.data.length;
+    for (const { key, value } of line.attrs ?? []) bytes += PER_ATTRIBUTE + Buffer.byteLength(key + value);
+    if (bytes < PARCEL_BYTES) continue;
+    yield parcel;
+    [parcel, bytes] = [[], 0];
   }
-
-  /** Resolves when there is room for more. */
-  async add(line: LogLine): Promise<void> {
-    this.#lines.push(line);
-    this.#bytes += line.data.length;
-    if (this.#bytes >= BATCH_BYTES) return this.flush();
-    if (this.#scheduled) return;
-    this.#scheduled = true;
-    setImmediate(() => {
-      this.#scheduled = false;
-      void this.flush();
-    });
-  }
-
-  flush(): Promise<void> {
-    const lines = this.#lines;
-    this.#lines = [];
-    this.#bytes = 0;
-    return this.#order.run(() => (lines.length > 0 ? this.#write(lines) : undefined));
-  }
+  if (parcel.length > 0) yield parcel;
 }

@@ -1,6 +1,9 @@
 /**
  * Logs of services and tasks: a subscriber's wish goes to the nodes that have matching tasks; what they publish comes
  * back to the subscriber. Without `follow` it ends when every asked node is done.
+ *
+ * Nothing piles up here: a node's next lines are read when the subscriber has taken its last ones. So a slow reader holds the nodes
+ * back, and what it has not read stays in their files.
  */
 import { create } from "@bufbuild/protobuf";
 import {
@@ -11,12 +14,13 @@ import {
   type LogSubscriptionOptions,
   LogSubscriptionOptionsSchema,
   type Logs,
+  type PublishLogsMessage,
   type SubscriptionMessage,
   SubscriptionMessageSchema,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { AsyncQueue } from "../../base/async.ts";
-import { GrpcError, status } from "../../base/grpc.ts";
+import { AsyncQueue, type Deferred, deferred } from "../../base/async.ts";
+import { GrpcError, grpcMessageOf, status } from "../../base/grpc.ts";
 import type { CallContext, Handlers } from "../../base/grpc-server.ts";
 import { swarmId } from "../../base/id.ts";
 import { searchOf } from "../log-search.ts";
@@ -29,15 +33,27 @@ export interface Selector {
   readonly taskIds: string[];
 }
 
-/** Bytes that a slow reader may leave unread before its subscription fails, and what a message takes besides its line. */
-const BACKLOG = 64 << 20;
-const PER_MESSAGE = 512;
+/** Of one subscription. A node has one, and more for a while after its link was lost; each may hold lines in this process's memory. */
+const STREAMS_PER_NODE = 4;
+
+const DISCONNECTED = "disconnected unexpectedly";
+
+interface Parcel {
+  readonly messages: LogMessage[];
+  readonly taken: Deferred<void>;
+}
 
 interface Subscription {
   readonly id: string;
   readonly selector: LogSelector;
   readonly options: LogSubscriptionOptions;
-  readonly queue: AsyncQueue<LogMessage>;
+  readonly queue: AsyncQueue<Parcel>;
+  /** Those in the queue. */
+  readonly waiting: Set<Parcel>;
+  /** How many each node publishes by. */
+  readonly streams: Map<string, number>;
+  /** Why lines of a node are missing, by its id. */
+  readonly troubles: Map<string, string>;
   /** Nodes that were asked and are not done. */
   readonly pending: Set<string>;
   readonly asked: Set<string>;
@@ -58,7 +74,10 @@ export class LogBroker {
 
   close(): void {
     this.#stopWatching();
-    for (const { queue } of this.#subscriptions.values()) queue.end();
+    for (const subscription of this.#subscriptions.values()) {
+      for (const nodeId of subscription.pending) this.#done(subscription, nodeId, "lost its manager");
+      this.#end(subscription);
+    }
     for (const listeners of this.#listeners.values()) for (const queue of listeners) queue.end();
   }
 
@@ -66,7 +85,7 @@ export class LogBroker {
     selector: Selector,
     options: LogSubscriptionOptions,
     signal: AbortSignal,
-  ): AsyncIterable<LogMessage> {
+  ): AsyncIterable<LogMessage[]> {
     if (selector.serviceIds.length + selector.nodeIds.length + selector.taskIds.length === 0) {
       throw new GrpcError(status.INVALID_ARGUMENT, "log selector must not be empty");
     }
@@ -74,23 +93,34 @@ export class LogBroker {
       id: swarmId(),
       selector: create(LogSelectorSchema, selector),
       options: create(LogSubscriptionOptionsSchema, options),
-      queue: new AsyncQueue(BACKLOG, ({ data }) => data.length + PER_MESSAGE),
+      queue: new AsyncQueue(),
+      waiting: new Set(),
+      streams: new Map(),
+      troubles: new Map(),
       pending: new Set(),
       asked: new Set(),
     };
     this.#subscriptions.set(subscription.id, subscription);
-    const stop = () => subscription.queue.end();
+    const { queue, troubles, waiting } = subscription;
+    const stop = () => this.#end(subscription);
     signal.addEventListener("abort", stop, { once: true });
     try {
+      if (signal.aborted) return;
       const nodes = new Set(selector.nodeIds);
       for (const task of this.#store.view.all("task")) if (selects(selector, task)) nodes.add(task.nodeId);
-      const absent = [...nodes].filter((nodeId) => nodeId && !this.#ask(subscription, nodeId));
+      for (const nodeId of nodes)
+        if (nodeId && !this.#ask(subscription, nodeId)) troubles.set(nodeId, "is not available");
       this.#endIfDone(subscription);
       // Docker's nodes tell everything.
       const fits = searchOf(options.search);
-      for await (const message of subscription.queue) if (fits(message.data)) yield message;
-      if (absent.length > 0 && !options.follow && !signal.aborted) {
-        const list = absent.map((nodeId) => `node ${nodeId} is not available`).join(", ");
+      for await (const parcel of queue) {
+        waiting.delete(parcel);
+        parcel.taken.resolve();
+        const messages = parcel.messages.filter(({ data }) => fits(data));
+        if (messages.length > 0) yield messages;
+      }
+      if (troubles.size > 0 && !options.follow && !signal.aborted) {
+        const list = [...troubles].map(([nodeId, why]) => `node ${nodeId} ${why}`).join(", ");
         throw new GrpcError(
           status.UNKNOWN,
           `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${list}`,
@@ -98,9 +128,16 @@ export class LogBroker {
       }
     } finally {
       signal.removeEventListener("abort", stop);
-      this.#subscriptions.delete(subscription.id);
-      for (const nodeId of subscription.pending) this.#tell(nodeId, this.#message(subscription, true));
+      stop();
     }
+  }
+
+  /** Nobody reads it any more. */
+  #end(subscription: Subscription): void {
+    if (!this.#subscriptions.delete(subscription.id)) return;
+    subscription.queue.end();
+    for (const { taken } of subscription.waiting) taken.resolve();
+    for (const nodeId of subscription.pending) this.#tell(nodeId, this.#message(subscription, true));
   }
 
   /** Handlers of the `LogBroker` service, which nodes call. */
@@ -108,31 +145,53 @@ export class LogBroker {
     return {
       listenSubscriptions: (_request, context) => this.#listen(context),
       publishLogs: async (requests, context) => {
-        const nodeId = this.#authority.require(context, anyNode).cn;
-        let subscription: Subscription | undefined;
-        try {
-          for await (const { subscriptionId, messages, close } of requests) {
-            subscription ??= this.#subscriptions.get(subscriptionId);
-            if (!subscription || subscription.id !== subscriptionId) {
-              throw new GrpcError(status.NOT_FOUND, `no matching subscription found: ${subscriptionId}`);
-            }
-            for (const message of messages) {
-              if (message.context?.nodeId !== nodeId) {
-                throw new GrpcError(status.PERMISSION_DENIED, "nodes may only publish messages that they own");
-              }
-              subscription.queue.push(message);
-            }
-            if (close) break;
-          }
-        } finally {
-          if (subscription) {
-            subscription.pending.delete(nodeId);
-            this.#endIfDone(subscription);
-          }
-        }
+        await this.#receive(requests, this.#authority.require(context, anyNode).cn, context.signal);
         return {};
       },
     };
+  }
+
+  async #receive(requests: AsyncIterable<PublishLogsMessage>, nodeId: string, signal: AbortSignal): Promise<void> {
+    let subscription: Subscription | undefined;
+    let trouble: string | undefined;
+    try {
+      for await (const { subscriptionId, messages, close } of requests) {
+        subscription ??= this.#enter(subscriptionId, nodeId);
+        if (subscription.id !== subscriptionId) throw noSubscription(subscriptionId);
+        if (messages.some((message) => message.context?.nodeId !== nodeId)) {
+          throw new GrpcError(status.PERMISSION_DENIED, "nodes may only publish messages that they own");
+        }
+        if (messages.length > 0 && this.#subscriptions.has(subscriptionId)) await handOver(subscription, messages);
+        if (close) return;
+      }
+      if (signal.aborted) trouble = DISCONNECTED;
+    } catch (error) {
+      trouble = signal.aborted ? DISCONNECTED : `failed: ${grpcMessageOf(error)}`;
+      throw error;
+    } finally {
+      if (subscription) {
+        subscription.streams.set(nodeId, (subscription.streams.get(nodeId) ?? 1) - 1);
+        this.#done(subscription, nodeId, trouble);
+      }
+    }
+  }
+
+  #enter(id: string, nodeId: string): Subscription {
+    const subscription = this.#subscriptions.get(id);
+    if (!subscription) throw noSubscription(id);
+    const streams = subscription.streams.get(nodeId) ?? 0;
+    if (streams >= STREAMS_PER_NODE) {
+      throw new GrpcError(status.RESOURCE_EXHAUSTED, `too many streams for the subscription ${id}`);
+    }
+    subscription.streams.set(nodeId, streams + 1);
+    return subscription;
+  }
+
+  /** No more is waited for of this node. */
+  #done(subscription: Subscription, nodeId: string, trouble: string | undefined): void {
+    if (!subscription.pending.delete(nodeId)) return;
+    if (trouble !== undefined) subscription.troubles.set(nodeId, trouble);
+    this.#endIfDone(subscription);
   }
 
   /** Handlers of the `Logs` service, which managers call. */
@@ -143,8 +202,8 @@ export class LogBroker {
       async *subscribeLogs({ selector, options }, context) {
         authority.require(context, managersOnly);
         const wanted = options ?? create(LogSubscriptionOptionsSchema);
-        for await (const message of subscribe(selector ?? create(LogSelectorSchema), wanted, context.signal)) {
-          yield { messages: [message] };
+        for await (const messages of subscribe(selector ?? create(LogSelectorSchema), wanted, context.signal)) {
+          yield { messages };
         }
       },
     };
@@ -169,7 +228,7 @@ export class LogBroker {
         this.#listeners.delete(nodeId);
         for (const subscription of this.#subscriptions.values()) {
           subscription.asked.delete(nodeId);
-          if (subscription.pending.delete(nodeId)) this.#endIfDone(subscription);
+          this.#done(subscription, nodeId, DISCONNECTED);
         }
       }
     }
@@ -214,6 +273,16 @@ export class LogBroker {
       }
     }
   }
+}
+
+const noSubscription = (id: string) => new GrpcError(status.NOT_FOUND, `no matching subscription found: ${id}`);
+
+/** Resolves when the subscriber has taken them, or has gone. */
+function handOver({ queue, waiting }: Subscription, messages: LogMessage[]): Promise<void> {
+  const parcel = { messages, taken: deferred<void>() };
+  waiting.add(parcel);
+  queue.push(parcel);
+  return parcel.taken.promise;
 }
 
 function selects(selector: Selector, task: Task): boolean {

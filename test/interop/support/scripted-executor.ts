@@ -104,7 +104,7 @@ export class ScriptedExecutor implements Executor {
       status: () => ({ containerId: `scripted-${task.id}`, pid: 4242, exitCode, ports: [] }),
       async *logs() {
         const data = Buffer.from(`${command.join(" ")}\n`);
-        yield { timestamp: timestampNow(), stream: LogStream.STDOUT, data };
+        yield [{ timestamp: timestampNow(), stream: LogStream.STDOUT, data }];
       },
     };
   }

@@ -293,7 +293,7 @@ export class FakeSwarm {
         }),
       );
       return (async function* () {
-        yield* made;
+        yield made;
         if (logsEnd) throw logsEnd;
       })();
     },

@@ -278,7 +278,7 @@ test("host ports that are really bound", async () => {
 test("logs carry their nanoseconds, and what the log tells of its container", async () => {
   const { controller } = await running();
   const options = create(LogSubscriptionOptionsSchema, { tail: -3n });
-  const messages = await Array.fromAsync(controller.logs(options, never));
+  const messages = (await Array.fromAsync(controller.logs(options, never))).flat();
   assert.deepEqual(
     messages.map(({ stream, data, timestamp, attrs }) => [
       stream,

@@ -22,7 +22,7 @@ const turn = () => new Promise((resolve) => setTimeout(resolve, 5));
 function runner(id: string, serviceId: string, lines: string[]): TaskRunner {
   const controller = {
     async *logs() {
-      for (const line of lines) yield { stream: LogStream.STDOUT, data: Buffer.from(line) };
+      yield lines.map((line) => ({ stream: LogStream.STDOUT, data: Buffer.from(line) }));
     },
   };
   return { task: task(id, { serviceId }), controller } as unknown as TaskRunner;

@@ -313,12 +313,12 @@ test("logs: the nodes of a service are asked, their messages come together, abse
   const lines: string[] = [];
   const reading = (async () => {
     const options = create(LogSubscriptionOptionsSchema);
-    for await (const { data } of broker.subscribe(
+    for await (const some of broker.subscribe(
       { serviceIds: ["s"], nodeIds: [], taskIds: [] },
       options,
       new AbortController().signal,
     )) {
-      lines.push(new TextDecoder().decode(data));
+      lines.push(...some.map(({ data }) => new TextDecoder().decode(data)));
     }
   })();
   for (const [at, nodeId] of ["n1", "n2"].entries()) {

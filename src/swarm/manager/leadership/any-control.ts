@@ -129,7 +129,7 @@ async function* logs(
   const leader = all.link.get();
   if (!leader) throw noLeader();
   for await (const { messages } of leader.channel.client(Logs).subscribeLogs({ selector, options }, { signal })) {
-    yield* messages;
+    yield messages;
   }
 }
 
