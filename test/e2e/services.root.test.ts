@@ -3,9 +3,13 @@
  */
 import assert from "node:assert/strict";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { get, type IncomingMessage } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { buffer } from "node:stream/consumers";
 import { after, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { createUnframer } from "../../src/api/http/stdcopy.ts";
 import { run } from "../../src/lab/process.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
@@ -631,6 +635,27 @@ test("updates: an image that cannot run pauses or rolls back; rollback by hand",
   assert.match(await state(), /^rollback_completed/);
   assert.deepEqual(new Set(await running("app", "{{.Image}}")), new Set(["skein/box:latest"]));
   await docker("service", "rm", "app");
+});
+
+test("service logs: a reader that waits loses nothing, and its node is heard meanwhile", async () => {
+  const there = ["--constraint", "node.hostname==worker-1", "--detach"];
+  await create("flood", ...there, "skein/box", "sh", "-c", "seq 150000; exec sleep 1000");
+  await eventually(
+    "its last line",
+    async () => (await docker("service", "logs", "--raw", "-n1", "flood")) === "150000",
+  );
+  const asked = { socketPath: lab.host("manager").socket, path: "/services/flood/logs?stdout=1" };
+  const answer = await new Promise<IncomingMessage>((resolve) => get(asked, resolve));
+  await create("beside", ...there, "skein/box", "sleep", "1000");
+  await eventually("another task there", async () => (await running("beside", "{{.ID}}")).length === 1);
+  await delay(2_000);
+  const pieces = createUnframer()(await buffer(answer));
+  assert.equal(pieces.length, 150_000);
+  assert.equal(
+    pieces.findIndex(({ data }, n) => String(data) !== `${n + 1}\n`),
+    -1,
+  );
+  await docker("service", "rm", "flood", "beside");
 });
 
 test("service logs: all tasks, one task, tail, since, times, raw, follow", async () => {

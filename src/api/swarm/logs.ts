@@ -93,14 +93,15 @@ async function* lines(
   tty: boolean,
 ): AsyncIterable<Uint8Array> {
   // The command line always asks for details, and most lines have those of the one before.
-  let last: { message: LogMessage; details: string } | undefined;
+  let last: { message: LogMessage; details: Buffer } | undefined;
   const lineOf = (message: LogMessage): Uint8Array => {
-    let head = shown.timestamps ? `${fixedTime(message.timestamp)} ` : "";
+    const head: Uint8Array[] = shown.timestamps ? [Buffer.from(`${fixedTime(message.timestamp)} `)] : [];
     if (shown.details) {
-      if (!last || !haveSameDetails(message, last.message)) last = { message, details: detailsOf(message) };
-      head += `${last.details} `;
+      if (!last || !haveSameDetails(message, last.message))
+        last = { message, details: Buffer.from(`${detailsOf(message)} `) };
+      head.push(last.details);
     }
-    return head === "" ? message.data : Buffer.concat([Buffer.from(head), message.data]);
+    return head.length === 0 ? message.data : Buffer.concat([...head, message.data]);
   };
   const streamOf = ({ stream }: LogMessage) => (stream === LogStream.STDERR ? "stderr" : "stdout");
   for await (const messages of parcels) {

@@ -24,7 +24,7 @@ import { payloadFiles } from "./payload.ts";
 import { type Verdict, verdict } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
 import { ensureImage } from "./task-image.ts";
-import { logAttrs, logMessage } from "./task-io.ts";
+import { logAttrs, logLine } from "./task-io.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./traffic.ts";
 
 /** What the controller uses of the engine. */
@@ -212,7 +212,7 @@ export class ContainerController implements TaskController {
       signal: own,
     });
     const attrs = logAttrs(attributes);
-    for await (const some of entries) yield some.map((entry) => ({ ...logMessage(entry), attrs }));
+    for await (const some of entries) yield some.map((entry) => logLine(entry, attrs));
   }
 
   /** Waits until there is a container that was started: the logs of one that was only created end at once. */

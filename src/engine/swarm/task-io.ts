@@ -3,14 +3,16 @@ import { create } from "@bufbuild/protobuf";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { LogAttrSchema, type LogMessage, LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { RegistryAuth } from "../../runtime/types.ts";
+import type { LogLine } from "../../swarm/types.ts";
 import { parseRfc3339 } from "../time.ts";
 import type { LogEntry } from "../types.ts";
 
-export function logMessage(entry: LogEntry): Pick<LogMessage, "timestamp" | "stream" | "data"> {
+export function logLine(entry: LogEntry, attrs: LogMessage["attrs"]): LogLine {
   return {
     timestamp: timestampOf(entry.time),
     stream: entry.stream === "stderr" ? LogStream.STDERR : LogStream.STDOUT,
     data: entry.line,
+    attrs,
   };
 }
 
@@ -18,11 +20,15 @@ export function logMessage(entry: LogEntry): Pick<LogMessage, "timestamp" | "str
 export const logAttrs = (attributes: Readonly<Record<string, string>>): LogMessage["attrs"] =>
   Object.entries(attributes).map(([key, value]) => create(LogAttrSchema, { key, value }));
 
+/** Where lines are many, most are of the same second as the one before. */
+let last = { whole: "", seconds: 0n };
+
 /** RFC 3339 with nanoseconds, none lost. */
 export function timestampOf(text: string): Timestamp {
-  const seconds = Math.floor((parseRfc3339(text) ?? 0) / 1000);
-  const fraction = /\.(\d{1,9})/.exec(text)?.[1] ?? "";
-  return { $typeName: "google.protobuf.Timestamp", seconds: BigInt(seconds), nanos: Number(fraction.padEnd(9, "0")) };
+  const [, before = text, fraction = "", zone = ""] = /^([^.]*)\.(\d{1,9})\d*(.*)$/.exec(text) ?? [];
+  const whole = before + zone;
+  if (whole !== last.whole) last = { whole, seconds: BigInt((parseRfc3339(whole) ?? 0) / 1000) };
+  return { $typeName: "google.protobuf.Timestamp", seconds: last.seconds, nanos: Number(fraction.padEnd(9, "0")) };
 }
 
 /** The credentials that came with the task: base64url of JSON. What cannot be read is none. */

@@ -5,6 +5,8 @@
 import { create } from "@bufbuild/protobuf";
 import {
   type LogBroker,
+  LogContextSchema,
+  type LogMessage,
   LogSubscriptionOptionsSchema,
   type SubscriptionMessage,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -87,11 +89,20 @@ async function publish(
 
   const pump = async (runner: TaskRunner) => {
     const { id: taskId, serviceId } = runner.task;
-    const context = { taskId, serviceId, nodeId };
+    const context = create(LogContextSchema, { taskId, serviceId, nodeId });
+    // Whole, so that it is not made once more on its way.
+    const messageOf = ({ timestamp, stream, data, attrs = [] }: LogLine): LogMessage => ({
+      $typeName: "docker.swarmkit.v1.LogMessage",
+      context,
+      timestamp,
+      stream,
+      data,
+      attrs,
+    });
     try {
       for await (const lines of runner.controller.logs(wanted, signal)) {
         for (const parcel of parcels(lines.filter(({ data }) => fits(data)))) {
-          const messages = parcel.map((line) => ({ ...line, context }));
+          const messages = parcel.map(messageOf);
           await writing.run(() => stream.write({ subscriptionId: subscription.id, messages }));
         }
       }

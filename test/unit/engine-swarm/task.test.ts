@@ -167,4 +167,14 @@ test("credentials and times", () => {
   assert.equal(registryAuth("%%%"), undefined);
   const { seconds, nanos } = timestampOf("2026-01-02T03:04:05.000000007Z");
   assert.deepEqual([seconds, nanos], [1767323045n, 7]);
+  const others = ["2026-01-02T03:04:05.5+01:00", "2026-01-02T03:04:06Z", "2026-01-02T03:04:06.999999999Z", "no time"];
+  assert.deepEqual(
+    others.map(timestampOf).map((time) => [time.seconds, time.nanos]),
+    [
+      [1767319445n, 5e8],
+      [1767323046n, 0],
+      [1767323046n, 999_999_999],
+      [0n, 0],
+    ],
+  );
 });

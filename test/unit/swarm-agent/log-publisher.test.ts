@@ -1,10 +1,13 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { create } from "@bufbuild/protobuf";
+import { create, toBinary } from "@bufbuild/protobuf";
 import {
+  type LogAttr,
+  LogAttrSchema,
   type LogBroker,
   LogStream,
   LogSubscriptionOptionsSchema,
+  PublishLogsMessageSchema,
   type SubscriptionMessage,
   SubscriptionMessageSchema,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -19,10 +22,10 @@ import { task } from "./support.ts";
 const turn = () => new Promise((resolve) => setTimeout(resolve, 5));
 
 /** A task of which only the logs matter. */
-function runner(id: string, serviceId: string, lines: string[]): TaskRunner {
+function runner(id: string, serviceId: string, lines: string[], attrs: LogAttr[] = []): TaskRunner {
   const controller = {
     async *logs() {
-      yield lines.map((line) => ({ stream: LogStream.STDOUT, data: Buffer.from(line) }));
+      yield lines.map((line) => ({ stream: LogStream.STDOUT, data: Buffer.from(line), attrs }));
     },
   };
   return { task: task(id, { serviceId }), controller } as unknown as TaskRunner;
@@ -31,6 +34,7 @@ function runner(id: string, serviceId: string, lines: string[]): TaskRunner {
 function serve(runners: TaskRunner[]) {
   const subscriptions = new AsyncQueue<SubscriptionMessage>();
   const published: string[] = [];
+  const sizes: number[] = [];
   const broker = {
     listenSubscriptions: () => subscriptions,
     publishLogs: () => ({
@@ -42,6 +46,7 @@ function serve(runners: TaskRunner[]) {
         const lines = (message.messages ?? []).map(
           ({ context, data }) => `${context.serviceId}/${context.taskId}@${context.nodeId} ${Buffer.from(data)}`,
         );
+        sizes.push(toBinary(PublishLogsMessageSchema, create(PublishLogsMessageSchema, message)).length);
         published.push(...lines, ...(message.close ? [`${message.subscriptionId} closed`] : []));
       },
       end: () => published.push("ended"),
@@ -66,7 +71,7 @@ function serve(runners: TaskRunner[]) {
         close: options.close ?? false,
       }),
     );
-  return { abort, published, served, subscribe, subscriptions, worker };
+  return { abort, published, served, sizes, subscribe, subscriptions, worker };
 }
 
 describe("service logs of this node", () => {
@@ -80,6 +85,22 @@ describe("service logs of this node", () => {
     assert.deepEqual(published, ["s1/t1@n1 a", "s1/t1@n1 b", "sub closed", "ended"]);
     subscriptions.end();
     await assert.rejects(served, /ended the stream of log subscriptions/);
+  });
+
+  it("travel in parcels of 32 KiB on the wire, however short the lines and long their attributes", async () => {
+    const lines = Array<string>(2000).fill("\n");
+    const attrs = [create(LogAttrSchema, { key: "label", value: "é".repeat(500) })];
+    const { published, served, sizes, subscribe, subscriptions } = serve([
+      runner("t".repeat(25), "s1", lines),
+      runner("u".repeat(25), "s1", lines, attrs),
+    ]);
+    subscribe("sub");
+    while (published.at(-1) !== "ended") await turn();
+    assert.equal(published.length, 4002);
+    assert.ok(Math.max(...sizes) < 34 * 1024, `${Math.max(...sizes)} bytes`);
+    assert.ok(sizes.length < 100, `${sizes.length} parcels`);
+    subscriptions.end();
+    await assert.rejects(served);
   });
 
   it("go on with new tasks while followed, until the subscription is closed", async () => {

@@ -1,0 +1,89 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as turn } from "node:timers/promises";
+import { create } from "@bufbuild/protobuf";
+import { LogSubscriptionOptionsSchema, PublishLogsMessageSchema } from "#proto/docker/swarmkit/logbroker_pb.js";
+import { VirtualClock } from "../../../src/base/clock.ts";
+import { nullLogger } from "../../../src/base/log.ts";
+import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
+import { LogBroker } from "../../../src/swarm/manager/log-broker.ts";
+import { ObjectStore } from "../../../src/swarm/store/store.ts";
+
+/** Somebody has asked for the logs of node n1, which listens. */
+async function asked() {
+  const identity = () => ({ cn: "n1", ou: "swarm-worker", o: "c" });
+  const store = await ObjectStore.open(new MemoryBackend(), new VirtualClock(), nullLogger);
+  const broker = new LogBroker(store, { caller: identity, require: identity, isDemoted: () => false });
+  const handlers = broker.broker();
+  const [link, reader] = [new AbortController(), new AbortController()];
+  const context = { signal: link.signal } as never;
+  const told = handlers.listenSubscriptions(undefined as never, context)[Symbol.asyncIterator]();
+  const wish = told.next();
+  const selector = { serviceIds: [], nodeIds: ["n1"], taskIds: [] };
+  const parcels = broker
+    .subscribe(selector, create(LogSubscriptionOptionsSchema), reader.signal)
+    [Symbol.asyncIterator]();
+  const first = parcels.next();
+  const subscriptionId = (await wish).value.id;
+  const sent = { count: 0 };
+  const publish = (count: number, end = () => {}) => {
+    async function* all() {
+      for (let n = 0; n < count; n++) {
+        sent.count++;
+        const messages = [{ context: { nodeId: "n1" }, data: Buffer.from(String(n)) }];
+        yield create(PublishLogsMessageSchema, { subscriptionId, messages });
+      }
+      end();
+    }
+    return Promise.resolve(handlers.publishLogs(all(), context));
+  };
+  const rest = () => Array.fromAsync({ [Symbol.asyncIterator]: () => parcels });
+  return { broker, first, link, publish, reader, rest, sent, told };
+}
+
+test("a reader that waits holds the node back, and gets all afterwards", async () => {
+  const { first, publish, rest, sent } = await asked();
+  const published = publish(100);
+  await turn();
+  assert.equal(sent.count, 2);
+  const lines = [(await first).value, ...(await rest())].flat().map(({ data }) => Number(String(data)));
+  assert.deepEqual(lines, [...Array(100).keys()]);
+  await published;
+});
+
+test("a reader that goes lets the node go, and it is told so", async () => {
+  const { publish, reader, told } = await asked();
+  const published = publish(100);
+  await turn();
+  reader.abort();
+  await published;
+  assert.equal((await told.next()).value.close, true);
+});
+
+test("what breaks off is named, after the lines that came", async () => {
+  const failing = await asked();
+  const refused = assert.rejects(failing.publish(3, () => assert.fail("too large")));
+  await assert.rejects(failing.rest(), /incomplete log stream.*: node n1 failed: too large$/);
+  await refused;
+
+  const cut = await asked();
+  void cut.publish(3, () => cut.link.abort());
+  await assert.rejects(cut.rest(), /: node n1 disconnected unexpectedly$/);
+
+  const silent = await asked();
+  void silent.told.next();
+  silent.link.abort();
+  await assert.rejects(silent.first, /: node n1 disconnected unexpectedly$/);
+
+  const deposed = await asked();
+  deposed.broker.close();
+  await assert.rejects(deposed.first, /: node n1 lost its manager$/);
+});
+
+test("a node holds no more than four streams of one subscription", async () => {
+  const { publish, reader } = await asked();
+  const four = [1, 2, 3, 4].map(() => publish(100));
+  await assert.rejects(publish(100), /too many streams/);
+  reader.abort();
+  await Promise.all(four);
+});
