@@ -66,6 +66,19 @@ test("a client that is slow gets all, one that leaves holds nothing up", limit, 
   );
 });
 
+test("so does one that asks for no upgrade, and the command waits for it", limit, async () => {
+  const curl = `curl -sS --unix-socket ${host.host("host").socket} -H 'Content-Type: application/json'`;
+  const Cmd = ["sh", "-c", "dd if=/dev/zero bs=1M count=30; touch /tmp/told"];
+  const body = JSON.stringify({ AttachStdout: true, Cmd });
+  const { Id } = JSON.parse(await shell(`${curl} -d '${body}' http://d/containers/main/exec`));
+  const slow = "sleep 2; docker exec main find /tmp -name told; wc -c";
+  assert.equal(await shell(`${curl} -d '{"Tty":true}' http://d/exec/${Id}/start | (${slow})`), String(30 << 20));
+
+  await shell("docker run --name past --network none alpine seq 100000 >/dev/null");
+  const past = `${curl} -X POST 'http://d/containers/past/attach?logs=1&stdout=1' | (sleep 2; wc -c)`;
+  assert.equal(Number(await shell(past)), 8 * 100_000 + Number(await shell("seq 100000 | wc -c")));
+});
+
 test("a command's user has the container's additional groups", limit, async () => {
   assert.match(await host.docker("exec", "main", "id"), /uid=1000\b.*\b777\b/);
   assert.match(await host.docker("exec", "-u", "0", "main", "id"), /uid=0\b.*\b777\b/);

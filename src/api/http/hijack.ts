@@ -8,6 +8,7 @@
  *                               ← raw bytes (TTY) or stdcopy frames, close
  */
 import { once } from "node:events";
+import { ServerResponse } from "node:http";
 import { type Duplex, Readable, type Writable } from "node:stream";
 
 export interface Hijacked {
@@ -26,17 +27,21 @@ export function hijackedOver(input: Readable, output: Writable, signal: AbortSig
     signal,
     async write(...parts) {
       if (signal.aborted || output.destroyed || output.writableEnded) return;
-      output.cork();
-      for (const part of parts) output.write(part);
-      output.uncork();
-      if (!output.writableNeedDrain) return;
-      try {
-        await once(output, "drain", { signal });
-      } catch {
-        // The client went away: `signal` tells it to whoever must know.
+      // An answer in chunks that is corked does not tell when its connection is full.
+      if (output instanceof ServerResponse) output.write(Buffer.concat(parts));
+      else {
+        output.cork();
+        for (const part of parts) output.write(part);
+        output.uncork();
       }
+      if (output.writableNeedDrain) await drained(output, signal);
     },
   };
+}
+
+/** Resolves when there is room for more, or the client has gone: `signal` tells that to whoever must know. */
+export async function drained(output: Writable, signal: AbortSignal): Promise<void> {
+  await once(output, "drain", { signal }).catch(() => {});
 }
 
 export function upgradeHead(contentType: string): string {

@@ -8,7 +8,7 @@ import { pipeline } from "node:stream/promises";
 import { invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
-import { hijackedOver, noInput, readUpgradeBody, upgradeHead } from "./hijack.ts";
+import { drained, hijackedOver, noInput, readUpgradeBody, upgradeHead } from "./hijack.ts";
 import { jsonBytes } from "./json.ts";
 import { refuseForeignPages } from "./origin.ts";
 import type { Reply } from "./reply.ts";
@@ -230,12 +230,7 @@ async function sendJsonStream(
     for await (const item of reply.items) {
       if (signal.aborted) return;
       if (!response.headersSent) begin();
-      if (!response.write(`${JSON.stringify(item)}\r\n`)) {
-        await new Promise<void>((resolve) => {
-          response.once("drain", resolve);
-          signal.addEventListener("abort", () => resolve(), { once: true });
-        });
-      }
+      if (!response.write(`${JSON.stringify(item)}\r\n`)) await drained(response, signal);
     }
   } catch (error) {
     if (signal.aborted) return;
