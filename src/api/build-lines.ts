@@ -2,7 +2,7 @@
  * The classic builder's lines: "Step 2/5 : RUN make", what the command says, "Successfully built …". Stages are built side by
  * side, and told one after the other, in the order of the Dockerfile.
  */
-import { AsyncQueue } from "../base/async.ts";
+import { AsyncQueue, type Deferred, deferred } from "../base/async.ts";
 import { shortId } from "../base/id.ts";
 import { DockerfileError } from "../build/dockerfile/lines.ts";
 import { BuildFailure } from "../build/failure.ts";
@@ -12,6 +12,9 @@ import type { Json } from "../engine/types.ts";
 
 /** What of a step that is not its turn yet is kept; more than that is for nobody. */
 const HELD = 2 * 1024 * 1024;
+
+/** Documents, of 64 KiB at most, that a client may be behind before the commands are held up for it. */
+const BEHIND = 32;
 
 const line = (stream: string): Json => ({ stream });
 const short = (id: string): string => shortId(id.replace("sha256:", ""));
@@ -23,8 +26,13 @@ export async function* buildLines(
 ): AsyncGenerator<Json> {
   const queue = new AsyncQueue<Json>();
   const lines = new Lines((document) => quiet || queue.push(document));
+  let caughtUp: Deferred<void> | undefined;
+  const room = () => {
+    if (queue.length > BEHIND) caughtUp ??= deferred();
+    return caughtUp?.promise;
+  };
   builder
-    .build(request, (event) => lines.add(event))
+    .build({ ...request, room }, (event) => lines.add(event))
     .then(({ image }) => {
       lines.end();
       if (!image) return;
@@ -48,7 +56,12 @@ export async function* buildLines(
         queue.end();
       },
     );
-  yield* queue;
+  for await (const document of queue) {
+    yield document;
+    if (queue.length > 0) continue;
+    caughtUp?.resolve();
+    caughtUp = undefined;
+  }
 }
 
 interface Held {

@@ -196,6 +196,11 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
     this.#weigh = weigh;
   }
 
+  /** How many wait for the reader. */
+  get length(): number {
+    return this.#items.length;
+  }
+
   push(item: T): void {
     if (this.#ended) return;
     this.#weight += this.#weigh(item);

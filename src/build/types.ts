@@ -191,6 +191,8 @@ export interface BuildRequest {
   readonly provenance?: Provenance;
   /** Every instruction of the target's stages is told as a step, as the classic builder does; else those that do something. */
   readonly everyStep?: boolean;
+  /** Asked after output of a command, which waits for what it gives: where a client is behind, until it has caught up. */
+  readonly room?: () => Promise<void> | undefined;
   readonly signal: AbortSignal;
 }
 

@@ -3,10 +3,13 @@ import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
+import { eventually } from "../support/lab.ts";
 
 let host: EngineHost;
 
@@ -308,6 +311,25 @@ test("a build that its client leaves ends, and nothing of it stays", skipControl
   client.kill("SIGKILL");
   await gone("sleep 1234");
   assert.equal(await host.docker("ps", "-aq"), "");
+});
+
+test("a command waits for a client that does not read, and ends with one that leaves", skipControl, async () => {
+  const dir = context({ Dockerfile: "FROM alpine\nRUN yes 0123456789% | dd bs=12000 count=2500 iflag=fullblock" });
+  const yes = "yes 0123456789%";
+  const stalled = async () => {
+    const [command = "", ...args] = words(dir, ["--no-cache"]);
+    const client = spawn(command, args, { stdio: ["ignore", "pipe", "ignore"] });
+    const runs = async () => (await host.in("host", "ps", "-eo", "args")).stdout.split("\n").includes(yes);
+    await eventually("the command runs", runs);
+    await delay(2_000);
+    assert.ok(await runs(), "it has not waited");
+    return client;
+  };
+  const said = await text((await stalled()).stdout);
+  assert.equal(said.split("%").length - 1, 2_500_001, "one is the step's own");
+  assert.match(said.slice(-100), /Successfully built/);
+  (await stalled()).kill("SIGKILL");
+  await gone(yes);
 });
 
 test("a daemon killed in the middle of a build leaves nothing, and builds on", skipControl, async () => {

@@ -2,11 +2,12 @@
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { orAbort } from "../../base/async.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Platform } from "../../base/platform.ts";
 import { removeTree } from "../../base/remove-tree.ts";
-import type { CommittedLayer, ContainerSpec, Mount } from "../../runtime/types.ts";
+import type { CommittedLayer, ContainerSpec, Mount, ProcessIo } from "../../runtime/types.ts";
 import type { CacheDirectories } from "../cache/directories.ts";
 import { BuildFailure } from "../failure.ts";
 import type { RunWork, StepPlan } from "../plan/types.ts";
@@ -64,7 +65,7 @@ export async function runStep(
     throw why === undefined ? error : invalid(why);
   });
   job.tell({ kind: "container", step: step.id, id });
-  process.io.onOutput(({ stream, data, at }) => job.tell({ kind: "output", step: step.id, stream, data, at }));
+  tellOutput(job, step, process.io);
   const kill = () => void runtime.kill(id, KILL, { all: true }).catch(() => {});
   signal.addEventListener("abort", kill, { once: true });
   if (signal.aborted) kill();
@@ -78,6 +79,23 @@ export async function runStep(
   }
   clear();
   return await job.work.commit(layer, ground.diffIds);
+}
+
+/** A command waits for a client that is behind, as it would for a slow terminal. */
+function tellOutput({ request, signal, tell }: BuildJob, step: StepPlan, io: ProcessIo): void {
+  let isHeld = false;
+  const release = () => {
+    isHeld = false;
+    io.resume?.();
+  };
+  io.onOutput(({ stream, data, at }) => {
+    tell({ kind: "output", step: step.id, stream, data, at });
+    const room = isHeld || signal.aborted ? undefined : request.room?.();
+    if (!room) return;
+    isHeld = true;
+    io.pause?.();
+    orAbort(room, signal).then(release, release);
+  });
 }
 
 function specOf({ request }: BuildJob, work: RunWork, id: string): Omit<ContainerSpec, "env" | "mounts"> {
