@@ -1,5 +1,5 @@
 /** What a tab has open beside its tables: logs and terminals, each by a name that the page gave. */
-import { type Clock, sleep } from "../base/clock.ts";
+import type { Clock } from "../base/clock.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { lines, type EngineAddress } from "./client.ts";
 import { containerLines } from "./container-logs.ts";
@@ -20,6 +20,7 @@ export interface ChannelOptions {
   readonly check: (needed: Role) => void;
   readonly terminals: Terminals;
   readonly send: (value: unknown) => void;
+  readonly isBehind: () => boolean;
   /** Resolves when the tab takes more. */
   readonly room: (signal: AbortSignal) => Promise<void>;
 }
@@ -85,7 +86,7 @@ export class Channels {
   }
 
   async #logs(channel: string, said: Record<string, unknown>, signal: AbortSignal): Promise<void> {
-    const { clock, room, send } = this.#options;
+    const { clock, isBehind, room, send } = this.#options;
     let waiting: unknown[] = [];
     const flush = () => {
       if (waiting.length > 0) send({ channel, lines: waiting });
@@ -95,9 +96,8 @@ export class Channels {
     try {
       for await (const line of this.#lines(said, signal)) {
         waiting.push(line);
-        if (waiting.length < MAX_LINES) continue;
-        flush();
-        await room(signal);
+        if (waiting.length >= MAX_LINES) flush();
+        if (isBehind()) await room(signal);
       }
     } finally {
       stop();
@@ -128,12 +128,14 @@ export class Channels {
     size: { width: number; height: number },
     signal: AbortSignal,
   ): Promise<void> {
-    const { person, send, target, terminals } = this.#options;
+    const { isBehind, person, room, send, target, terminals } = this.#options;
     const [node, container, name] = [text(said.node), text(said.container), this.#mine(channel)];
     const ended = Promise.withResolvers<string>();
     const viewer = {
       write: (data: Buffer) => send({ channel, output: data.toString("base64") }),
       end: (why: string) => ended.resolve(why),
+      isBehind,
+      room: () => room(signal),
     };
     const isNew = !terminals.has(name);
     const leave = await terminals.join(name, node, container, size, viewer);
@@ -146,14 +148,4 @@ export class Channels {
     leave();
     if (why !== "" && !signal.aborted) throw invalid(why);
   }
-}
-
-/** Waits until less than `high` bytes are on their way to the tab. */
-export async function roomIn(
-  socket: { readonly bufferedAmount: number },
-  high: number,
-  clock: Clock,
-  signal: AbortSignal,
-) {
-  while (socket.bufferedAmount > high && !signal.aborted) await sleep(clock, 50, signal).catch(() => {});
 }

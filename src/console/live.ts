@@ -6,7 +6,7 @@
 import type { WebSocket } from "ws";
 import { type Clock, sleep } from "../base/clock.ts";
 import { messageOf, SkeinError } from "../base/errors.ts";
-import { Channels, roomIn } from "./channels.ts";
+import { Channels } from "./channels.ts";
 import { lines, type EngineAddress } from "./client.ts";
 import { checkRole, type Gate } from "./routes.ts";
 import { aboutFor, type Person, type Role } from "./people.ts";
@@ -54,7 +54,10 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
     if (socket.readyState === socket.OPEN) socket.send(JSON.stringify(value));
   };
 
-  const room = (signal: AbortSignal) => roomIn(socket, HIGH, clock, signal);
+  const isBehind = () => socket.bufferedAmount > HIGH;
+  const room = async (signal: AbortSignal) => {
+    while (isBehind() && !signal.aborted) await sleep(clock, 50, signal).catch(() => {});
+  };
 
   /** A page that was loaded before this process began may know no messages of several lines. */
   let takesMany = false;
@@ -88,7 +91,7 @@ export function serveTab(socket: WebSocket, options: LiveOptions): void {
       return;
     }
     const check = (needed: Role) => checkRole(gate, person, needed);
-    channels = new Channels({ target, clock, person, check, terminals, send, room });
+    channels = new Channels({ target, clock, person, check, terminals, send, isBehind, room });
     if (asksAbout) send({ about: aboutFor(person, nodeAddress) });
     cancel = clock.every(AGAIN_MS, () => {
       const now = personOf(said);

@@ -24,6 +24,10 @@ export interface Viewer {
   /** Base64: a character may be cut anywhere. */
   readonly write: (data: Buffer) => void;
   readonly end: (why: string) => void;
+  /** It has not taken what was written. */
+  readonly isBehind: () => boolean;
+  /** Resolves when it is not behind any more, or has gone. */
+  readonly room: () => Promise<void>;
 }
 
 interface Session {
@@ -52,10 +56,12 @@ export class Terminals {
     session.alone();
     session.viewers.add(viewer);
     for (const part of session.kept) viewer.write(part);
+    session.socket.resume();
     void this.resize(name, size);
     return () => {
       session.viewers.delete(viewer);
-      if (session.viewers.size === 0) session.alone = this.#clock.after(ALONE_MS, () => session.socket.destroy());
+      if (session.viewers.size > 0 || session.socket.destroyed) return;
+      session.alone = this.#clock.after(ALONE_MS, () => session.socket.destroy());
     };
   }
 
@@ -96,7 +102,7 @@ export class Terminals {
       session.kept.push(data);
       session.bytes += data.length;
       while (session.bytes > KEPT_BYTES) session.bytes -= session.kept.shift()?.length ?? 0;
-      for (const viewer of session.viewers) viewer.write(data);
+      show(session, data);
     });
     let why = "The shell has ended.";
     socket.on("error", (error) => {
@@ -110,4 +116,16 @@ export class Terminals {
     });
     return session;
   }
+}
+
+/**
+ * The shell waits for its latest viewer, as for a slow terminal. An earlier one that is behind is a connection that the tab has
+ * given up: it is not waited for, nor is anything kept for it.
+ */
+function show({ socket, viewers }: Session, data: Buffer): void {
+  const latest = [...viewers].at(-1);
+  for (const viewer of viewers) if (viewer === latest || !viewer.isBehind()) viewer.write(data);
+  if (!latest?.isBehind()) return;
+  socket.pause();
+  void latest.room().then(() => socket.resume());
 }

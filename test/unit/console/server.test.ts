@@ -6,7 +6,9 @@ import { createServer, request, type Server } from "node:http";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { Readable, type Writable } from "node:stream";
 import { after, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { VirtualClock } from "../../../src/base/clock.ts";
 import { withoutValues } from "../../../src/console/engine.ts";
 import { Keys } from "../../../src/console/keys.ts";
@@ -22,6 +24,18 @@ const asked: string[] = [];
 let engine: Server;
 let looking: Console;
 let changing: Console;
+
+const FLOOD = 400;
+const longLine = `${JSON.stringify({ line: "x".repeat(100_000) })}\n`;
+/** Lines of the last flood that were taken from the engine. */
+let flooded = 0;
+
+function flood(to: Writable): void {
+  async function* all() {
+    for (flooded = 0; flooded < FLOOD; flooded++) yield await delay(1, longLine);
+  }
+  Readable.from(all()).pipe(to);
+}
 
 before(async () => {
   mkdirSync(files);
@@ -39,7 +53,12 @@ before(async () => {
       response.on("close", () => clearInterval(timer));
       return;
     }
-    response.end(JSON.stringify({ ID: "s", Spec: spec }));
+    if (incoming.url?.startsWith("/skein/v1/logs")) flood(response);
+    else response.end(JSON.stringify({ ID: "s", Spec: spec }));
+  });
+  engine.on("upgrade", (_incoming, connection) => {
+    connection.write("HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n");
+    flood(connection.resume());
   });
   await new Promise<void>((resolve) => engine.listen(socket, resolve));
   const options = { target: { kind: "unix", path: socket }, files, port: 0 } as const;
@@ -340,6 +359,48 @@ test("what happens in several tables comes together, a few times a second; to ea
     );
   }
   assert.ok((await during({})).every(({ look }) => look !== undefined));
+});
+
+test("a shell and logs wait for a tab that does not read, and it gets all; a tab that comes anew is not held up", async () => {
+  const { WebSocket } = await import("ws");
+  const open = async (what: object) => {
+    const client = new WebSocket(`ws://127.0.0.1:${changing.port}/live`, {
+      origin: `http://127.0.0.1:${changing.port}`,
+      perMessageDeflate: false,
+    });
+    await heard(client, "open");
+    const got = { bytes: 0, lines: 0 };
+    const ended = new Promise<typeof got>((resolve) => {
+      client.on("message", (data) => {
+        const { output = "", lines = [], end } = JSON.parse(String(data));
+        got.bytes += Buffer.from(output, "base64").length;
+        got.lines += lines.length;
+        if (end !== undefined) resolve(got);
+      });
+    });
+    client.send(JSON.stringify({ session: await sessionOf(changing) }));
+    client.send(JSON.stringify({ channel: "c", ...what }));
+    return { client, ended: ended.finally(() => client.close()) };
+  };
+  const stalled = async (what: object) => {
+    flooded = 0;
+    const tab = await open(what);
+    tab.client.pause();
+    for (let before = 0; flooded === 0 || flooded > before; await delay(300)) before = flooded;
+    assert.ok(flooded < FLOOD, "all was taken");
+    return tab;
+  };
+  const terminal = { open: "terminal", container: "c" };
+  const shell = await stalled(terminal);
+  shell.client.resume();
+  assert.equal((await shell.ended).bytes, FLOOD * longLine.length);
+  const logs = await stalled({ open: "logs", service: ["s"] });
+  logs.client.resume();
+  assert.equal((await logs.ended).lines, FLOOD);
+  const lost = await stalled(terminal);
+  await (await open(terminal)).ended;
+  assert.equal(flooded, FLOOD);
+  lost.client.terminate();
 });
 
 test("it listens on loopback alone, and says when its port is taken", async () => {
