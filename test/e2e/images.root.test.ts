@@ -200,7 +200,10 @@ test("push and pull: a round trip, layers told one by one, nothing sent twice", 
   assert.equal(await terminal.ended(), 0);
   assert.equal(await host.inspect(name, "{{.Id}}"), id);
   assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "md5sum < /data | cmp - /sum && echo same"), "same");
+  const pulls = open.pulls();
   assert.match(await host.docker("pull", name), /Image is up to date/);
+  assert.ok(pulls > 0);
+  assert.equal(open.pulls(), pulls, "what is up to date counts against no limit of pulls");
   assert.match(await host.docker("pull", `${open.address}/team/app@${digest}`), /Digest: /);
   await host.docker("tag", name, `${open.address}/team/app:3`);
   const all = await host.docker("push", "-a", `${open.address}/team/app`);
@@ -281,7 +284,13 @@ test(
     await host.docker("rmi", name);
     await host.docker("pull", "--platform", "linux/arm64", name);
     assert.equal(await host.inspect(name, "{{.Architecture}} {{.Id}}"), `arm64 ${one.config.digest}`);
-    await host.docker("rmi", name);
+    const digestTold = (said: string) => /^Digest: (\S+)/m.exec(said)?.[1];
+    const other = await host.docker("pull", name);
+    assert.equal(await host.inspect(name, "{{.Architecture}}"), "amd64", "the same digest, and another image");
+    const pulls = open.pulls();
+    assert.equal(digestTold(await host.docker("pull", name)), digestTold(other));
+    assert.equal(open.pulls(), pulls);
+    await host.docker("rmi", name, one.config.digest);
 
     await host.docker("load", "-i", join(host.scratch, "several.tar"));
     const saved = join(host.scratch, "arm64.tar");

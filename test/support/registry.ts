@@ -1,5 +1,5 @@
 /** Debian's docker-registry inside a lab host, on its loopback or where the other hosts reach it. */
-import { mkdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { end, startDetached } from "../../src/base/process.ts";
 import { inside } from "../../src/lab/host.ts";
@@ -15,6 +15,8 @@ export interface TestRegistry extends AsyncDisposable {
   readonly address: string;
   /** Where it keeps a blob: a test may lie with it. */
   readonly blob: (digest: string) => string;
+  /** How many manifests were fetched, which is what Docker Hub limits. */
+  readonly pulls: () => number;
 }
 
 /** With `password` only user "anna" with password "secret" may read and write. */
@@ -52,6 +54,7 @@ export async function startRegistry(
   return {
     address,
     blob: (digest) => `${files}/docker/registry/v2/blobs/sha256/${digest.slice(7, 9)}/${digest.slice(7)}/data`,
+    pulls: () => readFileSync(join(dir, "log"), "utf8").match(/"GET \S+\/manifests\//g)?.length ?? 0,
     async [Symbol.asyncDispose]() {
       await end(outer, "SIGTERM", 3_000);
     },

@@ -2,6 +2,7 @@
 import type { Slots } from "../../base/async.ts";
 import { invalid, messageOf, notFound } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { formatPlatform, hostPlatform, normalPlatform, parsePlatform } from "../../base/platform.ts";
 import { type Containerd, type Lease, SNAPSHOTTER, withLease } from "../containerd/client.ts";
 import { ifFound } from "../containerd/errors.ts";
 import { type FetchedManifest, RegistryClient } from "../registry/client.ts";
@@ -41,19 +42,44 @@ export async function pullImage(
 ): Promise<string> {
   const say = options.onProgress ?? (() => {});
   const tag = reference.digest ?? reference.tag ?? "latest";
-  const { client, top } = await reach(reference, tag, options);
+  const name = fullName(reference);
+  const before = await records.get(name);
+  const { client, answer } = await askFirst(reference, options, async (client) => {
+    const digest = before && (await client.digestOf(tag));
+    const kept = digest && (await keptManifest(containerd, records, `${repositoryOf(reference)}@${digest}`, options));
+    if (digest && kept) return { top: kept, digest };
+    const top = await client.manifest(tag);
+    return { top, digest: top.digest };
+  });
+  const { top, digest } = answer;
+  // Not before: an error up to here is an answer of its own.
+  say({ status: `Pulling from ${reference.path}`, id: tag });
   if ((JSON.parse(top.bytes.toString("utf8")) as { schemaVersion?: unknown }).schemaVersion === 1) {
     throw invalid("image manifests of schema 1 are not supported any more");
   }
-  const name = fullName(reference);
-  const before = await records.get(name);
   // The digest that names it for everybody is that of what the tag points at, an index maybe.
-  const names = options.unnamed ? [] : [...new Set([name, `${repositoryOf(reference)}@${top.digest}`])];
+  const names = options.unnamed ? [] : [...new Set([name, `${repositoryOf(reference)}@${digest}`])];
   const id = await takeImage(containerd, records, client, top, names, options);
-  say({ status: `Digest: ${top.digest}` });
+  say({ status: `Digest: ${digest}` });
   const known = before?.id === id ? "Image is up to date" : "Downloaded newer image";
   say({ status: `Status: ${known} for ${familiar(name)}` });
   return id;
+}
+
+/** Of the image that was pulled or pushed under this name with a digest, unless that is one for another platform. */
+async function keptManifest(
+  containerd: Containerd,
+  records: Records,
+  name: string,
+  { platform }: PullOptions,
+): Promise<FetchedManifest | undefined> {
+  const record = await records.get(name);
+  const config = record && (await readBytes(containerd, record.id));
+  if (!record || !config) return undefined;
+  const wanted = platform ? parsePlatform(platform) : hostPlatform();
+  if (formatPlatform(normalPlatform(parseConfig(config))) !== formatPlatform(wanted)) return undefined;
+  const bytes = await readBytes(containerd, record.target.digest);
+  return bytes && { ...record.target, bytes };
 }
 
 /** Keeps an image of a place that has it. `top`: its manifest, or the index that names it. */
@@ -104,8 +130,6 @@ export async function takeImage(
 /** What the image's name points at, and who has it. */
 export async function reach(reference: Reference, tag: string, options: PullOptions) {
   const { client, answer } = await askFirst(reference, options, (client) => client.manifest(tag));
-  // Not before: an error up to here is an answer of its own.
-  options.onProgress?.({ status: `Pulling from ${reference.path}`, id: tag });
   return { client, top: answer };
 }
 

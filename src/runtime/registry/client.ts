@@ -138,6 +138,21 @@ export class RegistryClient {
     return { bytes, digest, mediaType };
   }
 
+  /** The digest of that manifest, where the registry tells it at once. Docker Hub does not count this against its limit of pulls. */
+  async digestOf(tagOrDigest: string): Promise<string | undefined> {
+    const asked = { method: "HEAD", once: true } as const;
+    // What is wrong is told by the request for the manifest itself.
+    const response = await this.#authorized(
+      this.url(`manifests/${tagOrDigest}`),
+      { accept: manifestTypes },
+      asked,
+    ).catch(() => undefined);
+    response?.body.resume();
+    const digest = response?.status === 200 ? String(response.headers["docker-content-digest"]) : "";
+    if (!/^sha256:[0-9a-f]{64}$/.test(digest)) return undefined;
+    return tagOrDigest.startsWith("sha256:") ? tagOrDigest : digest;
+  }
+
   /** The bytes of a blob; takes a broken download up again. The reader checks the digest. */
   async *blob(digest: string, size: number): AsyncGenerator<Uint8Array> {
     const url = new URL(`${this.#reference.path}/blobs/${digest}`, this.#base);
