@@ -784,6 +784,11 @@ test("dockerode: attach, wait, logs, exec, errors", async () => {
   execStream.once("end", () => execOut.end());
   assert.equal(await execText, "inside\n");
   await eventually("its exit code", async () => (await exec.inspect()).ExitCode === 3);
+  const asking = await running.exec({ Cmd: ["head", "-n1"], AttachStdin: true, AttachStdout: true });
+  const unhijacked = await asking.start({ stdin: true });
+  unhijacked.write("plain\n");
+  const [said] = await once(unhijacked, "data", { signal: AbortSignal.timeout(20_000) });
+  assert.equal(String(said).slice(8), "plain\n");
   assert.equal((await docker.listContainers()).length, 1);
 });
 

@@ -6,10 +6,13 @@
  *                               ← 101 UPGRADED, Upgrade: tcp      (or 200 OK where no upgrade was asked for)
  *   stdin bytes, half-close     →
  *                               ← raw bytes (TTY) or stdcopy frames, close
+ *
+ * Only a client that sends its input as the request's body stays in HTTP, and is answered in chunks.
  */
 import { once } from "node:events";
-import { ServerResponse } from "node:http";
+import { type IncomingMessage, type OutgoingHttpHeaders, ServerResponse } from "node:http";
 import { type Duplex, Readable, type Writable } from "node:stream";
+import { finished } from "node:stream/promises";
 
 export interface Hijacked {
   /** What the client sends; ends when it half-closes. */
@@ -44,36 +47,31 @@ export async function drained(output: Writable, signal: AbortSignal): Promise<vo
   await once(output, "drain", { signal }).catch(() => {});
 }
 
-export function upgradeHead(contentType: string): string {
-  return `HTTP/1.1 101 UPGRADED\r\nContent-Type: ${contentType}\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n`;
+/** The last of HTTP. `headers`: those of every answer. */
+export function hijackHead(request: IncomingMessage, contentType: string, headers: OutgoingHttpHeaders): string {
+  if (/^tcp$/i.test(request.headers.upgrade ?? "")) {
+    return `HTTP/1.1 101 UPGRADED\r\nContent-Type: ${contentType}\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n`;
+  }
+  const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`);
+  return `HTTP/1.1 200 OK\r\n${lines.join("")}Content-Type: ${contentType}\r\nConnection: close\r\n\r\n`;
 }
 
 /**
- * Takes `length` bytes of request body off a socket that was handed over for an upgrade. On Node 20-24 the first
- * of them come as `head`. What follows the body is put back: it is already stdin.
+ * The connection of a request that Node has not handed over; undefined where its body is input. A body of JSON is none: some
+ * clients repeat their options in it.
  */
-export async function readUpgradeBody(socket: Duplex, head: Buffer, length: number): Promise<Buffer> {
-  if (head.length) socket.unshift(head);
-  const parts: Buffer[] = [];
-  let have = 0;
-  while (have < length) {
-    const chunk: Buffer | null = socket.read();
-    if (chunk === null) {
-      if (socket.readableEnded || socket.destroyed) throw new Error("the client left before its request was complete");
-      await Promise.race([once(socket, "readable"), once(socket, "end"), once(socket, "close")]);
-      continue;
-    }
-    const wanted = length - have;
-    if (chunk.length > wanted) {
-      parts.push(chunk.subarray(0, wanted));
-      socket.unshift(chunk.subarray(wanted));
-      have = length;
-    } else {
-      parts.push(chunk);
-      have += chunk.length;
-    }
+export async function takeOver(request: IncomingMessage): Promise<Duplex | undefined> {
+  const { headers, socket } = request;
+  if (!request.readableEnded) {
+    const isJson = /^application\/json\b/i.test(headers["content-type"] ?? "");
+    if (headers["transfer-encoding"] || (Number(headers["content-length"]) > 0 && !isJson)) return undefined;
+    await finished(request.resume());
   }
-  return Buffer.concat(parts);
+  // Node's parser reads the connection itself until somebody listens to it, and is one of the listeners then.
+  return socket
+    .on("data", () => {})
+    .pause()
+    .removeAllListeners("data");
 }
 
 export const noInput = (): Readable => Readable.from([]);

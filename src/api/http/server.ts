@@ -8,13 +8,15 @@ import { pipeline } from "node:stream/promises";
 import { invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
-import { drained, hijackedOver, noInput, readUpgradeBody, upgradeHead } from "./hijack.ts";
+import { drained, hijackedOver, hijackHead, noInput, takeOver } from "./hijack.ts";
 import { jsonBytes } from "./json.ts";
+import { type Leaving, leavingOf } from "./leaving.ts";
 import { refuseForeignPages } from "./origin.ts";
 import type { Reply } from "./reply.ts";
-import { ApiRequest, MAX_JSON_BODY } from "./request.ts";
+import { ApiRequest } from "./request.ts";
 import type { Match, Router } from "./router.ts";
 import { httpServer } from "./tls.ts";
+import { upgradeBody } from "./upgrade-body.ts";
 import { checkVersion, MAX_API, splitVersion } from "./version.ts";
 import { acceptWebSocket, hijackedWebSocket, wantsWebSocket } from "./websocket.ts";
 
@@ -50,6 +52,8 @@ export function createHttpServer(options: HttpOptions): Server {
     options.tls,
   );
   server.timeout = 0;
+  // A client that has no more to say is answered all the same, as `nc` and `socat` expect. Node has no other word for it.
+  Object.assign(server, { httpAllowHalfOpen: true });
   server.on("request", (request: IncomingMessage, response: ServerResponse) => {
     void serve(options, request, request, response, undefined);
   });
@@ -58,25 +62,17 @@ export function createHttpServer(options: HttpOptions): Server {
     const response = new ServerResponse(request);
     response.shouldKeepAlive = false;
     void upgradeBody(request, socket, head)
-      .then((body) => serve(options, request, Readable.from([body]), response, socket))
-      .catch((error) => {
-        socket.end(
-          `HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n${messageOf(error)}\n`,
-        );
-      });
+      .then((body) => serve(options, request, body, response, socket))
+      .catch((error) => socket.end(badRequest(error)));
   });
-  server.on("clientError", (_error, socket) => {
-    if (socket.writable) socket.end("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
+  server.on("clientError", (error, socket) => {
+    if (socket.writable) socket.end(badRequest(error));
   });
   return server;
 }
 
-async function upgradeBody(request: IncomingMessage, socket: Duplex, head: Buffer): Promise<Buffer> {
-  if (request.headers["transfer-encoding"]) throw invalid("a request that upgrades must carry Content-Length");
-  const length = Number(request.headers["content-length"] ?? 0);
-  if (!Number.isInteger(length) || length < 0 || length > MAX_JSON_BODY) throw invalid("invalid Content-Length");
-  return readUpgradeBody(socket, head, length);
-}
+const badRequest = (error: unknown): string =>
+  `HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n${messageOf(error)}\n`;
 
 /** One request from its line to the end of its answer. Never rejects. */
 async function serve(
@@ -86,22 +82,17 @@ async function serve(
   response: ServerResponse,
   socket: Duplex | undefined,
 ): Promise<void> {
-  const gone = new AbortController();
-  const leave = () => {
-    if (!response.writableFinished) gone.abort(new Error("the client went away"));
-  };
-  (socket ?? response).on("close", leave);
-  response.on("error", leave);
+  const leaving = leavingOf(message, response, socket);
   const method = message.method ?? "GET";
   try {
     for (const [name, value] of Object.entries(options.headers?.() ?? {})) response.setHeader(name, value);
     response.setHeader("Api-Version", MAX_API);
     refuseForeignPages(message);
-    const { request, match } = understand(options.router, message, body, gone.signal);
+    const { request, match } = understand(options.router, message, body, leaving.left);
     options.admit?.(request);
-    await send(await match.route.handle(request), response, message, socket, gone.signal);
+    await send(await match.route.handle(request), response, message, socket, leaving);
   } catch (error) {
-    if (gone.signal.aborted) {
+    if (leaving.closed.aborted || (leaving.left.aborted && !(error instanceof SkeinError))) {
       response.destroy();
       return;
     }
@@ -123,7 +114,8 @@ function understand(
   signal: AbortSignal,
 ): { request: ApiRequest; match: Match } {
   const method = message.method ?? "GET";
-  const target = message.url ?? "/";
+  // Proxies may send the whole address.
+  const target = (message.url ?? "/").replace(/^https?:\/\/[^/?]*/i, "");
   const mark = target.indexOf("?");
   const { version, path } = splitVersion(mark < 0 ? target : target.slice(0, mark));
   checkVersion(version);
@@ -156,8 +148,9 @@ async function send(
   response: ServerResponse,
   message: IncomingMessage,
   socket: Duplex | undefined,
-  signal: AbortSignal,
+  leaving: Leaving,
 ): Promise<void> {
+  const { left: signal, closed } = leaving;
   if (reply.kind !== "hijack" && reply.kind !== "webSocket" && reply.kind !== "upgrade") bind(response, socket);
   switch (reply.kind) {
     case "upgrade":
@@ -172,7 +165,7 @@ async function send(
       response.writeHead(reply.status).end();
       return;
     case "json": {
-      const parts = await jsonBytes(reply.value, signal);
+      const parts = await jsonBytes(reply.value, closed);
       response.writeHead(reply.status, {
         "Content-Type": "application/json",
         "Content-Length": parts.reduce((sum, part) => sum + part.length, 0),
@@ -198,7 +191,7 @@ async function send(
       await pipeline(Readable.from(reply.body), response, { signal });
       return;
     case "hijack":
-      await sendHijack(reply, response, message, socket, signal);
+      await sendHijack(reply, response, message, socket, leaving);
       return;
     case "webSocket": {
       const client = await acceptWebSocket(message, socket).catch(async (error) => {
@@ -228,13 +221,12 @@ async function sendJsonStream(
   if (!reply.patient) begin();
   try {
     for await (const item of reply.items) {
-      if (signal.aborted) return;
+      signal.throwIfAborted();
       if (!response.headersSent) begin();
       if (!response.write(`${JSON.stringify(item)}\r\n`)) await drained(response, signal);
     }
   } catch (error) {
-    if (signal.aborted) return;
-    if (!response.headersSent) throw error;
+    if (signal.aborted || !response.headersSent) throw error;
     const message = messageOf(error);
     response.write(`${JSON.stringify({ errorDetail: { message }, error: message })}\r\n`);
   }
@@ -246,13 +238,17 @@ async function sendHijack(
   reply: Extract<Reply, { kind: "hijack" }>,
   response: ServerResponse,
   message: IncomingMessage,
-  socket: Duplex | undefined,
-  signal: AbortSignal,
+  upgraded: Duplex | undefined,
+  { left, closed }: Leaving,
 ): Promise<void> {
+  // Where that fails the client has gone, and what waits for it is let go below.
+  const socket = upgraded ?? (await takeOver(message).catch(() => undefined));
   if (socket) {
-    socket.write(upgradeHead(reply.contentType));
+    socket.write(hijackHead(message, reply.contentType, response.getHeaders()));
+    // On a unix socket this fails where the client has gone, and not only ended its input.
+    socket.once("end", () => socket.writable && socket.write(Buffer.alloc(0)));
     try {
-      await reply.run(hijackedOver(socket, socket, signal));
+      await reply.run(hijackedOver(socket, socket, closed));
     } finally {
       finish(socket);
     }
@@ -260,7 +256,7 @@ async function sendHijack(
   }
   response.writeHead(200, { "Content-Type": reply.contentType, Connection: "close" });
   response.flushHeaders();
-  await reply.run(hijackedOver(message, response, signal));
+  await reply.run(hijackedOver(message, response, left));
   response.end();
 }
 

@@ -1,10 +1,13 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, statSync } from "node:fs";
 import { request as httpRequest, type IncomingMessage, type Server } from "node:http";
 import { type AddressInfo, connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { text as textOf } from "node:stream/consumers";
 import { after, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { listenUnix } from "../../../src/api/http/listen.ts";
 import { empty, hijack, json, jsonStream, RAW_STREAM, webSocket } from "../../../src/api/http/reply.ts";
 import { parseFilters } from "../../../src/api/http/request.ts";
@@ -52,6 +55,23 @@ before(async () => {
       return hijack(RAW_STREAM, async (stream) => {
         for await (const chunk of stream.input) await stream.write(Buffer.from(prefix + String(chunk).toUpperCase()));
       });
+    }),
+    route("POST", "/cat", () =>
+      hijack(RAW_STREAM, async (stream) => {
+        for await (const chunk of stream.input) await stream.write(chunk);
+      }),
+    ),
+    route("POST", "/silent", () =>
+      hijack(RAW_STREAM, async ({ input, signal }) => {
+        input.resume();
+        await once(signal, "abort");
+        abortSeen();
+      }),
+    ),
+    route("GET", "/late/:how", async ({ params }) => {
+      await delay(30);
+      if (params.how === "badly") throw conflict("busy");
+      return json("late");
     }),
     route("POST", "/deaf", () => hijack(RAW_STREAM, (stream) => stream.write(Buffer.from("bye")))),
   ]);
@@ -194,6 +214,65 @@ test("hijack with upgrade: 101, body, then both directions until half-close", as
   );
   assert.match(text, /^HTTP\/1\.1 101 UPGRADED\r\n/);
   assert.match(text, /\r\n\r\n>HELLO$/);
+});
+
+/** Sends `input` when the answer has begun, and ends its side. Gives all that was answered. */
+async function conversation(request: string, input: string): Promise<string> {
+  const socket = connect({ path: socketPath, allowHalfOpen: true });
+  socket.write(request);
+  await once(socket, "readable");
+  return await textOf(socket.end(input));
+}
+
+test("hijack without upgrade: 200, then the connection is raw both ways", async () => {
+  const asJson = "Content-Type: application/json\r\nContent-Length: 14";
+  const shouted = await conversation(`POST /shout HTTP/1.1\r\nHost: d\r\n${asJson}\r\n\r\n{"Prefix":">"}`, "hello");
+  assert.match(shouted, /^HTTP\/1\.1 200 OK\r\n.*^ostype: linux\r\n.*\r\n\r\n>HELLO$/ims);
+  assert.doesNotMatch(shouted, /chunked/);
+  for (const rest of ["\r\n", `${asJson}\r\n\r\n{"stdin":true}`]) {
+    assert.match(await conversation(`POST /cat HTTP/1.1\r\nHost: d\r\n${rest}`, "hello"), /close\r\n\r\nhello$/);
+  }
+  const hinted = await conversation("POST /cat HTTP/1.1\r\nHost: d\r\nUpgrade: tcp\r\n\r\n", "hello");
+  assert.match(hinted, /^HTTP\/1\.1 101 UPGRADED.*\r\n\r\nhello$/s);
+});
+
+test("input that is sent as the request's body is answered in chunks", async () => {
+  for (const rest of ["Content-Length: 2\r\n\r\nhi", "Transfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"]) {
+    assert.match(await raw(`POST /cat HTTP/1.1\r\nHost: d\r\n${rest}`), /\r\n\r\n2\r\nhi\r\n0\r\n\r\n$/);
+  }
+});
+
+test("an upgrade whose body comes in chunks, is announced and never comes, or is broken", async () => {
+  const head = (path: string) =>
+    `POST ${path} HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nTransfer-Encoding: chunked\r\n\r\n`;
+  const body = 'a;x=y\r\n{"Prefix":\r\n4\r\n">"}\r\n0\r\n\r\n';
+  assert.match(await raw(`${head("/shout")}${body}hello`, true), /\r\n\r\n>HELLO$/);
+  for (const none of ["", "0\r\n\r\n"])
+    assert.match(await conversation(head("/cat") + none, "hello"), /tcp\r\n\r\nhello$/);
+  for (const broken of ["zz\r\n", "ffffffffff\r\n", "1\r\nabc\r\n", "5\r\nab", "1".repeat(5000)]) {
+    assert.match(await raw(head("/shout") + broken, true), /^HTTP\/1\.1 400 /, broken.slice(0, 20));
+  }
+});
+
+test("an attached client that has gone is noticed though nothing is said to it", async () => {
+  for (const upgrade of ["", "Connection: Upgrade\r\nUpgrade: tcp\r\n"]) {
+    const seen = new Promise<void>((resolve) => {
+      abortSeen = resolve;
+    });
+    const socket = connect(socketPath);
+    socket.write(`POST /silent HTTP/1.1\r\nHost: d\r\n${upgrade}\r\n`);
+    await once(socket, "data");
+    socket.destroy();
+    await seen;
+  }
+});
+
+test("who ends its side after the request is answered; the whole address may be named; nonsense is told why", async () => {
+  assert.match(await raw("GET /late/well HTTP/1.0\r\n\r\n", true), /^HTTP\/1\.1 200 .*"late"\n$/s);
+  assert.match(await raw("GET /late/badly HTTP/1.0\r\n\r\n", true), /^HTTP\/1\.1 409 /);
+  assert.equal(await raw("GET /wait HTTP/1.0\r\n\r\n", true), "");
+  assert.match(await raw("GET http://docker/v1.41/_ping?x=/ HTTP/1.0\r\n\r\n"), /"OK"\n$/);
+  assert.match(await raw("GET /_ping HTTP/1.0\n\n"), /^HTTP\/1\.1 400 .*Expected CRLF/s);
 });
 
 test("a client that still sends when the output ends gets it whole, and no reset connection", async () => {

@@ -51,8 +51,13 @@ after(async () => {
   rmSync(dir, { recursive: true });
 });
 
-/** Everything the server says until it ends, or the error that ended it. */
-function say(text: string, as: Credentials | undefined, maxVersion: SecureVersion = "TLSv1.3"): Promise<string> {
+/** Everything the server says until it ends, or the error that ended it. `later`: is said when the answer has begun. */
+function say(
+  text: string,
+  as: Credentials | undefined,
+  maxVersion: SecureVersion = "TLSv1.3",
+  later?: string,
+): Promise<string> {
   return new Promise((resolve) => {
     const options: ConnectionOptions & { allowHalfOpen: boolean } = {
       host: "127.0.0.1",
@@ -70,7 +75,8 @@ function say(text: string, as: Credentials | undefined, maxVersion: SecureVersio
     });
     socket.on("error", (error) => resolve(`error: ${error.message}`));
     socket.on("close", () => resolve(got));
-    socket.end(text);
+    if (later === undefined) socket.end(text);
+    else socket.once("data", () => socket.end(later)).write(text);
   });
 }
 
@@ -102,6 +108,11 @@ test("a client without TLS is told so in its own language", async () => {
   });
   assert.match(got, /^HTTP\/1\.1 400 /);
   assert.match(got, /Client sent an HTTP request to an HTTPS server\.\n$/);
+});
+
+test("a stream is hijacked without an upgrade, too", async () => {
+  const text = await say("POST /shout HTTP/1.1\r\nHost: d\r\n\r\n", ours.client, "TLSv1.3", "hello");
+  assert.match(text, /^HTTP\/1\.1 200 OK\r\n.*\r\n\r\nHELLO$/s);
 });
 
 test("a hijacked stream goes on after the client's half has ended", async () => {
