@@ -1,6 +1,6 @@
 /**
  * Tasks of a service on three hosts beside the real Docker Engine of this machine: two swarms of three hosts in one lab,
- * in turns. Root. `bin/node bench/tasks.ts [create] [overlay] [replace] [--turns 3] [--sizes 3,30,90] [--only skein|docker]`, without
+ * in turns. Root. `bin/node bench/tasks.ts [create] [overlay] [replace] [logs] [--turns 3] [--sizes 3,30,90] [--only skein|docker]`, without
  * words all of them.
  *
  * Measured from the request to the manager's API: until all tasks are Running; until no container of theirs is left on
@@ -11,6 +11,7 @@ import { parseArgs } from "node:util";
 import { sleep, systemClock } from "../src/base/clock.ts";
 import { dockerOk } from "../src/lab/docker.ts";
 import { down, up } from "../src/lab/lab.ts";
+import { run } from "../src/lab/process.ts";
 import type { HostSpec } from "../src/lab/spec.ts";
 import { makeImages } from "../src/lab/tour.ts";
 import { TestLab } from "../test/support/lab.ts";
@@ -155,6 +156,20 @@ async function replaced(hosts: readonly HostSpec[]): Promise<[number, number]> {
   return [known, took];
 }
 
+/** By the command line, which takes a quarter of the processors' time. */
+async function logs(hosts: readonly HostSpec[]): Promise<[number]> {
+  const [manager] = hosts;
+  if (!manager) throw new Error("no hosts");
+  const service = ["--quiet", "--no-resolve-image", "--name", "bench", "--replicas", "3", "--stop-signal", "KILL"];
+  await dockerOk(manager, ["service", "create", ...service, "skein/box", "sh", "-c", "seq 100000; exec sleep 100000"]);
+  const start = performance.now();
+  const { stdout } = await run(["sh", "-c", `docker -H unix://${manager.socket} service logs bench | wc -l`]);
+  const took = performance.now() - start;
+  if (Number(stdout) !== 300_000) throw new Error(`${manager.name} told ${stdout.trim()} lines`);
+  await remove(hosts);
+  return [took];
+}
+
 async function sideBySide(
   what: string,
   job: (hosts: readonly HostSpec[]) => Promise<readonly number[]>,
@@ -188,3 +203,4 @@ for (const [word, overlay, amounts] of [
 if (asked("replace")) {
   await sideBySide("a killed task", replaced, [", known to the manager", " replaced"]);
 }
+if (asked("logs")) await sideBySide("service logs, 300,000 lines of three tasks", logs, [""]);
