@@ -1,8 +1,7 @@
 /** Files that ADD unpacks: a tar, compressed or not. What only looks like one is a file like others. */
 import { spawn } from "node:child_process";
 import { createReadStream } from "node:fs";
-import type { Readable } from "node:stream";
-import { pipeline } from "node:stream";
+import { PassThrough, pipeline, type Readable } from "node:stream";
 import { createGunzip, createZstdDecompress } from "node:zlib";
 import { errnoOf, notImplemented } from "../../base/errors.ts";
 import { place } from "../files/raw.ts";
@@ -65,12 +64,13 @@ function unpacked(file: Readable, kind: "gzip" | "bzip2" | "xz" | "zstd"): Reada
     return pipeline(file, unpack, () => {});
   }
   const child = spawn(kind, ["-dc"], { stdio: ["pipe", "pipe", "ignore"] });
+  // One that could not be started may have no pipes.
+  const out = child.pid === undefined ? new PassThrough() : child.stdout;
   child.on("error", (error) => {
-    child.stdout.destroy(
-      errnoOf(error) === "ENOENT" ? notImplemented(`${kind} archives without ${kind} installed`) : error,
-    );
+    file.destroy();
+    out.destroy(errnoOf(error) === "ENOENT" ? notImplemented(`${kind} archives without ${kind} installed`) : error);
   });
+  if (child.pid === undefined) return out;
   pipeline(file, child.stdin, () => {});
-  child.stdout.on("close", () => child.kill());
-  return child.stdout;
+  return out.on("close", () => child.kill());
 }

@@ -60,6 +60,7 @@ async function* whiteouts(paths: readonly string[]): AsyncGenerator<Uint8Array> 
 async function* archived(dir: string, paths: readonly string[], blocks: number): AsyncGenerator<Uint8Array> {
   const env = { PATH: process.env.PATH, LC_ALL: "C.UTF-8" };
   const child = spawn("tar", [...words, `--blocking-factor=${blocks}`], { cwd: dir, env });
+  await once(child, "spawn");
   const ended = Promise.all([once(child, "close"), text(child.stderr)]);
   // Both are told by its end.
   ended.catch(() => {});

@@ -46,6 +46,18 @@ test("a task's life, in order", async () => {
   assert.equal(controller.status()?.exitCode, 143, "the last status is still told after the container is gone");
 });
 
+test("a task's networks are renewed before its container starts", async () => {
+  const fake = new FakeHost();
+  fake.renew = async () => {
+    await settle();
+    fake.calls.push("renewed");
+  };
+  const controller = fake.controller(makeTask());
+  await controller.prepare(never);
+  await controller.start(never);
+  assert.deepEqual(fake.calls.slice(1, 3), ["renewed", "start"]);
+});
+
 test("a container that cannot be stopped is tried again: its task is not over while it runs", async () => {
   const { fake, controller } = await running();
   fake.stopError = new Error("ENOSPC: no space left on device, write");

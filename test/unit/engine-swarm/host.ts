@@ -22,6 +22,7 @@ export class FakeHost {
   readonly created: ContainerCreate[] = [];
   readonly stream = new Emitter<EngineEvent>();
   attachments: TaskAttachment[] = [];
+  renew = async (): Promise<void> => {};
   hasImage = true;
   pullError: Error | undefined;
   startError: Error | undefined;
@@ -78,7 +79,7 @@ export class FakeHost {
       isListening: () => this.listening,
       busyConnections: () => this.busy,
     },
-    networks: { attachments: async () => this.attachments, renew: async () => {} },
+    networks: { attachments: async () => this.attachments, renew: () => this.renew() },
     images: {
       has: async () => this.hasImage,
       pull: async function* (this: void) {},

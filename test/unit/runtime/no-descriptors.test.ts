@@ -1,0 +1,26 @@
+/** Node gives a program that it cannot start for want of file descriptors no pipes. */
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { run } from "../../../src/lab/process.ts";
+
+const source = (path: string) => JSON.stringify(new URL(`../../../src/${path}`, import.meta.url).href);
+
+test("packing a layer and unpacking an archive of a build tell that none is left, and the process lives on", async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), "skein-descriptors-"));
+  t.after(() => rmSync(dir, { recursive: true }));
+  writeFileSync(join(dir, "a.bz2"), "BZh91AY&SY and so on");
+  const script = `import { closeSync, openSync, statSync } from "node:fs";
+    import { openArchive } from ${source("build/run/archive.ts")};
+    import { layerTar } from ${source("runtime/images/layer-tar.ts")};
+    const at = process.argv[1] + "/a.bz2", taken = [], { stdout } = process;
+    try { for (;;) taken.push(openSync(at)); } catch { for (const fd of taken.slice(-2)) closeSync(fd); }
+    const tell = (error) => stdout.write(error.code + " ");
+    await layerTar(process.argv[1], { written: ["a.bz2"], deleted: [] }).next().catch(tell);
+    await openArchive({ at, stat: statSync(at) }, new AbortController().signal).catch(tell);`;
+  const node = [process.execPath, "--input-type=module", "-e", script, dir];
+  const { code, stdout, stderr } = await run(["prlimit", "--nofile=200", ...node]);
+  assert.deepEqual([code, stdout], [0, "EMFILE EMFILE "], stderr);
+});
