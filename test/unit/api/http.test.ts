@@ -22,6 +22,7 @@ const dir = mkdtempSync(join(tmpdir(), "skein-api-"));
 const socketPath = join(dir, "s.sock");
 const router = new Router();
 let server: Server;
+let flooded = 0;
 let abortSeen: () => void = () => {};
 
 before(async () => {
@@ -59,6 +60,11 @@ before(async () => {
     route("POST", "/cat", () =>
       hijack(RAW_STREAM, async (stream) => {
         for await (const chunk of stream.input) await stream.write(chunk);
+      }),
+    ),
+    route("POST", "/flood", () =>
+      hijack(RAW_STREAM, async (stream) => {
+        for (flooded = 0; flooded < 10_000; flooded++) await stream.write(Buffer.alloc(8), Buffer.alloc(992));
       }),
     ),
     route("POST", "/silent", () =>
@@ -240,6 +246,14 @@ test("input that is sent as the request's body is answered in chunks", async () 
   for (const rest of ["Content-Length: 2\r\n\r\nhi", "Transfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"]) {
     assert.match(await raw(`POST /cat HTTP/1.1\r\nHost: d\r\n${rest}`), /\r\n\r\n2\r\nhi\r\n0\r\n\r\n$/);
   }
+});
+
+test("output in chunks waits for a client that does not read", async () => {
+  const asked = httpRequest({ socketPath, method: "POST", path: "/flood" }).end("input");
+  const [answer] = await once(asked, "response");
+  await delay(100);
+  assert.ok(flooded < 5_000, `${flooded} pieces`);
+  assert.equal((await textOf(answer)).length, 10_000_000);
 });
 
 test("an upgrade whose body comes in chunks, is announced and never comes, or is broken", async () => {
