@@ -68,10 +68,10 @@ export interface TaskController {
   close(): Promise<void>;
   /** For TaskStatus.container and .port_status; undefined before there is a container. */
   status(): { containerId: string; pid: number; exitCode: number; ports: PortConfig[] } | undefined;
-  logs(options: LogSubscriptionOptions, signal: AbortSignal): AsyncIterable<readonly LogLine[]>;
+  logs(options: LogSubscriptionOptions, signal: AbortSignal): AsyncIterable<readonly TaskLogLine[]>;
 }
 
-export type LogLine = Pick<LogMessage, "timestamp" | "stream" | "data"> & Partial<Pick<LogMessage, "attrs">>;
+export type TaskLogLine = Pick<LogMessage, "timestamp" | "stream" | "data"> & Partial<Pick<LogMessage, "attrs">>;
 
 /** The task failed by itself; `exitCode` where a process said so. */
 export class TaskFailed extends Error {

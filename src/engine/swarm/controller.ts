@@ -17,7 +17,7 @@ import { orAbort } from "../../base/async.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
 import { taskContainerName } from "../../swarm/expand.ts";
-import { type Dependencies, type LogLine, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
+import { type Dependencies, type TaskLogLine, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers, Events, Images } from "../types.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
 import { payloadFiles } from "./payload.ts";
@@ -195,7 +195,7 @@ export class ContainerController implements TaskController {
     return this.#last;
   }
 
-  async *logs(options: LogSubscriptionOptions, signal: AbortSignal): AsyncIterable<LogLine[]> {
+  async *logs(options: LogSubscriptionOptions, signal: AbortSignal): AsyncIterable<TaskLogLine[]> {
     const { containers } = this.#host;
     const both = options.streams.length === 0;
     const since = options.since ? Number(options.since.seconds) * 1000 + options.since.nanos / 1e6 : undefined;

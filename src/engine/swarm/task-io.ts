@@ -3,11 +3,11 @@ import { create } from "@bufbuild/protobuf";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { LogAttrSchema, type LogMessage, LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { RegistryAuth } from "../../runtime/types.ts";
-import type { LogLine } from "../../swarm/types.ts";
+import type { TaskLogLine } from "../../swarm/types.ts";
 import { parseRfc3339 } from "../time.ts";
 import type { LogEntry } from "../types.ts";
 
-export function logLine(entry: LogEntry, attrs: LogMessage["attrs"]): LogLine {
+export function logLine(entry: LogEntry, attrs: LogMessage["attrs"]): TaskLogLine {
   return {
     timestamp: timestampOf(entry.time),
     stream: entry.stream === "stderr" ? LogStream.STDERR : LogStream.STDOUT,

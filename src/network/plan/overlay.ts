@@ -7,21 +7,14 @@
  * nothing that was learned (`fdb.ts`), so an address without a record is unreachable rather than flooded.
  */
 
-import { type EncryptionMode, encryptionOf, parseOverlay } from "../drivers/overlay.ts";
+import { type EncryptionMode, parseOverlay } from "../drivers/overlay.ts";
 import { type NetworkState, overlayKey, sandboxKey } from "../state.ts";
 import { type RemotePeer, subnetIndex, wayToOthers } from "./fdb.ts";
 import { plainSources, sealedSources } from "./ipsec.ts";
 import { legOnSwitch } from "./leg.ts";
-import {
-  ALIAS_PREFIX,
-  bridgedIsNotRouted,
-  type NamespacePlan,
-  type PlannedAddr,
-  type PlannedLink,
-  USUAL_GSO_MAX,
-} from "./types.ts";
+import { ALIAS_PREFIX, bridgedIsNotRouted, type NamespacePlan, type PlannedAddr, type PlannedLink } from "./types.ts";
 import { insideAddress, WIREGUARD_KEY } from "./wireguard.ts";
-import { attachedTo, encryptedBy, type NetworkWorld } from "./world.ts";
+import { attachedTo, encryptedBy, gsoMaxOf, type NetworkWorld } from "./world.ts";
 
 /** Beside an encrypted network the others must keep out of its ports. */
 function sourcesOf(world: NetworkWorld, encryption: EncryptionMode) {
@@ -45,14 +38,6 @@ export function wayOf(
   const wireguard = cluster && discovered.wireguard();
   return { own: wireguard && insideAddress(wireguard.key.public), to: (host) => wireguard?.inside.get(host) };
 }
-
-/**
- * Containers hand over as much TCP at once as the host's device takes (BIG TCP), and never more: the kernel would cut what is too
- * large for it into single packets, at a fifth of the speed. So not for what is encrypted, nor for answers to the routing mesh's
- * clients, which may leave by any device.
- */
-export const gsoMaxOf = ({ tunnelEnd }: Pick<NetworkWorld, "tunnelEnd">, { spec }: NetworkState): number =>
-  (spec.ingress || encryptionOf(spec) !== "none" ? undefined : tunnelEnd?.gsoMax) ?? USUAL_GSO_MAX;
 
 export function planOverlay(world: NetworkWorld, network: NetworkState, remote: readonly RemotePeer[]): NamespacePlan {
   const { spec } = network;

@@ -9,7 +9,6 @@ import { parseBridge } from "../drivers/bridge.ts";
 import { parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
 import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
-import { gsoMaxOf } from "./overlay.ts";
 import { trackingTable } from "./tracking.ts";
 import {
   type NamespacePlan,
@@ -19,7 +18,7 @@ import {
   type SandboxExtras,
   sysctlName,
 } from "./types.ts";
-import { gatewayOf, type NetworkWorld, wayOut } from "./world.ts";
+import { gatewayOf, gsoMaxOf, type NetworkWorld, wayOut } from "./world.ts";
 
 export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: SandboxExtras): NamespacePlan {
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];

@@ -11,7 +11,7 @@ import type { RemotePeer } from "./fdb.ts";
 import type { PlannedIpsec } from "./ipsec.ts";
 import type { PlannedTable } from "./table.ts";
 import type { TunnelEnd } from "./tunnels.ts";
-import type { SandboxExtras } from "./types.ts";
+import { type SandboxExtras, USUAL_GSO_MAX } from "./types.ts";
 import type { WireguardWorld } from "./wireguard.ts";
 
 /** What gossip tells and load balancing makes of it, worked out for whoever asks: a namespace needs little of it. */
@@ -89,6 +89,14 @@ export const encryptedBy = (world: Pick<NetworkWorld, "networks">, way: Encrypti
   [...world.networks.others()].filter(
     ({ spec }) => spec.driver === "overlay" && !spec.configOnly && encryptionOf(spec) === way,
   );
+
+/**
+ * Containers hand over as much TCP at once as the host's device takes (BIG TCP), and never more: the kernel would cut what is too
+ * large for it into single packets, at a fifth of the speed. So not for what is encrypted, nor for answers to the routing mesh's
+ * clients, which may leave by any device.
+ */
+export const gsoMaxOf = ({ tunnelEnd }: Pick<NetworkWorld, "tunnelEnd">, { spec }: NetworkState): number =>
+  (spec.ingress || encryptionOf(spec) !== "none" ? undefined : tunnelEnd?.gsoMax) ?? USUAL_GSO_MAX;
 
 /** Plain gateway address of a network for one family, "" where there is none. */
 export function gatewayOf(network: NetworkState, family: 4 | 6): string {

@@ -15,7 +15,7 @@ import { deferred, Mutex } from "../../base/async.ts";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { searchOf } from "../log-search.ts";
-import type { LogLine } from "../types.ts";
+import type { TaskLogLine } from "../types.ts";
 import type { TaskRunner } from "./task-runner.ts";
 import type { Worker } from "./worker.ts";
 
@@ -91,7 +91,7 @@ async function publish(
     const { id: taskId, serviceId } = runner.task;
     const context = create(LogContextSchema, { taskId, serviceId, nodeId });
     // Whole, so that it is not made once more on its way.
-    const messageOf = ({ timestamp, stream, data, attrs = [] }: LogLine): LogMessage => ({
+    const messageOf = ({ timestamp, stream, data, attrs = [] }: TaskLogLine): LogMessage => ({
       $typeName: "docker.swarmkit.v1.LogMessage",
       context,
       timestamp,
@@ -144,8 +144,8 @@ function ended(signal: AbortSignal): Promise<void> {
 }
 
 /** Lines in parts of `PARCEL_BYTES` on the wire, or of one line that is longer. */
-function* parcels(lines: readonly LogLine[]): Generator<LogLine[]> {
-  let parcel: LogLine[] = [];
+function* parcels(lines: readonly TaskLogLine[]): Generator<TaskLogLine[]> {
+  let parcel: TaskLogLine[] = [];
   let bytes = 0;
   for (const line of lines) {
     parcel.push(line);
