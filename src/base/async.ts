@@ -180,7 +180,7 @@ export class Emitter<T> {
 
 /**
  * A queue read with `for await`. Ends after `end()` when drained, throws after `fail()`.
- * `limit` bounds what a slow reader may leave unread, in items or what `weigh` says they are; past it the queue fails.
+ * `limit` bounds what a slow reader may leave unread; past it the queue fails.
  */
 export class AsyncQueue<T> implements AsyncIterable<T> {
   #items: T[] = [];
@@ -188,12 +188,9 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
   #ended = false;
   #error: unknown;
   #limit: number;
-  #weigh: (item: T) => number;
-  #weight = 0;
 
-  constructor(limit = Number.POSITIVE_INFINITY, weigh: (item: T) => number = () => 1) {
+  constructor(limit = Number.POSITIVE_INFINITY) {
     this.#limit = limit;
-    this.#weigh = weigh;
   }
 
   /** How many wait for the reader. */
@@ -203,8 +200,7 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
 
   push(item: T): void {
     if (this.#ended) return;
-    this.#weight += this.#weigh(item);
-    if (this.#weight > this.#limit) {
+    if (this.#items.length >= this.#limit) {
       this.fail(new Error("queue overflow: its reader is too slow"));
       return;
     }
@@ -226,7 +222,6 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
     for (;;) {
       const item = this.#items.shift();
       if (item !== undefined) {
-        this.#weight -= this.#weigh(item);
         yield item;
       } else if (this.#ended) {
         if (this.#error !== undefined) throw this.#error;

@@ -16,7 +16,7 @@ const pathPattern = new RegExp(`^${COMPONENT}(?:/${COMPONENT})*$`);
 const domainPattern =
   /^(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])(?:\.(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9]))*(?::\d+)?$|^\[[a-fA-F0-9:]+\](?::\d+)?$/;
 const tagPattern = /^\w[\w.-]{0,127}$/;
-const digestPattern = /^sha256:[a-f0-9]{64}$/;
+export const digestPattern = /^sha256:[a-f0-9]{64}$/;
 
 /** Parses what a user typed. Nothing is added but Docker's default registry and its "library/". */
 export function parseReference(text: string): Reference {

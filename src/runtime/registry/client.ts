@@ -5,7 +5,7 @@ import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { pushAll } from "../../base/list.ts";
 import { sha256 } from "../images/content.ts";
 import { mediaTypes } from "../images/manifest.ts";
-import { familiar, type Reference, repositoryOf } from "../images/reference.ts";
+import { digestPattern, familiar, type Reference, repositoryOf } from "../images/reference.ts";
 import type { RegistryAuth } from "../types.ts";
 import { parseChallenge } from "./challenge.ts";
 import { bodyOf, type RequestOptions, type Response, send } from "./http.ts";
@@ -149,7 +149,7 @@ export class RegistryClient {
     ).catch(() => undefined);
     response?.body.resume();
     const digest = response?.status === 200 ? String(response.headers["docker-content-digest"]) : "";
-    if (!/^sha256:[0-9a-f]{64}$/.test(digest)) return undefined;
+    if (!digestPattern.test(digest)) return undefined;
     return tagOrDigest.startsWith("sha256:") ? tagOrDigest : digest;
   }
 
