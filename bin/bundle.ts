@@ -1,7 +1,7 @@
 /**
  * Bundles the console's page into dist/console/, `skeind` into dist/skeind/ and the command line into dist/skein/main.js. Of
  * `skeind` its first lines are one file, main.js, all that these load another, daemon.js, its thread that carries connections a
- * third, carrier.js, and the process that mounts volumes a fourth, mount-child.js.
+ * third, carrier.js, and the processes that wait for file servers two more, mount-child.js and files-child.js.
  * Both programs run from their sources as well, and do so whenever these are newer than the bundle (bin/skeind); the bundle
  * takes a third less memory and starts in half the time: no types to strip, no 500 modules, none of the comments and white
  * space that an engine keeps of every source it has loaded. Packages have no sources: Node strips no types in node_modules.
@@ -28,6 +28,7 @@ const entries = {
   "skein/main": "src/cli/main.ts",
   "skeind/carrier": "src/network/carrier/thread.ts",
   "skeind/mount-child": "src/kernel/mount-child.ts",
+  "skeind/files-child": "src/engine/files-child.ts",
   "skeind/daemon": "src/daemon/daemon.ts",
   "skeind/main": "src/daemon/main.ts",
 };

@@ -6,6 +6,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { dirname } from "node:path";
+import { mountPointsIn } from "./mount.ts";
 
 /** A line of /proc/self/mountinfo whose file system has a server behind it, or may get one. Not systemd's own below /proc. */
 const served =
@@ -13,6 +14,21 @@ const served =
 
 /** On the host as a whole: a link may lead there from anywhere. */
 export const hasFileServers = (table = readFileSync("/proc/self/mountinfo", "utf8")): boolean => served.test(table);
+
+/** At a directory or below it. `dir`: its path without links. */
+export function hasFileServersIn(dir: string, table = readFileSync("/proc/self/mountinfo", "utf8")): boolean {
+  const theirs = table.split("\n").filter((line) => served.test(line));
+  return mountPointsIn(dir, theirs.join("\n")).length > 0;
+}
+
+/** Among all that a process sees, whoever has mounted it. Of one that has just ended nobody can tell. */
+export function maySeeFileServers(pid: number): boolean {
+  try {
+    return hasFileServers(readFileSync(`/proc/${pid}/mountinfo`, "utf8"));
+  } catch {
+    return true;
+  }
+}
 
 /** Resolves when whatever serves these paths, and the directories above them, has answered; if only that there is no such file. */
 export async function untilServed(paths: readonly string[]): Promise<void> {

@@ -1,11 +1,5 @@
-/**
- * Mounts of disks and file servers, made and ended by a process of their own. A server that does not answer holds its caller for
- * minutes, or for good: one of Node's four threads would be missed, and would keep this process from ending.
- */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { text } from "node:stream/consumers";
-import { fileURLToPath } from "node:url";
+/** Mounts of disks and file servers, made and ended by a process of their own. */
+import { programBeside, runApart } from "../base/apart.ts";
 import { hasFileServers } from "./file-servers.ts";
 import { isMounted, mountWith, unmountAll } from "./mount.ts";
 
@@ -37,14 +31,4 @@ export async function unmountApart(there: FileSystem, target: string): Promise<v
   else if (isMounted(target)) await inChild({ target });
 }
 
-async function inChild(job: MountJob): Promise<void> {
-  const file = import.meta.url.endsWith(".ts") ? "./mount-child.ts" : "./mount-child.js";
-  const child = spawn(process.execPath, [fileURLToPath(new URL(file, import.meta.url))], {
-    stdio: ["pipe", "ignore", "pipe"],
-  });
-  await once(child, "spawn");
-  // Not as arguments, which everybody may read: options have passwords.
-  child.stdin.on("error", () => {}).end(JSON.stringify(job));
-  const [words, [code, signal]] = await Promise.all([text(child.stderr), once(child, "close")]);
-  if (code !== 0) throw new Error(words.trim() || `its process was ended by ${signal}`);
-}
+const inChild = (job: MountJob) => runApart(programBeside(import.meta.url, "mount-child"), job);

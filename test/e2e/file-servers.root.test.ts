@@ -3,11 +3,15 @@
  * and nobody else. With `SKEIN_CONTROL=1` the real Docker Engine answers.
  */
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
+import { existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { inside } from "../../src/lab/host.ts";
+import { run } from "../../src/lab/process.ts";
 import { EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";
 
@@ -106,4 +110,80 @@ test("a silent file server holds up those who need it, and nobody else", skipCon
   await host.clear();
   await host.docker("volume", "rm", "shown", "below", "device");
   assert.equal(await sh("grep -c /volumes/ /proc/self/mounts || :"), "0");
+});
+
+/** A directory of the scratch, served at `/run/served` by a process that can be stopped. */
+async function server() {
+  const disk = mkdtempSync(join(host.scratch, "disk"));
+  const options = "attr_timeout=0,entry_timeout=0";
+  await sh(`mkdir -p /run/served; bindfs -o ${options} ${disk} /run/served`);
+  const pid = await sh(`pgrep --ns $$ -x bindfs -n`);
+  return {
+    disk,
+    /** Holds that the daemon serves others while this server says nothing. */
+    async isSilent(meanwhile = async () => {}) {
+      await sh(`kill -STOP ${pid}`);
+      try {
+        await meanwhile();
+        await delay(300);
+        const { stdout } = await run(host.command(["run", "--rm", "alpine", "echo", "served"]), { timeoutMs: 15_000 });
+        assert.equal(stdout, "served\n", "the daemon waits for the file server");
+      } finally {
+        await sh(`kill -CONT ${pid}`);
+      }
+    },
+    async [Symbol.asyncDispose]() {
+      await host.clear();
+      await sh("umount --lazy /run/served");
+    },
+  };
+}
+
+for (const state of ["running", "stopped"]) {
+  test(`a file server that falls silent during a cp into a ${state} container holds up that alone`, async () => {
+    await using served = await server();
+    await host.docker("create", "--name", "db", "-v", "/run/served:/m", "alpine", "sleep", "1000");
+    if (state === "running") await host.docker("start", "db");
+    const dump = randomBytes(4 * 1024 * 1024);
+    writeFileSync(join(host.scratch, "dump"), dump);
+    const tar = execFileSync("tar", ["-c", "-C", host.scratch, "dump"], { maxBuffer: 2 * dump.length });
+    const [cli = "", ...words] = host.command(["cp", "-", "db:/m"]);
+    const copy = spawn(cli, words, { stdio: ["pipe", "ignore", "inherit"] });
+    const ended = once(copy, "exit");
+    copy.stdin.write(tar.subarray(0, tar.length / 2));
+    await eventually("the copy has begun", async () => existsSync(join(served.disk, "dump")));
+    await served.isSilent(async () => void copy.stdin.end(tar.subarray(tar.length / 2)));
+    assert.deepEqual(await ended, [0, null]);
+    assert.ok(readFileSync(join(served.disk, "dump")).equals(dump));
+  });
+}
+
+test("a cp that reaches a silent file server by a link waits alone, and is answered as any other", async () => {
+  await using served = await server();
+  writeFileSync(join(served.disk, "file"), "far away");
+  await host.docker("run", "-d", "--name", "db", "-v", "/run/served:/m", "alpine", "sleep", "1000");
+  await host.docker("exec", "db", "ln", "-s", "/m", "/link");
+  let copied: Promise<string> | undefined;
+  await served.isSilent(async () => {
+    copied = host.docker("cp", "db:/link/file", join(host.scratch, "near"));
+  });
+  await copied;
+  assert.equal(readFileSync(join(host.scratch, "near"), "utf8"), "far away");
+  const missing = await host.attempt("cp", "db:/link/none", host.scratch);
+  assert.match(missing.stderr, /Could not find the file \/link\/none|No such container:path/);
+  const garbage = await run(host.command(["cp", "-", "db:/m"]), { input: Buffer.from("no archive".repeat(100_000)) });
+  assert.match(garbage.stderr, /invalid tar header/);
+});
+
+test("a file server that falls silent while a new volume is filled holds up that container alone", async (t) => {
+  await using served = await server();
+  const files = 1_500;
+  await host.docker("run", "--name", "made", "alpine", "sh", "-c", `mkdir /many; cd /many; seq ${files} | xargs touch`);
+  await host.docker("commit", "made", "many");
+  await volume("far", { type: "none", device: "/run/served", o: "bind" });
+  t.after(() => Promise.all([host.docker("rmi", "many"), host.docker("volume", "rm", "far")]));
+  const counted = host.docker("run", "--rm", "-v", "far:/many", "many", "sh", "-c", "ls -A /many | wc -l");
+  await eventually("the first files are in their place", async () => readdirSync(served.disk).length > 1);
+  await served.isSilent();
+  assert.equal(await counted, String(files));
 });

@@ -1,33 +1,15 @@
 /** Files of containers as tar streams: `docker cp` and `export`. */
-import { constants, lstatSync, readlinkSync, type Stats } from "node:fs";
 import { posix } from "node:path";
-import { conflict, errnoOf, forbidden, invalid, notFound } from "../../base/errors.ts";
+import { conflict, forbidden } from "../../base/errors.ts";
 import type { EngineContext } from "../context.ts";
-import { rfc3339Nano } from "../time.ts";
-import type { Containers, Json } from "../types.ts";
+import type { Containers } from "../types.ts";
 import { emitContainer } from "./attributes.ts";
 import type { Container } from "./container.ts";
-import { extract } from "./extract.ts";
 import { readFiles, writeFiles } from "./files.ts";
 import type { MountPoint } from "./record.ts";
 import { givingWay } from "./give-way.ts";
 import { openInRoot } from "./rootpath.ts";
 import { filled, pack } from "./tar.ts";
-
-/** Go's os.FileMode of a file: permission bits below, kinds in the high bits. */
-function goFileMode(stat: Pick<Stats, "mode">): number {
-  const kinds = new Map([
-    [constants.S_IFDIR, 2 ** 31],
-    [constants.S_IFLNK, 2 ** 27],
-    [constants.S_IFBLK, 2 ** 26],
-    [constants.S_IFIFO, 2 ** 25],
-    [constants.S_IFSOCK, 2 ** 24],
-    [constants.S_IFCHR, 2 ** 26 + 2 ** 21],
-  ]);
-  const special =
-    (stat.mode & 0o4000 ? 2 ** 23 : 0) + (stat.mode & 0o2000 ? 2 ** 22 : 0) + (stat.mode & 0o1000 ? 2 ** 20 : 0);
-  return (kinds.get(stat.mode & constants.S_IFMT) ?? 0) + special + (stat.mode & 0o777);
-}
 
 interface Wanted {
   /** The directory to open. */
@@ -50,24 +32,6 @@ const mountOf = ({ record }: Container, path: string): MountPoint | undefined =>
     .filter(({ target }) => path === target || path.startsWith(`${target}/`))
     .sort((a, b) => b.target.length - a.target.length)[0];
 
-function statDocument(path: string, name: string, shown: string): Json {
-  let stat: Stats;
-  try {
-    stat = lstatSync(path);
-  } catch (error) {
-    if (errnoOf(error) === "ENOENT") throw notFound(`Could not find the file ${shown}`);
-    if (errnoOf(error) === "ENAMETOOLONG") throw invalid(`file name too long: ${shown}`);
-    throw error;
-  }
-  return {
-    name,
-    size: stat.size,
-    mode: goFileMode(stat),
-    mtime: rfc3339Nano(stat.mtimeMs),
-    linkTarget: stat.isSymbolicLink() ? readlinkSync(path) : "",
-  };
-}
-
 export function archives(
   ctx: EngineContext,
 ): Pick<Containers, "export" | "changes" | "archiveStat" | "archiveGet" | "archivePut"> {
@@ -78,12 +42,12 @@ export function archives(
     if (ctx.registry.byId(container.id) !== container)
       throw conflict(`container ${container.name} was removed while it was read`);
   };
-  const stat = (container: Container, path: string) => {
+  const stat = async (container: Container, path: string) => {
     const { dir, name } = splitPath(path);
-    return readFiles(ctx, container, posix.join(dir, name), async (root) => {
-      using open = openInRoot(root, dir, { shown: shown(container, path) });
-      return statDocument(open.entry(name), posix.basename(posix.normalize(`/${path}`)) || "/", shown(container, path));
-    });
+    const document = await readFiles(ctx, container, posix.join(dir, name), (inRoot) =>
+      inRoot({ kind: "stat", dir, name, shown: shown(container, path) }),
+    );
+    return { name: posix.basename(posix.normalize(`/${path}`)) || "/", ...document };
   };
   return {
     async export(ref) {
@@ -112,9 +76,8 @@ export function archives(
       const document = await stat(container, path);
       const { dir, name } = splitPath(path);
       const body = filled((out) =>
-        readFiles(ctx, container, posix.join(dir, name), async (root) => {
-          using open = openInRoot(root, dir, { shown: shown(container, path) });
-          await pack(open.fd, name, out);
+        readFiles(ctx, container, posix.join(dir, name), async (inRoot) => {
+          await inRoot({ kind: "pack", dir, name, shown: shown(container, path) }, { output: out });
           requireWhole(container);
           emitContainer(ctx, container, "archive-path");
         }),
@@ -134,16 +97,11 @@ export function archives(
         options.copyUidGid && record.config.User !== ""
           ? await ctx.runtime.userOf(container.id, record.config.User)
           : undefined;
-      await writeFiles(ctx, container, dir, (root) =>
-        extract(
-          root,
-          dir,
-          givingWay(ctx.clock, tar, () => ctx.locks.isAwaited(container.id)),
-          {
-            shown: shown(container, path),
-            noOverwriteDirNonDir: options.noOverwriteDirNonDir,
-            ...(owner && { owner }),
-          },
+      const how = { noOverwriteDirNonDir: options.noOverwriteDirNonDir, ...(owner && { owner }) };
+      await writeFiles(ctx, container, dir, (inRoot) =>
+        inRoot(
+          { kind: "extract", dir, shown: shown(container, path), options: how },
+          { input: givingWay(ctx.clock, tar, () => ctx.locks.isAwaited(container.id)) },
         ),
       );
       emitContainer(ctx, container, "extract-to-dir");

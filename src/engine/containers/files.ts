@@ -4,12 +4,14 @@
  * is not hidden by the volume at the next start. Who reads has a view of its own, and holds nobody up, however slow it is.
  * Nothing starts the container while somebody writes, which would lose what either writes.
  */
-import { lstatSync, mkdirSync, statSync } from "node:fs";
+import { lstatSync, mkdirSync, realpathSync, statSync } from "node:fs";
 import { posix } from "node:path";
 import { deferred } from "../../base/async.ts";
 import { errnoOf, notFound } from "../../base/errors.ts";
+import { hasFileServersIn, maySeeFileServers } from "../../kernel/file-servers.ts";
 import { bindMount, makeReadOnly, touch, unmount } from "../../kernel/mount.ts";
 import type { EngineContext } from "../context.ts";
+import { type InRoot, jobsIn } from "../files-apart.ts";
 import { borrowVolumes, mountsAnswer } from "../volumes/mounting.ts";
 import { openParts } from "../volumes/subpath.ts";
 import type { Container } from "./container.ts";
@@ -18,9 +20,10 @@ import { askProcess, reach } from "./live.ts";
 import type { MountPoint } from "./record.ts";
 import { openInRoot } from "./rootpath.ts";
 
-type Use<T> = (root: string) => Promise<T>;
+type AtRoot<T> = (root: string) => Promise<T>;
+type Use<T> = (inRoot: InRoot) => Promise<T>;
 
-/** Runs `use` with the container's root at a path, to read there. `wanted`, inside it, is what that is for. */
+/** Runs `use` with the container's root, to read there. `wanted`, inside it, is what that is for. */
 export function readFiles<T>(ctx: EngineContext, container: Container, wanted: string, use: Use<T>): Promise<T> {
   return withFiles(ctx, container, wanted, use, async () => {
     const view = () => opened((use) => inPlace(ctx, container, wanted, use, ctx.runtime.withLayers), use);
@@ -53,17 +56,21 @@ async function withFiles<T>(
 ): Promise<T> {
   const { id, record } = container;
   const path = posix.resolve("/", wanted).replace(/\/$/, "");
-  await mountsAnswer(
-    ctx,
-    record.mounts.filter(({ target }) => overlap(path, target)),
-  );
   for (;;) {
     // A process that has ended counts as running until its exit has been dealt with.
     const live = await askProcess(ctx, container, async () => {
-      const running = container.run !== undefined;
-      return container.up && (await reach(opened((use) => ctx.runtime.withRootfs(id, use, { running }), use)));
+      const pid = container.run?.process.pid;
+      const running = pid !== undefined;
+      const open = (use: Use<T>) =>
+        ctx.runtime.withRootfs(id, (root) => use(jobsIn(root, !running || maySeeFileServers(pid))), { running });
+      return container.up && (await reach(opened(open, use)));
     });
     if (live) return await live.done;
+    // Before the lock is taken.
+    await mountsAnswer(
+      ctx,
+      record.mounts.filter(({ target }) => overlap(path, target)),
+    );
     const rested = await ctx.locks.run(id, async () => {
       if (ctx.registry.byId(id) !== container) throw notFound(`No such container: ${id}`);
       // Started meanwhile: one that runs is not locked while files are copied.
@@ -76,9 +83,9 @@ async function withFiles<T>(
 /** Settles as soon as the files lie open. */
 async function opened<T>(open: (use: Use<T>) => Promise<T>, use: Use<T>): Promise<{ done: Promise<T> }> {
   const isOpen = deferred<void>();
-  const done = open((root) => {
+  const done = open((inRoot) => {
     isOpen.resolve();
-    return use(root);
+    return use(inRoot);
   });
   await Promise.race([isOpen.promise, done]);
   return { done };
@@ -89,7 +96,7 @@ async function inPlace<T>(
   container: Container,
   wanted: string,
   use: Use<T>,
-  open: <R>(id: string, fn: Use<R>) => Promise<R>,
+  open: <R>(id: string, fn: AtRoot<R>) => Promise<R>,
 ): Promise<T> {
   const mounts = container.record.mounts.filter(({ type }) => type !== "tmpfs");
   return (await open.call(ctx.runtime, container.id, async (root) => {
@@ -106,7 +113,7 @@ async function inPlace<T>(
         putInPlace(root, mount, whole ? mount.source : parts.partOf(mount), places);
       }
     }
-    return await use(root);
+    return await use(jobsIn(root, hasFileServersIn(realpathSync(root))));
   })) as T;
 }
 

@@ -1,6 +1,6 @@
 /** The system's tar on an open directory, which it gets as descriptor 3. */
 import { type ChildProcess, spawn } from "node:child_process";
-import { PassThrough } from "node:stream";
+import { PassThrough, type Writable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { invalid } from "../../base/errors.ts";
 
@@ -28,7 +28,7 @@ const attributes = [
 ];
 
 /** Archives `name` of the directory `fd` into `out`. */
-export async function pack(fd: number, name: string, out: PassThrough, options: readonly string[] = []): Promise<void> {
+export async function pack(fd: number, name: string, out: Writable, options: readonly string[] = []): Promise<void> {
   const child = spawn(
     "tar",
     ["--create", "--file=-", "--numeric-owner", ...attributes, ...options, "-C", "/proc/self/fd/3", "--", name],

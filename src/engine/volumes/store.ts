@@ -10,9 +10,10 @@ import type { Logger } from "../../base/log.ts";
 import { removeTreeLater } from "../../base/remove-tree.ts";
 import { mountPointsIn } from "../../kernel/mount.ts";
 import { unmountApart } from "../../kernel/mount-apart.ts";
+import { fillVolume } from "../files-apart.ts";
 import { rfc3339Nano } from "../time.ts";
 import { fileSystemOf } from "./file-system.ts";
-import { copyFor, fillIfEmpty } from "./fill.ts";
+import { copyFor } from "./fill.ts";
 import { verifyOptions } from "./options.ts";
 import { readVolume, refuseUnread, type Volume } from "./stored.ts";
 
@@ -171,7 +172,7 @@ export class VolumeStore {
 
   /** Gives a volume that has no files yet those of a directory. One at a time: of thirty equal containers one copies. */
   fill(name: string, from: string): Promise<void> {
-    return this.#filling.run(name, () => fillIfEmpty(this.get(name).path, from));
+    return this.#filling.run(name, () => fillVolume(this.get(name).path, from));
   }
 
   /** Removes what nobody asks for any more; what cannot go is tried again at the next start. */

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fileSystemOf, withAddress, withoutPasswords } from "../../../src/engine/volumes/file-system.ts";
-import { hasFileServers } from "../../../src/kernel/file-servers.ts";
+import { hasFileServers, hasFileServersIn } from "../../../src/kernel/file-servers.ts";
 
 test("a file server that is named gets its address", async () => {
   const find = async (name: string) => (name === "nas" ? "192.0.2.7" : assert.fail(`asked for ${name}`));
@@ -34,4 +34,7 @@ test("whether a host has file servers is seen in its mounts", () => {
   for (const type of ["nfs", "nfs4", "cifs", "ceph", "fuse.glusterfs", "autofs"]) {
     assert.equal(hasFileServers(usual + line("/mnt/a\\040b", type)), true, type);
   }
+  const table = usual + line("/mnt/a\\040b/far", "nfs") + line("/mnt/a/near", "ext4");
+  const served = ["/mnt", "/mnt/a", "/mnt/a b", "/mnt/a b/far"].filter((dir) => hasFileServersIn(dir, table));
+  assert.deepEqual(served, ["/mnt", "/mnt/a b", "/mnt/a b/far"]);
 });

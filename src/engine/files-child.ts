@@ -1,0 +1,11 @@
+/** The process of `files-apart.ts`. */
+import { HANDED, serveApart } from "../base/apart.ts";
+import { doInRoot } from "./containers/root-jobs.ts";
+import type { FilesJob } from "./files-apart.ts";
+import { fillIfEmpty } from "./volumes/fill.ts";
+
+serveApart((job: FilesJob) =>
+  job.kind === "fill"
+    ? fillIfEmpty(job.volume, job.from)
+    : doInRoot(`/proc/self/fd/${HANDED}`, job, { input: process.stdin, output: process.stdout }),
+);

@@ -1,0 +1,76 @@
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { PassThrough, Readable } from "node:stream";
+import { buffer } from "node:stream/consumers";
+import { after, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { runApart } from "../../../src/base/apart.ts";
+import { conflict } from "../../../src/base/errors.ts";
+import { isAlive, processRef } from "../../../src/base/process.ts";
+
+const dir = mkdtempSync(join(tmpdir(), "skein-apart-"));
+after(() => rmSync(dir, { recursive: true }));
+const base = (name: string) => JSON.stringify(import.meta.resolve(`../../../src/base/${name}.ts`));
+const program = join(dir, "job.mjs");
+writeFileSync(
+  program,
+  `import { text } from "node:stream/consumers";
+import { pipeline } from "node:stream/promises";
+import { serveApart } from ${base("apart")};
+import { notFound } from ${base("errors")};
+const jobs = {
+  count: async () => (await text(process.stdin)).length,
+  say: ({ bytes }) => void process.stdout.write(Buffer.alloc(bytes, "x")),
+  flood: () => pipeline(function* () { for (;;) yield Buffer.alloc(65536); }, process.stdout, { end: false }),
+  refuse() { throw notFound("no such thing"); },
+  die: () => process.kill(process.pid, "SIGKILL"),
+  stay: () => new Promise(() => { console.log(process.pid); setInterval(() => {}, 1000); }),
+};
+serveApart((job) => jobs[job.kind](job));`,
+);
+
+test("a job gets its input, and gives its value and all of its output", async () => {
+  const input = Readable.from([Buffer.alloc(3_000_000)]);
+  assert.equal(await runApart(program, { kind: "count" }, { input }), 3_000_000);
+  const output = new PassThrough();
+  const said = buffer(output);
+  await runApart(program, { kind: "say", bytes: 3_000_000 }, { output });
+  output.end();
+  assert.equal((await said).length, 3_000_000);
+});
+
+test("its refusal keeps status and words, also while input still comes; its death is named", async () => {
+  const input = new PassThrough();
+  input.write(Buffer.alloc(3_000_000));
+  await assert.rejects(runApart(program, { kind: "refuse" }, { input }), { status: 404, message: "no such thing" });
+  assert.ok(input.destroyed);
+  await assert.rejects(runApart(program, { kind: "die" }), /ended by SIGKILL/);
+});
+
+test("input that breaks off is no success, and a reader that leaves ends the job", async () => {
+  const input = new PassThrough();
+  input.write("half");
+  const counted = runApart(program, { kind: "count" }, { input });
+  setTimeout(() => input.destroy(conflict("cut")), 100);
+  await assert.rejects(counted, { status: 409, message: "cut" });
+  const output = new PassThrough();
+  output.once("readable", () => output.destroy());
+  await assert.rejects(runApart(program, { kind: "flood" }, { output }), /Premature close/);
+});
+
+test("a job ends with a caller that is killed", async (t) => {
+  const script = `import { runApart } from ${base("apart")};
+await runApart(${JSON.stringify(program)}, { kind: "stay" }, { output: process.stdout });`;
+  const caller = spawn(process.execPath, ["--input-type=module", "-e", script], {
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  const job = processRef(Number(String(await once(caller.stdout, "data"))));
+  assert.ok(job);
+  t.after(() => isAlive(job) && process.kill(job.pid));
+  caller.kill("SIGKILL");
+  for (let waited = 0; isAlive(job); waited += await delay(20, 20)) assert.ok(waited < 10_000, "it lives on");
+});
