@@ -1,6 +1,8 @@
 /** Images between a host and a registry, and what containers make of them. */
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { createHash } from "node:crypto";
+import { once } from "node:events";
 import {
   existsSync,
   lstatSync,
@@ -16,6 +18,7 @@ import { after, before, test } from "node:test";
 import { zstdCompressSync } from "node:zlib";
 import { run } from "../../src/lab/process.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
+import { eventually } from "../support/lab.ts";
 import { startRegistry, type TestRegistry } from "../support/registry.ts";
 import { Terminal } from "../support/terminal.ts";
 
@@ -453,3 +456,57 @@ test("cp: links are kept, followed with -L, and lead nowhere outside", async () 
   assert.notEqual((await host.attempt("cp", dir, "cp:/etc/passwd")).code, 0, "a directory does not replace a file");
   await host.clear();
 });
+
+test(
+  "an image that is removed while it is saved or pushed gets there whole, and stays removed",
+  skipControl,
+  async () => {
+    const name = `${open.address}/leaving`;
+    const make = async () => {
+      await host.docker("tag", "alpine", name);
+      for (const layer of ["one", "two"]) {
+        await host.docker("run", "--name", layer, name, "sh", "-c", `head -c 8000000 /dev/urandom > /${layer}`);
+        await host.docker("commit", layer, name);
+      }
+      await host.clear();
+    };
+    const remove = async () => {
+      await host.docker("rmi", name);
+      await host.docker("image", "prune", "-f");
+    };
+    const begin = (...args: string[]) => {
+      const [cli = "", ...words] = host.command(args);
+      const { stdout } = spawn(cli, words, { stdio: ["ignore", "pipe", "inherit"] });
+      return stdout;
+    };
+    await make();
+    const saving = begin("save", name);
+    await once(saving, "readable");
+    await remove();
+    assert.match((await run(host.command(["load"]), { input: saving })).stdout, /^Loaded image: .*leaving:latest$/m);
+    assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "cat /one /two | wc -c"), "16000000");
+    await remove();
+    await make();
+    const id = await host.inspect(name, "{{.Id}}");
+    const registry = (signal: string) =>
+      host.in("host", "pkill", signal, "-f", `^docker-registry serve ${host.scratch}/`);
+    await registry("-STOP");
+    let said = "";
+    const pushing = begin("push", name).on("data", (part) => {
+      said += part;
+    });
+    const pushed = once(pushing, "end");
+    try {
+      const unread = async () => (await host.in("host", "ss", "-Htn", "state", "established", "sport", ":5000")).stdout;
+      await eventually("the registry is asked", async () => /^[1-9]/m.test(await unread()));
+      await remove();
+    } finally {
+      await registry("-CONT");
+    }
+    await pushed;
+    assert.match(said, /latest: digest: sha256:/);
+    assert.match((await host.attempt("image", "inspect", id)).stderr, /No such image/);
+    assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "cat /one /two | wc -c"), "16000000");
+    await remove();
+  },
+);

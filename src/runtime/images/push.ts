@@ -25,7 +25,9 @@ export interface PushOptions {
   readonly onProgress?: (progress: Progress) => void;
   readonly signal?: AbortSignal;
   readonly rules?: RegistryRules;
-  /** Without the other platforms that the name stands for. */
+  /** The digest of the index that the name stands for. */
+  readonly index: string | undefined;
+  /** Without the other platforms of that. */
   readonly alone?: boolean;
   /** All that are here: they tell which other repositories have a layer. */
   readonly images: readonly StoredImage[];
@@ -47,7 +49,7 @@ export async function pushImage(
   const reference = parseReference(name);
   const client = new RegistryClient(reference, { ...options, actions: "pull,push", patient: true });
   await client.connect();
-  const known = (await records.get(name))?.index;
+  const known = options.index;
   const index = options.alone || known === undefined ? undefined : await membersOf(containerd, known);
   const top = await readBytes(containerd, image.manifestDigest);
   if (!top) throw notFound(`the manifest of ${image.id} is gone`);
@@ -118,7 +120,10 @@ export async function pushImage(
   const digest = sha256(bytes);
   await put(client, tag, { bytes, digest, mediaType: index ? mediaTypes.ociIndex : own.mediaType });
   const target = { mediaType: own.mediaType, digest: own.digest, size: top.length };
-  await records.point(`${repositoryOf(reference)}@${digest}`, image.id, target, undefined, index && known);
+  // One that was removed meanwhile does not come back.
+  if (await records.get(image.id)) {
+    await records.point(`${repositoryOf(reference)}@${digest}`, image.id, target, undefined, index && known);
+  }
   return { tag, digest, size: bytes.length };
 }
 

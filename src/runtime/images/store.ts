@@ -4,7 +4,7 @@ import { Mutex, Slots } from "../../base/async.ts";
 import { invalid, messageOf, notFound, notImplemented } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
-import { type Containerd, collectGarbage, withLease } from "../containerd/client.ts";
+import { type Containerd, collectGarbage, keeping, withLease } from "../containerd/client.ts";
 import { login } from "../registry/login.ts";
 import { noRules, type RegistryRules } from "../registry/rules.ts";
 import type {
@@ -176,7 +176,8 @@ export class ContainerdImages implements ImageStore {
       if (!renamed) return [{ image, index, ...(name !== undefined && { name }) }];
       return renamed.length > 0 ? renamed.map((other) => ({ image, index, name: other })) : [{ image, index }];
     });
-    await saveArchive(this.#containerd, wanted, out);
+    const blobs = wanted.flatMap(({ image, index }) => [image.manifestDigest, index]);
+    await keeping(this.#containerd, blobs, () => saveArchive(this.#containerd, wanted, out));
   }
 
   async tag(nameOrId: string, reference: string): Promise<void> {
@@ -272,14 +273,18 @@ export class ContainerdImages implements ImageStore {
     const found = images.find(({ references }) => references.includes(name));
     if (!found) throw notFound(`An image does not exist locally with the tag: ${familiar(name)}`);
     const image = platform ? await this.#imageFor({ image: found, name }, platform) : found;
-    const pushed = await pushImage(this.#containerd, this.#records, image, name, {
-      ...options,
-      images,
-      alone: platform !== undefined,
-      rules: this.#rules,
-      slots: this.#uploads,
-      atOnce: this.#transfers.uploads,
-    });
+    const index = found.indexes[name];
+    const pushed = await keeping(this.#containerd, [image.manifestDigest, index], () =>
+      pushImage(this.#containerd, this.#records, image, name, {
+        ...options,
+        images,
+        index,
+        alone: platform !== undefined,
+        rules: this.#rules,
+        slots: this.#uploads,
+        atOnce: this.#transfers.uploads,
+      }),
+    );
     this.#log.info("image pushed", { reference: name, digest: pushed.digest });
     return pushed;
   }
