@@ -19,6 +19,7 @@ function ioOver(stream: Hijacked, tty: boolean): AttachIo {
     input: stream.input,
     signal: stream.signal,
     write: ({ data, stream: of }) => (tty ? stream.write(data) : stream.write(frameHeader(of, data.length), data)),
+    writeAll: (chunks) => stream.write(tty ? Buffer.concat(chunks.map(({ data }) => data)) : frames(chunks)),
   };
 }
 

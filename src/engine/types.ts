@@ -159,6 +159,8 @@ export interface LogEntry {
 export interface AttachIo {
   readonly input: Readable;
   write(chunk: Pick<OutputChunk, "stream" | "data">): Promise<void>;
+  /** Many short ones in one piece. */
+  writeAll(chunks: readonly Pick<OutputChunk, "stream" | "data">[]): Promise<void>;
   readonly signal: AbortSignal;
 }
 

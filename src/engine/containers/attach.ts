@@ -51,7 +51,7 @@ export function attach(ctx: EngineContext, container: Container, options: Attach
           const past = pastOf(container, options, io);
           if (options.stream) listen();
           if (before && container.run !== before) output.end();
-          for await (const entry of past) await io.write({ stream: entry.stream, data: entry.line });
+          for await (const some of past) await io.writeAll(some.map(({ stream, line }) => ({ stream, data: line })));
         }
         if (!options.stream) return;
         const takesInput = options.stdin && config.OpenStdin;
@@ -86,9 +86,9 @@ function stdinOf(container: Container): Promise<Writable | undefined> {
 }
 
 /** What the log has by now, all that was said included. */
-function pastOf(container: Container, options: AttachOptions, io: AttachIo): AsyncIterable<LogEntry> {
+function pastOf(container: Container, options: AttachOptions, io: AttachIo): AsyncIterable<readonly LogEntry[]> {
   container.run?.intake.finish();
-  return container.log.read(
+  return container.log.readSome(
     { stdout: options.stdout, stderr: options.stderr, follow: false, signal: io.signal },
     container.up,
   );

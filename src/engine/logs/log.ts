@@ -118,12 +118,7 @@ export class ContainerLog {
     await this.#shelf?.settled();
   }
 
-  /** `running`: whether there is a process whose output can be followed. */
-  read(options: LogOptions, running: boolean): AsyncIterable<LogEntry> {
-    return each(this.readSome(options, running));
-  }
-
-  /** The same, many at a time. */
+  /** Many entries at a time. `running`: whether there is a process whose output can be followed. */
   readSome(options: LogOptions, running: boolean): AsyncIterable<readonly LogEntry[]> {
     if (!this.kept || isQueue(this.#config))
       throw new SkeinError("notImplemented", "configured logging driver does not support reading");
@@ -142,10 +137,6 @@ export class ContainerLog {
       if (end >= 0) return;
     }
   }
-}
-
-async function* each(entries: AsyncIterable<readonly LogEntry[]>): AsyncGenerator<LogEntry> {
-  for await (const some of entries) yield* some;
 }
 
 function selector(options: LogOptions): (entry: LogEntry) => "yes" | "no" | "done" {

@@ -24,7 +24,7 @@ function withLog(config: Record<string, string> = {}) {
   const say = (text: string, at = AT) => log.write({ stream: "stdout", data: Buffer.from(text), at });
   const read = (options: Partial<LogOptions>, running = true) => {
     const all = { stdout: true, stderr: true, follow: true, signal: new AbortController().signal, ...options };
-    return log.read(all, running)[Symbol.asyncIterator]();
+    return each(log.readSome(all, running));
   };
   return { log, path, say, read, [Symbol.dispose]: () => rmSync(dir, { recursive: true }) };
 }
@@ -111,3 +111,7 @@ test("since a moment: found, not read through", limit, async () => {
     await entries.return?.();
   }
 });
+
+async function* each<T>(batches: AsyncIterable<readonly T[]>): AsyncIterator<T> {
+  for await (const some of batches) yield* some;
+}

@@ -37,7 +37,7 @@ function withLog(config: Record<string, string> = {}, type = "json-file") {
 async function read(log: ContainerLog, options: Partial<LogOptions> = {}, running = false): Promise<string[]> {
   const out: string[] = [];
   const all = { stdout: true, stderr: true, follow: false, signal: new AbortController().signal, ...options };
-  for await (const entry of log.read(all, running)) out.push(entry.line.toString());
+  for await (const some of log.readSome(all, running)) out.push(...some.map(({ line }) => line.toString()));
   return out;
 }
 
@@ -143,7 +143,7 @@ test("driver none keeps nothing and says so", () => {
   it.log.end();
   assert.equal(existsSync(it.path), false);
   assert.throws(
-    () => it.log.read({ stdout: true, stderr: true, follow: false, signal: new AbortController().signal }, false),
+    () => it.log.readSome({ stdout: true, stderr: true, follow: false, signal: new AbortController().signal }, false),
     /does not support reading/,
   );
 });

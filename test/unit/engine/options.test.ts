@@ -96,7 +96,12 @@ test("the client of an exec's terminal leaves without closing it; without a term
     const { Id: exec } = await engine.containers.execCreate(Id, { ...shape, ...config });
     const session = await engine.containers.execStart(exec, { detach: false, tty: Tty });
     const input = new PassThrough();
-    const over = session.run({ input, write: async () => {}, signal: new AbortController().signal });
+    const over = session.run({
+      input,
+      write: async () => {},
+      writeAll: async () => {},
+      signal: new AbortController().signal,
+    });
     await settle();
     input.end();
     await settle();
