@@ -10,7 +10,7 @@ import { stepId } from "./plan/stage.ts";
 import type { FoundImage } from "./plan/types.ts";
 import type { BuildJob } from "./run/host.ts";
 
-type ImageJob = Pick<BuildJob, "host" | "request" | "signal" | "tell">;
+type ImageJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
 
 /**
  * Finds each image once for all plans of a build. `guests` gets those that are here for this build only: they came with the
@@ -35,7 +35,7 @@ async function findImage(
   guests: Set<string>,
 ): Promise<FoundImage> {
   const { host, request, signal, tell } = job;
-  const { images, layers } = host.engine.runtime;
+  const { images } = host.engine.runtime;
   const reference = place.kind === "image" ? shownAs(place.reference) : `${called}@${place.digest}`;
   const name =
     place.kind === "image"
@@ -60,7 +60,7 @@ async function findImage(
   try {
     const found = await find();
     tell({ kind: "ended", step, at: host.now(), cached: false });
-    return { ...(await layers.base(found.id)), id: found.id, reference, platform: normalPlatform(found) };
+    return { ...(await job.work.base(found.id)), id: found.id, reference, platform: normalPlatform(found) };
   } catch (error) {
     tell({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
     throw error;

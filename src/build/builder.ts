@@ -121,7 +121,7 @@ export async function createBuilder({
   };
 }
 
-type Common = Pick<BuildJob, "host" | "signal" | "tell" | "directory">;
+type Common = Pick<BuildJob, "host" | "signal" | "tell" | "directory" | "work">;
 
 class Build {
   readonly #host: BuildHost;
@@ -159,7 +159,7 @@ class Build {
   };
 
   get #common(): Common {
-    return { host: this.#host, signal: this.#signal, tell: this.#tell, directory: this.#directory };
+    return { host: this.#host, signal: this.#signal, tell: this.#tell, directory: this.#directory, work: this.#work };
   }
 
   async #source(): Promise<{ parsed: ParsedDockerfile; text: string; ignored: readonly string[] }> {
@@ -249,7 +249,7 @@ class Build {
     }
     const dockerfile = { path: request.dockerfile.path, text };
     const facts = factsOf(request, plans, { dockerfile, startedAt, endedAt: this.#host.now() });
-    return await results({ ...common, request, work: this.#work }, made, facts);
+    return await results({ ...common, request }, made, facts);
   }
 
   /** Layers that a result stands on stay with it. */
@@ -267,7 +267,6 @@ class Build {
     const job: BuildJob = {
       ...common,
       request,
-      work: this.#work,
       cancel: (reason) => this.#over.abort(reason),
       source: async (origin): Promise<FileSource> => {
         if (origin.kind === "context") return await contexts.get(origin.name);

@@ -203,7 +203,7 @@ export class Execution {
       await this.#caches.records.remove(record);
       return undefined;
     }
-    await this.#job.work.use(record.chain);
+    await this.#job.work.use(record.chain, record.layer);
     return record;
   }
 

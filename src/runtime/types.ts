@@ -276,8 +276,10 @@ export interface ImageParts {
 
 /** What is made in the course of one job. What nothing keeps when it ends is taken away. */
 export interface LayerWork {
-  /** Holds a chain as long as the job goes on. */
-  use(chain: string): Promise<void>;
+  /** An image to build on. Its layers stay as long as the job goes on, also where it is removed. */
+  base(imageId: string): Promise<BaseImage>;
+  /** Holds a chain, and the blob of a layer, as long as the job goes on. */
+  use(chain: string, layer?: Layer): Promise<void>;
   /** `key` may be the id of a container that is to write into it. */
   open(parent: string, key?: string): Promise<OpenLayer>;
   discard(layer: OpenLayer): Promise<void>;
@@ -304,7 +306,6 @@ export interface LayerWork {
 
 /** Layers by themselves, for who makes images step by step. */
 export interface Layers {
-  base(imageId: string): Promise<BaseImage>;
   work<T>(job: (work: LayerWork) => Promise<T>): Promise<T>;
   has(chain: string): Promise<boolean>;
   /** Directories of a chain's layers, topmost first. Never written into. */

@@ -377,6 +377,31 @@ test("a hostile context reaches nothing of the host", skipControl, async () => {
   assert.match((await attempt(step)).stderr, /cannot copy to non-directory/);
 });
 
+test("an image is whole whose base is removed, and whose cached step is made anew, while it is built", async () => {
+  await host.docker("run", "--name", "ground", "alpine", "sh", "-c", "echo $RANDOM$RANDOM > /ground");
+  await host.docker("commit", "ground", "ground");
+  await host.docker("rm", "ground");
+  const first = "FROM ground AS first\nRUN head -c 64 /dev/urandom > /first";
+  const dir = context({ Dockerfile: `${first}\nFROM first\nRUN sleep 1235 || :` });
+  const step = async (...args: string[]) => {
+    await build(dir, "--target", "first", "-t", "step", ...args);
+    await host.docker("rmi", "--no-prune", "step");
+  };
+  await step();
+  const built = build(dir, "-t", "upon");
+  const sleeper = () => host.in("host", "pgrep", "-f", "^sleep 1235");
+  const pid = await eventually("the last step runs", async () => (await sleeper()).stdout.trim() || undefined);
+  await step("--no-cache");
+  await host.attempt("rmi", "-f", "ground");
+  await host.in("host", "kill", "-KILL", pid);
+  await built;
+  const archive = join(host.scratch, "upon.tar");
+  await host.docker("save", "-o", archive, "upon");
+  await host.docker("rmi", "upon");
+  await host.docker("load", "-i", archive);
+  assert.equal(await sh("upon", "wc -c < /first"), "64");
+});
+
 test("the cache is told, and pruned", skipControl, async () => {
   const df = await host.docker("system", "df", "--format", "{{.Type}} {{.TotalCount}}");
   assert.match(df, /^Build Cache [1-9]/m);

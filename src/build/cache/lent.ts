@@ -8,7 +8,7 @@ import type { CacheSource } from "../types.ts";
 import { lentFrom } from "./elsewhere.ts";
 import { type LentRecord, lentBy } from "./inline.ts";
 
-type LendingJob = Pick<BuildJob, "host" | "request" | "signal" | "tell">;
+type LendingJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
 
 export async function lentIn(
   job: LendingJob,
@@ -31,14 +31,14 @@ export async function lentIn(
 }
 
 async function find(
-  { host, request, signal }: LendingJob,
+  { host, request, signal, work }: LendingJob,
   source: CacheSource,
   platform: Platform,
 ): Promise<ReadonlyMap<string, LentRecord>> {
   if (source.kind === "elsewhere") return await lentFrom(source.source, source.digest);
-  const { images, layers } = host.engine.runtime;
+  const { images } = host.engine.runtime;
   const here = request.pull ? undefined : await images.find(source.reference, platform);
-  const lent = here && runsOn(platform, normalPlatform(here)) && lentBy(await layers.base(here.id));
+  const lent = here && runsOn(platform, normalPlatform(here)) && lentBy(await work.base(here.id));
   // One that was made elsewhere says nothing of its steps; there may be a cache of that name.
   if (lent && lent.size > 0) return lent;
   const name = withDefaultTag(source.reference);

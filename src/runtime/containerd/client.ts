@@ -93,24 +93,6 @@ export async function withLease<T>(containerd: Containerd, job: (lease: Lease) =
   return done;
 }
 
-/** Runs `job` while these blobs stay, with all that they refer to: their image may be removed meanwhile. */
-export async function keeping<T>(
-  containerd: Containerd,
-  digests: readonly (string | undefined)[],
-  job: () => Promise<T>,
-): Promise<T> {
-  const lease = await openLease(containerd);
-  try {
-    for (const id of new Set(digests)) {
-      if (id)
-        await containerd.leases.addResource({ id: lease.id, resource: { id, type: "content" } }, containerd.call());
-    }
-    return await job();
-  } finally {
-    await endLease(containerd, lease, false);
-  }
-}
-
 export async function openLease(containerd: Containerd): Promise<Lease> {
   const expire = new Date(Date.now() + 24 * 3600_000).toISOString();
   const id = `skein-${hexId().slice(0, 24)}`;

@@ -2,7 +2,7 @@
 import { hostPlatform, type Platform } from "../../base/platform.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
 import type { ImageConfig } from "../types.ts";
-import { addLabels, type Descriptor, gcLabels, sha256 } from "./content.ts";
+import { addLabels, type Descriptor, gcLabels, requireLayers, sha256 } from "./content.ts";
 import { chainIds, mediaTypes } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { unpack } from "./unpack.ts";
@@ -33,9 +33,11 @@ export async function keepImage(
   index?: string,
 ): Promise<string> {
   const target = await keepManifest(containerd, parts, lease, original, { oci: index !== undefined });
-  await records.point(parts.configDigest, parts.configDigest, target, lease, index);
-  for (const name of names) await records.point(name, parts.configDigest, target, lease, index);
-  return parts.configDigest;
+  const id = parts.configDigest;
+  await records.changing.run(id, async () => {
+    for (const name of [id, ...names]) await records.point(name, id, target, lease, index);
+  });
+  return id;
 }
 
 /** Writes an image that nothing but the lease keeps yet. */
@@ -53,6 +55,8 @@ export async function keepManifest(
     parts.layers.map((layer) => layer.digest),
   );
   const { digest } = await writeBytes(containerd, bytes, { lease, labels });
+  // From here on the manifest keeps them. Without one the image would run, and could never leave this host.
+  await requireLayers(containerd, parts.layers);
   return { mediaType, digest, size: bytes.length };
 }
 

@@ -1,6 +1,6 @@
 /** Blobs in containerd's content store: their names, how they hold each other, reading. `write.ts` has the writing. */
 import { createHash } from "node:crypto";
-import { invalid } from "../../base/errors.ts";
+import { conflict, invalid } from "../../base/errors.ts";
 import { type Containerd, SNAPSHOTTER } from "../containerd/client.ts";
 import { ifFound } from "../containerd/errors.ts";
 import { openBlob } from "./blob-files.ts";
@@ -32,6 +32,14 @@ export const gcLabels = {
 export async function addLabels(containerd: Containerd, digest: string, labels: Record<string, string>): Promise<void> {
   const paths = Object.keys(labels).map((key) => `labels.${key}`);
   await containerd.content.update({ info: { digest, labels }, updateMask: { paths } }, containerd.call());
+}
+
+export async function requireLayers(containerd: Containerd, layers: readonly Descriptor[]): Promise<void> {
+  const look = async ({ digest }: Descriptor) => {
+    if (await ifFound(containerd.content.info({ digest }, containerd.call()))) return;
+    throw conflict(`layer ${digest} is gone: pull or load the image that it came with again`);
+  };
+  await Promise.all(layers.map(look));
 }
 
 /** A blob's bytes: from its file where containerd is ours. */

@@ -46,17 +46,6 @@ export class ContainerdLayers implements Layers {
     this.#log = log;
   }
 
-  async base(imageId: string): Promise<BaseImage> {
-    const image = (await this.#records.list()).find(({ id }) => id === imageId);
-    const config = image && (await readBytes(this.#containerd, imageId));
-    if (!image || !config) throw notFound(`No such image: ${imageId}`);
-    const layers = image.manifest.layers.map(({ mediaType, digest, size }, index) => ({
-      diffId: image.layers[index] ?? "",
-      blob: { mediaType, digest, size },
-    }));
-    return { config, layers, chain: chainIds(image.layers).at(-1) ?? "", manifest: image.manifestDigest };
-  }
-
   async work<T>(job: (work: LayerWork) => Promise<T>): Promise<T> {
     const work = new Work(this.#containerd, this.#records);
     let done: T;
@@ -108,6 +97,7 @@ export class ContainerdLayers implements Layers {
   }
 
   async release(id: string): Promise<void> {
+    await this.#records.holds.secure();
     await ignoreNotFound(this.#containerd.leases.delete({ id: leaseOf(id), sync: false }, this.#containerd.call()));
   }
 
@@ -135,6 +125,7 @@ class Work implements LayerWork {
   readonly #containerd: Containerd;
   readonly #records: Records;
   readonly #chains = new Set<string>();
+  readonly #held = new AsyncDisposableStack();
   #opened: Promise<Lease> | undefined;
 
   constructor(containerd: Containerd, records: Records) {
@@ -156,11 +147,30 @@ class Work implements LayerWork {
   }
 
   async end(failed: boolean): Promise<void> {
+    await this.#held.disposeAsync();
     const lease = await this.#opened?.catch(() => undefined);
     if (lease) await endLease(this.#containerd, lease, failed);
   }
 
-  async use(chain: string): Promise<void> {
+  async base(imageId: string): Promise<BaseImage> {
+    const image = (await this.#records.list()).find(({ id }) => id === imageId);
+    if (image) this.#keep(image.manifestDigest);
+    const config = image && (await readBytes(this.#containerd, imageId));
+    if (!image || !config) throw notFound(`No such image: ${imageId}`);
+    const layers = image.manifest.layers.map(({ mediaType, digest, size }, index) => ({
+      diffId: image.layers[index] ?? "",
+      blob: { mediaType, digest, size },
+    }));
+    return { config, layers, chain: chainIds(image.layers).at(-1) ?? "", manifest: image.manifestDigest };
+  }
+
+  /** Not for what still runs of a job that has failed. */
+  #keep(digest: string): void {
+    if (!this.#held.disposed) this.#held.use(this.#records.holds.take([digest]));
+  }
+
+  async use(chain: string, layer?: Layer): Promise<void> {
+    if (layer) this.#keep(layer.blob.digest);
     if (chain === "" || this.#chains.has(chain)) return;
     this.#chains.add(chain);
     if (this.#opened) await this.#hold(await this.#opened, chain);
@@ -223,6 +233,12 @@ class Work implements LayerWork {
     return await writeIndex(this.#containerd, entries, await this.#lease(), annotations);
   }
 
+  /** From prunes, until the job has given it its names. */
+  #spared(parts: AssembledImage): AssembledImage {
+    this.#keep(parts.configDigest);
+    return parts;
+  }
+
   async index(
     main: Omit<ImageParts, "names">,
     entries: readonly IndexEntry[],
@@ -230,13 +246,13 @@ class Work implements LayerWork {
   ): Promise<{ id: string; index: Layer["blob"] }> {
     const lease = await this.#lease();
     const index = await this.list(entries, annotations);
-    const parts = assembled(main);
+    const parts = this.#spared(assembled(main));
     const id = await keepImage(this.#containerd, this.#records, parts, [], lease, undefined, index.digest);
     return { id, index };
   }
 
   async image({ config, layers, names }: ImageParts): Promise<{ id: string; manifest: Layer["blob"] }> {
-    const parts = assembled({ config, layers });
+    const parts = this.#spared(assembled({ config, layers }));
     const known = names.length === 0 ? await this.#records.get(parts.configDigest) : undefined;
     if (known && known.index === undefined) return { id: known.id, manifest: known.target };
     const lease = await this.#lease();

@@ -120,10 +120,11 @@ export async function pushImage(
   const digest = sha256(bytes);
   await put(client, tag, { bytes, digest, mediaType: index ? mediaTypes.ociIndex : own.mediaType });
   const target = { mediaType: own.mediaType, digest: own.digest, size: top.length };
-  // One that was removed meanwhile does not come back.
-  if (await records.get(image.id)) {
+  await records.changing.run(image.id, async () => {
+    // One that was removed meanwhile does not come back.
+    if (!(await records.get(image.id))) return;
     await records.point(`${repositoryOf(reference)}@${digest}`, image.id, target, undefined, index && known);
-  }
+  });
   return { tag, digest, size: bytes.length };
 }
 

@@ -2,6 +2,7 @@
  * Images as containerd's image service keeps them. Each image has one record named by its id, which holds it
  * while it has no other name, and one per reference. All point at the same manifest.
  */
+import { KeyedMutex } from "../../base/async.ts";
 import { systemClock } from "../../base/clock.ts";
 import { notFound } from "../../base/errors.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
@@ -9,6 +10,7 @@ import { SNAPSHOTTER } from "../containerd/client.ts";
 import { ifFound, isAlreadyExists } from "../containerd/errors.ts";
 import type { Image, ImageConfig } from "../types.ts";
 import { type Descriptor, readBytes } from "./content.ts";
+import { Holds } from "./holds.ts";
 import { type ConfigDocument, chainIds, type Manifest, parseConfig, parseManifest } from "./manifest.ts";
 import { RecordMirror, RecordSet } from "./mirror.ts";
 
@@ -58,9 +60,13 @@ export class Records {
   readonly #mirror = new RecordMirror(() => this.#readRecords(), systemClock);
   readonly #listed = new WeakMap<readonly ImageRecord[], Listed>();
   readonly #images = new WeakMap<object, readonly StoredImage[]>();
+  readonly holds: Holds;
+  /** Held, by an image's id, by who writes or removes its records: one with a name and without that of its id would not run. */
+  readonly changing = new KeyedMutex();
 
   constructor(containerd: Containerd) {
     this.#containerd = containerd;
+    this.holds = new Holds(containerd);
   }
 
   /** At least those of `id`. A containerd that is not ours has other writers. */
@@ -112,6 +118,8 @@ export class Records {
         await images.create({ image }, call);
       } catch (error) {
         if (!isAlreadyExists(error)) throw error;
+        // The same image may come packed in another way.
+        if (name === id) await this.holds.secure();
         await images.update({ image, updateMask: { paths: ["target", "labels"] } }, call);
       }
     });
@@ -139,6 +147,7 @@ export class Records {
   }
 
   async forget(name: string, sync = false): Promise<void> {
+    await this.holds.secure();
     this.#tops.delete(name);
     const { images } = this.#containerd;
     await this.#mirror.write(name, undefined, () => ifFound(images.delete({ name, sync }, this.#containerd.call())));

@@ -5,7 +5,7 @@ import { pipeline } from "node:stream/promises";
 import { type Pack, pack } from "tar-stream";
 import { notFound } from "../../base/errors.ts";
 import type { Containerd } from "../containerd/client.ts";
-import { type Descriptor, readBlob, readBytes } from "./content.ts";
+import { type Descriptor, readBlob, readBytes, requireLayers } from "./content.ts";
 import { mediaTypes, parseManifest } from "./manifest.ts";
 import type { StoredImage } from "./records.ts";
 import { familiar } from "./reference.ts";
@@ -20,6 +20,8 @@ export interface Saved {
 }
 
 export async function saveArchive(containerd: Containerd, wanted: readonly Saved[], out: Writable): Promise<void> {
+  // While a refusal can still be told.
+  for (const { image } of wanted) await requireLayers(containerd, image.manifest.layers);
   const tar = pack();
   const writing = pipeline(tar, out);
   // Told below, also where the reader leaves before that.

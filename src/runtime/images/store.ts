@@ -4,7 +4,7 @@ import { Mutex, Slots } from "../../base/async.ts";
 import { invalid, messageOf, notFound, notImplemented } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
-import { type Containerd, collectGarbage, keeping, withLease } from "../containerd/client.ts";
+import { type Containerd, collectGarbage, withLease } from "../containerd/client.ts";
 import { login } from "../registry/login.ts";
 import { noRules, type RegistryRules } from "../registry/rules.ts";
 import type {
@@ -176,8 +176,8 @@ export class ContainerdImages implements ImageStore {
       if (!renamed) return [{ image, index, ...(name !== undefined && { name }) }];
       return renamed.length > 0 ? renamed.map((other) => ({ image, index, name: other })) : [{ image, index }];
     });
-    const blobs = wanted.flatMap(({ image, index }) => [image.manifestDigest, index]);
-    await keeping(this.#containerd, blobs, () => saveArchive(this.#containerd, wanted, out));
+    await using _ = this.#records.holds.take(wanted.flatMap(({ image, index }) => [image.manifestDigest, index]));
+    await saveArchive(this.#containerd, wanted, out);
   }
 
   async tag(nameOrId: string, reference: string): Promise<void> {
@@ -199,10 +199,17 @@ export class ContainerdImages implements ImageStore {
       const { image, name, all } = await this.#must(nameOrId);
       const user = options.inUse(image.id);
       const plan = planRemoval(image, name, all, { force: options.force ?? false, user });
-      for (const each of plan.untag) await this.#records.forget(each);
-      // Content and snapshots go with the garbage collector's next run, which this asks for.
-      if (plan.deleteImage) await this.#records.forget(image.id, true);
-      return removalList(image.id, plan);
+      return await this.#records.changing.run(image.id, async () => {
+        for (const each of plan.untag) await this.#records.forget(each);
+        if (!plan.deleteImage) return removalList(image.id, plan);
+        // A pull has given it another name by now.
+        if ((await this.#records.namesOf(image.id)).length > 0) {
+          return removalList(image.id, { ...plan, deleteImage: false, deletedLayers: [] });
+        }
+        // Content and snapshots go with the garbage collector's next run, which this asks for.
+        await this.#records.forget(image.id, true);
+        return removalList(image.id, plan);
+      });
     });
   }
 
@@ -216,10 +223,7 @@ export class ContainerdImages implements ImageStore {
         if (!isUnwanted(image)) continue;
         const untag = [...image.references, ...image.repoDigests];
         try {
-          // A pull or a build may have given it another name by now.
-          const names = await this.#records.namesOf(image.id);
-          if (names.some((name) => !untag.includes(name))) continue;
-          for (const name of [...untag, image.id]) await this.#records.forget(name);
+          if (!(await this.#records.changing.run(image.id, () => this.#forgetUnwanted(image.id, untag)))) continue;
         } catch (error) {
           this.#log.debug("image not pruned", { image: image.id, error: messageOf(error) });
           continue;
@@ -230,6 +234,14 @@ export class ContainerdImages implements ImageStore {
       if (pruned.length > 0) await collectGarbage(this.#containerd);
       return pruned;
     });
+  }
+
+  /** Unless a pull has given it another name by now, or the build that has made it is about to. */
+  async #forgetUnwanted(id: string, untag: readonly string[]): Promise<boolean> {
+    const names = await this.#records.namesOf(id);
+    if (this.#records.holds.has(id) || names.some((name) => !untag.includes(name))) return false;
+    for (const name of [...untag, id]) await this.#records.forget(name);
+    return true;
   }
 
   async pull(reference: string, options: Parameters<ImageStore["pull"]>[1]): Promise<string> {
@@ -274,17 +286,16 @@ export class ContainerdImages implements ImageStore {
     if (!found) throw notFound(`An image does not exist locally with the tag: ${familiar(name)}`);
     const image = platform ? await this.#imageFor({ image: found, name }, platform) : found;
     const index = found.indexes[name];
-    const pushed = await keeping(this.#containerd, [image.manifestDigest, index], () =>
-      pushImage(this.#containerd, this.#records, image, name, {
-        ...options,
-        images,
-        index,
-        alone: platform !== undefined,
-        rules: this.#rules,
-        slots: this.#uploads,
-        atOnce: this.#transfers.uploads,
-      }),
-    );
+    await using _ = this.#records.holds.take([image.manifestDigest, index]);
+    const pushed = await pushImage(this.#containerd, this.#records, image, name, {
+      ...options,
+      images,
+      index,
+      alone: platform !== undefined,
+      rules: this.#rules,
+      slots: this.#uploads,
+      atOnce: this.#transfers.uploads,
+    });
     this.#log.info("image pushed", { reference: name, digest: pushed.digest });
     return pushed;
   }
@@ -292,6 +303,7 @@ export class ContainerdImages implements ImageStore {
   async commit(options: CommitOptions): Promise<string> {
     const name = options.reference === undefined ? undefined : normalise(options.reference);
     const { image } = await this.#must(options.imageId);
+    await using _ = this.#records.holds.take([image.manifestDigest]);
     const [upper, ...lower] = await this.#layersOf(options.containerId);
     if (upper === undefined) throw new Error(`container ${options.containerId} has no layer of its own`);
     const id = await commitContainer(this.#containerd, this.#records, image, { ...options, upper, lower }, name);

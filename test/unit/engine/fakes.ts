@@ -117,7 +117,6 @@ export class FakeRuntime implements Runtime {
     login: async () => {},
   };
   readonly layers: Runtime["layers"] = {
-    base: async () => ({ config: Buffer.from("{}"), layers: [], chain: "", manifest: "" }),
     work: async () => {
       throw notImplemented("layers");
     },

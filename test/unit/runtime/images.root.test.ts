@@ -63,6 +63,40 @@ describe("images", () => {
   };
   const names = async () => (await b.runtime.images.list()).flatMap((image) => image.references).sort();
 
+  test("no image is made of a layer that is gone", async () => {
+    const digest = sha(Buffer.from("nowhere"));
+    const blob = { mediaType: "application/vnd.oci.image.layer.v1.tar", digest, size: 7 };
+    const parts = { config: configOf([digest]), layers: [{ diffId: digest, blob }], names: ["hollow"] };
+    await assert.rejects(
+      b.runtime.layers.work((work) => work.image(parts)),
+      new RegExp(`layer ${digest} is gone`),
+    );
+    assert.equal(await b.runtime.images.find("hollow"), undefined);
+  });
+
+  test("prunes take no image that is about to get its name", async (t) => {
+    const { images, layers } = b.runtime;
+    const prune = () => images.prune(({ references }) => references.length === 0);
+    const made = (name: string) => ({ config: configOf([], { comment: name }), layers: [], names: [] });
+    await layers.work(async (work) => {
+      const { id } = await work.image(made("built"));
+      await prune();
+      await images.tag(id, "built");
+    });
+    await images.remove("built", { inUse: () => undefined });
+    const { point } = Records.prototype;
+    let pruning: Promise<unknown> | undefined;
+    t.mock.method(Records.prototype, "point", async function (this: Records, ...args: Parameters<typeof point>) {
+      await point.apply(this, args);
+      pruning ??= prune();
+      await Promise.race([pruning, sleep(systemClock, 300)]);
+    });
+    const id = await images.importTar(Readable.from([base]), { reference: "come", comment: "come" });
+    assert.deepEqual(await pruning, []);
+    assert.equal(await cat(id, "/etc/motd"), "base\n");
+    await images.remove("come", { inUse: () => undefined });
+  });
+
   test("found by name, id and prefix; tags point at it; the last name takes it away", async () => {
     const { images } = b.runtime;
     const hex = b.image.slice("sha256:".length);
@@ -128,7 +162,7 @@ describe("images", () => {
     const files = await layer({ shared: "x".repeat(50_000) });
     const make = (comment: string) => images.importTar(Readable.from([files]), { comment });
     const [first, second, named] = [await make("first"), await make("second"), await make("named")];
-    const parts = await b.runtime.layers.base(named);
+    const parts = await b.runtime.layers.work((work) => work.base(named));
     const [one] = await images.prune(({ id }) => id === first);
     assert.deepEqual([one?.bytes, one?.parts], [0, [{ Deleted: first }]]);
 
