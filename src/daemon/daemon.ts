@@ -248,6 +248,7 @@ async function start(
         apiLog,
       ),
     );
+    if (endpoint.kind === "unix") void engine.renewSocket(endpoint.path);
   }
   if (config.metrics) parts.use(await serveMetrics(config.metrics, () => engine.metrics(), log));
   const sockets = config.endpoints.map(shownEndpoint).join(",");

@@ -14,6 +14,7 @@ import { noProxies, type ProxySettings } from "../runtime/registry/proxy.ts";
 import { noRules, type RegistryRules } from "../runtime/registry/rules.ts";
 import type { Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
+import { renewSocket } from "./containers/binds.ts";
 import { createContainers } from "./containers/containers.ts";
 import { ContainerLocks } from "./containers/locks.ts";
 import { followDns } from "./containers/networking.ts";
@@ -142,6 +143,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     connectSwarm(node, networks) {
       swarm = { node, networks };
     },
+    renewSocket: (path) => renewSocket(ctx, path),
     powerOff: () => powerOff(ctx),
     async [Symbol.asyncDispose]() {
       stopTelling();

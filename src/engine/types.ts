@@ -72,6 +72,8 @@ export interface Engine extends AsyncDisposable {
   readonly swarm: SwarmNode | undefined;
   /** Gives the engine its swarm node and the networks that come with it. Called once, before the API is served. */
   connectSwarm(node: SwarmNode, networks: SwarmNetworkSource): void;
+  /** The API listens at this path now: containers that have an earlier daemon's socket mounted get this one. Never rejects. */
+  renewSocket(path: string): Promise<void>;
   /** The machine goes down: stops every container with its own signal and grace. Resolves when none runs. */
   powerOff(): Promise<void>;
 }

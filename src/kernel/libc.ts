@@ -78,6 +78,7 @@ export function withoutSignals<T>(call: () => T): T {
 
 export const CLONE_NEWNET = 0x40000000;
 export const CLONE_NEWNS = 0x00020000;
+export const CLONE_FS = 0x00000200;
 
 export const AF_INET = 2;
 export const AF_INET6 = 10;
@@ -105,6 +106,23 @@ export function mount(source: string, target: string, type: string, flags: numbe
 
 export function umount2(target: string, flags: number): void {
   check(`umount ${target}`, () => raw.umount2(target, flags));
+}
+
+const AT_FDCWD = -100;
+
+/** A bind mount that is nowhere yet. By its number, as the next: C libraries before 2.36 have no function for it. */
+export function cloneMount(source: string): number {
+  const [SYS_OPEN_TREE, OPEN_TREE_CLONE] = [428, 1];
+  const call = lib.func("long syscall(long, long, str, long)") as Call<[number, number, string, number]>;
+  return check(`open_tree ${source}`, () => call(SYS_OPEN_TREE, AT_FDCWD, source, OPEN_TREE_CLONE));
+}
+
+export function attachMount(mount: number, target: string): void {
+  const [SYS_MOVE_MOUNT, MOVE_MOUNT_F_EMPTY_PATH] = [429, 4];
+  const call = lib.func("long syscall(long, long, str, long, str, long)") as Call<
+    [number, number, string, number, string, number]
+  >;
+  check(`move_mount ${target}`, () => call(SYS_MOVE_MOUNT, mount, "", AT_FDCWD, target, MOVE_MOUNT_F_EMPTY_PATH));
 }
 
 /** A new descriptor; always close-on-exec. */

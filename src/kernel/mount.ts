@@ -3,6 +3,7 @@ import { closeSync, openSync, readFileSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { errnoOf } from "../base/errors.ts";
 import * as libc from "./libc.ts";
+import { type MountLine, unescaped } from "./mount-table.ts";
 
 const MS_RDONLY = 0x1;
 const MS_REMOUNT = 0x20;
@@ -97,10 +98,7 @@ export async function unmountAside(target: string): Promise<void> {
 export function mountPointsIn(dir: string, table = readFileSync("/proc/self/mountinfo", "utf8")): string[] {
   return table
     .split("\n")
-    .map((line) => {
-      const at = line.split(" ")[4] ?? "";
-      return at.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
-    })
+    .map((line) => unescaped(line.split(" ")[4]))
     .filter((at) => at === dir || at.startsWith(`${dir}/`));
 }
 
@@ -110,6 +108,24 @@ export const isMounted = (path: string): boolean => mountPointsIn(path).includes
 /** Unmounts until nothing is mounted at `target` itself: one thing may be mounted over another. */
 export function unmountAll(target: string): void {
   for (const at of mountPointsIn(target)) if (at === target) unmount(at);
+}
+
+/**
+ * Mounts `source` in the place of what is mounted at each of `places` of another mount namespace. The calling thread stays in that
+ * namespace: for a process that does nothing else.
+ */
+export function replaceMounts(source: string, namespace: number, places: readonly MountLine[]): void {
+  const copies = places.map((place) => ({ ...place, copy: libc.cloneMount(source) }));
+  // A thread that shares its root with others may not go.
+  libc.unshare(libc.CLONE_FS);
+  libc.setns(namespace, libc.CLONE_NEWNS);
+  for (const { at, isReadOnly, copy } of copies) {
+    // Nothing can be mounted on a file that has lost its name.
+    libc.umount2(at, MNT_DETACH);
+    libc.attachMount(copy, at);
+    libc.mount("", at, "", MS_PRIVATE, "");
+    if (isReadOnly) makeReadOnly(at);
+  }
 }
 
 /** Creates an empty file to mount on, if it is not there. */

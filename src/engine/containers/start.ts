@@ -16,6 +16,7 @@ import { parseRfc3339, rfc3339Nano } from "../time.ts";
 import { mountVolumes, tellVolumes, unmountVolumes } from "../volumes/mounting.ts";
 import { openParts } from "../volumes/subpath.ts";
 import { emitContainer } from "./attributes.ts";
+import { provideSources } from "./binds.ts";
 import type { Container, ContainerRun } from "./container.ts";
 import { startExitCode } from "./exec.ts";
 import { Flow } from "./flow.ts";
@@ -54,6 +55,7 @@ export async function startNow(
   let mounted = false;
   try {
     await mountVolumes(ctx, container);
+    provideSources(record);
     checkPropagation(record.mounts);
     tellVolumes(ctx, container, "mount");
     mounted = true;

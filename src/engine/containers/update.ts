@@ -10,7 +10,7 @@ import { reach, withProcess } from "./live.ts";
 import { checkName } from "./names.ts";
 import { writeEtc } from "./networking.ts";
 import { checkRestartPolicy } from "./restart.ts";
-import { resourcesOf } from "./spec.ts";
+import { joined, resourcesOf } from "./spec.ts";
 import { verifyConfig } from "./verify.ts";
 
 const limits = [
@@ -76,9 +76,26 @@ export async function update(
   });
 }
 
+const sharable = ["NetworkMode", "PidMode", "IpcMode"] as const;
+
+/** Containers that share a namespace of this one by its name get its id in the place of that. */
+async function pinSharers(ctx: EngineContext, { id, name }: Container): Promise<void> {
+  const byName = ({ record }: Container) =>
+    sharable.filter((mode) => joined(record.hostConfig[mode])?.replace(/^\//, "") === name);
+  for (const other of ctx.registry.all().filter((one) => byName(one).length > 0)) {
+    await ctx.locks.run(other.id, async () => {
+      if (ctx.registry.byId(other.id) !== other) return;
+      const pinned = Object.fromEntries(byName(other).map((mode) => [mode, `container:${id}`]));
+      other.record.hostConfig = { ...other.record.hostConfig, ...pinned };
+      await ctx.registry.save(other);
+    });
+  }
+}
+
 export async function rename(ctx: EngineContext, container: Container, wanted: string): Promise<void> {
   if (wanted === "") throw invalid("Neither old nor new names may be empty");
   const name = checkName(wanted);
+  if (!ctx.registry.nameTaken(name)) await pinSharers(ctx, container);
   await ctx.locks.run(container.id, async () => {
     const { record } = container;
     const old = record.name;

@@ -4,7 +4,7 @@ import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { discardUnsupported, verifyLimits } from "../../../src/engine/containers/limits.ts";
 import { parseLink } from "../../../src/engine/containers/links.ts";
-import { mountOf } from "../../../src/engine/containers/propagation.ts";
+import { mountHolding, mountsOfFormer } from "../../../src/kernel/mount-table.ts";
 import { detailsText, logAttributes, verifyLogAttributes } from "../../../src/engine/logs/attributes.ts";
 import { type HostConfig, hostConfig } from "../../../src/engine/shapes.ts";
 import { verifyOptions } from "../../../src/engine/volumes/options.ts";
@@ -72,9 +72,25 @@ test("the mount that a path lies on is the deepest, the last of equals, and neve
     "3 2 0:3 / /mnt rw - tmpfs x rw",
     "4 1 0:4 / /with\\040space rw shared:9 - tmpfs x rw",
   ].join("\n");
+  const mountOf = (path: string, table: string) => {
+    const { at, fields } = mountHolding(path, table) ?? {};
+    return { at, fields };
+  };
   assert.deepEqual(mountOf("/mnt/x", table), { at: "/mnt", fields: "" });
   assert.deepEqual(mountOf("/mntx", table), { at: "/", fields: "shared:1" });
   assert.deepEqual(mountOf("/with space/x", table), { at: "/with space", fields: "shared:9" });
+});
+
+test("mounts of a file that was removed are found by its file system and its path there", () => {
+  const ours = "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:2 /below /run rw - tmpfs x rw\n";
+  const theirs = [
+    "5 4 0:2 /below/a.sock//deleted /former ro,relatime - tmpfs x rw",
+    "6 4 0:2 /below/a.sock /present rw - tmpfs x rw",
+    "7 4 0:9 /below/a.sock//deleted /other-disk rw - tmpfs x rw",
+    "8 4 0:2 /a.sock//deleted /other-file rw - tmpfs x rw",
+  ].join("\n");
+  const found = mountsOfFormer("/run/a.sock", ours, theirs).map(({ at, isReadOnly }) => [at, isReadOnly]);
+  assert.deepEqual(found, [["/former", true]]);
 });
 
 test("the client of an exec's terminal leaves without closing it; without a terminal its end of input is told", async () => {

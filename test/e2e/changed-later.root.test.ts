@@ -1,0 +1,74 @@
+/**
+ * What a container was made with changes later: a directory of the host, the name of another container, the engine's own socket.
+ * With `SKEIN_CONTROL=1` the real Docker Engine answers.
+ */
+import assert from "node:assert/strict";
+import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, afterEach, before, test } from "node:test";
+import { end } from "../../src/base/process.ts";
+import { EngineHost, skipControl } from "../support/engine.ts";
+import { ensureDaemon } from "../support/faults.ts";
+import { eventually } from "../support/lab.ts";
+
+let host: EngineHost;
+before(async () => {
+  host = await EngineHost.make("later", "10.147.0.0/24");
+});
+afterEach(() => host.clear());
+after(() => host?.[Symbol.asyncDispose]());
+
+test("a directory of -v that is gone is made again at the start, one of --mount is missed", async () => {
+  const dir = join(host.scratch, "run/app");
+  mkdirSync(dir, { recursive: true });
+  await host.docker("create", "--name", "loose", "-v", `${dir}:/m`, "alpine", "touch", "/m/file");
+  await host.docker("create", "--name", "strict", "--mount", `type=bind,src=${dir},dst=/m`, "alpine", "true");
+  rmSync(join(host.scratch, "run"), { recursive: true });
+  const { stderr } = await host.attempt("start", "strict");
+  assert.ok(stderr.includes(`invalid mount config for type "bind": bind source path does not exist: ${dir}`), stderr);
+  await host.docker("start", "-a", "loose");
+  assert.ok(existsSync(join(dir, "file")));
+});
+
+test("no directory takes the place of a socket that is not there yet", skipControl, async () => {
+  const socket = join(host.scratch, "docker.sock");
+  writeFileSync(socket, "");
+  await host.docker("create", "--name", "early", "-v", `${socket}:/docker.sock`, "alpine", "true");
+  rmSync(socket);
+  assert.match((await host.attempt("start", "early")).stderr, /bind source path does not exist/);
+  assert.equal(existsSync(socket), false);
+});
+
+test("a container that shares namespaces follows the other when that is renamed", async () => {
+  await host.docker("run", "-d", "--name", "vpn", "--ipc", "shareable", "alpine", "sleep", "1000");
+  const modes = ["--network", "--pid", "--ipc"].flatMap((flag) => [flag, "container:vpn"]);
+  const look = ["sh", "-c", "for one in net pid ipc; do readlink /proc/self/ns/$one; done"];
+  await host.docker("create", "--name", "behind", ...modes, "alpine", ...look);
+  await host.docker("rename", "vpn", "tunnel");
+  await host.docker("run", "-d", "--name", "vpn", "--ipc", "shareable", "alpine", "sleep", "1000");
+  assert.equal(await host.docker("start", "-a", "behind"), await host.docker("exec", "tunnel", ...look));
+});
+
+test("a container that has the engine's socket reaches the next daemon by it", skipControl, async () => {
+  const { socket } = host.host("host");
+  const link = join(host.scratch, "link.sock");
+  symlinkSync(socket, link);
+  const other = join(host.scratch, "other");
+  writeFileSync(other, "kept");
+  const mounts = ["-v", `${link}:/var/run/docker.sock:ro`, "-v", `${socket}:/a b`, "-v", `${other}:/other`];
+  await host.docker("run", "-d", "--name", "proxy", "--read-only", ...mounts, "alpine", "sleep", "1000");
+  rmSync(other);
+  const sh = async (script: string) => (await host.attempt("exec", "proxy", "sh", "-c", script)).stdout;
+  const pings = () =>
+    sh("for at in /var/run/docker.sock '/a b'; do curl -s --unix-socket \"$at\" http://d/_ping; done");
+  const mounted = () => sh("grep -E 'docker.sock|040b' /proc/mounts | cut -d' ' -f2,4 | cut -d, -f1 | sort");
+  const before = await mounted();
+  assert.match(before, /docker.sock ro/);
+  for (const signal of ["SIGTERM", "SIGKILL"] as const) {
+    assert.ok(host.state.daemon && (await end(host.state.daemon, signal, 20_000)));
+    await ensureDaemon(host, "host");
+    await eventually(`it is answered after ${signal}`, async () => (await pings()) === "OKOK", 10_000);
+    assert.equal(await mounted(), before);
+  }
+  assert.equal(await sh("cat /other"), "kept");
+});
