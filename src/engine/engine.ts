@@ -17,7 +17,7 @@ import type { SwarmNode } from "../swarm/types.ts";
 import { renewSocket } from "./containers/binds.ts";
 import { createContainers } from "./containers/containers.ts";
 import { ContainerLocks } from "./containers/locks.ts";
-import { followDns } from "./containers/networking.ts";
+import { followDns } from "./containers/etc.ts";
 import { powerOff } from "./containers/power-off.ts";
 import { ContainerRegistry, volumeUsers } from "./containers/registry.ts";
 import { restoreContainers } from "./containers/restore.ts";

@@ -7,8 +7,8 @@ import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 import { end } from "../../src/base/process.ts";
-import { EngineHost, skipControl } from "../support/engine.ts";
-import { ensureDaemon } from "../support/faults.ts";
+import { control, EngineHost, skipControl } from "../support/engine.ts";
+import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { eventually } from "../support/lab.ts";
 
 let host: EngineHost;
@@ -47,6 +47,33 @@ test("a container that shares namespaces follows the other when that is renamed"
   await host.docker("rename", "vpn", "tunnel");
   await host.docker("run", "-d", "--name", "vpn", "--ipc", "shareable", "alpine", "sleep", "1000");
   assert.equal(await host.docker("start", "-a", "behind"), await host.docker("exec", "tunnel", ...look));
+});
+
+test("so does a link", async () => {
+  await host.docker("run", "-d", "--name", "db", "alpine", "sleep", "1000");
+  await host.docker("create", "--name", "app", "--link", "db:sql", "alpine", "ping", "-c1", "-W5", "sql");
+  await host.docker("rename", "db", "former");
+  await host.docker("start", "-a", "app");
+  assert.equal(await host.inspect("app", "{{.HostConfig.Links}}"), "[/former:/app/sql]");
+});
+
+test("what a container has written into /etc stays while it joins and leaves networks", async (t) => {
+  await host.docker("network", "create", "--subnet", "10.147.1.0/24", "first");
+  await host.docker("network", "create", "--subnet", "10.147.2.0/24", "second");
+  t.after(() => host.docker("network", "rm", "first", "second"));
+  await host.docker("run", "-d", "--name", "writer", "--network", "first", "alpine", "sleep", "1000");
+  const sh = (script: string) => host.docker("exec", "writer", "sh", "-c", script);
+  await sh("echo 192.0.2.1 mine >> /etc/hosts; echo search mine >> /etc/resolv.conf; echo mine > /etc/hostname");
+  const told = () =>
+    sh("grep -oE '^(10.147.[12]|192.0.2)' /etc/hosts | xargs; cat /etc/resolv.conf /etc/hostname | grep -c mine");
+  await host.docker("network", "connect", "second", "writer");
+  assert.equal(await told(), "10.147.1 192.0.2 10.147.2\n2");
+  // Docker takes out the lines of all its networks.
+  if (control) return;
+  await killDaemon(host, "host");
+  await ensureDaemon(host, "host");
+  await host.docker("network", "disconnect", "first", "writer");
+  assert.equal(await told(), "192.0.2 10.147.2\n2");
 });
 
 test("a container that has the engine's socket reaches the next daemon by it", skipControl, async () => {

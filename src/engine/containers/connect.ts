@@ -5,7 +5,8 @@ import type { EndpointSettings } from "../shapes.ts";
 import type { Container } from "./container.ts";
 import { checkSettings, use } from "./create.ts";
 import { findNetworks } from "./network-refs.ts";
-import { connectUse, disconnectUse, writeEtc } from "./networking.ts";
+import { updateEtc } from "./etc.ts";
+import { connectUse, disconnectUse } from "./networking.ts";
 import { refuseOverlap } from "./overlap.ts";
 
 function refuseShared(container: Container): void {
@@ -69,7 +70,7 @@ export async function connect(
     refuseOverlap(ctx, network, Object.keys(record.networks));
     if (container.up) {
       await connectUse(ctx, container, key, wanted);
-      writeEtc(ctx, container);
+      updateEtc(ctx, container);
       if (!record.task) await ctx.network.setActivity(record.id, "active");
     }
     record.networks[key] = wanted;

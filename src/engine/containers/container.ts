@@ -45,6 +45,11 @@ export interface Exec {
   size: { width: number; height: number } | undefined;
 }
 
+export interface EtcTexts {
+  readonly hosts: string;
+  readonly resolvConf: string;
+}
+
 export class Container {
   record: ContainerRecord;
   readonly log: ContainerLog;
@@ -69,6 +74,8 @@ export class Container {
   removal = false;
   /** So many `docker restart`s are going to start it again: its end is not the end of a --rm container. */
   restarts = 0;
+  /** What its files in /etc were given last: the rest of them is somebody's own. */
+  etc: EtcTexts | undefined;
   /** Terminal size asked for before or during a run. */
   size: { width: number; height: number } | undefined;
   readonly execs = new Map<string, Exec>();

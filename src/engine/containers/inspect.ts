@@ -6,7 +6,7 @@ import { profileOf } from "../../runtime/apparmor.ts";
 import { maskedPaths, readonlyPaths } from "../../runtime/spec/masked.ts";
 import type { Image } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
-import { type ContainerDefaults, ulimitsWithDefaults } from "../defaults.ts";
+import { ulimitsWithDefaults } from "../defaults.ts";
 import type { Json } from "../types.ts";
 import type { Container } from "./container.ts";
 import { endpointOf } from "./endpoint.ts";
@@ -155,7 +155,7 @@ export async function inspectContainer(ctx: EngineContext, container: Container,
     ProcessLabel: "",
     AppArmorProfile: profileOf({ apparmorProfile, privileged: record.hostConfig.Privileged }, ctx.runtime.appArmor),
     ExecIDs: execIds(container),
-    HostConfig: hostConfigDocument(record, ctx.defaults),
+    HostConfig: hostConfigDocument(ctx, record),
     GraphDriver: { Data: null, Name: "overlay2" },
     ...layers,
     Mounts: record.mounts.filter((mount) => mount.type !== "tmpfs" || mount.fromMounts).map(mountDocument),
@@ -216,7 +216,7 @@ export function withoutEmpty(document: Json, fields: readonly string[]): Json {
 
 const orNull = <T>(list: readonly T[]): readonly T[] | null => (list.length ? list : null);
 
-function hostConfigDocument(record: ContainerRecord, defaults: ContainerDefaults): Json {
+function hostConfigDocument({ defaults, registry }: EngineContext, record: ContainerRecord): Json {
   const { hostConfig: host } = record;
   const { Mounts, Tmpfs, StorageOpt, Sysctls, Annotations, Init, ...rest } = host;
   return {
@@ -227,7 +227,9 @@ function hostConfigDocument(record: ContainerRecord, defaults: ContainerDefaults
     CapDrop: orNull(host.CapDrop),
     ExtraHosts: orNull(host.ExtraHosts),
     GroupAdd: orNull(host.GroupAdd),
-    Links: orNull(host.Links.map(parseLink).map(({ ref, alias }) => `/${ref}:/${record.name}/${alias}`)),
+    Links: orNull(
+      host.Links.map(parseLink).map(({ ref, alias }) => `/${registry.byId(ref)?.name ?? ref}:/${record.name}/${alias}`),
+    ),
     SecurityOpt: orNull(host.SecurityOpt),
     ConsoleSize: host.ConsoleSize ?? [0, 0],
     BlkioDeviceReadBps: orNull(host.BlkioDeviceReadBps),

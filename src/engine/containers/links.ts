@@ -113,6 +113,13 @@ const linkTexts = (container: Container): string[] => [
   ...Object.values(container.record.networks).flatMap((use) => use.settings.Links),
 ];
 
+/** A container's links on the default bridge with the id of `target` for its name; undefined where none has that. */
+export function pinnedLinks(container: Container, target: Container): string[] | undefined {
+  const links = isLegacy(container) ? container.record.hostConfig.Links.map(parseLink) : [];
+  if (!links.some(({ ref }) => ref === target.name)) return undefined;
+  return links.map(({ ref, alias }) => `${ref === target.name ? target.id : ref}:${alias}`);
+}
+
 /** Running containers that link to this one. */
 export function linkersOf(ctx: EngineContext, target: Container): Container[] {
   return ctx.registry

@@ -2,9 +2,6 @@
  * A container's part in networks: its sandbox is made when it starts and removed when it stops; what it is to be connected
  * to is kept in its record. On attachable swarm networks the managers are asked for an address first.
  */
-import { mkdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
-import { readFileIfAny } from "../../base/file.ts";
 import { conflict, forbidden, messageOf, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, status as grpcStatus } from "../../base/grpc.ts";
 import { shortId } from "../../base/id.ts";
@@ -14,7 +11,7 @@ import type { ContainerSpec } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { dnsWithDefaults } from "../defaults.ts";
 import type { Container } from "./container.ts";
-import { linkHosts } from "./links.ts";
+import { etcFiles, updateEtc, writeEtc } from "./etc.ts";
 import { refuseOverlap } from "./overlap.ts";
 import { portBindings } from "./ports.ts";
 import type { NetworkUse, StoredAttachment } from "./record.ts";
@@ -29,11 +26,6 @@ interface Place {
 const shares = (container: Container): string | undefined => {
   const mode = container.record.hostConfig.NetworkMode;
   return mode.startsWith("container:") ? mode.slice("container:".length) : undefined;
-};
-
-const etcFiles = (ctx: EngineContext, container: Container): NonNullable<ContainerSpec["etc"]> => {
-  const dir = ctx.registry.dir(container.id);
-  return { hosts: join(dir, "hosts"), hostname: join(dir, "hostname"), resolvConf: join(dir, "resolv.conf") };
 };
 
 /** Makes the sandbox and connects it to everything the record names. Leaves nothing behind when it fails. */
@@ -103,23 +95,6 @@ function detachFromManagers(ctx: EngineContext, container: Container, use: Netwo
         error: messageOf(error),
       }),
     );
-}
-
-/** Hosts and resolv.conf as they should be now, written in place: the files are bind-mounted. */
-export function writeEtc(ctx: EngineContext, container: Container): void {
-  const paths = etcFiles(ctx, container);
-  const { hosts, resolvConf } = ctx.network.files(container.id);
-  mkdirSync(ctx.registry.dir(container.id), { recursive: true });
-  writeFileSync(paths.hosts, hosts + linkHosts(ctx, container), { mode: 0o644 });
-  writeFileSync(paths.resolvConf, resolvConf, { mode: 0o644 });
-  writeFileSync(paths.hostname, `${container.record.config.Hostname}\n`, { mode: 0o644 });
-}
-
-/** The host's name servers changed. What somebody wrote into a container's file himself stays. */
-export function followDns(ctx: EngineContext, change: { containerId: string; from: string; to: string }): void {
-  const container = ctx.registry.all().find(({ id }) => id === change.containerId);
-  const path = container && etcFiles(ctx, container).resolvConf;
-  if (path && readFileIfAny(path) === change.from) writeFileSync(path, change.to, { mode: 0o644 });
 }
 
 /** DNS names beside the container's own. The default bridge has none. */
@@ -243,5 +218,5 @@ function attachError(key: string, error: unknown): SkeinError {
 export async function disconnectUse(ctx: EngineContext, container: Container, use: NetworkUse): Promise<void> {
   await ctx.network.disconnect(container.id, use.networkId);
   detachFromManagers(ctx, container, use);
-  writeEtc(ctx, container);
+  updateEtc(ctx, container);
 }

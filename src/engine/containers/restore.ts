@@ -9,6 +9,7 @@ import { parseRfc3339, rfc3339Nano } from "../time.ts";
 import { placeVolumes, unmountVolumes } from "../volumes/mounting.ts";
 import { emitContainer } from "./attributes.ts";
 import type { Container } from "./container.ts";
+import { adoptEtc } from "./etc.ts";
 import { mend } from "./mend.ts";
 import { removeNow } from "./remove.ts";
 import { restartDelay, restOfDelay, startsAtBoot } from "./restart.ts";
@@ -135,6 +136,7 @@ async function restoreOne(ctx: EngineContext, container: Container, found: Liste
           }),
         );
       }
+      adoptEtc(ctx, container);
       watch(ctx, container, process);
       return;
     }

@@ -18,11 +18,12 @@ import { openParts } from "../volumes/subpath.ts";
 import { emitContainer } from "./attributes.ts";
 import { provideSources } from "./binds.ts";
 import type { Container, ContainerRun } from "./container.ts";
+import { updateEtc } from "./etc.ts";
 import { startExitCode } from "./exec.ts";
 import { Flow } from "./flow.ts";
 import { HealthMonitor, probeCommand } from "./health.ts";
 import { linkEnv, linkersOf } from "./links.ts";
-import { joinNetworks, leaveNetworks, writeEtc } from "./networking.ts";
+import { joinNetworks, leaveNetworks } from "./networking.ts";
 import { runProbe } from "./probe.ts";
 import { checkPropagation } from "./propagation.ts";
 import { removeNow } from "./remove.ts";
@@ -100,7 +101,7 @@ export async function startNow(
   record.endedByHost = undefined;
   watch(ctx, container, process);
   ctx.registry.note(container);
-  for (const other of linkersOf(ctx, container)) writeEtc(ctx, other);
+  for (const other of linkersOf(ctx, container)) updateEtc(ctx, other);
   emitContainer(ctx, container, "start");
 }
 

@@ -5,10 +5,11 @@ import type { EngineContext } from "../context.ts";
 import type { HostConfig } from "../shapes.ts";
 import { emitContainer } from "./attributes.ts";
 import type { Container } from "./container.ts";
+import { updateEtc } from "./etc.ts";
 import { discardUnsupported } from "./limits.ts";
+import { pinnedLinks } from "./links.ts";
 import { reach, withProcess } from "./live.ts";
 import { checkName } from "./names.ts";
-import { writeEtc } from "./networking.ts";
 import { checkRestartPolicy } from "./restart.ts";
 import { joined, resourcesOf } from "./spec.ts";
 import { verifyConfig } from "./verify.ts";
@@ -78,15 +79,20 @@ export async function update(
 
 const sharable = ["NetworkMode", "PidMode", "IpcMode"] as const;
 
-/** Containers that share a namespace of this one by its name get its id in the place of that. */
-async function pinSharers(ctx: EngineContext, { id, name }: Container): Promise<void> {
-  const byName = ({ record }: Container) =>
-    sharable.filter((mode) => joined(record.hostConfig[mode])?.replace(/^\//, "") === name);
-  for (const other of ctx.registry.all().filter((one) => byName(one).length > 0)) {
+/** The settings by which a container names `target`, with its id in the place of its name. */
+function pinned(container: Container, target: Container): Partial<HostConfig> {
+  const { hostConfig } = container.record;
+  const modes = sharable.filter((mode) => joined(hostConfig[mode])?.replace(/^\//, "") === target.name);
+  const Links = pinnedLinks(container, target);
+  return { ...Object.fromEntries(modes.map((mode) => [mode, `container:${target.id}`])), ...(Links && { Links }) };
+}
+
+/** Those who share a namespace of a container, or link to it, stay with it whatever it is called. */
+async function pinDependents(ctx: EngineContext, target: Container): Promise<void> {
+  for (const other of ctx.registry.all().filter((one) => Object.keys(pinned(one, target)).length > 0)) {
     await ctx.locks.run(other.id, async () => {
       if (ctx.registry.byId(other.id) !== other) return;
-      const pinned = Object.fromEntries(byName(other).map((mode) => [mode, `container:${id}`]));
-      other.record.hostConfig = { ...other.record.hostConfig, ...pinned };
+      other.record.hostConfig = { ...other.record.hostConfig, ...pinned(other, target) };
       await ctx.registry.save(other);
     });
   }
@@ -95,7 +101,7 @@ async function pinSharers(ctx: EngineContext, { id, name }: Container): Promise<
 export async function rename(ctx: EngineContext, container: Container, wanted: string): Promise<void> {
   if (wanted === "") throw invalid("Neither old nor new names may be empty");
   const name = checkName(wanted);
-  if (!ctx.registry.nameTaken(name)) await pinSharers(ctx, container);
+  if (!ctx.registry.nameTaken(name)) await pinDependents(ctx, container);
   await ctx.locks.run(container.id, async () => {
     const { record } = container;
     const old = record.name;
@@ -109,7 +115,7 @@ export async function rename(ctx: EngineContext, container: Container, wanted: s
     try {
       if (container.up && ctx.network.sandbox(record.id)) {
         await ctx.network.renameEndpoints(record.id, name);
-        writeEtc(ctx, container);
+        updateEtc(ctx, container);
       }
       await ctx.registry.save(container);
     } catch (error) {
