@@ -156,6 +156,8 @@ export interface ImageStore {
    * image that is there for several; the usual one where there is none for it.
    */
   find(nameOrId: string, platform?: Platform): Promise<Image | undefined>;
+  /** Whether an image is here when a removal that is under way has ended. Later ones ask who uses it after this. */
+  remains(id: string): Promise<boolean>;
   /** For who asks about many. Empty for an image that is here for one platform only. */
   members(): (image: Image) => Promise<IndexMember[]>;
   /** One look at the images for who asks about many. */

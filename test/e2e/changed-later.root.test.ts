@@ -1,11 +1,14 @@
 /**
- * What a container was made with changes later: a directory of the host, the name of another container, the engine's own socket.
+ * What a container was made with changes later: a directory of the host, its image, the name of another container,
+ * the engine's own socket.
  * With `SKEIN_CONTROL=1` the real Docker Engine answers.
  */
 import assert from "node:assert/strict";
 import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { ask } from "../../bench/support/api.ts";
 import { end } from "../../src/base/process.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
@@ -74,6 +77,25 @@ test("what a container has written into /etc stays while it joins and leaves net
   await ensureDaemon(host, "host");
   await host.docker("network", "disconnect", "first", "writer");
   assert.equal(await told(), "192.0.2 10.147.2\n2");
+});
+
+test("a container that is made while its image is pruned starts, or is not made", async () => {
+  const api = (method: string, path: string, body?: object) => ask(host.host("host"), method, path, body);
+  await host.docker("run", "--name", "source", "alpine", "touch", "/own");
+  const filters = JSON.stringify({ dangling: ["false"], label: ["racer"] });
+  for (let turn = 0; turn < 12; turn++) {
+    await api("POST", "/commit?container=source&repo=racer&changes=LABEL+racer%3D1");
+    const pruned = api("POST", `/images/prune?filters=${filters}`);
+    await delay(turn % 4);
+    const wanted = { Image: "racer", Cmd: ["true"], HostConfig: { NetworkMode: "none" } };
+    const refusal = await api("POST", "/containers/create?name=racer", wanted).then(() => undefined, String);
+    await pruned;
+    if (refusal) assert.match(refusal, /404 .*No such image: racer:latest/);
+    else {
+      await api("POST", "/containers/racer/start");
+      await api("DELETE", "/containers/racer?force=1");
+    }
+  }
 });
 
 test("a container that has the engine's socket reaches the next daemon by it", skipControl, async () => {

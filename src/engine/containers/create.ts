@@ -178,6 +178,10 @@ async function build(
       }),
     ),
   );
+  // Only now does it count as their user.
+  for (const [ref, { id }] of [[request.config.Image, image] as const, ...images]) {
+    if (!(await ctx.runtime.images.remains(id))) throw notFound(`No such image: ${withTag(ref)}`);
+  }
   for (const { type, name } of mounts) if (type === "volume") await ctx.volumes.whole(name);
   const recorded = deferred<void>();
   try {

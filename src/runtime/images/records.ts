@@ -153,6 +153,10 @@ export class Records {
     await this.#mirror.write(name, undefined, () => ifFound(images.delete({ name, sync }, this.#containerd.call())));
   }
 
+  async has(id: string): Promise<boolean> {
+    return (await this.#records(id)).of(id).length > 0;
+  }
+
   /** The references that point at an image. */
   async namesOf(id: string): Promise<string[]> {
     return namesIn((await this.#records(id)).of(id));

@@ -98,6 +98,10 @@ export class ContainerdImages implements ImageStore {
     return found && (platform ? await this.#imageFor(found, platform) : found.image);
   }
 
+  remains(id: string): Promise<boolean> {
+    return this.#records.changing.run(id, () => this.#records.has(id));
+  }
+
   #imageFor({ image, name }: { image: StoredImage; name?: string }, platform: Platform): Promise<StoredImage> {
     return imageFor(this.#containerd, this.#records, image, platform, name);
   }
@@ -197,9 +201,8 @@ export class ContainerdImages implements ImageStore {
   ): Promise<RemovedPart[]> {
     return this.#names.run(async () => {
       const { image, name, all } = await this.#must(nameOrId);
-      const user = options.inUse(image.id);
-      const plan = planRemoval(image, name, all, { force: options.force ?? false, user });
       return await this.#records.changing.run(image.id, async () => {
+        const plan = planRemoval(image, name, all, { force: options.force ?? false, user: options.inUse(image.id) });
         for (const each of plan.untag) await this.#records.forget(each);
         if (!plan.deleteImage) return removalList(image.id, plan);
         // A pull has given it another name by now.
@@ -220,10 +223,10 @@ export class ContainerdImages implements ImageStore {
       const users = new LayerUsers(all);
       const pruned: PrunedImage[] = [];
       for (const image of all) {
-        if (!isUnwanted(image)) continue;
         const untag = [...image.references, ...image.repoDigests];
         try {
-          if (!(await this.#records.changing.run(image.id, () => this.#forgetUnwanted(image.id, untag)))) continue;
+          const forget = async () => isUnwanted(image) && (await this.#forgetUnwanted(image.id, untag));
+          if (!(await this.#records.changing.run(image.id, forget))) continue;
         } catch (error) {
           this.#log.debug("image not pruned", { image: image.id, error: messageOf(error) });
           continue;

@@ -89,6 +89,7 @@ export class FakeRuntime implements Runtime {
     find: async (name) => (["alpine", "alpine:latest", busybox.id].includes(name) ? busybox : undefined),
     load: async () => [],
     importTar: async () => busybox.id,
+    remains: async () => true,
     save: async () => {},
     tag: async () => {},
     remove: async (_name, { inUse }) => {
