@@ -59,6 +59,8 @@ export function createContainers(ctx: EngineContext): Containers {
           continue;
         if (!labels(filters, record.config.Labels) || !withoutLabels(filters, record.config.Labels)) continue;
         const size = await ctx.runtime.writableSize(record.id).catch(() => 0);
+        // Between the two halves of a `docker restart` nobody has meant it to be stopped.
+        if (container.restarts > 0) continue;
         try {
           await remove(ctx, container, { force: false, volumes: false });
         } catch (error) {

@@ -37,6 +37,17 @@ test("a container goes from created over running to exited, with Docker's config
   await assert.rejects(containers.stop("web"), code("notModified"));
 });
 
+test("a prune leaves a container that is in the middle of its restart", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const { id } = await start(host);
+  const pruned: ReturnType<typeof containers.prune>[] = [];
+  host.engine.events.stream.on(({ action }) => action === "die" && pruned.push(containers.prune(new Map())));
+  await containers.restart(id, { timeout: 0 });
+  assert.deepEqual(await Promise.all(pruned), [{ ContainersDeleted: null, SpaceReclaimed: 0 }]);
+  assert.equal(containers.state(id).status, "running");
+});
+
 test("names are unique, and Docker's words say who holds one", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
