@@ -72,6 +72,8 @@ test("a swarm of two", async () => {
   await one.run(`docker run -d --name database --restart on-failure -v data:/data box:1 ${patient}`);
   await one.run("docker run -d --name stopped --restart unless-stopped --stop-timeout 0 box:1 sleep 1000d");
   await one.run("docker stop stopped");
+  const binds = "-v /var/run/docker.sock:/docker.sock -v /run/agent:/state";
+  await one.run(`docker run -d --name agent --restart always --stop-timeout 0 ${binds} box:1 sleep 1000d`);
   await until("two tasks run", 60, async () => /2\/2/.test(await one.run("docker service ls")));
   for (const machine of [one, two]) {
     const answer = (await two.attempt(`busybox wget -qO- http://${machine.address}:8080/`)).stderr;
@@ -82,12 +84,18 @@ test("a swarm of two", async () => {
 const names = async (machine: Machine) => (await machine.attempt("docker ps --format '{{.Names}}'")).stdout.split("\n");
 const data = "/var/lib/skein/volumes/data/_data/end";
 
+function agentIsServed(): Promise<void> {
+  const ask = "docker -H unix:///proc/$(docker inspect -f '{{.State.Pid}}' agent)/root/docker.sock ps";
+  return until("a container reaches the engine by its socket", 30, async () => (await one.attempt(ask)).code === 0);
+}
+
 test("a restart of the daemon leaves the containers alone", async () => {
   const pid = "docker inspect -f '{{.State.Pid}}' database";
   const before = await one.run(pid);
   await one.run("systemctl restart skeind");
   assert.equal(await one.run(pid), before);
   assert.ok(!existsSync(join(one.root, data)));
+  await agentIsServed();
 });
 
 test("a reboot: each container gets its own signal and grace, and what should run runs again", async () => {
@@ -100,6 +108,7 @@ test("a reboot: each container gets its own signal and grace, and what should ru
     return up.includes("database") && up.includes("fixed");
   });
   assert.ok(!(await names(one)).includes("stopped"));
+  await agentIsServed();
   await until("two tasks run", 60, async () => /2\/2/.test(await one.run("docker service ls")));
 });
 
@@ -130,6 +139,7 @@ test("an upgrade goes on with the containers, and one that fails with the old ve
   assert.equal((await install(one, "9.0.2")).code, 0);
   assert.match(await one.run("docker version"), /9\.0\.2/);
   assert.equal(await one.run(pid), before);
+  await agentIsServed();
 });
 
 test("removal: the containers end, their data stays unless it is asked for", async () => {
