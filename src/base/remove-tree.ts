@@ -205,6 +205,16 @@ function mountOf(fd: number): string {
   return id;
 }
 
+/** Of an entry of the open directory `dir`. The kernel refuses to remove one only where the mount is of the caller's namespace. */
+export function isMountPoint(entry: PathLike, dir: number): boolean {
+  const fd = openSync(entry, O_PATH | constants.O_NOFOLLOW);
+  try {
+    return mountOf(fd) !== mountOf(dir);
+  } finally {
+    closeSync(fd);
+  }
+}
+
 function identityOf(fd: number): string {
   const { dev, ino } = fstatSync(fd, { bigint: true });
   return `${dev}:${ino}`;

@@ -42,6 +42,17 @@ test("no directory takes the place of a socket that is not there yet", skipContr
   assert.equal(existsSync(socket), false);
 });
 
+test("a cp over a mounted file is refused, and the container keeps the mount", async () => {
+  const [mounted, copied] = [join(host.scratch, "mounted"), join(host.scratch, "copied")];
+  writeFileSync(mounted, "the host's");
+  writeFileSync(copied, "another");
+  await host.docker("run", "-d", "--name", "app", "-v", `${mounted}:/conf`, "alpine", "sleep", "1000");
+  for (const path of ["/conf", "/etc/resolv.conf"]) {
+    assert.match((await host.attempt("cp", copied, `app:${path}`)).stderr, /is mounted there|resource busy/);
+  }
+  assert.match(await host.docker("exec", "app", "cat", "/conf", "/etc/resolv.conf"), /^the host's.*nameserver/s);
+});
+
 test("a container that shares namespaces follows the other when that is renamed", async () => {
   await host.docker("run", "-d", "--name", "vpn", "--ipc", "shareable", "alpine", "sleep", "1000");
   const modes = ["--network", "--pid", "--ipc"].flatMap((flag) => [flag, "container:vpn"]);

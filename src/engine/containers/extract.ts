@@ -32,7 +32,7 @@ import type { Readable } from "node:stream";
 import { promisify } from "node:util";
 import { conflict, errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { isMountPoint, removeTree } from "../../base/remove-tree.ts";
 import { setExtendedAttribute } from "../../runtime/libc.ts";
 import { openTar, type TarEntry, type TarHeader } from "../../runtime/tar/read.ts";
 import { type OpenDir, openInRoot } from "./rootpath.ts";
@@ -151,11 +151,15 @@ class Extraction implements Disposable {
     if (noOverwriteDirNonDir && directory) {
       throw invalid(`cannot overwrite non-directory ${shown} with directory ${dest}`);
     }
+    const place = bytes(posix.join(this.#dir, path)).toString();
+    // The kernel would take a running container's mount away, and the copy would be hidden from its next start on.
+    if (isMountPoint(entry, this.#parentOf(path).fd)) {
+      throw conflict(`cannot overwrite ${shown}: ${place}: something is mounted there`);
+    }
     try {
       removeTree(entry);
     } catch (error) {
       // It went by our descriptor; the user knows the path.
-      const place = bytes(posix.join(this.#dir, path)).toString();
       const why = messageOf(error).replace(/^.*\/proc\/self\/fd\/\d+\/[^/:]*/, () => place);
       throw conflict(`cannot overwrite ${shown}: ${why}`);
     }
