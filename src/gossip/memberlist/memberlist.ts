@@ -190,6 +190,7 @@ export class Memberlist {
           counters.add("probeFailures");
           this.#perform(this.#state.unanswered(target, clock.now()));
         },
+        heardAgain: (target) => this.#delegate.heardAgain(target),
         onlyStream: (target) => {
           counters.add("udpBlocked");
           log.warn("a gossip node answers on TCP but not on UDP; is UDP blocked?", { node: target.address });

@@ -7,7 +7,7 @@ import { afterReading } from "./after-reading.ts";
 import type { Awareness } from "./awareness.ts";
 import type { IndirectPing, Ping } from "./messages.ts";
 import { sample } from "./shuffle.ts";
-import type { KnownMember } from "./state.ts";
+import { isLive, type KnownMember } from "./state.ts";
 
 export interface ProbeOptions {
   readonly intervalMs: number;
@@ -31,6 +31,8 @@ export interface ProbeDeps {
   /** The list was walked through once: time to forget the dead. */
   readonly wrapped: () => void;
   readonly failed: (target: KnownMember) => void;
+  /** A node has answered after a whole round in which none did: it may be we who were cut off. */
+  readonly heardAgain: (target: KnownMember) => void;
   /** UDP is blocked although the node lives. */
   readonly onlyStream: (target: KnownMember) => void;
 }
@@ -52,6 +54,8 @@ export class Prober {
   #seqNo = 0;
   /** Nodes under probe. */
   readonly #probed = new Set<string>();
+  /** Pings in a row that had no answer in time. */
+  #silences = 0;
 
   constructor(options: ProbeOptions, deps: ProbeDeps) {
     this.#options = options;
@@ -136,6 +140,7 @@ export class Prober {
       this.#probed.delete(target.name);
     };
     const cancelIndirect = clock.after(this.#options.timeoutMs, () => {
+      this.#silences++;
       nacksExpected = this.#askOthers(target, ping);
       if ((target.vsn[1] ?? 0) < STREAM_PING_VERSION) return;
       this.#deps.streamPing(target, ping, budget - this.#options.timeoutMs).then((answered) => {
@@ -153,15 +158,24 @@ export class Prober {
       this.#deps.failed(target);
     });
     this.#waiting.set(seqNo, {
-      onAck() {
+      onAck: () => {
         finish();
         awareness.apply(-1);
+        this.#answered(target);
       },
       onNack() {
         nacks++;
       },
     });
     this.#deps.ping(target, ping);
+  }
+
+  #answered(target: KnownMember): void {
+    const silences = this.#silences;
+    if (silences === 0) return;
+    this.#silences = 0;
+    const others = this.#deps.members().filter(isLive).length - 1;
+    if (silences >= Math.min(others, this.#options.targets)) this.#deps.heardAgain(target);
   }
 
   /** Returns how many of the helpers will tell when they too get no answer. */

@@ -19,6 +19,8 @@ export interface Delegate {
   changed(change: MemberChange, member: KnownMember): void;
   /** Others had given us up, and forgotten what we had; they are being told that we live. */
   declaredDead(): void;
+  /** Nobody has answered for a moment, and now this one has: what was said meanwhile, by us and to us, may be lost. */
+  heardAgain(member: KnownMember): void;
 }
 
 export interface MemberlistOptions {

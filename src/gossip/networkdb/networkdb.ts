@@ -216,6 +216,10 @@ export class NetworkDb implements Delegate {
     this.#announcer.again();
   }
 
+  heardAgain({ name }: KnownMember): void {
+    this.#core.plan.catchUp(() => this.#core.exchange(name));
+  }
+
   // -- own entries and loops ---------------------------------------------------------------------------------------
 
   #change(type: TableMessage["type"], table: string, networkId: string, key: string, value: Uint8Array): void {

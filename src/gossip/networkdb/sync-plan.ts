@@ -22,6 +22,9 @@ const SETTLE_PEERS = 32;
 const FULL_PEERS = 1;
 /** Full exchanges are for what nothing else brought; they become rarer by one step per so many entries. */
 const STEP_ENTRIES = 25_000;
+/** Between two times of catching up: of as many entries about as long as between full exchanges. */
+const REST_MS = 3_000;
+const REST_PER_ENTRY_MS = 1;
 
 export class SyncPlan {
   readonly #clock: Clock;
@@ -32,6 +35,7 @@ export class SyncPlan {
   readonly #later: Later;
   readonly #tables: { readonly size: number };
   #round = 0;
+  #restsUntil = 0;
 
   constructor(
     options: { readonly clock: Clock; readonly random: () => number },
@@ -79,9 +83,30 @@ export class SyncPlan {
     });
   }
 
-  /** Each network is exchanged with one random member; with a second if the first does not answer. */
+  /** Every half minute. */
   async periodic(): Promise<void> {
-    if (this.#round++ % Math.max(1, Math.ceil(this.#tables.size / STEP_ENTRIES)) !== 0) return;
+    if (this.#round++ % Math.max(1, Math.ceil(this.#tables.size / STEP_ENTRIES)) === 0) await this.#exchangeAll();
+  }
+
+  /**
+   * After a moment without network, which is too short for anybody to be given up. `learn` asks who is in which network. Where
+   * that happens again and again it is done no more often than its cost allows.
+   */
+  catchUp(learn: () => void): void {
+    this.#later.run("catch up", Math.max(0, this.#restsUntil - this.#clock.now()), () => {
+      this.#restsUntil = this.#clock.now() + REST_MS + this.#tables.size * REST_PER_ENTRY_MS;
+      learn();
+      void this.#exchangeAll();
+      // Gossip, by which that one passes ours on, may miss somebody.
+      const members = new Set([...this.#own.keys()].flatMap((networkId) => this.#peers.others(networkId)));
+      for (const peer of sample([...members], this.#random, SETTLE_PEERS)) {
+        this.#bulk.sync(peer, this.#peers.common(peer), true);
+      }
+    });
+  }
+
+  /** Each network with one random member; with a second if the first does not answer. */
+  async #exchangeAll(): Promise<void> {
     const covered = new Set<string>();
     for (const networkId of [...this.#own.keys()]) {
       if (covered.has(networkId)) continue;

@@ -121,6 +121,29 @@ test("a short silence is suspected and taken back, and no entry is lost", async 
   );
 });
 
+for (const size of [2, 3, 8]) {
+  test(`what changed while one of ${size} nodes was cut off for a moment is known soon after, on both sides`, async () => {
+    for (const seed of [1, 2, 3, 4]) {
+      await using cluster = new Cluster(seed);
+      const nodes: TestNode[] = [];
+      for (let host = 1; host <= size; host++) nodes.push(await cluster.start(host, host > 1 ? [1] : []));
+      const [a, b] = nodes;
+      assert.ok(a && b);
+      await cluster.pass(3);
+      for (const { gossip } of nodes) await cluster.run(gossip.joinNetwork("n1"));
+      a.gossip.createEntry("t", "n1", "ended", Buffer.from("x"));
+      await cluster.pass(5);
+      cluster.network.partition((from, to) => (from === b.gossip.address) !== (to === b.gossip.address));
+      a.gossip.deleteEntry("t", "n1", "ended");
+      b.gossip.createEntry("t", "n1", "started", Buffer.from("y"));
+      await cluster.pass(1.5);
+      cluster.network.partition(undefined);
+      const knows = ({ gossip }: TestNode) => /^started=y\S*$/.test(picture(gossip, "t", "n1"));
+      await cluster.until(() => nodes.every(knows), 2, `seed ${seed}`);
+    }
+  });
+}
+
 test("a node that leaves is left, not failed, and at once", async () => {
   await using cluster = new Cluster(5);
   const [a, b] = [await cluster.start(1), await cluster.start(2, [1])];
