@@ -65,6 +65,11 @@ export async function runApart(program: string, job: object, io: JobStreams & { 
 
 /** All that the program of `runApart` does. It ends with its caller, whose successor may begin the same job anew. */
 export function serveApart<Job>(work: (job: Job) => unknown): void {
+  // An upgrade has put this program under a daemon that hands jobs over in another way. To end well would tell it that all is done.
+  if (!process.send) {
+    process.stderr.write("skeind's files were replaced while it runs: restart it\n");
+    process.exit(1);
+  }
   process.once("disconnect", () => process.exit());
   process.once("message", async (job) => {
     let outcome: Outcome;

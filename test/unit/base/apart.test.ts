@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -73,4 +73,9 @@ await runApart(${JSON.stringify(program)}, { kind: "stay" }, { output: process.s
   t.after(() => isAlive(job) && process.kill(job.pid));
   caller.kill("SIGKILL");
   for (let waited = 0; isAlive(job); waited += await delay(20, 20)) assert.ok(waited < 10_000, "it lives on");
+});
+
+test("a program that is handed no job fails", () => {
+  const { status, stderr } = spawnSync(process.execPath, [program], { input: "{}", encoding: "utf8" });
+  assert.deepEqual([status, /restart it/.test(stderr)], [1, true]);
 });
