@@ -1,9 +1,9 @@
 /** Files of the host that containers mount, and that have gone or were made anew since. */
-import { mkdirSync, statSync } from "node:fs";
 import { resolve } from "node:path";
-import { errnoOf, invalid, messageOf } from "../../base/errors.ts";
+import { messageOf } from "../../base/errors.ts";
 import { mountAnew } from "../../kernel/mount-apart.ts";
 import type { EngineContext } from "../context.ts";
+import { provideSource } from "./mounts.ts";
 import type { ContainerRecord, MountPoint } from "./record.ts";
 
 /**
@@ -15,18 +15,7 @@ export function provideSources({ mounts, hostConfig }: ContainerRecord): void {
     fromMounts
       ? hostConfig.Mounts.some((spec) => spec.BindOptions?.CreateMountpoint && resolve(spec.Target) === target)
       : !source.endsWith(".sock");
-  for (const mount of mounts) {
-    if (mount.type !== "bind") continue;
-    try {
-      statSync(mount.source);
-    } catch (error) {
-      if (errnoOf(error) !== "ENOENT") throw error;
-      if (!mayMake(mount)) {
-        throw invalid(`invalid mount config for type "bind": bind source path does not exist: ${mount.source}`);
-      }
-      mkdirSync(mount.source, { recursive: true });
-    }
-  }
+  for (const mount of mounts) if (mount.type === "bind") provideSource(mount.source, mayMake(mount));
 }
 
 /**

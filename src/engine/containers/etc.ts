@@ -65,9 +65,9 @@ export function followDns(ctx: EngineContext, change: { containerId: string; fro
 }
 
 /** `there`, with those lines taken out and put in by which `now` differs from `before`. */
-export function mergedHosts(there: string, before: string, now: string): string {
+function mergedHosts(there: string, before: string, now: string): string {
   if (there === before) return now;
-  const lines = (text: string) => text.match(/[^\n]*\n|[^\n]+/g)?.map((line) => line.replace(/\n$/, "")) ?? [];
+  const lines = (text: string) => (text === "" ? [] : text.replace(/\n$/, "").split("\n"));
   const [former, present] = [new Set(lines(before)), new Set(lines(now))];
   const kept = lines(there).filter((line) => present.has(line) || !former.has(line));
   const known = new Set([...former, ...kept]);

@@ -83,6 +83,17 @@ function volumeMount(
   });
 }
 
+/** A path of the host that is to be mounted: where nothing is there, a directory is made or the mount refused. */
+export function provideSource(source: string, mayMake: boolean): void {
+  try {
+    statSync(source);
+  } catch (error) {
+    if (errnoOf(error) !== "ENOENT") throw error;
+    if (!mayMake) throw invalid(`invalid mount config for type "bind": bind source path does not exist: ${source}`);
+    mkdirSync(source, { recursive: true });
+  }
+}
+
 /** "src:dst[:mode]" */
 function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
   const parts = spec.split(":");
@@ -112,12 +123,7 @@ function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
     });
   }
   const source = posix.normalize(first);
-  try {
-    statSync(source);
-  } catch (error) {
-    if (errnoOf(error) !== "ENOENT") throw error;
-    mkdirSync(source, { recursive: true });
-  }
+  provideSource(source, true);
   const below = host.flatReadOnly && !common.rw ? "writable" : "";
   return point(target, { source, ...common, below, propagation: common.propagation || "rprivate" });
 }
@@ -197,13 +203,7 @@ function bindMount(
   if (never && !spec.ReadOnly) throw bad("options conflict: Writable && ReadOnlyNonRecursive");
   const flat = never || (spec.ReadOnly && host.flatReadOnly);
   const source = posix.normalize(spec.Source);
-  try {
-    statSync(source);
-  } catch (error) {
-    if (errnoOf(error) !== "ENOENT") throw error;
-    if (!options?.CreateMountpoint) throw bad(`bind source path does not exist: ${source}`);
-    mkdirSync(source, { recursive: true });
-  }
+  provideSource(source, options?.CreateMountpoint ?? false);
   return point(target, {
     source,
     propagation: options?.Propagation || "rprivate",
