@@ -120,7 +120,8 @@ async function* entry(
   }
   yield { header, stream: blamed(rest()) };
   if (left > 0) for await (const _ of rest());
-  if (padding > 0) await must(bytes, padding);
+  // Docker's command line ends the context of `build -f -` right after its last file's data.
+  if (padding > 0) await bytes.exactly(padding);
 }
 
 async function holesOf(
