@@ -2,11 +2,11 @@
 import { posix } from "node:path";
 import { conflict, forbidden } from "../../base/errors.ts";
 import type { EngineContext } from "../context.ts";
+import type { InRoot } from "../files-apart.ts";
 import type { Containers } from "../types.ts";
 import { emitContainer } from "./attributes.ts";
 import type { Container } from "./container.ts";
 import { readFiles, writeFiles } from "./files.ts";
-import type { MountPoint } from "./record.ts";
 import { givingWay } from "./give-way.ts";
 import { openInRoot } from "./rootpath.ts";
 import { filled, pack } from "./tar.ts";
@@ -16,21 +16,33 @@ interface Wanted {
   readonly dir: string;
   /** An entry of it; "." is the directory itself. */
   readonly name: string;
+  readonly follow: boolean;
 }
 
-/** "/a/b" is entry b of /a; "/a/." and "/" are the directory itself. A last link is not followed, as with dockerd. */
+/** "/a/b" is entry b of /a; "/a/." and "/" are the directory itself. A last link is followed only before a slash, as with dockerd. */
 function splitPath(path: string): Wanted {
   const absolute = posix.normalize(`/${path}`);
-  if (absolute === "/" || path.endsWith("/.")) return { dir: absolute, name: "." };
+  if (absolute === "/" || path.endsWith("/.")) return { dir: absolute, name: ".", follow: false };
   const plain = absolute.replace(/\/$/, "");
-  return { dir: posix.dirname(plain), name: posix.basename(plain) };
+  return { dir: posix.dirname(plain), name: posix.basename(plain), follow: path.endsWith("/") };
 }
 
-/** The mount that a path lies in, by its text. */
-const mountOf = ({ record }: Container, path: string): MountPoint | undefined =>
-  record.mounts
-    .filter(({ target }) => path === target || path.startsWith(`${target}/`))
-    .sort((a, b) => b.target.length - a.target.length)[0];
+/** Refuses a directory that the container itself could not write to, whatever links lead there. */
+async function requireWritable({ record }: Container, dir: string, inRoot: InRoot): Promise<void> {
+  const { mounts, hostConfig } = record;
+  if (!hostConfig.ReadonlyRootfs && mounts.every(({ rw }) => rw)) return;
+  const resolve = async (path: string) => String((await inRoot({ kind: "resolve", dir: path, shown: path })).path);
+  const path = await resolve(dir);
+  const around: { at: string; rw: boolean }[] = [];
+  for (const { target, rw } of mounts) {
+    // A look at a mount may have to wait for a file server.
+    const at = path === posix.resolve(dir) ? target : await resolve(target);
+    if (`${path}/`.startsWith(`${at}/`)) around.push({ at, rw });
+  }
+  const [mount] = around.sort((a, b) => b.at.length - a.at.length);
+  if (mount && !mount.rw) throw forbidden("mounted volume is marked read-only");
+  if (!mount && hostConfig.ReadonlyRootfs) throw forbidden("container rootfs is marked read-only");
+}
 
 export function archives(
   ctx: EngineContext,
@@ -43,9 +55,9 @@ export function archives(
       throw conflict(`container ${container.name} was removed while it was read`);
   };
   const stat = async (container: Container, path: string) => {
-    const { dir, name } = splitPath(path);
+    const { dir, name, follow } = splitPath(path);
     const document = await readFiles(ctx, container, posix.join(dir, name), (inRoot) =>
-      inRoot({ kind: "stat", dir, name, shown: shown(container, path) }),
+      inRoot({ kind: "stat", dir, name, follow, shown: shown(container, path) }),
     );
     return { name: posix.basename(posix.normalize(`/${path}`)) || "/", ...document };
   };
@@ -74,10 +86,10 @@ export function archives(
     async archiveGet(ref, path) {
       const container = get(ref);
       const document = await stat(container, path);
-      const { dir, name } = splitPath(path);
+      const { dir, name, follow } = splitPath(path);
       const body = filled((out) =>
         readFiles(ctx, container, posix.join(dir, name), async (inRoot) => {
-          await inRoot({ kind: "pack", dir, name, shown: shown(container, path) }, { output: out });
+          await inRoot({ kind: "pack", dir, name, follow, shown: shown(container, path) }, { output: out });
           requireWhole(container);
           emitContainer(ctx, container, "archive-path");
         }),
@@ -89,21 +101,19 @@ export function archives(
       const container = get(ref);
       const { record } = container;
       const dir = posix.normalize(`/${path}`);
-      const target = mountOf(container, dir);
-      if (target && !target.rw) throw forbidden("mounted volume is marked read-only");
-      if (!target && record.hostConfig.ReadonlyRootfs) throw forbidden("container rootfs is marked read-only");
       // With -a everything gets the container's user; one that has none keeps what the archive says.
       const owner =
         options.copyUidGid && record.config.User !== ""
           ? await ctx.runtime.userOf(container.id, record.config.User)
           : undefined;
       const how = { noOverwriteDirNonDir: options.noOverwriteDirNonDir, ...(owner && { owner }) };
-      await writeFiles(ctx, container, dir, (inRoot) =>
-        inRoot(
+      await writeFiles(ctx, container, dir, async (inRoot) => {
+        await requireWritable(container, dir, inRoot);
+        await inRoot(
           { kind: "extract", dir, shown: shown(container, path), options: how },
           { input: givingWay(ctx.clock, tar, () => ctx.locks.isAwaited(container.id)) },
-        ),
-      );
+        );
+      });
       emitContainer(ctx, container, "extract-to-dir");
     },
   };

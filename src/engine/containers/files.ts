@@ -7,7 +7,7 @@
 import { lstatSync, mkdirSync, realpathSync, statSync } from "node:fs";
 import { posix } from "node:path";
 import { deferred } from "../../base/async.ts";
-import { errnoOf, notFound } from "../../base/errors.ts";
+import { errnoOf, notFound, SkeinError } from "../../base/errors.ts";
 import { hasFileServersIn, maySeeFileServers } from "../../kernel/file-servers.ts";
 import { bindMount, makeReadOnly, touch, unmount } from "../../kernel/mount.ts";
 import type { EngineContext } from "../context.ts";
@@ -16,23 +16,23 @@ import { borrowVolumes, mountsAnswer } from "../volumes/mounting.ts";
 import { openParts } from "../volumes/subpath.ts";
 import type { Container } from "./container.ts";
 import { resolveInRoot } from "./copyup.ts";
+import { etcFiles } from "./etc.ts";
 import { askProcess, reach } from "./live.ts";
 import type { MountPoint } from "./record.ts";
 import { openInRoot } from "./rootpath.ts";
 
-type AtRoot<T> = (root: string) => Promise<T>;
 type Use<T> = (inRoot: InRoot) => Promise<T>;
 
 /** Runs `use` with the container's root, to read there. `wanted`, inside it, is what that is for. */
 export function readFiles<T>(ctx: EngineContext, container: Container, wanted: string, use: Use<T>): Promise<T> {
   return withFiles(ctx, container, wanted, use, async () => {
-    const view = () => opened((use) => inPlace(ctx, container, wanted, use, ctx.runtime.withLayers), use);
+    const view = () => opened((use) => inPlace(ctx, container, wanted, use, "read"), use);
     try {
       return await view();
     } catch (error) {
       if (errnoOf(error) !== "EROFS") throw error;
       // It has never run: a place for one of its mounts is still to be made.
-      await inPlace(ctx, container, wanted, async () => {}, ctx.runtime.withRootfs);
+      await inPlace(ctx, container, wanted, async () => {}, "write");
       return await view();
     }
   });
@@ -41,7 +41,7 @@ export function readFiles<T>(ctx: EngineContext, container: Container, wanted: s
 /** The same to write there. */
 export function writeFiles<T>(ctx: EngineContext, container: Container, wanted: string, use: Use<T>): Promise<T> {
   return withFiles(ctx, container, wanted, use, async () => {
-    const value = await inPlace(ctx, container, wanted, use, ctx.runtime.withRootfs);
+    const value = await inPlace(ctx, container, wanted, use, "write");
     return { done: Promise.resolve(value) };
   });
 }
@@ -96,15 +96,23 @@ async function inPlace<T>(
   container: Container,
   wanted: string,
   use: Use<T>,
-  open: <R>(id: string, fn: AtRoot<R>) => Promise<R>,
+  to: "read" | "write",
 ): Promise<T> {
+  const open = to === "read" ? ctx.runtime.withLayers : ctx.runtime.withRootfs;
   const mounts = container.record.mounts.filter(({ type }) => type !== "tmpfs");
   return (await open.call(ctx.runtime, container.id, async (root) => {
     await using borrowed = new AsyncDisposableStack();
     using places = new DisposableStack();
     const path = resolveInRoot(root, wanted);
+    const isWanted = (target: string) => overlap(path, resolveInRoot(root, target));
+    const { started, config } = container.record;
+    if (!started && isWanted(config.WorkingDir)) makeDirectory(root, config.WorkingDir);
+    for (const [target, source] of to === "read" && started ? etcPlaces(ctx, container) : []) {
+      const isThere = lstatSync(resolveInRoot(root, target), { throwIfNoEntry: false })?.isFile();
+      if (isThere && isWanted(target)) putInPlace(root, { target, rw: false }, source, places);
+    }
     // A file server that does not answer is in nobody's way who wants other files.
-    if (mounts.some(({ target }) => overlap(path, resolveInRoot(root, target)))) {
+    if (mounts.some(({ target }) => isWanted(target))) {
       borrowed.use(await borrowVolumes(ctx, container));
       using parts = openParts(ctx.paths.run);
       await parts.openImages(mounts, (image, place) => ctx.runtime.mountImage(container.id, image, place));
@@ -121,8 +129,28 @@ const depth = ({ target }: MountPoint): number => target.split("/").length;
 
 const overlap = (a: string, b: string): boolean => `${a}/`.startsWith(`${b}/`) || `${b}/`.startsWith(`${a}/`);
 
+/** As the first start would. What is in its way is for that to tell. */
+function makeDirectory(root: string, path: string): void {
+  try {
+    openInRoot(root, path, { make: true })[Symbol.dispose]();
+  } catch (error) {
+    if (!(error instanceof SkeinError)) throw error;
+  }
+}
+
+/** What its last run had in /etc. */
+function etcPlaces(ctx: EngineContext, container: Container): [target: string, source: string][] {
+  const { hosts, hostname, resolvConf } = etcFiles(ctx, container);
+  return Object.entries({ "/etc/hosts": hosts, "/etc/hostname": hostname, "/etc/resolv.conf": resolvConf });
+}
+
 /** Makes the place where there is none, as a start does. */
-function putInPlace(root: string, { target, rw }: MountPoint, source: string, places: DisposableStack): void {
+function putInPlace(
+  root: string,
+  { target, rw }: Pick<MountPoint, "target" | "rw">,
+  source: string,
+  places: DisposableStack,
+): void {
   const kind = statSync(source, { throwIfNoEntry: false });
   // A directory of the host that is gone: nothing to see.
   if (!kind) return;

@@ -1,21 +1,25 @@
 /** What `docker cp` does in a container's root file system, in whichever process. */
 import { constants, lstatSync, readlinkSync, type Stats } from "node:fs";
+import { posix } from "node:path";
 import type { JobStreams } from "../../base/apart.ts";
-import { errnoOf, invalid, notFound } from "../../base/errors.ts";
+import { errnoOf, invalid, notFound, SkeinError } from "../../base/errors.ts";
 import { rfc3339Nano } from "../time.ts";
 import type { Json } from "../types.ts";
 import { type ExtractOptions, extract } from "./extract.ts";
 import { openInRoot } from "./rootpath.ts";
-import { pack } from "./tar.ts";
+import { namedAs, pack } from "./tar.ts";
 
-/** Each about a directory, or its entry `name`. `shown`: the path in messages. */
+/**
+ * Each about a directory, or its entry `name`. `shown`: the path in messages. `follow`: an entry that is a link stands for the
+ * directory that it leads to.
+ */
 export type RootJob = { readonly dir: string; readonly shown: string } & (
-  | { readonly kind: "stat"; readonly name: string }
-  | { readonly kind: "pack"; readonly name: string }
+  | { readonly kind: "stat" | "pack"; readonly name: string; readonly follow: boolean }
+  | { readonly kind: "resolve" }
   | { readonly kind: "extract"; readonly options: ExtractOptions }
 );
 
-/** Only `stat` gives something. */
+/** `stat` gives its document, `resolve` the `path` without links. */
 export async function doInRoot(root: string, job: RootJob, { input, output }: JobStreams): Promise<Json> {
   const { dir, shown } = job;
   if (job.kind === "extract") {
@@ -23,11 +27,32 @@ export async function doInRoot(root: string, job: RootJob, { input, output }: Jo
     await extract(root, dir, input, { ...job.options, shown });
     return {};
   }
-  using open = openInRoot(root, dir, { shown });
-  if (job.kind === "stat") return statDocument(open.entry(job.name), shown);
+  if (job.kind === "resolve") return { path: resolved(root, dir) ?? dir };
+  using parent = openInRoot(root, dir, { shown });
+  const path = posix.join(parent.path, job.name);
+  const isLink = statAt(parent.entry(job.name), shown).isSymbolicLink();
+  using target = isLink && job.follow ? openInRoot(root, path, { shown }) : undefined;
+  if (job.kind === "stat") {
+    const entry = target?.entry(".") ?? parent.entry(job.name);
+    const stat = statAt(entry, shown);
+    const linkTarget = stat.isSymbolicLink() ? (resolved(root, path) ?? readlinkSync(entry)) : "";
+    return { size: stat.size, mode: goFileMode(stat), mtime: rfc3339Nano(stat.mtimeMs), linkTarget };
+  }
   if (!output) throw new Error("there is no place for the archive");
-  await pack(open.fd, job.name, output);
+  if (target) await pack(target.fd, ".", output, [namedAs(job.name)]);
+  else await pack(parent.fd, job.name, output);
   return {};
+}
+
+/** Undefined where the path leads nowhere. */
+function resolved(root: string, path: string): string | undefined {
+  try {
+    using found = openInRoot(root, path, { leaf: true });
+    return found.path;
+  } catch (error) {
+    if (error instanceof SkeinError) return undefined;
+    throw error;
+  }
 }
 
 /** Go's os.FileMode of a file: permission bits below, kinds in the high bits. */
@@ -45,19 +70,12 @@ function goFileMode(stat: Pick<Stats, "mode">): number {
   return (kinds.get(stat.mode & constants.S_IFMT) ?? 0) + special + (stat.mode & 0o777);
 }
 
-function statDocument(path: string, shown: string): Json {
-  let stat: Stats;
+function statAt(path: string, shown: string): Stats {
   try {
-    stat = lstatSync(path);
+    return lstatSync(path);
   } catch (error) {
     if (errnoOf(error) === "ENOENT") throw notFound(`Could not find the file ${shown}`);
     if (errnoOf(error) === "ENAMETOOLONG") throw invalid(`file name too long: ${shown}`);
     throw error;
   }
-  return {
-    size: stat.size,
-    mode: goFileMode(stat),
-    mtime: rfc3339Nano(stat.mtimeMs),
-    linkTarget: stat.isSymbolicLink() ? readlinkSync(path) : "",
-  };
 }

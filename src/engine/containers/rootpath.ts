@@ -14,6 +14,8 @@ const DIRECTORY = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOL
 /** A directory that stays what it is, however its path changes. */
 export interface OpenDir extends Disposable {
   readonly fd: number;
+  /** Where it is inside the root, without links. */
+  readonly path: string;
   /** Path of an entry of this directory, for calls that do not follow a last link. */
   entry(name: string): string;
   /** The same for a name that is bytes. */
@@ -47,6 +49,7 @@ export function openInRoot(root: string, path: string | Buffer, options: OpenOpt
   // The way back for "..": the root at the bottom, never left.
   const stack = [openSync(root, constants.O_RDONLY | constants.O_DIRECTORY)];
   const top = () => stack.at(-1) ?? -1;
+  const names: string[] = [];
   // One character per byte from here on.
   let rest = Buffer.from(path).toString("latin1").split("/").filter(Boolean);
   let links = 0;
@@ -66,6 +69,7 @@ export function openInRoot(root: string, path: string | Buffer, options: OpenOpt
       const here = Buffer.from(`/proc/self/fd/${top()}/${part}`, "latin1");
       const target = linkText(here, make && own);
       if (target === undefined) {
+        names[stack.length - 1] = part;
         stack.push(openSync(here, leaf && rest.length === 0 ? POINT : DIRECTORY));
         continue;
       }
@@ -86,6 +90,7 @@ export function openInRoot(root: string, path: string | Buffer, options: OpenOpt
   for (const other of stack) closeSync(other);
   return {
     fd,
+    path: Buffer.from(`/${names.slice(0, stack.length).join("/")}`, "latin1").toString(),
     entry: (name) => `/proc/self/fd/${fd}/${name}`,
     entryOf: (name) => Buffer.concat([Buffer.from(`/proc/self/fd/${fd}/`), name]),
     [Symbol.dispose]: () => closeSync(fd),

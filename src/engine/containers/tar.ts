@@ -27,6 +27,9 @@ const attributes = [
   "--pax-option=delete=atime,delete=ctime,delete=mtime",
 ];
 
+/** The option by which the archive of "." has another name. */
+export const namedAs = (name: string): string => `--transform=flags=rSh;s/^\\./${name.replace(/[\\&]/g, "\\$&")}/`;
+
 /** Archives `name` of the directory `fd` into `out`. */
 export async function pack(fd: number, name: string, out: Writable, options: readonly string[] = []): Promise<void> {
   const child = spawn(

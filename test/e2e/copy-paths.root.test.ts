@@ -1,0 +1,70 @@
+/** Which file a path of `docker cp` means. With `SKEIN_CONTROL=1` the real Docker Engine answers. */
+import assert from "node:assert/strict";
+import { lstatSync, mkdtempSync, readFileSync, readlinkSync, statSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, afterEach, before, test } from "node:test";
+import { EngineHost } from "../support/engine.ts";
+
+let host: EngineHost;
+let file: string;
+before(async () => {
+  host = await EngineHost.make("cppaths", "10.150.0.0/24");
+  file = join(host.scratch, "sent");
+  writeFileSync(file, "sent");
+});
+afterEach(() => host.clear());
+after(() => host?.[Symbol.asyncDispose]());
+
+async function copied(source: string, ...flags: string[]): Promise<string> {
+  const dir = mkdtempSync(join(host.scratch, "out-"));
+  await host.docker("cp", ...flags, source, dir);
+  return dir;
+}
+
+test("a link before a slash is its directory, under the link's name", async () => {
+  const make = "mkdir /v2; cd /v2; echo two > file; ln file hard; ln -s ./file soft; ln -s v2 '/now&'";
+  await host.docker("run", "--name", "app", "alpine", "sh", "-c", make);
+  assert.equal(readlinkSync(join(await copied("app:/now&"), "now&")), "v2");
+  const dir = join(await copied("app:/now&/"), "now&");
+  assert.ok(lstatSync(dir).isDirectory());
+  assert.equal(readFileSync(join(dir, "hard"), "utf8"), "two\n");
+  assert.equal(statSync(join(dir, "file")).nlink, 2);
+  assert.equal(readlinkSync(join(dir, "soft")), "./file");
+});
+
+test("-L follows a row of links to its end", async () => {
+  const make =
+    "mkdir -p /lib2/deep; echo code > /lib2/a.1.2; ln -s a.1.2 /lib2/a.1; ln -s ../a.1 /lib2/deep/a; ln -s lib2/deep /in";
+  await host.docker("run", "--name", "app", "alpine", "sh", "-c", make);
+  assert.equal(readFileSync(join(await copied("app:/in/a", "-L"), "a"), "utf8"), "code\n");
+});
+
+test("what is read-only is decided by where a path leads", async () => {
+  const make = "mkdir /vol /conf; ln -s /vol /to-vol; ln -s /conf /vol/to-conf";
+  await host.docker("run", "--name", "maker", "alpine", "sh", "-c", make);
+  await host.docker("commit", "maker", "linked");
+  await host.docker("create", "--name", "app", "--read-only", "-v", "/vol", "linked", "cat", "/vol/sent");
+  await host.docker("cp", file, "app:/to-vol/");
+  assert.equal(await host.docker("start", "-a", "app"), "sent");
+  assert.match((await host.attempt("cp", file, "app:/vol/to-conf/")).stderr, /rootfs is marked read-only/);
+});
+
+test("the working directory is there before the first start", async () => {
+  await host.docker("create", "--name", "job", "-w", "/work/space", "alpine", "cat", "sent");
+  await host.docker("cp", file, "job:/work/space");
+  assert.equal(await host.docker("start", "-a", "job"), "sent");
+});
+
+test("a container that has ended has the files of its last run in /etc", async () => {
+  const said = await host.docker(
+    "run",
+    "--name",
+    "ended",
+    "--add-host",
+    "db:10.150.9.9",
+    "alpine",
+    "cat",
+    "/etc/hosts",
+  );
+  assert.equal(readFileSync(join(await copied("ended:/etc/hosts"), "hosts"), "utf8").trim(), said);
+});
