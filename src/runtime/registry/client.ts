@@ -267,10 +267,11 @@ export class RegistryClient {
       throw broken(messageOf(error));
     }
     const body = await bodyOf(response);
+    const reason = response.status === 200 ? undefined : reasonOf(body.toString("utf8"));
     if ([400, 401, 403].includes(response.status)) {
-      throw denied(this.#reference, "unauthorized: authentication required");
+      throw denied(this.#reference, this.#actions, reason ?? "unauthorized: authentication required");
     }
-    if (response.status !== 200) throw broken(`status ${response.status}`);
+    if (response.status !== 200) throw broken(`status ${response.status}${reason ? `, ${reason}` : ""}`);
     const token = tokenOf(body);
     if (!token) throw broken("there is no token in its answer");
     return `Bearer ${token}`;
@@ -307,7 +308,7 @@ export class RegistryClient {
     switch (response.status) {
       case 401:
       case 403:
-        return denied(this.#reference, reason);
+        return denied(this.#reference, this.#actions, reason);
       case 404: {
         if (what === undefined) return notFound(`repository ${name} not found: ${reason}`);
         const separator = what.startsWith("sha256:") ? "@" : ":";
@@ -336,9 +337,12 @@ function tokenOf(body: Buffer): string | undefined {
   }
 }
 
-function denied(reference: Reference, reason: string): SkeinError {
+function denied(reference: Reference, actions: string, reason: string): SkeinError {
   const name = familiar(repositoryOf(reference));
-  return notFound(`pull access denied for ${name}, repository does not exist or may require 'docker login': ${reason}`);
+  const action = actions.includes("push") ? "push" : "pull";
+  return notFound(
+    `${action} access denied for ${name}, repository does not exist or may require 'docker login': ${reason}`,
+  );
 }
 
 function reasonOf(body: string): string | undefined {

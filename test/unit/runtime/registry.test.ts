@@ -98,6 +98,11 @@ test("a token server that does not work is named, and no access denied", async (
     pulled((_, response) => void response.writeHead(401).end()),
     /pull access denied for /,
   );
+  const reason = JSON.stringify({ errors: [{ code: "DENIED", message: "the account is locked" }] });
+  token = (_, response) => void response.writeHead(403).end(reason);
+  const pusher = there.client({ patient: false, actions: "pull,push" });
+  await pusher.connect();
+  await assert.rejects(pusher.manifest("1"), /push access denied for .*: denied: the account is locked/);
 });
 
 test("a blob is mounted with a token for both repositories; a refusal leaves no upload open", async () => {
