@@ -32,7 +32,8 @@ function splitSwitch(word: string): { flag: string; on: string } | undefined {
 }
 
 export function fromFlags(argv: readonly string[]): Values {
-  const args = argv.map((word) => splitSwitch(word)?.flag ?? word);
+  // They also take `-H=value`, of which `parseArgs` keeps the "=".
+  const args = argv.map((word) => splitSwitch(word)?.flag ?? word.replace(/^(-\w)=(?=.)/, "$1"));
   const config = Object.fromEntries(
     [...options].map(([name, { type, short }]) => [name, { type, multiple: true, ...(short && { short }) }]),
   );

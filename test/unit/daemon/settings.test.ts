@@ -122,6 +122,10 @@ test("Docker's words for its own defaults are none of ours to refuse", () => {
   assert.throws(() => withFile({ tls: true }), /tls "true" is not supported: .*--tlsverify/);
 });
 
+test("a short flag may have its value after an equals sign", () => {
+  assert.deepEqual(configOf("-H=unix:///run/a.sock").endpoints, configOf("-H", "unix:///run/a.sock").endpoints);
+});
+
 test("runtimes as their installers write them", () => {
   const program = file("runtime", "#!/bin/sh\n");
   chmodSync(program, 0o755);
