@@ -176,6 +176,10 @@ class Controller implements NetworkController {
     return this.#parts.presence.rename(sandboxId, name);
   }
 
+  handOver(sandboxId: string): void {
+    this.#parts.sandboxes.handOver(sandboxId);
+  }
+
   setActivity(sandboxId: string, activity: Activity): Promise<void> {
     return this.#parts.presence.setActivity(sandboxId, activity);
   }

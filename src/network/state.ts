@@ -34,6 +34,8 @@ export interface SandboxState {
   ports: PublishedPort[];
   /** Where its DNS server listens: a later daemon listens there again, and the tables that lead there stay. */
   resolver?: ResolverPorts | undefined;
+  /** A process in it may administer its network. */
+  handedOver?: boolean | undefined;
 }
 
 export interface EndpointState {

@@ -115,6 +115,7 @@ const sandbox = z.object({
   ),
   ports: z.array(published),
   resolver: z.object({ udp: z.number(), tcp: z.number() }).optional(),
+  handedOver: z.boolean().optional(),
 });
 
 const cluster = z.object({

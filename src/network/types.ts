@@ -73,6 +73,7 @@ export interface SandboxRequest {
   /** "name:ip" as of --add-host. */
   readonly extraHosts: string[];
   readonly ports: PortBinding[];
+  /** Those that the container is started with, by their dotted names: its runtime writes them, and nobody writes them back. */
   readonly sysctls?: Record<string, string>;
 }
 
@@ -239,6 +240,8 @@ export interface NetworkController extends AsyncDisposable {
   files(sandboxId: string): { hosts: string; resolvConf: string };
   renameEndpoints(sandboxId: string, name: string): Promise<void>;
 
+  /** A process in it may administer its network: what becomes of its devices, addresses, routes and sysctls is no drift. */
+  handOver(sandboxId: string): void;
   /**
    * Discovery and balancing of a sandbox: "active" publishes its names (and its service bindings),
    * "draining" withdraws them from everybody while connections go on, "inactive" deletes them.

@@ -49,6 +49,10 @@ interface Held {
   release(): void;
 }
 
+/** Among how many ports of the host a binding may choose, less one. */
+const choices = ({ hostPort, hostPortEnd }: PortBinding): number =>
+  hostPort === 0 ? 0x10000 : Math.max(0, hostPortEnd - hostPort);
+
 const anyAddress = new Set(["", "0.0.0.0", "::"]);
 
 const words: Record<string, string> = {
@@ -83,12 +87,17 @@ export class HostPorts {
           binding.hostPortEnd > binding.hostPort ? [] : addresses.map((hostIp) => ({ ...binding, hostIp })),
         ),
       );
-      return wishes.flatMap(({ binding, routed, addresses }) => {
-        const { protocol, containerPort } = binding;
+      const heldFor = new Map<PortBinding, Held[]>();
+      // A port that is chosen must not be one that another binding names.
+      for (const { binding, addresses } of wishes.toSorted((a, b) => choices(a.binding) - choices(b.binding))) {
         const held = addresses.length > 0 ? this.#takeAt(owner, binding, addresses) : [];
         taken.push(...held);
+        heldFor.set(binding, held);
+      }
+      return wishes.flatMap(({ binding, routed }) => {
+        const { protocol, containerPort } = binding;
         const open = routed.map((hostIp) => ({ protocol, containerPort, hostIp, hostPort: 0 }));
-        return [...open, ...held.map(({ port }) => port)];
+        return [...open, ...(heldFor.get(binding) ?? []).map(({ port }) => port)];
       });
     } catch (error) {
       this.#give(taken, this.#told.size !== told);

@@ -107,7 +107,8 @@ export interface HostsInput {
 }
 
 export function hostsFile(input: HostsInput): string {
-  const names = input.domainname ? `${input.hostname}.${input.domainname} ${input.hostname}` : input.hostname;
+  const full = input.domainname ? `${input.hostname}.${input.domainname}` : input.hostname;
+  const names = [...new Set([full, input.hostname, full.split(".")[0]])].join(" ");
   const extra = input.extraHosts.flatMap((entry) => {
     const at = entry.search(/[:=]/);
     if (at <= 0) return [];

@@ -12,7 +12,7 @@
  */
 import type { BridgeOptions } from "../drivers/bridge.ts";
 import { parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
-import { type NetworkState, sandboxKey } from "../state.ts";
+import type { NetworkState } from "../state.ts";
 import { bridgePart } from "./bridge.ts";
 import { bridgesOf } from "./bridges.ts";
 import { bridgeFirewall, openPorts } from "./firewall.ts";
@@ -20,7 +20,7 @@ import type { PlannedIpsec } from "./ipsec.ts";
 import { legOnHost } from "./leg.ts";
 import type { PlannedTable } from "./table.ts";
 import { ALIAS_PREFIX, type NamespacePlan, type PlannedLink } from "./types.ts";
-import type { Attached, NetworkWorld } from "./world.ts";
+import { type Attached, innerHalf, type NetworkWorld } from "./world.ts";
 
 /** Neighbour table thresholds as Docker raises them: overlays of thousands of containers outgrow the defaults. */
 const neighbourLimits = {
@@ -120,7 +120,7 @@ function portsOf(
       isolated: !icc && !filtersFrames,
       hairpin: filtersFrames,
       alias: `${ALIAS_PREFIX}${endpoint.ifName} of ${sandbox.id.slice(0, 12)} on ${network.spec.name}`,
-      inner: { namespace: sandboxKey(sandbox.id), name: endpoint.ifName, mac: endpoint.mac },
+      inner: innerHalf(sandbox, endpoint),
     }));
 }
 

@@ -8,13 +8,13 @@
  */
 
 import { type EncryptionMode, parseOverlay } from "../drivers/overlay.ts";
-import { type NetworkState, overlayKey, sandboxKey } from "../state.ts";
+import { type NetworkState, overlayKey } from "../state.ts";
 import { type RemotePeer, subnetIndex, wayToOthers } from "./fdb.ts";
 import { plainSources, sealedSources } from "./ipsec.ts";
 import { legOnSwitch } from "./leg.ts";
 import { ALIAS_PREFIX, bridgedIsNotRouted, type NamespacePlan, type PlannedAddr, type PlannedLink } from "./types.ts";
 import { insideAddress, WIREGUARD_KEY } from "./wireguard.ts";
-import { attachedTo, encryptedBy, gsoMaxOf, type NetworkWorld } from "./world.ts";
+import { attachedTo, encryptedBy, gsoMaxOf, innerHalf, type NetworkWorld } from "./world.ts";
 
 /** Beside an encrypted network the others must keep out of its ports. */
 function sourcesOf(world: NetworkWorld, encryption: EncryptionMode) {
@@ -78,7 +78,7 @@ export function planOverlay(world: NetworkWorld, network: NetworkState, remote: 
       master: `br${Math.max(0, subnetIndex(options, endpoint.ipv4))}`,
       isolated: false,
       alias: `${ALIAS_PREFIX}${endpoint.ifName} of ${sandbox.id.slice(0, 12)}`,
-      inner: { namespace: sandboxKey(sandbox.id), name: endpoint.ifName, mac: endpoint.mac },
+      inner: innerHalf(sandbox, endpoint),
     });
   }
   links.push(...legOnSwitch(world, network));

@@ -48,32 +48,40 @@ export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: 
     routes.push(...otherSubnets(network, endpoint));
   }
   routes.push(...defaultRoutes(world, sandbox));
+  const usual = {
+    // A new namespace copies these from the initial one, whatever that happens to say.
+    "net.ipv4.ip_forward": "1",
+    "net.ipv6.conf.default.disable_ipv6": ipv6 ? "0" : "1",
+    "net.ipv6.conf.all.disable_ipv6": ipv6 ? "0" : "1",
+    ...(sandbox.kind === "container"
+      ? { "net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647" }
+      : {}),
+    ...patience,
+  };
   return {
     key: sandboxKey(sandbox.id),
     purpose: purposeOf(sandbox),
     ownership: sandbox.kind === "container" ? "shared" : "ours",
+    ...(sandbox.handedOver && { handedOver: { ours: Object.keys(extras.sysctls ?? {}) } }),
     links,
     addrs,
     routes: [...routes, ...(extras.routes ?? [])],
     rules: extras.rules ?? [],
     neighs: extras.neighs ?? [],
     fdb: [],
-    sysctls: {
-      // A new namespace copies these from the initial one, whatever that happens to say.
-      "net.ipv4.ip_forward": "1",
-      "net.ipv6.conf.default.disable_ipv6": ipv6 ? "0" : "1",
-      "net.ipv6.conf.all.disable_ipv6": ipv6 ? "0" : "1",
-      ...(sandbox.kind === "container"
-        ? { "net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647" }
-        : {}),
-      ...patience,
-      ...extras.sysctls,
-      ...sandbox.request.sysctls,
-      ...asked,
-    },
+    sysctls: { ...withoutOwn(usual, sandbox.request.sysctls), ...extras.sysctls, ...asked },
     tables: translates(sandbox, extras) ? [trackingTable, ...extras.tables] : extras.tables,
   };
 }
+
+/** Sysctls that the kernel changes together with another. */
+const alsoSetBy: Readonly<Record<string, string>> = {
+  "net.ipv4.ip_forward": "net.ipv4.conf.all.forwarding",
+  "net.ipv6.conf.default.disable_ipv6": "net.ipv6.conf.all.disable_ipv6",
+};
+
+const withoutOwn = (usual: Record<string, string>, own: Record<string, string> = {}): Record<string, string> =>
+  Object.fromEntries(Object.entries(usual).filter(([key]) => !(key in own) && !((alsoSetBy[key] ?? key) in own)));
 
 /** Tables of single devices translate no connections. */
 const translates = (sandbox: SandboxState, { tables }: SandboxExtras): boolean =>

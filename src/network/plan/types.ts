@@ -22,6 +22,14 @@ interface LinkBase {
   readonly gsoMax?: number;
 }
 
+export interface InnerHalf {
+  readonly namespace: NamespaceKey;
+  readonly name: string;
+  readonly mac: string;
+  /** It is made so: by that a new one is told from one whose addresses the container took away. */
+  readonly down?: boolean;
+}
+
 export type PlannedLink =
   | (LinkBase & {
       readonly kind: "bridge";
@@ -56,7 +64,7 @@ export type PlannedLink =
       /** Frames may go back to where they came from. */
       readonly hairpin?: boolean;
       readonly alias: string;
-      readonly inner: { readonly namespace: NamespaceKey; readonly name: string; readonly mac: string };
+      readonly inner: InnerHalf;
     })
   /** The inner half of a veth pair, made by the plan of the namespace that has the outer half. */
   | (LinkBase & {
@@ -121,6 +129,8 @@ export interface NamespacePlan {
    * a container's own things stay; only what carries our alias is ours.
    */
   readonly ownership: "ours" | "shared";
+  /** Of a container that administers its own network: each thing is put there once, but for these sysctls (`reconcile/handed-over.ts`). */
+  readonly handedOver?: { readonly ours: readonly string[] };
   readonly links: readonly PlannedLink[];
   readonly addrs: readonly PlannedAddr[];
   readonly routes: readonly PlannedRoute[];

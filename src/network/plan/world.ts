@@ -4,14 +4,14 @@
  */
 import { type EncryptionMode, encryptionOf } from "../drivers/overlay.ts";
 import type { NetworkTable } from "../networks/table.ts";
-import type { EndpointState, NetworkState, SandboxState } from "../state.ts";
+import { type EndpointState, type NetworkState, type SandboxState, sandboxKey } from "../state.ts";
 import type { ClusterNetworking, MeshRouting } from "../types.ts";
 import { bridgePart } from "./bridge.ts";
 import type { RemotePeer } from "./fdb.ts";
 import type { PlannedIpsec } from "./ipsec.ts";
 import type { PlannedTable } from "./table.ts";
 import type { TunnelEnd } from "./tunnels.ts";
-import { type SandboxExtras, USUAL_GSO_MAX } from "./types.ts";
+import { type InnerHalf, type SandboxExtras, USUAL_GSO_MAX } from "./types.ts";
 import type { WireguardWorld } from "./wireguard.ts";
 
 /** What gossip tells and load balancing makes of it, worked out for whoever asks: a namespace needs little of it. */
@@ -108,3 +108,8 @@ export function gatewayOf(network: NetworkState, family: 4 | 6): string {
 
 /** The device name of a bridge network. */
 export const bridgeName = (network: NetworkState): string => bridgePart(network).options.bridge;
+
+export const innerHalf = (sandbox: SandboxState, { ifName, mac }: EndpointState): InnerHalf => ({
+  ...{ namespace: sandboxKey(sandbox.id), name: ifName, mac },
+  ...(sandbox.handedOver && { down: true }),
+});

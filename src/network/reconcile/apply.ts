@@ -251,7 +251,7 @@ function addLink(open: OpenNamespace, link: PlannedLink, all: Namespaces): void 
           name: link.inner.name,
           mac: link.inner.mac,
           mtu: link.mtu,
-          up: true,
+          up: !link.inner.down,
           ...(outside ? { alias: link.alias } : {}),
           ...(inner ? { ns: inner } : {}),
         },

@@ -5,6 +5,7 @@ import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
 import { apply } from "./apply.ts";
 import { planChange } from "./change.ts";
 import { type Actual, describe, diff, diffTables, driftAmong, type RepairStep } from "./diff.ts";
+import { stepsToTake } from "./handed-over.ts";
 import type { Namespaces, OpenNamespace } from "./namespaces.ts";
 import { type Depth, glance, snapshot } from "./snapshot.ts";
 import { recall } from "./tables-note.ts";
@@ -84,7 +85,8 @@ export class Reconciler {
       const leaving = this.#leaving.get(key);
       const planned = new Set(wanted.links.map(({ name }) => name));
       const links = actual.links.filter(({ name }) => planned.has(name) || !leaving?.has(name));
-      return { plan: wanted, actual, steps: diff(wanted, { ...actual, links }) };
+      const found = { ...actual, links };
+      return { plan: wanted, actual, steps: stepsToTake(diff(wanted, found), wanted, open.applied, found) };
     });
   }
 
@@ -113,7 +115,7 @@ export class Reconciler {
     const again = new Set(wanted.links.flatMap(({ name }) => (leaving?.delete(name) ? [name] : [])));
     const staying = leaving ? actual.links.filter((link) => !leaving.has(link.name)) : actual.links;
     const found = { ...actual, links: staying, brokenPairs: new Set([...actual.brokenPairs, ...again]) };
-    const steps = diff(wanted, found);
+    const steps = stepsToTake(diff(wanted, found), wanted, open.applied, found);
     if (drifted && open.applied && steps.length > 0) drifted(open.key, driftAmong(steps, open.applied, found));
     this.#broken.delete(open.key);
     return steps;

@@ -11,6 +11,7 @@ import type { Core } from "../core.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import { parseEndpoint } from "../drivers/endpoint.ts";
 import { dualStack } from "../drivers/overlay.ts";
+import { sysctlName } from "../plan/types.ts";
 import { attachedTo } from "../plan/world.ts";
 import type { EndpointState, NetworkState, SandboxState } from "../state.ts";
 import type { EndpointRequest } from "../types.ts";
@@ -58,15 +59,19 @@ export class Endpoints {
       throw invalid(`the container has a network device ${ifName} already`);
     }
     endpoint.sysctls = sysctls;
+    endpoint.ifName = ifName ?? freeName(sandbox, spec.driver === "bridge" ? parseBridge(spec).ifPrefix : "eth");
+    const withIpv6 = !switchesIpv6Off(sandbox, endpoint);
+    if (!withIpv6 && request.ipv6 && spec.driver !== "overlay") {
+      throw invalid(`address ${request.ipv6} is asked for, and IPv6 is disabled by a sysctl`);
+    }
     try {
-      if (spec.driver === "overlay") giveDecided(endpoint, network, request);
-      else this.#giveFromPools(endpoint, network, request);
+      if (spec.driver === "overlay") giveDecided(endpoint, network, request, withIpv6);
+      else this.#giveFromPools(endpoint, network, request, withIpv6);
       const ipv4 = parseIp(plainIp(endpoint.ipv4));
       if (request.mac) endpoint.mac = request.mac.toLowerCase();
       // On overlays addresses come back to life on other hosts: a MAC that never does cannot be confused.
       else if (spec.driver === "bridge" && ipv4) endpoint.mac = macOf(ipv4);
       else if (spec.driver !== "ipvlan") endpoint.mac = randomMac(randomBytes);
-      endpoint.ifName = ifName ?? freeName(sandbox, spec.driver === "bridge" ? parseBridge(spec).ifPrefix : "eth");
       if (spec.driver === "bridge") endpoint.outerName = this.#outerName();
       if (spec.driver === "overlay") endpoint.outerName = this.#overlayPort(spec.id);
     } catch (error) {
@@ -83,7 +88,12 @@ export class Endpoints {
     if (ipv6) pools.release(networkId, ipv6, clock.steady());
   }
 
-  #giveFromPools(endpoint: EndpointState, { spec, userSubnets }: NetworkState, request: EndpointRequest): void {
+  #giveFromPools(
+    endpoint: EndpointState,
+    { spec, userSubnets }: NetworkState,
+    request: EndpointRequest,
+    withIpv6: boolean,
+  ): void {
     const { clock, pools } = this.#core;
     if ((request.ipv4 || request.ipv6) && !userSubnets) {
       throw invalid(
@@ -98,7 +108,7 @@ export class Endpoints {
       return "";
     };
     endpoint.ipv4 = from(4, request.ipv4);
-    endpoint.ipv6 = from(6, request.ipv6);
+    if (withIpv6) endpoint.ipv6 = from(6, request.ipv6);
   }
 
   #outerName(): string {
@@ -118,13 +128,25 @@ export class Endpoints {
   }
 }
 
+/** The kernel takes no address of IPv6 on such a device. */
+function switchesIpv6Off({ request }: SandboxState, { ifName, sysctls }: EndpointState): boolean {
+  const key = (device: string) => `net.ipv6.conf.${device}.disable_ipv6`;
+  const value = sysctls?.[key("IFNAME")] ?? request.sysctls?.[key(sysctlName(ifName))] ?? request.sysctls?.[key("all")];
+  return value !== undefined && Number(value) !== 0;
+}
+
 /** The managers' address, with its twin where the network has IPv6. */
-function giveDecided(endpoint: EndpointState, network: NetworkState, request: EndpointRequest): void {
+function giveDecided(
+  endpoint: EndpointState,
+  network: NetworkState,
+  request: EndpointRequest,
+  withIpv6: boolean,
+): void {
   const { spec } = network;
   if (!request.ipv4) throw invalid(`no address was allocated for ${request.name} on network ${spec.name}`);
   endpoint.ipv4 = withPrefix(network, request.ipv4);
   // What the others take for granted, whatever managers of another make say.
-  const dual = dualStack(spec);
+  const dual = withIpv6 ? dualStack(spec) : undefined;
   const twin = dual && toIpv6(dual, endpoint.ipv4);
   if (dual && twin !== undefined) endpoint.ipv6 = `${twin}/${dual.v6.prefix}`;
 }

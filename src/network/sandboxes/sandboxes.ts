@@ -91,6 +91,13 @@ export class Sandboxes {
     });
   }
 
+  handOver(id: string): void {
+    const sandbox = this.#core.sandboxes.get(id);
+    if (!sandbox?.path || sandbox.handedOver) return;
+    sandbox.handedOver = true;
+    this.#core.store.saveSandbox(sandbox);
+  }
+
   async remove(id: string): Promise<void> {
     const core = this.#core;
     await this.#change(id, async () => {

@@ -1,0 +1,53 @@
+/**
+ * A container with CAP_NET_ADMIN may have a default route through a VPN, another MTU, or a device that is down. To put ours back
+ * would send its packets past the VPN. So each thing is put there once, when it comes into the plan. What is ours alone is
+ * mended as everywhere: tables, and the rules, routes and sysctls of the routing mesh. Pure.
+ */
+import { type NamespacePlan, sysctlName } from "../plan/types.ts";
+import { type Actual, driftAmong, type RepairStep } from "./diff.ts";
+
+/** `applied`: undefined where an earlier daemon did that. */
+export function stepsToTake(
+  steps: readonly RepairStep[],
+  plan: NamespacePlan,
+  applied: NamespacePlan | undefined,
+  actual: Actual,
+): RepairStep[] {
+  const { handedOver } = plan;
+  if (!handedOver) return [...steps];
+  const undone = new Set(driftAmong(steps, applied ?? plan, actual));
+  const states = new Map(plan.links.map((link) => [link.name, stateOf(link, actual)]));
+  return steps.filter((step) => {
+    const link = linkOf(step, plan);
+    const state = link === undefined ? undefined : states.get(link);
+    if (state === "renamed") return false;
+    if (state === "new" || !undone.has(step)) return true;
+    if (step.do === "set route") return step.table !== undefined && state === "up";
+    if (step.do === "set sysctl") return handedOver.ours.includes(step.path);
+    return step.do !== "change link" && step.do !== "add address";
+  });
+}
+
+/** "new": it is still to be made, or was made again since somebody on the host deleted its other half. */
+function stateOf(link: NamespacePlan["links"][number], { links, addrs }: Actual): "new" | "renamed" | "up" | "down" {
+  const found = links.find(({ name }) => name === link.name);
+  if (!found) return link.kind === "inner" && links.some(({ mac }) => mac === link.mac) ? "renamed" : "new";
+  if (found.up) return "up";
+  return addrs.some((addr) => addr.link === found.index) ? "down" : "new";
+}
+
+function linkOf(step: RepairStep, plan: NamespacePlan): string | undefined {
+  switch (step.do) {
+    case "await inner":
+    case "change link":
+      return step.name;
+    case "add address":
+    case "set route":
+    case "set neighbour":
+      return step.link;
+    case "set sysctl":
+      return plan.links.find(({ name }) => step.path.includes(`.${sysctlName(name)}.`))?.name;
+    default:
+      return undefined;
+  }
+}
