@@ -3,6 +3,8 @@ import { PassThrough } from "node:stream";
 import { invalid, notImplemented } from "../base/errors.ts";
 import { normalPlatform, type Platform, parsePlatform } from "../base/platform.ts";
 import { optional, str, struct } from "../base/shape.ts";
+import { applyChanges } from "../build/plan/changes.ts";
+import { openUrl } from "../build/run/fetch.ts";
 import { parseReference } from "../engine/images/references.ts";
 import { containerConfig } from "../engine/shapes.ts";
 import type { Engine, Json } from "../engine/types.ts";
@@ -45,21 +47,29 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
     return jsonStream(items, { patient: true });
   }
   const source = query.string("fromSrc");
-  if (source !== "-") {
-    if (source === "") throw invalid("fromImage or fromSrc is needed");
-    throw notImplemented("importing from a URL");
-  }
+  if (source === "") throw invalid("fromImage or fromSrc is needed");
   const repo = query.string("repo");
   const tag = query.string("tag");
-  return jsonStream(
-    engine.images.importTar(request.body, {
-      ...(repo && { reference: tag ? `${repo}:${tag}` : repo }),
-      ...(query.string("message") && { comment: query.string("message") }),
-      ...(platform && { platform }),
-      changes: query.all("changes"),
-    }),
-    { patient: true },
-  );
+  const message = query.string("message");
+  const options = {
+    ...(repo && { reference: tag ? `${repo}:${tag}` : repo }),
+    ...(message && { comment: message }),
+    ...(platform && { platform }),
+    config: applyChanges({}, query.all("changes")),
+  };
+  async function* fromUrl() {
+    const url = URL.parse(source.includes("://") ? source : `http://${source}`);
+    if (!url || !/^https?:$/.test(url.protocol)) throw invalid(`invalid URL to import from: ${source}`);
+    const { body } = await openUrl(url, request.signal);
+    const shown = `${url.origin}${url.pathname}`;
+    try {
+      yield { status: `Downloading from ${shown}` };
+      yield* engine.images.importTar(body, { comment: `Imported from ${shown}`, ...options });
+    } finally {
+      body.destroy();
+    }
+  }
+  return jsonStream(source === "-" ? engine.images.importTar(request.body, options) : fromUrl(), { patient: true });
 }
 
 function save(engine: Engine, names: string[], platform?: Platform): Reply {
@@ -170,13 +180,14 @@ export function imageRoutes(engine: Engine): ApiRoute[] {
     route("POST", "/commit", async (request) => {
       const { query } = request;
       const config = await request.json(optional(containerConfig));
+      const changes = query.all("changes");
       const made = await images.commit({
         container: query.string("container"),
         repo: query.string("repo"),
         tag: query.string("tag"),
         comment: query.string("comment"),
         author: query.string("author"),
-        changes: query.all("changes"),
+        change: (own) => applyChanges(own, changes),
         pause: query.boolOr("pause", true),
         ...(config && { config }),
       });

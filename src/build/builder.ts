@@ -12,6 +12,7 @@ import type { Engine } from "../engine/types.ts";
 import type { LayerWork } from "../runtime/types.ts";
 import { factsOf } from "./attest/facts.ts";
 import { imageFinder } from "./base-image.ts";
+import { builtinArgs } from "./builtin-args.ts";
 import { buildCache } from "./cache/cache.ts";
 import { unasked } from "./cache/choose.ts";
 import { CacheDirectories } from "./cache/directories.ts";
@@ -25,7 +26,7 @@ import { MAX_DOCKERFILE } from "./dockerfile/lines.ts";
 import { parseDockerfile } from "./dockerfile/parse.ts";
 import { aboutRule, addressOf } from "./dockerfile/rules.ts";
 import { ignoreLines } from "./files/patterns.ts";
-import { Execution, type MadeTarget } from "./execute.ts";
+import { Execution, isUncached, type MadeTarget } from "./execute.ts";
 import { Tree } from "./files/tree.ts";
 import { outlineOf, targetsOf } from "./outline.ts";
 import { globalArgsOf } from "./plan/globals.ts";
@@ -34,6 +35,7 @@ import { host as hostPlatform, type Platform, parsePlatform } from "./plan/platf
 import type { BuildPlan } from "./plan/types.ts";
 import { results } from "./result.ts";
 import type { BuildHost, BuildJob, FileSource } from "./run/host.ts";
+import { cacheMountName } from "./run/mounts.ts";
 import { clearMounts } from "./run/overlay.ts";
 import type {
   BuildEvent,
@@ -223,7 +225,7 @@ class Build {
     const startedAt = this.#host.now();
     for (const output of request.outputs) if ("names" in output) output.names.forEach(withDefaultTag);
     const common = this.#common;
-    const main = await filesOf(request.context, common);
+    const main = await filesOf(request.context, common, builtinArgs(request).keepGitDir);
     const source = await this.#dockerfile(main);
     const { text } = source;
     const parsed = parseDockerfile(text);
@@ -240,6 +242,7 @@ class Build {
     const [platform = hostPlatform()] = platforms;
     if (!request.everyStep) this.#inspect({ parsed, text, ignored, platform, request }, plans);
     else for (const one of parsed.warnings) this.#tell({ kind: "warning", text: one.text, line: one.line, detail: [] });
+    await this.#emptyCacheMounts(plans);
     await using contexts = new Contexts(common, request, usedBy(plans), { files: main, ignored });
     const made = await together(plans.map((plan) => this.#make(plan, contexts, common)));
     const unused = (plans[0]?.unused ?? []).filter((name) => plans.every((plan) => plan.unused.includes(name)));
@@ -250,6 +253,18 @@ class Build {
     const dockerfile = { path: request.dockerfile.path, text };
     const facts = factsOf(request, plans, { dockerfile, startedAt, endedAt: this.#host.now() });
     return await results({ ...common, request }, made, facts);
+  }
+
+  /** Stages that go without the cache go without what their cache mounts hold. One that another build uses stays. */
+  async #emptyCacheMounts(plans: readonly BuildPlan[]): Promise<void> {
+    const request = this.#request;
+    const names = plans
+      .flatMap(({ stages }) => stages.filter((stage) => isUncached(request, stage)))
+      .flatMap(({ steps }) => steps.flatMap(({ work }) => (work?.kind === "run" ? work.mounts : [])))
+      .flatMap((mount) => (mount.type === "cache" ? cacheMountName(request, mount) : []));
+    if (names.length === 0) return;
+    const { directories } = this.#caches;
+    for (const { id, name } of directories.list()) if (names.includes(name)) await directories.remove(id);
   }
 
   /** Layers that a result stands on stay with it. */
@@ -307,10 +322,11 @@ class Build {
     const options = { limit: MAX_DOCKERFILE, signal: this.#signal };
     // Each question is a way to the client and back.
     const [bytes, own] = await Promise.all([files.read(path, options), files.read(`${path}.dockerignore`, options)]);
-    if (bytes === undefined) {
+    const found = bytes ?? (path === "Dockerfile" ? await files.read("dockerfile", options) : undefined);
+    if (found === undefined) {
       throw invalid(`failed to read dockerfile: open ${posix.basename(path)}: no such file or directory`);
     }
-    const text = bytes.toString("utf8");
+    const text = found.toString("utf8");
     if (text.trim() === "") throw invalid(`the Dockerfile (${path}) cannot be empty`);
     const ignored = own
       ? Promise.resolve(ignoreLines(own.toString("utf8")))

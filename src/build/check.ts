@@ -7,7 +7,7 @@ import { DockerfileError } from "./dockerfile/lines.ts";
 import { type CheckOptions, readCheckOptions } from "./dockerfile/rules.ts";
 import { Patterns } from "./files/patterns.ts";
 import { DEFAULT_PATH, draftOf } from "./plan/draft.ts";
-import { globalArgsOf } from "./plan/globals.ts";
+import { defaultArgsOf, globalArgsOf } from "./plan/globals.ts";
 import { type PlanOptions, planBuild } from "./plan/plan.ts";
 import type { Platform } from "./plan/platform.ts";
 import type { StagePlan } from "./plan/types.ts";
@@ -35,7 +35,7 @@ export function findings(job: CheckJob, stages: readonly StagePlan[]): Dockerfil
   const found = checkDockerfile({
     ...{ parsed, text },
     globals: globalArgsOf(parsed, platform, request.target, (name) => request.buildArgs.get(name)),
-    defaults: globalArgsOf(parsed, platform, request.target, () => undefined),
+    defaults: defaultArgsOf(parsed, platform, request.target),
     grounds: new Map(stages.map((stage) => [stage.index, groundOf(parsed, stage, platform)])),
     given: (name) => request.buildArgs.get(name),
     ignores: job.ignored.length === 0 ? undefined : (path) => isIgnored(patterns, path),

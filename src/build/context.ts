@@ -16,7 +16,7 @@ const MAX_IGNORE = 1024 * 1024;
 type ContextJob = Pick<BuildJob, "signal" | "directory" | "tell" | "host">;
 
 /** Files of a context that somebody else has: a repository, an archive by HTTP. */
-export async function filesOf(context: Context, job: ContextJob): Promise<Files> {
+export async function filesOf(context: Context, job: ContextJob, keepGitDir = false): Promise<Files> {
   if (context.kind === "files") return context.files;
   if (context.kind === "archive") return tarFiles(context.archive, job.directory());
   if (context.kind === "image") throw notFound(`image ${context.reference} is no build context`);
@@ -31,7 +31,7 @@ export async function filesOf(context: Context, job: ContextJob): Promise<Files>
     // A Dockerfile by itself, without any context.
     return { ...treeFiles(new Tree([job.directory()], false)), read: async (_, { limit }) => file?.read(name, limit) };
   }
-  const { tree } = await fetchRemote(job, url, { checksum: "", keepGitDir: false });
+  const { tree } = await fetchRemote(job, url, { checksum: "", keepGitDir });
   if (!tree) throw notFound(`${url}: not found`);
   return treeFiles(tree);
 }

@@ -5,6 +5,7 @@
 import { createHash } from "node:crypto";
 import { messageOf } from "../base/errors.ts";
 import type { Layer } from "../runtime/types.ts";
+import { builtinArgs } from "./builtin-args.ts";
 import type { CacheDirectories } from "./cache/directories.ts";
 import type { DoneStep, LentRecord } from "./cache/inline.ts";
 import type { StepRecord, StepRecords } from "./cache/records.ts";
@@ -35,6 +36,9 @@ export interface Caches {
   readonly directories: CacheDirectories;
 }
 
+export const isUncached = ({ noCache }: BuildJob["request"], { name }: StagePlan): boolean =>
+  typeof noCache === "boolean" ? noCache : noCache.includes(name);
+
 export class Execution {
   readonly #job: BuildJob;
   readonly #caches: Caches;
@@ -49,8 +53,7 @@ export class Execution {
     this.#lent = lent;
     this.#job = job;
     this.#caches = caches;
-    const { noCache } = job.request;
-    this.#noCache = typeof noCache === "boolean" ? () => noCache : ({ name }) => noCache.includes(name);
+    this.#noCache = (stage) => isUncached(job.request, stage);
   }
 
   async run({ target }: BuildPlan): Promise<Made> {
@@ -233,7 +236,9 @@ export class Execution {
     const { network, extraHosts, limits } = this.#job.request;
     if (kind !== "run") return undefined;
     const { shmSize, ulimits, cgroupParent } = limits;
+    const { hostname } = builtinArgs(this.#job.request);
     const said = {
+      ...(hostname !== undefined && { hostname }),
       ...(network !== "" && network !== "default" && { network }),
       ...(extraHosts.length > 0 && { extraHosts }),
       ...(shmSize !== undefined && { shmSize }),

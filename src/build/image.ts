@@ -1,13 +1,17 @@
 /** The configuration of the finished image. Pure. */
+import { builtinArgs } from "./builtin-args.ts";
 import { cacheNote } from "./cache/inline.ts";
 import type { Made } from "./execute.ts";
 import type { StagePlan } from "./plan/types.ts";
+import type { BuildRequest } from "./types.ts";
 
 /**
  * Times are those at which the layers were written, so that a build of which all was there before gives the same image.
- * An instruction without a layer has the time of what is below it.
+ * An instruction without a layer has the time of what is below it. SOURCE_DATE_EPOCH stands for all of them.
  */
-export function imageConfig({ draft }: StagePlan, made: Made, labels: Readonly<Record<string, string>>): Uint8Array {
+export function imageConfig({ draft }: StagePlan, made: Made, request: BuildRequest): Uint8Array {
+  const { epoch } = builtinArgs(request);
+  const fixed = epoch === undefined ? undefined : new Date(epoch).toISOString();
   let created = draft.created;
   const history = draft.history.map((entry, index) => {
     if (!made.written.has(index) && entry.created) {
@@ -15,13 +19,14 @@ export function imageConfig({ draft }: StagePlan, made: Made, labels: Readonly<R
       return entry;
     }
     const at = made.written.get(index);
-    if (at !== undefined) created = new Date(at).toISOString();
+    created = fixed ?? (at === undefined ? created : new Date(at).toISOString());
     const { empty_layer: _, ...rest } = entry;
     const empty = made.written.has(index) ? at === undefined : entry.empty_layer;
     return { ...(created && { created }), ...rest, ...(empty && { empty_layer: true }) };
   });
+  created = fixed ?? created;
   const { platform, author, config } = draft;
-  const all = { ...config.Labels, ...labels };
+  const all = { ...config.Labels, ...request.labels };
   const document = {
     architecture: platform.architecture,
     ...(platform.variant && { variant: platform.variant }),
@@ -29,7 +34,7 @@ export function imageConfig({ draft }: StagePlan, made: Made, labels: Readonly<R
     config: { ...config, ...(Object.keys(all).length > 0 && { Labels: all }) },
     ...(created && { created }),
     history,
-    ...cacheNote(made.steps),
+    ...cacheNote(made.steps.map((step) => ({ ...step, at: epoch ?? step.at }))),
     os: platform.os,
     rootfs: { type: "layers", diff_ids: made.diffIds },
   };

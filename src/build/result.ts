@@ -9,6 +9,7 @@ import { normalise } from "../runtime/images/reference.ts";
 import type { IndexEntry } from "../runtime/types.ts";
 import { attestationOf } from "./attest/manifest.ts";
 import { type BuildFacts, provenanceOf } from "./attest/provenance.ts";
+import { builtinArgs } from "./builtin-args.ts";
 import { sendCache } from "./cache/elsewhere.ts";
 import type { MadeTarget } from "./execute.ts";
 import { imageConfig } from "./image.ts";
@@ -54,13 +55,14 @@ async function makeImage(
 ): Promise<{ id: string; manifest: IndexEntry["manifest"]; index?: string }> {
   const parts = all.map(({ target, made }) => ({
     platform: target.platform,
-    config: imageConfig(target, made, request.labels),
+    config: imageConfig(target, made, request),
     layers: made.layers,
   }));
   const [only] = parts;
   if (!only) throw new Error("nothing was built");
   const { provenance } = request;
-  if (parts.length === 1 && !provenance) return await work.image({ ...only, names: [] });
+  if (parts.length === 1 && !provenance && !builtinArgs(request).multiPlatform)
+    return await work.image({ ...only, names: [] });
   const entries: IndexEntry[] = [];
   for (const part of parts) entries.push({ manifest: await work.member(part), platform: part.platform });
   if (provenance) {
@@ -75,11 +77,11 @@ async function makeImage(
 }
 
 /** Mounted now, as long as the build holds the layers; who reads keeps the mount. */
-async function resultDirectory({ host }: ResultJob, all: readonly MadeTarget[]): Promise<Mounted> {
+async function resultDirectory({ host, request }: ResultJob, all: readonly MadeTarget[]): Promise<Mounted> {
   const trees = new Map<string, readonly string[]>();
   for (const { target, made } of all) {
     const layers = await host.engine.runtime.layers.directories(made.chain);
-    if (all.length === 1) return mountLayers(host.paths.run, layers);
+    if (all.length === 1 && !builtinArgs(request).multiPlatform) return mountLayers(host.paths.run, layers);
     trees.set(formatPlatform(target.platform).replaceAll("/", "_"), layers);
   }
   return mountSeveral(host.paths.run, trees);

@@ -134,6 +134,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     }),
     metrics: () => exposition(metricsOf(ctx, id)),
     events: ctx.events,
+    defaults: ctx.defaults,
     history,
     views,
     watch: new Gathering(ctx, async () => (await views.status()).warnings),

@@ -48,7 +48,7 @@ export function createEvents(clock: Clock): Events {
     const queue = new AsyncQueue<EngineEvent>(READER_LIMIT);
     const both = asksForTasks(filters);
     const all = both ? [...history, ...taskHistory].sort((a, b) => a.at - b.at) : history;
-    const past = from === undefined ? [] : all.filter((event) => event.at >= from);
+    const past = from === undefined && to === undefined ? [] : all.filter((event) => event.at >= (from ?? 0));
     const hear = (event: EngineEvent) => {
       if (matchesEvent(event, filters)) queue.push(event);
     };

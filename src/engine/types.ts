@@ -10,6 +10,7 @@ import type { Platform } from "../base/platform.ts";
 import type { EndpointRequest, NetworkController, NetworkSpec } from "../network/types.ts";
 import type { ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
+import type { ContainerDefaults } from "./defaults.ts";
 import type {
   ContainerConfig,
   ExecConfig,
@@ -56,6 +57,8 @@ export interface Engine extends AsyncDisposable {
   readonly networks: Networks;
   readonly system: System;
   readonly events: Events;
+  /** The daemon's settings for containers, as they are now. */
+  readonly defaults: ContainerDefaults;
   /** What happened within the last days. */
   readonly history: {
     read(asked: HappeningsAsked): Promise<Happening[]>;
@@ -298,7 +301,7 @@ export interface Images {
   load(archive: Readable, options: { quiet: boolean; platform?: Platform }): AsyncIterable<Json>;
   importTar(
     tar: Readable,
-    options: { reference?: string; config?: ImageConfig; comment?: string; changes: string[]; platform?: string },
+    options: { reference?: string; config: ImageConfig; comment?: string; platform?: string },
   ): AsyncIterable<Json>;
   save(references: string[], out: Writable, platform?: Platform): Promise<void>;
   /** What is saved for these: a repository without a tag stands for all its tags. Throws where one is not here. */
@@ -353,7 +356,8 @@ export interface CommitRequest {
   readonly tag: string;
   readonly comment: string;
   readonly author: string;
-  readonly changes: readonly string[];
+  /** Makes the image's configuration of the container's. */
+  readonly change: (config: ImageConfig) => ImageConfig;
   /** The container holds still meanwhile. */
   readonly pause: boolean;
   /** What is set here goes before the container's own. */

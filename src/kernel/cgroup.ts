@@ -83,6 +83,13 @@ export function liftPidsLimit(path: string): void {
   if (dir) writeFileSync(`${dir}/pids.max`, "max");
 }
 
+export function liftCpuQuota(path: string): void {
+  const dir = cgroupDir(path, "cpu");
+  if (!dir) return;
+  if (cgroupTrees().unified) writeFileSync(`${dir}/cpu.max`, "max");
+  else writeFileSync(`${dir}/cpu.cfs_quota_us`, "-1");
+}
+
 /** Removes an empty cgroup, in all trees; with `deep` those below it first. What still has processes stays. */
 export function removeCgroups(path: string, options: { deep?: boolean } = {}): void {
   for (const mountPoint of cgroupTrees().roots) {

@@ -6,7 +6,7 @@ import { KeyedMutex } from "../base/async.ts";
 import { conflict, messageOf } from "../base/errors.ts";
 import { makeDirectory } from "../base/file.ts";
 import type { Logger } from "../base/log.ts";
-import { cgroupTrees, hasMixedControllers, liftPidsLimit, removeCgroups } from "../kernel/cgroup.ts";
+import { cgroupTrees, hasMixedControllers, liftCpuQuota, liftPidsLimit, removeCgroups } from "../kernel/cgroup.ts";
 import { expectMove } from "../kernel/cgroup-moves.ts";
 import { mountWith, unmountAside, withRootOf } from "../kernel/mount.ts";
 import { OomLog } from "../kernel/oom.ts";
@@ -307,9 +307,10 @@ class ContainerdRuntime implements Runtime {
     const wanted = resourcesAny(ociResources(resources));
     await this.#call((call) => this.#containerd.tasks.update({ containerId: id, resources: wanted }, call));
     const { cgroupsPath } = (await this.#stored.specOf(id)).linux;
-    const { pidsLimit = 0 } = resources;
+    const { cpuQuota = 0, pidsLimit = 0 } = resources;
     // crun has no word for "no limit".
     if (pidsLimit < 0) liftPidsLimit(cgroupOf(cgroupsPath));
+    if (cpuQuota < 0) liftCpuQuota(cgroupOf(cgroupsPath));
     const scope = scopeOf(cgroupsPath);
     if (scope) await this.#tellSystemd(scope, scopeAssignments(resources, cgroupTrees().unified));
   }

@@ -140,6 +140,13 @@ export interface BlobSink {
   putManifest(manifest: Layer["blob"], bytes: Buffer, last: boolean): Promise<void>;
 }
 
+export interface ImageRemoval {
+  readonly force?: boolean;
+  /** A container that uses the image, and one that runs with it. */
+  readonly inUse: (imageId: string) => string | undefined;
+  readonly runs?: (imageId: string) => string | undefined;
+}
+
 export type RemovedPart = { Untagged: string } | { Deleted: string };
 
 export interface PrunedImage {
@@ -185,10 +192,7 @@ export interface ImageStore {
   ): Promise<void>;
   tag(nameOrId: string, reference: string): Promise<void>;
   /** Gives Docker's list of what was untagged and deleted. Throws conflict when in use and not forced. */
-  remove(
-    nameOrId: string,
-    options: { force?: boolean; inUse: (imageId: string) => string | undefined },
-  ): Promise<RemovedPart[]>;
+  remove(nameOrId: string, options: ImageRemoval): Promise<RemovedPart[]>;
   /** Removes these images with all their names. Each is asked about when its turn has come. */
   prune(isUnwanted: (image: Image) => boolean): Promise<PrunedImage[]>;
   /** `patient` (default): a registry that is away for seconds is asked again. */
@@ -348,12 +352,14 @@ export interface ContainerSpec extends RootfsSpec {
   readonly hostname: string;
   readonly domainname?: string;
   readonly args: string[];
+  /** Over PATH, HOSTNAME and a terminal's TERM; a name without "=" takes one of these away. */
   readonly env: string[];
   readonly cwd: string;
   /** "user[:group]" by name or number, resolved inside the container's own /etc/passwd. */
   readonly user: string;
   readonly groups?: string[];
   readonly tty: boolean;
+  readonly size?: TerminalSize | undefined;
   readonly openStdin: boolean;
   readonly labels: Record<string, string>;
   /** Absent: the host's network namespace. */
@@ -367,7 +373,10 @@ export interface ContainerSpec extends RootfsSpec {
   readonly capDrop?: string[];
   readonly noNewPrivileges?: boolean;
   readonly seccompUnconfined?: boolean;
+  /** Holds for a privileged container, too. */
   readonly seccompProfile?: string;
+  /** Whether /sys/fs/cgroup can be written to. Absent: where it is privileged. */
+  readonly writableCgroups?: boolean | undefined;
   /** "unconfined" or the name of one that the kernel has; absent or "docker-default": the engine's own. */
   readonly apparmorProfile?: string;
   /** In place of the paths that are hidden, or cannot be written, by default. */
@@ -488,8 +497,15 @@ export interface ExecSpec {
   /** Additional groups of the user, as the container's own process has them. */
   readonly groups?: readonly string[];
   readonly tty: boolean;
+  readonly size?: TerminalSize | undefined;
   readonly stdin: boolean;
   readonly privileged: boolean;
+}
+
+/** What a terminal has from its beginning: programs ask before any resize can arrive. */
+export interface TerminalSize {
+  readonly height: number;
+  readonly width: number;
 }
 
 export interface RuntimeVersion {

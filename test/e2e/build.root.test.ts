@@ -410,3 +410,21 @@ test("the cache is told, and pruned", skipControl, async () => {
   // Images stay whole.
   assert.equal(await host.docker("run", "--rm", "app:1"), "hello anna");
 });
+
+test("a Dockerfile from stdin has its context", async () => {
+  const piped = ["sh", "-c", 'printf "FROM alpine\\nCOPY file /\\n" | "$@"', "sh"];
+  const { code, stderr } = await run([...piped, ...words(context({ file: "content" }), ["-t", "piped", "-f", "-"])]);
+  assert.equal(code, 0, stderr);
+  assert.equal(await host.docker("run", "--rm", "piped", "cat", "/file"), "content");
+});
+
+test("an image is no ancestor of its base, though they have the same layers", async (t) => {
+  await build(context({ Dockerfile: "FROM alpine\nLABEL child=1\n" }), "-t", "child");
+  await host.docker("create", "--name", "of-base", "alpine", "true");
+  await host.docker("create", "--name", "of-child", "child", "true");
+  t.after(() => host.attempt("rm", "of-base", "of-child"));
+  const of = (image: string) =>
+    host.docker("ps", "-a", "-f", "name=of-", "-f", `ancestor=${image}`, "--format", "{{.Names}}");
+  assert.equal(await of("child"), "of-child");
+  assert.equal(await of("alpine"), "of-child\nof-base");
+});

@@ -4,13 +4,14 @@
  */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
+import { eventually } from "../support/lab.ts";
 import { startRegistry } from "../support/registry.ts";
 
 let host: EngineHost;
@@ -369,4 +370,78 @@ test("a Dockerfile's checks, stages and arguments are told without a build; chec
     (await attempt(buildxWords("build", dir))).stderr,
     /lint violation found for rules: JSONArgsRecommended/,
   );
+});
+
+const stock = (...args: string[]): string[] => clients[0]?.[1](args) ?? [];
+
+test(
+  "arguments that speak to the builder: the image's time, the host's name, a result by platform",
+  skipControl,
+  async () => {
+    const dir = context({ Dockerfile: "FROM alpine\nRUN hostname > /name && grep -w sandbox /etc/hosts\nLABEL a=b\n" });
+    const args = ["SOURCE_DATE_EPOCH=1445412480", "BUILDKIT_SANDBOX_HOSTNAME=sandbox"].map(
+      (one) => `--build-arg=${one}`,
+    );
+    await ok(stock("-t", "fixed", ...args, dir));
+    assert.equal(await host.docker("run", "--rm", "fixed", "cat", "/name"), "sandbox");
+    assert.match(await host.inspect("fixed", "{{.Created}}"), /^2015-10-21T07:28:00/);
+    assert.match((await attempt(stock("--build-arg=SOURCE_DATE_EPOCH=now", dir))).stderr, /invalid SOURCE_DATE_EPOCH/);
+    // Without any layer.
+    const [empty, out] = [context({ Dockerfile: "FROM scratch\nLABEL a=b\n" }), join(host.scratch, "by-platform")];
+    await ok(stock("-o", out, "--build-arg=BUILDKIT_MULTI_PLATFORM=1", empty));
+    assert.match(readdirSync(out).join(), /^linux_\w+$/);
+  },
+);
+
+test("cache mounts are empty with --no-cache, and in another namespace", skipControl, async () => {
+  const step = "RUN --mount=type=cache,target=/kept touch /kept/$FILE && echo $(ls /kept) > /seen";
+  const dir = context({ Dockerfile: `FROM alpine\nARG FILE\n${step}\n` });
+  const seen = async (file: string, ...flags: string[]) => {
+    await ok(stock("-t", "mounted", `--build-arg=FILE=${file}`, ...flags, dir));
+    return await host.docker("run", "--rm", "mounted", "cat", "/seen");
+  };
+  assert.equal(await seen("a"), "a");
+  assert.equal(await seen("b", "--build-arg=BUILDKIT_CACHE_MOUNT_NS=other"), "b");
+  assert.equal(await seen("c"), "a c");
+  assert.equal(await seen("d", "--no-cache"), "d");
+});
+
+test(
+  "an argument before FROM may insist on a value; --parents has wildcards before its pivot",
+  skipControl,
+  async () => {
+    const dir = context({
+      Dockerfile: `ARG BASE=\${BASE:?needed}\nFROM $BASE\nCOPY --parents apps/w*/./conf/*.ini /out/\n`,
+      "apps/web/conf/a.ini": "",
+      "apps/worker/conf/b.ini": "",
+    });
+    assert.match((await attempt(stock(dir))).stderr, /BASE: needed/);
+    await ok(stock("-t", "insisted", "--build-arg=BASE=alpine", dir));
+    assert.equal(
+      await host.docker("run", "--rm", "insisted", "sh", "-c", "echo /out/*/*"),
+      "/out/conf/a.ini /out/conf/b.ini",
+    );
+  },
+);
+
+test("ADD --unpack unpacks what it fetches, and an error tells no password", skipControl, async (t) => {
+  const served = context({ "tool/run": "packed" });
+  await ok(["tar", "-C", served, "-czf", join(served, "tool.tgz"), "tool"]);
+  const serve = ["busybox", "httpd", "-f", "-p", "127.0.0.1:8121", "-h", "/srv"];
+  await host.docker("run", "-d", "--name", "server", "--network", "host", "-v", `${served}:/srv`, "alpine", ...serve);
+  t.after(() => host.attempt("rm", "-f", "server"));
+  const missing = context({ Dockerfile: "FROM alpine\nADD http://me:hunter2@127.0.0.1:8121/none /\n" });
+  const error = await eventually(
+    "the server answers",
+    async () => /invalid response status 404.*/.exec((await attempt(stock(missing))).stderr)?.[0],
+  );
+  assert.doesNotMatch(error, /hunter2/);
+  await ok(
+    stock(
+      "-t",
+      "unpacked",
+      context({ Dockerfile: "FROM alpine\nADD --unpack http://127.0.0.1:8121/tool.tgz /opt/\n" }),
+    ),
+  );
+  assert.equal(await host.docker("run", "--rm", "unpacked", "cat", "/opt/tool/run"), "packed");
 });

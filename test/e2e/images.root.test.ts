@@ -510,3 +510,44 @@ test(
     await remove();
   },
 );
+
+test("rmi -f of an id leaves the image of a running container its names", async (t) => {
+  await host.docker("run", "--name", "maker", "alpine", "touch", "/needed");
+  const id = await host.docker("commit", "maker", "needed:1");
+  await host.docker("run", "-d", "--name", "user", "needed:1", "sleep", "1000");
+  t.after(() => host.attempt("rm", "-f", "maker", "user"));
+  assert.match((await host.attempt("rmi", "-f", id)).stderr, /\(cannot be forced\) - image is being used by running/);
+  assert.equal(await host.inspect("needed:1", "{{.Id}}"), id);
+  await host.docker("stop", "-t0", "user");
+  assert.match(await host.docker("rmi", "-f", id), /Untagged: needed:1/);
+});
+
+test("images of one second are in their order, and events name them by their ids", async (t) => {
+  await host.docker("create", "--name", "quick", "alpine", "true");
+  t.after(() => host.attempt("rm", "quick"));
+  const ids: string[] = [];
+  for (const tag of ["a", "b", "c", "d"]) ids.push(await host.docker("commit", "quick", `quick:${tag}`));
+  const between = await host.docker("images", "--format", "{{.Tag}}", "-f", "since=quick:a", "-f", "before=quick:d");
+  assert.deepEqual(between.split("\n").sort(), ["b", "c"]);
+  await host.docker("rmi", "quick:d");
+  // Without --since: all that is remembered.
+  const now = (Date.now() / 1000).toFixed(3);
+  const told = await host.docker("events", "--until", now, "-f", "event=untag", "--format", "{{.Actor.ID}}");
+  assert.equal(told.split("\n").at(-1), ids[3]);
+});
+
+test("import fetches a URL", async (t) => {
+  const dir = join(host.scratch, "served");
+  mkdirSync(dir);
+  await host.docker("create", "--name", "exported", "alpine", "true");
+  await host.docker("export", "-o", join(dir, "root.tar"), "exported");
+  const serve = ["busybox", "httpd", "-f", "-p", "127.0.0.1:8149", "-h", "/srv"];
+  await host.docker("run", "-d", "--name", "server", "--network", "host", "-v", `${dir}:/srv`, "alpine", ...serve);
+  t.after(() => host.attempt("rm", "-f", "exported", "server"));
+  await eventually("the server answers", async () =>
+    /404/.test((await host.attempt("import", "http://127.0.0.1:8149/none.tar")).stderr),
+  );
+  await host.docker("import", "-c", "ENV FROM=url", "http://127.0.0.1:8149/root.tar", "fetched");
+  assert.match(await host.docker("run", "--rm", "fetched", "env"), /^FROM=url$/m);
+  assert.equal(await host.inspect("fetched", "{{.Comment}}"), "Imported from http://127.0.0.1:8149/root.tar");
+});

@@ -106,6 +106,21 @@ test("host bits of a subnet are ignored; every host answers to names, aliases an
   }
 });
 
+test("a network is pruned while the containers of its ended tasks are still there", async () => {
+  await create("spent", "--label", "spent");
+  const job = ["--detach", "--name", "once", "--restart-condition", "none", "--constraint", "node.role==manager"];
+  await lab.ok("manager", "service", "create", ...job, "--network", "spent", "skein/box", "true");
+  await eventually(
+    "the task has ended",
+    async () => (await lab.ok("manager", "ps", "-aq", "-f", "name=once", "-f", "status=exited")) !== "",
+  );
+  await lab.ok("manager", "service", "update", "--detach", "--replicas", "0", "--network-rm", "spent", "once");
+  await eventually("it is pruned", async () =>
+    /spent/.test(await lab.ok("manager", "network", "prune", "-f", "--filter", "label=spent")),
+  );
+  await lab.ok("manager", "service", "rm", "once");
+});
+
 test("on the wire: UDP 4789 between the hosts' addresses, with the network's VNI", async () => {
   const vni = await lab.ok(
     "manager",

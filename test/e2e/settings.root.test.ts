@@ -3,11 +3,12 @@
  * make of it. With SKEIN_CONTROL=1 the real Docker Engine reads the same file.
  */
 import assert from "node:assert/strict";
-import { readFileSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { end } from "../../src/base/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
+import { run } from "../../src/lab/process.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";
 
@@ -66,6 +67,14 @@ test("containers have the file's limits, name servers and log options", async ()
     assert.ok(resolv.includes(line));
   assert.equal(await sh("cat /sys/class/net/eth0/mtu"), "1400");
   assert.match(await sh("df -k /dev/shm"), /\s32768\s/);
+});
+
+test("a build's commands have the file's name servers", async () => {
+  const dir = mkdtempSync(`${host.scratch}/context-`);
+  writeFileSync(`${dir}/Dockerfile`, "FROM skein/box\nRUN cp /etc/resolv.conf /seen\n");
+  const { code, stderr } = await run(["env", "DOCKER_BUILDKIT=0", ...host.command(["build", "-t", "asked", dir])]);
+  assert.equal(code, 0, stderr);
+  assert.match(await ok("run", "--rm", "asked", "cat", "/seen"), /^nameserver 192\.0\.2\.53$/m);
 });
 
 test("a container that says something itself has that", async () => {

@@ -23,7 +23,7 @@ export function optionsOf(attributes: FrontendAttributes) {
   const provenance = provenanceIn(attributes);
   return {
     target: attributes.target ?? "",
-    buildArgs: attributesOf(attributes, "build-arg:"),
+    buildArgs: new Map([...builtinsIn(attributes), ...attributesOf(attributes, "build-arg:")]),
     labels: Object.fromEntries(attributesOf(attributes, "label:")),
     platforms: [...new Set(listOf(attributes.platform))],
     noCache: noCache === undefined ? false : noCache === "" ? true : listOf(noCache),
@@ -35,7 +35,14 @@ export function optionsOf(attributes: FrontendAttributes) {
   };
 }
 
+/** Attributes that say what a build argument says. */
+const builtinsIn = (attributes: FrontendAttributes): [string, string][] =>
+  Object.entries({ hostname: "BUILDKIT_SANDBOX_HOSTNAME", "multi-platform": "BUILDKIT_MULTI_PLATFORM" }).flatMap(
+    ([attribute, name]) => (attributes[attribute] ? [[name, attributes[attribute]]] : []),
+  );
+
 function refuse(attributes: FrontendAttributes): void {
+  if (attributes.contextsubdir) throw notImplemented("contextsubdir");
   const known = ["provenance", "sbom"];
   for (const [name, text] of attestations(attributes)) {
     if (!known.includes(name)) throw invalid(`unknown attestation type ${JSON.stringify(name)}`);

@@ -84,7 +84,7 @@ async function namedContext(
     case "ssh":
       return { kind: "remote", url: value };
     case "oci-layout": {
-      const [, store, digest] = /^\/\/([^:@/]+)(?::[^@]*)?@(sha256:[0-9a-f]{64})$/.exec(rest) ?? [];
+      const [, store, digest] = /^(?:\/\/)?([^:@/]+)(?::[^@]*)?@(sha256:[0-9a-f]{64})$/.exec(rest) ?? [];
       if (store === undefined || digest === undefined || !session) {
         throw invalid(`could not parse oci-layout reference ${JSON.stringify(rest)}`);
       }

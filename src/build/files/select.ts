@@ -48,7 +48,7 @@ const unescaped = (path: Raw): Raw => path.replace(/\\([\s\S])/g, "$1");
 const nameFor = (node: Node, path: Raw): Raw => (node.stat.isDirectory() ? "" : posix.basename(path));
 
 /** Paths that fit, part by part; `**` is any number of directories. */
-function matches(tree: Tree, parts: readonly Raw[]): Raw[] {
+function matches(tree: Tree, parts: readonly Raw[], from: Raw = ""): Raw[] {
   const found = new Set<Raw>();
   const walk = (at: Raw, rest: readonly Raw[]): void => {
     const [part, ...after] = rest;
@@ -74,7 +74,7 @@ function matches(tree: Tree, parts: readonly Raw[]): Raw[] {
       else if (tree.child(dir, name)?.stat.isDirectory()) walk(next, rest);
     }
   };
-  walk("", parts);
+  walk(from, parts);
   return [...found].sort();
 }
 
@@ -83,19 +83,24 @@ function withParents(tree: Tree, source: string): Selected[] {
   const pivot = source.indexOf("/./");
   const top = pivot < 0 ? "" : rawOf(posix.resolve("/", source.slice(0, pivot))).slice(1);
   const rest = rawOf(posix.resolve("/", pivot < 0 ? source : source.slice(pivot + 3))).slice(1);
-  const paths = matches(tree, [...top.split("/"), ...rest.split("/")].filter(Boolean));
-  if (paths.length === 0 && !hasWildcards(source))
+  const tops = top === "" ? [""] : matches(tree, top.split("/"));
+  const selected = tops.flatMap((one) =>
+    matches(tree, rest.split("/").filter(Boolean), one).flatMap((path) => belowTop(tree, one, path)),
+  );
+  if (selected.length === 0 && !hasWildcards(source))
     throw notFound(`${JSON.stringify(posix.resolve("/", source))}: not found`);
-  return paths.flatMap((path) => {
-    const found = tree.find(path, false);
-    if (!found) return [];
-    const target = top === "" ? path : path.slice(top.length + 1);
-    const names = target.split("/");
-    const parents = names.slice(0, -1).flatMap((_, index) => {
-      const below = names.slice(0, index + 1).join("/");
-      const node = tree.find(posix.join(top, below), true)?.node;
-      return node ? [{ target: below, node }] : [];
-    });
-    return [{ target, ...found, parents, itself: true }];
+  return selected;
+}
+
+function belowTop(tree: Tree, top: Raw, path: Raw): Selected[] {
+  const found = tree.find(path, false);
+  if (!found) return [];
+  const target = top === "" ? path : path.slice(top.length + 1);
+  const names = target.split("/");
+  const parents = names.slice(0, -1).flatMap((_, index) => {
+    const below = names.slice(0, index + 1).join("/");
+    const node = tree.find(posix.join(top, below), true)?.node;
+    return node ? [{ target: below, node }] : [];
   });
+  return [{ target, ...found, parents, itself: true }];
 }

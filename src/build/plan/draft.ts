@@ -85,7 +85,8 @@ export function setEnv(config: DraftConfig, name: string, value: string): void {
   const at = env.findIndex((one) => one.startsWith(`${name}=`));
   if (at < 0) env.push(entry);
   else env[at] = entry;
-  config.Env = env;
+  // Of several the last one counts.
+  config.Env = env.filter((one, index) => at < 0 || index <= at || !one.startsWith(`${name}=`));
 }
 
 /** "8000-8002/tcp" and "ip:host:container" as EXPOSE takes them: "port/protocol" of each. */

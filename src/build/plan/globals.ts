@@ -5,23 +5,40 @@ import { expandWord } from "../dockerfile/expand.ts";
 import { DockerfileError } from "../dockerfile/lines.ts";
 import { type Platform, platformArgs } from "./platform.ts";
 
-/** `given`: what the client says of an argument. */
+/** `given`: what the client says of an argument. `expand`: undefined from it leaves an argument without a value. */
 export function globalArgsOf(
   parsed: ParsedDockerfile,
   platform: Platform,
   target: string,
   given: (name: string) => string | undefined,
+  expand: (...args: Parameters<typeof expandGlobal>) => string | undefined = expandGlobal,
 ): Map<string, string> {
   const predefined = platformArgs(platform, target || (parsed.stages.at(-1)?.name ?? ""));
   const known = new Map(predefined.map(([name, value]) => [name, given(name) ?? value]));
   for (const { args, source } of parsed.args) {
     for (const { name, value } of args) {
-      const set = given(name) ?? (value === undefined ? undefined : expandGlobal(parsed, known, value, source.first));
+      const set = given(name) ?? (value === undefined ? undefined : expand(parsed, known, value, source.first));
       if (set !== undefined) known.set(name, set);
     }
   }
   return known;
 }
+
+/** What they would be without the client's. One that insists on a value (`${NAME:?}`) has none then. */
+export const defaultArgsOf = (parsed: ParsedDockerfile, platform: Platform, target: string): Map<string, string> =>
+  globalArgsOf(
+    parsed,
+    platform,
+    target,
+    () => undefined,
+    (...args) => {
+      try {
+        return expandGlobal(...args);
+      } catch {
+        return undefined;
+      }
+    },
+  );
 
 export function expandGlobal(
   { token }: Pick<ParsedDockerfile, "token">,

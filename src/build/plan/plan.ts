@@ -33,6 +33,9 @@ export type ImagePlace = Extract<Context, { kind: "image" | "layout" }>;
 
 const isImage = (context: Context): context is ImagePlace => context.kind === "image" || context.kind === "layout";
 
+const isScratch = (context: Context | undefined): boolean =>
+  context?.kind === "image" && context.reference === "scratch";
+
 interface Planned {
   readonly plan: StagePlan;
   readonly args: ReadonlyMap<string, string>;
@@ -93,7 +96,7 @@ class Planner {
       args,
       stages: needed.map(({ plan }) => plan),
       unused: [...buildArgs.keys()].filter(
-        (name) => !this.#asked.has(name) && !proxies.test(name) && !/^BUILDKIT_/.test(name),
+        (name) => !this.#asked.has(name) && !proxies.test(name) && !/^BUILDKIT_|^SOURCE_DATE_EPOCH$/.test(name),
       ),
       used: new Map([...this.#used].map(([name, paths]) => [name, paths.has("/") ? undefined : [...paths]])),
     };
@@ -213,8 +216,9 @@ class Planner {
       return { plan: { kind: "stage", stage: plan }, draft: continued(plan.draft), ...rest };
     }
     const none = { args: new Map<string, string>(), variables: new Map<string, string>(), triggers: [] };
-    if (name === "scratch") return { plan: { kind: "nothing" }, draft: emptyDraft(platform), ...none };
     const named = this.#options.request.namedContexts?.get(name);
+    if (name === "scratch" || isScratch(named))
+      return { plan: { kind: "nothing" }, draft: emptyDraft(platform), ...none };
     if (named && !isImage(named)) throw invalid(`skein does not support files as the base image ${name} yet`);
     if (!named) this.#checkName(name, index);
     const image = await this.#image(named ?? { kind: "image", reference: name }, platform, name);
@@ -270,6 +274,7 @@ class Planner {
     }
     const named = this.#options.request.namedContexts?.get(name);
     if (named) {
+      if (isScratch(named)) return { kind: "nothing" };
       if (!isImage(named)) return { kind: "context", name };
       return { kind: "image", image: await this.#image(named, platform, name) };
     }

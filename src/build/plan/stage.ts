@@ -183,6 +183,7 @@ export class StagePlanner {
       }
       case "volume": {
         const paths = command.items.map(this.#word);
+        if (paths.includes("")) throw invalid("VOLUME specified can not be an empty string");
         config.Volumes = { ...config.Volumes, ...Object.fromEntries(paths.map((path) => [path, {}])) };
         this.#note(`VOLUME [${paths.join(" ")}]`);
         return undefined;

@@ -77,7 +77,9 @@ export async function copyStep(
         );
       } else if (file !== undefined) {
         const node = file.child(file.root, rawOf(name));
-        const found = node ? [{ target: rawOf(name), node, path: rawOf(name), parents: [] }] : [];
+        const archive = node && work.unpack ? await openArchive(node, job.signal) : undefined;
+        if (archive) archives.push(archive);
+        const found = node && !archive ? [{ target: rawOf(name), node, path: rawOf(name), parents: [] }] : [];
         await composer.put(file, found, work.dest, { ...options, mode: options.mode ?? (() => 0o600) });
       }
     }

@@ -10,13 +10,16 @@ import { promisify } from "node:util";
 import { errnoOf, invalid, messageOf, notImplemented } from "../../base/errors.ts";
 import { removeTree } from "../../base/remove-tree.ts";
 import { proxyEnvironment } from "../../runtime/registry/agents.ts";
-import { send } from "../../runtime/registry/http.ts";
+import { type Response, send } from "../../runtime/registry/http.ts";
 import { digestOf } from "../files/digest.ts";
 import { Patterns } from "../files/patterns.ts";
 import { Tree } from "../files/tree.ts";
 import type { BuildJob } from "./host.ts";
 
 const run = promisify(execFile);
+
+/** A URL may have a token in it, and what a build says ends in logs that many read. */
+const redacted = (text: string): string => text.replace(/(https?:\/\/)[^\s/@]+@/g, "$1xxxxx@");
 
 export interface Fetched {
   readonly name: string;
@@ -53,18 +56,24 @@ export function gitOf(url: string): Repository | undefined {
   return { url: address, ref, subdir };
 }
 
+/** An answer that says yes, with its body still to be read. */
+export async function openUrl(url: URL, signal: AbortSignal): Promise<Response> {
+  const response = await send(url, { signal }).catch((error: unknown) => {
+    signal.throwIfAborted();
+    throw invalid(redacted(`failed to fetch ${url}: ${messageOf(error)}`));
+  });
+  if (response.status < 200 || response.status > 299) {
+    response.body.destroy();
+    throw invalid(redacted(`invalid response status ${response.status}: ${url}`));
+  }
+  return response;
+}
+
 export async function download(job: Fetching, url: string, checksum = ""): Promise<Fetched> {
   const { pathname } = new URL(url);
   const named = /[^/]*$/.exec(decoded(pathname))?.[0] ?? "";
   const name = /^\.{0,2}$/.test(named) ? "__unnamed__" : named;
-  const response = await send(new URL(url), { signal: job.signal }).catch((error: unknown) => {
-    job.signal.throwIfAborted();
-    throw invalid(`failed to fetch ${url}: ${messageOf(error)}`);
-  });
-  if (response.status < 200 || response.status > 299) {
-    response.body.destroy();
-    throw invalid(`invalid response status ${response.status}: ${url}`);
-  }
+  const response = await openUrl(new URL(url), job.signal);
   const dir = job.directory();
   const hash = createHash("sha256");
   const path = join(dir, name);
@@ -116,7 +125,7 @@ async function clone(
     } catch (error) {
       job.signal.throwIfAborted();
       if (errnoOf(error) === "ENOENT") throw notImplemented("git repositories without git installed");
-      throw invalid(`failed to fetch ${url}: ${messageOf(error).split("\n").slice(1).join(" ").trim()}`);
+      throw invalid(redacted(`failed to fetch ${url}: ${messageOf(error).split("\n").slice(1).join(" ").trim()}`));
     }
   };
   await git("init", "--quiet");
@@ -140,7 +149,7 @@ async function clone(
   if (!keepGitDir) removeTree(join(dir, ".git"));
   const whole = new Tree([dir], false);
   const found = subdir === "" ? undefined : whole.find(subdir, true);
-  if (subdir !== "" && !found?.node.stat.isDirectory()) throw invalid(`subdir ${subdir} not found in ${url}`);
+  if (subdir !== "" && !found?.node.stat.isDirectory()) throw invalid(redacted(`subdir ${subdir} not found in ${url}`));
   const tree = found ? new Tree([found.node.at], false) : whole;
   const all = [{ target: "", node: tree.root, path: "", parents: [] }];
   const digest = await digestOf(tree, all, { known: () => undefined, exclude: new Patterns([]), signal: job.signal });

@@ -6,6 +6,7 @@ import { pipeline } from "node:stream/promises";
 import { invalid, notFound } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Mount } from "../../runtime/types.ts";
+import { builtinArgs } from "../builtin-args.ts";
 import type { CacheDirectories } from "../cache/directories.ts";
 import { Composer } from "../files/compose.ts";
 import { Patterns } from "../files/patterns.ts";
@@ -76,6 +77,11 @@ async function copyInto(job: BuildJob, dir: string, mount: PlannedMount): Promis
   await composer.put(tree, [{ target, ...found, parents: [] }], "/", options);
 }
 
+export function cacheMountName(request: BuildJob["request"], { id, target }: PlannedMount): string {
+  const { cacheNamespace } = builtinArgs(request);
+  return `${cacheNamespace && `${cacheNamespace}/`}${id || posix.normalize(target)}`;
+}
+
 async function cache(
   job: BuildJob,
   mount: PlannedMount,
@@ -83,8 +89,7 @@ async function cache(
   undo: AsyncDisposableStack,
   caches: CacheDirectories,
 ): Promise<void> {
-  const id = mount.id || posix.normalize(mount.target);
-  const { path, fresh } = await caches.take(id, mount, job.signal, undo);
+  const { path, fresh } = await caches.take(cacheMountName(job.request, mount), mount, job.signal, undo);
   if (fresh) {
     if (mount.from) await copyInto(job, path, mount);
     chownSync(path, mount.uid ?? 0, mount.gid ?? 0);

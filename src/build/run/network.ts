@@ -3,10 +3,11 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { invalid, notFound, notImplemented } from "../../base/errors.ts";
 import type { ContainerSpec } from "../../runtime/types.ts";
+import { builtinArgs } from "../builtin-args.ts";
 import type { RunWork } from "../plan/types.ts";
 import type { BuildJob } from "./host.ts";
 
-export const HOSTNAME = "buildkitsandbox";
+export const hostnameOf = (request: BuildJob["request"]): string => builtinArgs(request).hostname ?? "buildkitsandbox";
 
 type Place = Pick<ContainerSpec, "netnsPath" | "etc">;
 
@@ -19,20 +20,21 @@ export async function joinNetwork(
   undo: AsyncDisposableStack,
 ): Promise<Place> {
   const { engine } = host;
+  const hostname = hostnameOf(request);
   const mode = network === "default" ? request.network || "default" : network;
   if (mode.startsWith("container:")) {
     const other = engine.containers.resolve(mode.slice("container:".length));
     const path = engine.network.sandbox(other)?.path;
     if (path === undefined) throw invalid(`cannot join network of a non running container: ${other}`);
-    return { netnsPath: path, etc: writeEtc(engine.network.files(other), dir) };
+    return { netnsPath: path, etc: writeEtc(engine.network.files(other), hostname, dir) };
   }
   const shared = mode === "host";
   const sandbox = await engine.network.createSandbox({
     id,
     mode: shared ? "host" : "private",
-    hostname: HOSTNAME,
+    hostname,
     domainname: "",
-    dns: { servers: [], search: [], options: [] },
+    dns: engine.defaults.dns,
     extraHosts: [...request.extraHosts],
     ports: [],
   });
@@ -46,15 +48,19 @@ export async function joinNetwork(
   }
   return {
     ...(sandbox.path !== undefined && { netnsPath: sandbox.path }),
-    etc: writeEtc(engine.network.files(id), dir),
+    etc: writeEtc(engine.network.files(id), hostname, dir),
   };
 }
 
-function writeEtc({ hosts, resolvConf }: { hosts: string; resolvConf: string }, dir: string): ContainerSpec["etc"] {
+function writeEtc(
+  { hosts, resolvConf }: { hosts: string; resolvConf: string },
+  hostname: string,
+  dir: string,
+): ContainerSpec["etc"] {
   mkdirSync(dir, { recursive: true, mode: 0o755 });
   const paths = { hosts: join(dir, "hosts"), hostname: join(dir, "hostname"), resolvConf: join(dir, "resolv.conf") };
   writeFileSync(paths.hosts, hosts, { mode: 0o644 });
-  writeFileSync(paths.hostname, `${HOSTNAME}\n`, { mode: 0o644 });
+  writeFileSync(paths.hostname, `${hostname}\n`, { mode: 0o644 });
   writeFileSync(paths.resolvConf, resolvConf, { mode: 0o644 });
   return paths;
 }

@@ -27,6 +27,7 @@ export function mountLayers(
   }
   // Overlay wants two directories at least where nothing can be written.
   if (writable === undefined && layers.length === 1) mountWith("", layers[0] ?? "", path, ["bind"]);
+  else if (writable === undefined && layers.length === 0) mountWith("tmpfs", "tmpfs", path, ["ro", "mode=755"]);
   else mountWith("overlay", "overlay", path, options);
   return {
     path,

@@ -14,7 +14,7 @@ import type { RunWork, StepPlan } from "../plan/types.ts";
 import { missingEmulator } from "./emulator.ts";
 import type { BuildJob } from "./host.ts";
 import { prepareMounts } from "./mounts.ts";
-import { HOSTNAME, joinNetwork } from "./network.ts";
+import { hostnameOf, joinNetwork } from "./network.ts";
 import { noteStubs } from "./stubs.ts";
 
 const KILL = 9;
@@ -98,13 +98,14 @@ function tellOutput({ request, signal, tell }: BuildJob, step: StepPlan, io: Pro
   });
 }
 
-function specOf({ request }: BuildJob, work: RunWork, id: string): Omit<ContainerSpec, "env" | "mounts"> {
+function specOf({ host, request }: BuildJob, work: RunWork, id: string): Omit<ContainerSpec, "env" | "mounts"> {
   const { limits } = request;
+  const { cgroupnsMode } = host.engine.defaults;
   const { shmSize, ulimits, cgroupParent, ...resources } = limits;
   return {
     id,
     imageId: "",
-    hostname: HOSTNAME,
+    hostname: hostnameOf(request),
     args: [...work.args],
     cwd: work.cwd,
     user: work.user,
@@ -113,6 +114,7 @@ function specOf({ request }: BuildJob, work: RunWork, id: string): Omit<Containe
     labels: {},
     privileged: work.insecure,
     resources,
+    ...(cgroupnsMode && { cgroupnsMode }),
     ...(shmSize !== undefined && { shmSize }),
     ...(ulimits && { ulimits: [...ulimits] }),
     ...(cgroupParent && { cgroupParent }),

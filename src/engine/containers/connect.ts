@@ -5,7 +5,7 @@ import type { EndpointSettings } from "../shapes.ts";
 import type { Container } from "./container.ts";
 import { checkSettings, use } from "./create.ts";
 import { findNetworks } from "./network-refs.ts";
-import { updateEtc } from "./etc.ts";
+import { updateLinked } from "./etc.ts";
 import { connectUse, disconnectUse } from "./networking.ts";
 import { refuseOverlap } from "./overlap.ts";
 
@@ -44,6 +44,7 @@ export async function connect(
       );
     }
     refuseShared(container);
+    if (record.config.NetworkDisabled) throw conflict(`container ${record.name} was created with NetworkDisabled`);
     const network = (await findNetworks(ctx, container.id, [networkRef]))(networkRef);
     if (!network && ctx.swarm()?.node.local().state !== "active") throw notFound(`network ${networkRef} not found`);
     const key = network?.name ?? networkRef;
@@ -70,10 +71,10 @@ export async function connect(
     refuseOverlap(ctx, network, Object.keys(record.networks));
     if (container.up) {
       await connectUse(ctx, container, key, wanted);
-      updateEtc(ctx, container);
       if (!record.task) await ctx.network.setActivity(record.id, "active");
     }
     record.networks[key] = wanted;
+    if (container.up) updateLinked(ctx, container);
     await ctx.registry.save(container);
   });
 }

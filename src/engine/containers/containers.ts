@@ -20,6 +20,7 @@ import { askProcess, hasEnded, reach } from "./live.ts";
 import { remove } from "./remove.ts";
 import { streamStats, top } from "./stats.ts";
 import { kill, pause, stop, unpause } from "./stop.ts";
+import { checkedSize, sizeOf } from "./terminal.ts";
 import { rename, update } from "./update.ts";
 import { waitFor } from "./wait.ts";
 
@@ -95,10 +96,11 @@ export function createContainers(ctx: EngineContext): Containers {
     attach: (ref, options) => attach(ctx, get(ref), options),
     async resize(ref, width, height) {
       const container = get(ref);
-      container.size = { width, height };
+      const size = checkedSize(width, height);
+      container.size = size;
       await askProcess(ctx, container, () => {
         if (!container.up) throw new SkeinError("conflict", `container ${container.id} is not running`);
-        return reach(ctx.runtime.resize(container.id, width, height));
+        return reach(ctx.runtime.resize(container.id, size.width, size.height));
       });
       emitContainer(ctx, container, "resize", { height: String(height), width: String(width) });
     },
@@ -112,8 +114,7 @@ export function createContainers(ctx: EngineContext): Containers {
       const { container, exec } = findExec(ctx, id);
       requireRunning(container, "exec");
       claimExec(exec);
-      const [height, width] = options.consoleSize ?? exec.config.ConsoleSize ?? [];
-      if (height && width && exec.config.Tty) exec.size = { width, height };
+      if (exec.config.Tty) exec.size = sizeOf(options.consoleSize ?? exec.config.ConsoleSize) ?? exec.size;
       const { detach, tty, detachKeys = "" } = options;
       if (!detach) return execSession(ctx, container, exec, { tty, detachKeys });
       await launchDetached(ctx, container, exec);
@@ -125,11 +126,12 @@ export function createContainers(ctx: EngineContext): Containers {
     },
     async execResize(id, width, height) {
       const { container, exec } = findExec(ctx, id);
-      exec.size = { width, height };
+      const size = checkedSize(width, height);
+      exec.size = size;
       const { state, process } = exec;
       if (state !== "running" || !process) return;
       try {
-        await ctx.runtime.resize(container.id, width, height, id);
+        await ctx.runtime.resize(container.id, size.width, size.height, id);
       } catch (error) {
         if (!(await hasEnded(ctx, { process }))) throw error;
       }

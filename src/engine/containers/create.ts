@@ -23,7 +23,7 @@ import { emitContainer } from "./attributes.ts";
 import type { Container } from "./container.ts";
 import { copyUp } from "./copyup.ts";
 import { discardUnsupported } from "./limits.ts";
-import { checkLinks } from "./links.ts";
+import { checkLinks, parseLink } from "./links.ts";
 import { commandLine, mergeConfig } from "./merge.ts";
 import { hostPaths, planMounts } from "./mounts.ts";
 import { checkName, randomName } from "./names.ts";
@@ -33,7 +33,7 @@ import type { ContainerRecord, NetworkUse } from "./record.ts";
 import { removeVolumes } from "./remove.ts";
 import { rootfsSpec } from "./spec.ts";
 import { storeTask } from "./task-files.ts";
-import { verifyConfig } from "./verify.ts";
+import { refuseConflicts, verifyConfig } from "./verify.ts";
 
 /** "alpine" is asked for as "alpine:latest"; digests and ids stay. */
 function withTag(reference: string): string {
@@ -115,12 +115,15 @@ async function build(
 ): Promise<{ container: Container; warnings: string[] }> {
   const wanted = withDefaults(request.hostConfig, ctx.defaults);
   const config = mergeConfig(request.config, image.config);
+  refuseConflicts(request.config, wanted);
   verifyConfig(config, wanted);
   checkParent(ctx.runtime.cgroupDriver, wanted.CgroupParent);
   wanted.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
   runtimeNamed(ctx.runtime.ociRuntimes, wanted.Runtime);
   const { host: hostConfig, warnings } = discardUnsupported(wanted);
-  checkLinks(ctx, hostConfig.Links);
+  // On other networks a link is a name, for whoever has it at the time.
+  if (hostConfig.NetworkMode === "bridge") checkLinks(ctx, hostConfig.Links);
+  else hostConfig.Links.forEach(parseLink);
   if (!config.Hostname) {
     config.Hostname = hostConfig.NetworkMode === "host" || hostConfig.UTSMode === "host" ? ctx.hostname : shortId(id);
   }
@@ -224,6 +227,7 @@ function planNetworks(
   find: FindNetwork,
 ): Record<string, NetworkUse> {
   const mode = host.NetworkMode;
+  if (request.config.NetworkDisabled) return {};
   if (request.task && request.task.attachments.length > 0) {
     return Object.fromEntries(
       request.task.attachments.map(({ network }) => [network.name, use(emptySettings(), network.id)]),
@@ -237,8 +241,11 @@ function planNetworks(
   }
   const nameOf = (key: string) => (key === "default" ? "bridge" : (find(key)?.name ?? key));
   const main = nameOf(mode);
-  const wanted = new Map<string, EndpointSettings>([[main, emptySettings()]]);
-  for (const [key, settings] of Object.entries(request.networking.EndpointsConfig)) wanted.set(nameOf(key), settings);
+  const named = Object.entries(request.networking.EndpointsConfig).map(([key, one]) => [nameOf(key), one] as const);
+  // The default bridge is for who names no network: one that is to be on an internal one has no way out beside it.
+  const isImplied = named.length > 0 && ["", "default"].includes(request.hostConfig.NetworkMode);
+  const first = isImplied && !named.some(([name]) => name === main) ? [] : [[main, emptySettings()] as const];
+  const wanted = new Map<string, EndpointSettings>([...first, ...named]);
   if (wanted.size > 1 && ["host", "none"].includes(main)) {
     throw invalid(
       main === "host"

@@ -13,7 +13,7 @@ import { join } from "node:path";
 import type { ContainerSpec } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container, EtcTexts } from "./container.ts";
-import { linkHosts } from "./links.ts";
+import { linkersOf, linkHosts } from "./links.ts";
 
 /** Bytes. A container may make its files as large as the disk: those are left as they are. */
 const LARGEST = 4 * 1024 * 1024;
@@ -53,6 +53,11 @@ export function updateEtc(ctx: EngineContext, container: Container): void {
   if (hosts !== undefined) overwrite(paths.hosts, mergedHosts(hosts, inBytes(before.hosts), inBytes(now.hosts)));
   // As Docker: the names of a network that it joins are known to our resolver alone.
   if (now.resolvConf !== before.resolvConf) overwrite(paths.resolvConf, inBytes(now.resolvConf));
+}
+
+/** The same, and for those who link to it. */
+export function updateLinked(ctx: EngineContext, container: Container): void {
+  for (const one of [container, ...linkersOf(ctx, container)]) updateEtc(ctx, one);
 }
 
 /** The host's name servers changed. */

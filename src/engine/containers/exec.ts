@@ -11,6 +11,7 @@ import type { Container, Exec } from "./container.ts";
 import { parseDetachKeys } from "./detach.ts";
 import { Backlog, CLIENT_HIGH, Flow } from "./flow.ts";
 import { processEnv } from "./merge.ts";
+import { handOverNetwork } from "./network-owner.ts";
 import { runSession } from "./session.ts";
 
 /** How many ended execs a container remembers for `exec inspect`. */
@@ -54,10 +55,11 @@ export function claimExec(exec: Exec): void {
 
 /** Runs the process. Throws runc's message; the exec then has exit code 126 or 127. */
 export async function launch(ctx: EngineContext, container: Container, exec: Exec): Promise<StartedProcess> {
-  const { config } = exec;
+  const { config, size } = exec;
   const own = container.record.config;
   emitContainer(ctx, container, `exec_start: ${config.Cmd.join(" ")}`, { execID: exec.id });
   try {
+    if (config.Privileged) handOverNetwork(ctx, container);
     const process = await ctx.runtime.exec(container.id, {
       execId: exec.id,
       args: config.Cmd,
@@ -66,6 +68,7 @@ export async function launch(ctx: EngineContext, container: Container, exec: Exe
       user: config.User || own.User,
       groups: container.record.hostConfig.GroupAdd,
       tty: config.Tty,
+      size,
       stdin: config.AttachStdin,
       privileged: config.Privileged,
     });

@@ -48,7 +48,10 @@ export interface HealthMonitorOptions {
   readonly check: Check;
   readonly clock: Clock;
   /** Runs the probe; rejects when it could not be run or took longer than the timeout (the signal aborts then). */
-  readonly probe: (signal: AbortSignal) => Promise<{ exitCode: number; output: string }>;
+  readonly probe: (
+    signal: AbortSignal,
+    heard: (output: string) => void,
+  ) => Promise<{ exitCode: number; output: string }>;
   /** How often the container was thawed; undefined while it is frozen. No probe begins then, and one that met it does not count. */
   readonly thaws: () => number | undefined;
   readonly onChange: (status: HealthStatus) => void;
@@ -102,12 +105,15 @@ export class HealthMonitor {
     };
     let exitCode = -1;
     let output = "";
+    const heard = (soFar: string) => {
+      output = soFar;
+    };
     try {
-      const result = await Promise.race([probe(abort.signal), aborted(abort.signal)]);
+      const result = await Promise.race([probe(abort.signal, heard), aborted(abort.signal)]);
       ({ exitCode, output } = result);
     } catch (error) {
       output = abort.signal.aborted
-        ? `Health check exceeded timeout (${timeout >= 1000 ? `${timeout / 1000}s` : `${timeout}ms`})`
+        ? `Health check exceeded timeout (${timeout >= 1000 ? `${timeout / 1000}s` : `${timeout}ms`})${output && `: ${output}`}`
         : messageOf(error);
     } finally {
       timer();

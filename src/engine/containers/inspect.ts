@@ -11,8 +11,8 @@ import type { Json } from "../types.ts";
 import type { Container } from "./container.ts";
 import { endpointOf } from "./endpoint.ts";
 import { parseLink } from "./links.ts";
-import { dnsNames } from "./networking.ts";
-import { portBindings, portMap } from "./ports.ts";
+import { dnsNames, mainMac } from "./networking.ts";
+import { exposedPorts, portBindings, portMap } from "./ports.ts";
 import type { ContainerRecord, MountPoint, NetworkUse } from "./record.ts";
 import { securityOptions } from "./verify.ts";
 
@@ -78,7 +78,7 @@ export function endpointDocument(
       : null,
     Links: orNull(settings.Links),
     Aliases: settings.Aliases.length ? settings.Aliases : null,
-    MacAddress: live.mac ?? "",
+    MacAddress: live.mac ?? (settings.MacAddress || (network ? mainMac(container, network) : "")),
     DriverOpts: Object.keys(settings.DriverOpts).length ? settings.DriverOpts : null,
     GwPriority: settings.GwPriority,
     NetworkID: network?.id ?? use.networkId,
@@ -89,7 +89,7 @@ export function endpointDocument(
     IPv6Gateway: live.gateway6 ?? "",
     GlobalIPv6Address: v6.address,
     GlobalIPv6PrefixLen: v6.prefix,
-    DNSNames: names.length ? [container.name, ...names] : null,
+    DNSNames: names.length ? [...new Set([container.name, ...names])] : null,
   };
 }
 
@@ -99,7 +99,7 @@ function networkSettings(ctx: EngineContext, container: Container): Json {
   const main = record.networks.bridge && endpointOf(ctx, container, record.networks.bridge);
   const sandbox = container.up ? ctx.network.sandbox(container.id) : undefined;
   const exposed = new Set([
-    ...Object.keys(record.config.ExposedPorts),
+    ...exposedPorts(record.config),
     ...(container.up
       ? portBindings(record.config, record.hostConfig).map((b) => `${b.containerPort}/${b.protocol}`)
       : []),

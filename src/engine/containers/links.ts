@@ -7,7 +7,8 @@ import { shortId } from "../../base/id.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container } from "./container.ts";
 import { endpointOf } from "./endpoint.ts";
-import { parsePort } from "./ports.ts";
+import { networkOwner, ownerIfAny } from "./network-owner.ts";
+import { exposedPorts, parsePort } from "./ports.ts";
 
 interface Link {
   readonly ref: string;
@@ -28,7 +29,7 @@ export function checkLinks(ctx: EngineContext, links: readonly string[]): void {
     const { ref } = parseLink(text);
     let target: Container;
     try {
-      target = ctx.registry.get(ref);
+      target = networkOwner(ctx, ctx.registry.get(ref));
     } catch (error) {
       // As Docker 400 and not 404, which the command line takes for a missing image.
       throw new SkeinError("invalid", `could not get container for ${ref}: ${messageOf(error)}`, { cause: error });
@@ -44,6 +45,12 @@ export function checkLinks(ctx: EngineContext, links: readonly string[]): void {
 /** On the default bridge links are Docker's old ones; elsewhere the network's endpoint has them as well. */
 const isLegacy = (container: Container): boolean => container.record.hostConfig.NetworkMode === "bridge";
 
+/** A link to a container in another's network namespace leads to that other. */
+function targetOf(ctx: EngineContext, ref: string): Container | undefined {
+  const named = ctx.registry.find(ref);
+  return named && ownerIfAny(ctx, named);
+}
+
 interface Resolved extends Link {
   readonly target: Container;
   readonly ipv4: string;
@@ -54,7 +61,7 @@ function resolved(ctx: EngineContext, container: Container): { legacy: Resolved[
   const { hostConfig, networks } = container.record;
   const on = (network: string, texts: readonly string[]): Resolved[] =>
     texts.map(parseLink).flatMap((link) => {
-      const target = ctx.registry.find(link.ref);
+      const target = targetOf(ctx, link.ref);
       const use = target?.record.networks[network];
       const address = target?.up && use ? endpointOf(ctx, target, use)?.ipv4 : undefined;
       return target && address ? [{ ...link, target, ipv4: address.split("/")[0] ?? "" }] : [];
@@ -63,11 +70,11 @@ function resolved(ctx: EngineContext, container: Container): { legacy: Resolved[
   return { legacy, all: [...legacy, ...Object.entries(networks).flatMap(([key, use]) => on(key, use.settings.Links))] };
 }
 
-/** Lines for /etc/hosts: "172.17.0.2	alias 0123456789ab name". */
+/** Lines for /etc/hosts: "172.17.0.2	alias hostname name". */
 export function linkHosts(ctx: EngineContext, container: Container): string {
   return resolved(ctx, container)
     .all.map(({ ipv4, alias, target }) => {
-      const names = [...new Set([alias, shortId(target.id), target.name])];
+      const names = [...new Set([alias, target.record.config.Hostname, shortId(target.id), target.name])];
       return `${ipv4}\t${names.join(" ")}\n`;
     })
     .join("");
@@ -85,7 +92,7 @@ export function linkEnv(ctx: EngineContext, container: Container): string[] {
   }
   return legacy.flatMap(({ alias, target, ipv4 }) => {
     const prefix = alias.toUpperCase().replace(/-/g, "_");
-    const ports = Object.keys(target.record.config.ExposedPorts)
+    const ports = exposedPorts(target.record.config)
       .map(parsePort)
       .sort((a, b) => a.port - b.port || Number(a.protocol > b.protocol) - Number(a.protocol < b.protocol));
     const [first] = ports;
@@ -126,9 +133,7 @@ export function linkersOf(ctx: EngineContext, target: Container): Container[] {
     .all()
     .filter(
       (other) =>
-        other !== target &&
-        other.up &&
-        linkTexts(other).some((text) => ctx.registry.find(parseLink(text).ref) === target),
+        other !== target && other.up && linkTexts(other).some((text) => targetOf(ctx, parseLink(text).ref) === target),
     );
 }
 

@@ -12,7 +12,7 @@ import type { Container } from "./container.ts";
 import { endpointOf } from "./endpoint.ts";
 import { endpointDocument, mountDocument, sizes, withoutEmpty } from "./inspect.ts";
 import { linkNames } from "./links.ts";
-import { parsePort, portList } from "./ports.ts";
+import { exposedPorts, parsePort, portList } from "./ports.ts";
 import type { ContainerRecord } from "./record.ts";
 
 const known = [
@@ -139,7 +139,7 @@ function between(ctx: EngineContext, all: Container[], filters: Filters): Contai
   return found;
 }
 
-/** Image ids that count for `ancestor`: the image itself and those built on its layers. */
+/** Image ids that count for `ancestor`: the image itself and those that go on from its layers and its history. */
 async function ancestors(
   ctx: EngineContext,
   filters: Filters,
@@ -152,11 +152,16 @@ async function ancestors(
   for (const ref of refs) {
     const image = find(ref);
     if (!image) continue;
-    const chain = image.layers.join();
-    for (const other of all) if (`${other.layers.join()},`.startsWith(`${chain},`)) ids.add(other.id);
+    ids.add(image.id);
+    for (const other of all) if (goesOnFrom(other, image)) ids.add(other.id);
   }
   return ids;
 }
+
+const goesOnFrom = (image: Image, base: Image): boolean =>
+  base.layers.length > 0 &&
+  base.layers.every((layer, index) => image.layers[index] === layer) &&
+  base.history.every((entry, index) => image.history[index]?.created_by === entry.created_by);
 
 function matches(
   ctx: EngineContext,
@@ -203,7 +208,7 @@ function published(ctx: EngineContext, container: Container): string[] {
 function exposed(ctx: EngineContext, container: Container): string[] {
   if (!container.up) return [];
   const ports = ctx.network.publishedPorts(container.id).map((p) => `${p.containerPort}/${p.protocol}`);
-  return [...Object.keys(container.record.config.ExposedPorts), ...ports];
+  return [...exposedPorts(container.record.config), ...ports];
 }
 
 function portNumber(filter: string, value: string, text: string): number {
@@ -235,12 +240,15 @@ function summary(ctx: EngineContext, container: Container, around: Around, size:
     ImageID: record.imageId,
     Command: [record.path, ...record.args.map((arg) => (/\s/.test(arg) ? `'${arg}'` : arg))].join(" "),
     Created: Math.floor(container.created / 1000),
-    Ports: container.up ? portList(Object.keys(record.config.ExposedPorts), ctx.network.publishedPorts(record.id)) : [],
+    Ports: container.up ? portList(exposedPorts(record.config), ctx.network.publishedPorts(record.id)) : [],
     ...size,
     Labels: record.config.Labels,
     State: record.state.status,
     Status: statusText(container, ctx.clock.now()),
-    HostConfig: { NetworkMode: record.hostConfig.NetworkMode },
+    HostConfig: {
+      NetworkMode: record.hostConfig.NetworkMode,
+      ...(Object.keys(record.hostConfig.Annotations).length > 0 && { Annotations: record.hostConfig.Annotations }),
+    },
     NetworkSettings: {
       Networks: Object.fromEntries(
         Object.entries(record.networks).map(([key, use]) => [

@@ -11,6 +11,10 @@ function mergeEnv(own: readonly string[], image: readonly string[]): string[] {
   return [...own, ...image.filter((variable) => !have.has(keyOf(variable)))];
 }
 
+/** An image may say `VOLUME data`. */
+const fromRoot = (volumes: ImageConfig["Volumes"]) =>
+  Object.fromEntries(Object.entries(volumes ?? {}).map(([path, one]) => [path.replace(/^(?!\/)/, "/"), one]));
+
 export function mergeConfig(request: ContainerConfig, image: ImageConfig): ContainerConfig {
   const config: ContainerConfig = { ...request };
   config.User ||= image.User ?? "";
@@ -18,7 +22,7 @@ export function mergeConfig(request: ContainerConfig, image: ImageConfig): Conta
   config.StopSignal ||= image.StopSignal ?? "";
   config.Shell = request.Shell ?? image.Shell;
   config.ExposedPorts = { ...image.ExposedPorts, ...request.ExposedPorts };
-  config.Volumes = { ...image.Volumes, ...request.Volumes };
+  config.Volumes = { ...fromRoot(image.Volumes), ...request.Volumes };
   config.Labels = { ...image.Labels, ...request.Labels };
   config.Env = mergeEnv(request.Env, image.Env ?? []);
   if (!request.Entrypoint?.length) {
@@ -54,16 +58,13 @@ export function commandLine(config: ContainerConfig): { path: string; args: stri
   return { path, args };
 }
 
-/** The environment of the process: Docker's defaults, then the configured variables; a bare KEY removes one. */
+/** The environment of the process: Docker's defaults, then the configured variables; a bare KEY stays in the place of the one that it removes. */
 export function processEnv(config: Pick<ContainerConfig, "Env" | "Tty">, hostname: string): string[] {
   const variables = new Map<string, string>([
     ["PATH", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],
     ["HOSTNAME", `HOSTNAME=${hostname}`],
   ]);
   if (config.Tty) variables.set("TERM", "TERM=xterm");
-  for (const variable of config.Env) {
-    if (variable.includes("=")) variables.set(keyOf(variable), variable);
-    else variables.delete(variable);
-  }
+  for (const variable of config.Env) variables.set(keyOf(variable), variable);
   return [...variables.values()];
 }

@@ -94,6 +94,12 @@ export function provideSource(source: string, mayMake: boolean): void {
   }
 }
 
+function modesOf(mode: string): string[] {
+  const modes = mode.split(",").filter(Boolean);
+  if (modes.some((word) => !accessModes.includes(word))) throw invalid(`invalid mode: ${mode}`);
+  return modes;
+}
+
 /** "src:dst[:mode]" */
 function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
   const parts = spec.split(":");
@@ -101,8 +107,7 @@ function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
   const [first = "", second, third] = parts;
   const target = checkTarget(second ?? first, spec);
   const mode = third ?? "";
-  const modes = mode.split(",").filter(Boolean);
-  for (const word of modes) if (!accessModes.includes(word)) throw invalid(`invalid mode: ${mode}`);
+  const modes = modesOf(mode);
   const common = {
     mode,
     rw: !modes.includes("ro"),
@@ -177,10 +182,11 @@ function parseMount(host: MountHost, spec: MountSpec): MountPoint {
       if (image.layers.length === 0) throw bad(`image ${spec.Source} has no files`);
       return point(target, { type: "image", name: spec.Source, image: image.id, subpath, ...common, rw: false });
     }
-    case "":
-      throw bad("mount type unknown");
-    default:
+    case "npipe":
+    case "cluster":
       throw notImplemented(`mounts of type ${spec.Type}`);
+    default:
+      throw bad("mount type unknown");
   }
 }
 
@@ -229,11 +235,12 @@ export function planMounts(
   const byTarget = new Map<string, MountPoint>();
   for (const spec of hostConfig.VolumesFrom) {
     const [ref = "", mode = ""] = spec.split(":");
+    const modes = modesOf(mode);
     for (const mount of host.mountsOf(ref)) {
       if (mount.type !== "tmpfs")
         byTarget.set(mount.target, {
           ...mount,
-          rw: mount.rw && mode !== "ro",
+          rw: mount.rw && !modes.includes("ro"),
           own: false,
           anonymous: false,
           copyUp: false,

@@ -11,7 +11,8 @@ import type { ContainerSpec } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { dnsWithDefaults } from "../defaults.ts";
 import type { Container } from "./container.ts";
-import { etcFiles, updateEtc, writeEtc } from "./etc.ts";
+import { etcFiles, updateLinked, writeEtc } from "./etc.ts";
+import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
 import { refuseOverlap } from "./overlap.ts";
 import { portBindings } from "./ports.ts";
 import type { NetworkUse, StoredAttachment } from "./record.ts";
@@ -23,18 +24,13 @@ interface Place {
   readonly own: boolean;
 }
 
-const shares = (container: Container): string | undefined => {
-  const mode = container.record.hostConfig.NetworkMode;
-  return mode.startsWith("container:") ? mode.slice("container:".length) : undefined;
-};
-
 /** Makes the sandbox and connects it to everything the record names. Leaves nothing behind when it fails. */
 export async function joinNetworks(ctx: EngineContext, container: Container): Promise<Place> {
   const other = shares(container);
-  if (other !== undefined) return joinOther(ctx, other);
+  if (other !== undefined) return joinOther(ctx, container, other);
   const { record } = container;
   const { config, hostConfig: host } = record;
-  const hostMode = host.NetworkMode === "host";
+  const hostMode = host.NetworkMode === "host" && !config.NetworkDisabled;
   const sandbox = await ctx.network.createSandbox({
     id: record.id,
     mode: hostMode ? "host" : "private",
@@ -42,7 +38,8 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
     domainname: config.Domainname,
     dns: dnsWithDefaults(host, ctx.defaults),
     extraHosts: host.ExtraHosts.map((entry) => (/^[^:]+=/.test(entry) ? entry.replace("=", ":") : entry)),
-    ports: hostMode ? [] : portBindings(config, host),
+    ports: hostMode || config.NetworkDisabled ? [] : portBindings(config, host),
+    sysctls: networkSysctls(container),
   });
   try {
     for (const attachment of record.task?.attachments ?? []) await connectTask(ctx, container, attachment);
@@ -59,9 +56,15 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
   }
 }
 
-function joinOther(ctx: EngineContext, ref: string): Place {
-  const other = ctx.registry.get(ref);
-  if (!other.up) throw conflict(`cannot join network of a non running container: ${other.id}`);
+function joinOther(ctx: EngineContext, { record }: Container, ref: string): Place {
+  const named = ctx.registry.get(ref);
+  const other = networkOwner(ctx, named);
+  for (const { id, up } of [named, other]) {
+    if (!up) throw conflict(`cannot join network of a non running container: ${id}`);
+  }
+  // Its /etc/hosts is the other's, and programs look their own name up there.
+  const { Hostname, Domainname } = other.record.config;
+  if (record.hostConfig.UTSMode !== "host") Object.assign(record.config, { Hostname, Domainname });
   return { netnsPath: ctx.network.sandbox(other.id)?.path, etc: etcFiles(ctx, other), own: false };
 }
 
@@ -147,7 +150,7 @@ export async function connectUse(
   const network = known?.scope === "local" ? known : await attachThroughManagers(ctx, container, key, known, use);
   refuseOverlap(ctx, network, connected(ctx, container));
   const { settings } = use;
-  const mac = settings.MacAddress || (isMain(container, network) ? container.record.config.MacAddress : "");
+  const mac = settings.MacAddress || mainMac(container, network);
   const lent = lentAddresses.get(use);
   const ipv4 = lent?.ipv4 ?? settings.IPAMConfig?.IPv4Address;
   const ipv6 = lent?.ipv6 ?? settings.IPAMConfig?.IPv6Address;
@@ -164,10 +167,12 @@ export async function connectUse(
   use.networkId = endpoint.networkId;
 }
 
-const isMain = (container: Container, network: NetworkSpec): boolean => {
-  const mode = container.record.hostConfig.NetworkMode;
-  return mode === network.name || mode === network.id || (mode === "default" && network.name === "bridge");
-};
+/** The MAC address that older clients give to a container as a whole is that on the network of its mode. */
+export function mainMac({ record }: Container, network: NetworkSpec): string {
+  const mode = record.hostConfig.NetworkMode === "default" ? "bridge" : record.hostConfig.NetworkMode;
+  const isMain = mode in record.networks ? mode === network.name : network.id.startsWith(mode);
+  return isMain ? record.config.MacAddress : "";
+}
 
 /** Addresses that the managers chose, between their answer and the connection. */
 const lentAddresses = new WeakMap<NetworkUse, { ipv4?: string; ipv6?: string }>();
@@ -218,5 +223,5 @@ function attachError(key: string, error: unknown): SkeinError {
 export async function disconnectUse(ctx: EngineContext, container: Container, use: NetworkUse): Promise<void> {
   await ctx.network.disconnect(container.id, use.networkId);
   detachFromManagers(ctx, container, use);
-  updateEtc(ctx, container);
+  updateLinked(ctx, container);
 }

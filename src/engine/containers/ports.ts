@@ -15,6 +15,17 @@ export function parsePort(text: string): { port: number; protocol: Protocol } {
   return { port: Number(port), protocol };
 }
 
+/** "80/tcp" of each, once. Clients and images also write "80", "80/TCP" and ranges; what is no port exposes nothing. */
+export function exposedPorts({ ExposedPorts }: Pick<ContainerConfig, "ExposedPorts">): string[] {
+  const all = Object.keys(ExposedPorts).flatMap((key) => {
+    const [, from, to = from, protocol = "tcp"] =
+      /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(key.toLowerCase()) ?? [];
+    const length = Number(to) > 65535 ? 0 : Number(to) - Number(from) + 1;
+    return Array.from({ length }, (_, index) => `${Number(from) + index}/${protocol}`);
+  });
+  return [...new Set(all)];
+}
+
 function parseHostPort(text: string): { from: number; to: number } {
   if (text === "") return { from: 0, to: 0 };
   const match = /^(\d{1,5})(?:-(\d{1,5}))?$/.exec(text);
@@ -38,8 +49,9 @@ export function portBindings(config: Pick<ContainerConfig, "ExposedPorts">, host
     }
   }
   if (host.PublishAllPorts) {
-    for (const key of Object.keys(config.ExposedPorts)) {
-      if (host.PortBindings[key]?.length) continue;
+    const bound = new Set(bindings.map(({ containerPort, protocol }) => `${containerPort}/${protocol}`));
+    for (const key of exposedPorts(config)) {
+      if (bound.has(key)) continue;
       const { port, protocol } = parsePort(key);
       bindings.push({ protocol, containerPort: port, hostIp: "", hostPort: 0, hostPortEnd: 0 });
     }
@@ -67,7 +79,7 @@ export function portMap(
   published: readonly PublishedPort[],
 ): Record<string, { HostIp: string; HostPort: string }[] | null> {
   const out: Record<string, { HostIp: string; HostPort: string }[] | null> = {};
-  for (const key of exposed) out[key.includes("/") ? key : `${key}/tcp`] = null;
+  for (const key of exposed) out[key] = null;
   for (const entry of spread(published)) {
     const key = `${entry.containerPort}/${entry.protocol}`;
     out[key] = [...(out[key] ?? []), { HostIp: entry.hostIp, HostPort: entry.hostPort ? String(entry.hostPort) : "" }];

@@ -5,12 +5,13 @@ import { processEnv } from "./merge.ts";
 
 const MAX_OUTPUT = 4096;
 
-/** Runs a health probe; when the signal aborts, the probe is killed. */
+/** Runs a health probe; when the signal aborts, the probe is killed. `heard`: all that it has said so far. */
 export async function runProbe(
   ctx: EngineContext,
   container: Container,
   args: readonly string[],
   signal: AbortSignal,
+  heard: (output: string) => void,
 ): Promise<{ exitCode: number; output: string }> {
   const { config } = container.record;
   const execId = hexId();
@@ -27,17 +28,19 @@ export async function runProbe(
   });
   const parts: Buffer[] = [];
   let size = 0;
+  const output = () => Buffer.concat(parts).toString("utf8") + (size > MAX_OUTPUT ? "..." : "");
   process.io.onOutput(({ data }) => {
-    if (size < MAX_OUTPUT) parts.push(data.subarray(0, MAX_OUTPUT - size));
+    if (size > MAX_OUTPUT) return;
+    parts.push(data.subarray(0, MAX_OUTPUT - size));
     size += data.length;
+    heard(output());
   });
   const kill = () => void ctx.runtime.kill(container.id, 9, { execId }).catch(() => {});
   signal.addEventListener("abort", kill, { once: true });
   try {
     const { exitCode } = await process.exit;
     await process.io.drained;
-    const output = Buffer.concat(parts).toString("utf8");
-    return { exitCode, output: size > MAX_OUTPUT ? `${output}...` : output };
+    return { exitCode, output: output() };
   } finally {
     signal.removeEventListener("abort", kill);
   }

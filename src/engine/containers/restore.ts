@@ -11,6 +11,7 @@ import { emitContainer } from "./attributes.ts";
 import type { Container } from "./container.ts";
 import { adoptEtc } from "./etc.ts";
 import { mend } from "./mend.ts";
+import { administers, handOverNetwork } from "./network-owner.ts";
 import { removeNow } from "./remove.ts";
 import { restartDelay, restOfDelay, startsAtBoot } from "./restart.ts";
 import { rootfsSpec } from "./spec.ts";
@@ -137,6 +138,7 @@ async function restoreOne(ctx: EngineContext, container: Container, found: Liste
         );
       }
       adoptEtc(ctx, container);
+      if (administers(container)) handOverNetwork(ctx, container);
       watch(ctx, container, process);
       return;
     }

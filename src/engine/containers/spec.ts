@@ -1,8 +1,9 @@
 /** From a container's record to what the runtime runs. Pure. */
-import type { ContainerSpec, Mount, Resources, RootfsSpec } from "../../runtime/types.ts";
+import type { ContainerSpec, Mount, Resources, RootfsSpec, TerminalSize } from "../../runtime/types.ts";
 import { type ContainerDefaults, ulimitsWithDefaults } from "../defaults.ts";
 import { processEnv } from "./merge.ts";
 import type { ContainerRecord, MountPoint } from "./record.ts";
+import { sizeOf } from "./terminal.ts";
 import { securityOptions } from "./verify.ts";
 
 /** What was decided for this run. */
@@ -20,6 +21,8 @@ export interface RunPlace {
   /** Variables that links add. */
   readonly linkEnv?: readonly string[];
   readonly defaults: ContainerDefaults;
+  /** What its terminal was last resized to. */
+  readonly size?: TerminalSize | undefined;
 }
 
 export function resourcesOf(host: ContainerRecord["hostConfig"]): Resources {
@@ -31,7 +34,7 @@ export function resourcesOf(host: ContainerRecord["hostConfig"]): Resources {
     ...(host.MemoryReservation > 0 && { memoryReservation: host.MemoryReservation }),
     ...(host.NanoCpus > 0 && { nanoCpus: host.NanoCpus }),
     ...(host.CpuShares > 0 && { cpuShares: host.CpuShares }),
-    ...(host.CpuQuota !== 0 && { cpuQuota: host.CpuQuota }),
+    ...(host.CpuQuota !== 0 && host.NanoCpus <= 0 && { cpuQuota: host.CpuQuota }),
     ...(host.CpuPeriod > 0 && { cpuPeriod: host.CpuPeriod }),
     ...(host.CpusetCpus && { cpusetCpus: host.CpusetCpus }),
     ...(host.CpusetMems && { cpusetMems: host.CpusetMems }),
@@ -98,7 +101,7 @@ export function runtimeSpec(record: ContainerRecord, place: RunPlace): Container
   const { config, hostConfig: host } = record;
   const { defaults } = place;
   const security = securityOptions([
-    `seccomp=${defaults.seccomp}`,
+    ...(host.Privileged ? [] : [`seccomp=${defaults.seccomp}`]),
     `no-new-privileges=${defaults.noNewPrivileges}`,
     ...host.SecurityOpt,
   ]);
@@ -114,6 +117,7 @@ export function runtimeSpec(record: ContainerRecord, place: RunPlace): Container
     user: config.User,
     groups: host.GroupAdd,
     tty: config.Tty,
+    size: place.size ?? sizeOf(host.ConsoleSize),
     openStdin: config.OpenStdin,
     labels: config.Labels,
     ...(place.netnsPath !== undefined && { netnsPath: place.netnsPath }),
@@ -126,6 +130,7 @@ export function runtimeSpec(record: ContainerRecord, place: RunPlace): Container
     noNewPrivileges: security.noNewPrivileges,
     seccompUnconfined: security.seccompUnconfined,
     ...(security.seccompProfile !== undefined && { seccompProfile: security.seccompProfile }),
+    writableCgroups: security.writableCgroups,
     ...(security.apparmorProfile !== undefined && { apparmorProfile: security.apparmorProfile }),
     ...(host.MaskedPaths && { maskedPaths: host.MaskedPaths }),
     ...(host.ReadonlyPaths && { readonlyPaths: host.ReadonlyPaths }),

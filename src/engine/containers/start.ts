@@ -23,6 +23,7 @@ import { startExitCode } from "./exec.ts";
 import { Flow } from "./flow.ts";
 import { HealthMonitor, probeCommand } from "./health.ts";
 import { linkEnv, linkersOf } from "./links.ts";
+import { administers, handOverNetwork } from "./network-owner.ts";
 import { joinNetworks, leaveNetworks } from "./networking.ts";
 import { runProbe } from "./probe.ts";
 import { checkPropagation } from "./propagation.ts";
@@ -62,6 +63,7 @@ export async function startNow(
     mounted = true;
     const place = await joinNetworks(ctx, container);
     try {
+      if (administers(container)) handOverNetwork(ctx, container);
       using parts = openParts(ctx.paths.run);
       await parts.openImages(record.mounts, (image, path) => ctx.runtime.mountImage(record.id, image, path));
       const spec = runtimeSpec(record, {
@@ -78,6 +80,7 @@ export async function startNow(
         ipcOf: (ref) => ipcOf(ctx, ref),
         linkEnv: linkEnv(ctx, container),
         defaults: ctx.defaults,
+        size: container.size,
       });
       if (!wanted()) throw new GivenUp("it was stopped meanwhile");
       const activity = record.task || !place.own ? undefined : ctx.network.setActivity(record.id, "active");
@@ -179,7 +182,7 @@ function beginHealth(ctx: EngineContext, container: Container): void {
   container.health = new HealthMonitor({
     check,
     clock: ctx.clock,
-    probe: (signal) => ctx.tally.probe(runProbe(ctx, container, command, signal)),
+    probe: (signal, heard) => ctx.tally.probe(runProbe(ctx, container, command, signal, heard)),
     thaws: () => (container.frozen ? undefined : container.thaws),
     onChange: (status) => emitContainer(ctx, container, `health_status: ${status}`),
   });
@@ -201,6 +204,8 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   const { state } = record;
   container.health?.stop();
   run.intake.finish();
+  // Output is read back as it was written. What is mixed with others' lines, or sent line by line, gets an end.
+  if (!record.task && !container.log.forwarder) container.log.writeUnfinished();
   container.log.end();
   const began = parseRfc3339(state.startedAt) ?? ctx.clock.now();
   const ran = ctx.clock.now() - began;

@@ -5,6 +5,7 @@
 import { invalid, notImplemented } from "../../base/errors.ts";
 import { verifyLog } from "../logs/verify.ts";
 import type { ContainerConfig, HostConfig } from "../shapes.ts";
+import { parseBool } from "../values.ts";
 import { verifyLimits } from "./limits.ts";
 import { portBindings } from "./ports.ts";
 import { checkRestartPolicy } from "./restart.ts";
@@ -21,7 +22,6 @@ export function verifyConfig(config: ContainerConfig, host: HostConfig): void {
   verifyHealthcheck(config.Healthcheck);
   verifyHost(config, host);
   refuseUnsupported(host);
-  if (config.NetworkDisabled) throw notImplemented("NetworkDisabled; use --network none");
 }
 
 function verifyHealthcheck(health: ContainerConfig["Healthcheck"]): void {
@@ -49,23 +49,28 @@ function verifyHost(config: ContainerConfig, host: HostConfig): void {
   for (const entry of host.ExtraHosts) {
     if (!/^[^:=]+[:=].+$/.test(entry)) throw invalid(`bad format for add-host: ${JSON.stringify(entry)}`);
   }
-  const mode = host.NetworkMode;
-  const shared = mode.startsWith("container:") || mode === "host";
-  if (config.Hostname && host.UTSMode === "host") throw invalid("conflicting options: hostname and the UTS mode");
-  if (mode.startsWith("container:")) {
-    if (config.Hostname) throw invalid("conflicting options: hostname and the network mode");
+  if (!sharesNetwork(host)) portBindings(config, host);
+  verifyLog(host.LogConfig);
+}
+
+const sharesNetwork = ({ NetworkMode }: HostConfig): boolean =>
+  NetworkMode.startsWith("container:") || NetworkMode === "host";
+
+/** Of what the client says itself: an image may expose ports in any case, and every container gets a host name. */
+export function refuseConflicts(asked: ContainerConfig, host: HostConfig): void {
+  if (asked.Hostname && host.UTSMode === "host") throw invalid("conflicting options: hostname and the UTS mode");
+  if (host.NetworkMode.startsWith("container:")) {
+    if (asked.Hostname) throw invalid("conflicting options: hostname and the network mode");
     if (host.Dns.length) throw invalid("conflicting options: dns and the network mode");
     if (host.ExtraHosts.length) throw invalid("conflicting options: custom host-to-IP mapping and the network mode");
     if (Object.keys(host.PortBindings).length || host.PublishAllPorts) {
       throw invalid("conflicting options: port publishing and the container type network mode");
     }
-    if (Object.keys(config.ExposedPorts).length) {
+    if (Object.keys(asked.ExposedPorts).length) {
       throw invalid("conflicting options: port exposing and the container type network mode");
     }
   }
-  if (!shared) portBindings(config, host);
-  if (host.Links.length && shared) throw invalid("conflicting options: links and the network mode");
-  verifyLog(host.LogConfig);
+  if (host.Links.length && sharesNetwork(host)) throw invalid("conflicting options: links and the network mode");
 }
 
 function refuseUnsupported(host: HostConfig): void {
@@ -105,9 +110,9 @@ function refuseUnsupported(host: HostConfig): void {
     throw invalid(`invalid IPC mode: ${host.IpcMode}`);
   }
   if (!["", "private", "host"].includes(host.PidMode) && !host.PidMode.startsWith("container:")) {
-    throw invalid("invalid PID mode");
+    throw invalid(`invalid PID mode: ${host.PidMode}`);
   }
-  if (!["", "private", "host"].includes(host.UTSMode)) throw invalid("invalid UTS mode");
+  if (!["", "private", "host"].includes(host.UTSMode)) throw invalid(`invalid UTS mode: ${host.UTSMode}`);
   securityOptions(host.SecurityOpt);
 }
 
@@ -116,6 +121,7 @@ export interface SecurityOptions {
   readonly seccompUnconfined: boolean;
   readonly seccompProfile: string | undefined;
   readonly apparmorProfile: string | undefined;
+  readonly writableCgroups: boolean | undefined;
 }
 
 export function securityOptions(options: readonly string[]): SecurityOptions {
@@ -124,6 +130,7 @@ export function securityOptions(options: readonly string[]): SecurityOptions {
     seccompUnconfined: false,
     seccompProfile: undefined as string | undefined,
     apparmorProfile: undefined as string | undefined,
+    writableCgroups: undefined as boolean | undefined,
   };
   for (const option of options) {
     const [, key = option, value = ""] = /^([^=:]+)[=:]([\s\S]*)$/.exec(option) ?? [];
@@ -131,6 +138,10 @@ export function securityOptions(options: readonly string[]): SecurityOptions {
       case "no-new-privileges":
         if (!["", "true", "false"].includes(value)) throw invalid(`invalid --security-opt: ${JSON.stringify(option)}`);
         result.noNewPrivileges = value !== "false";
+        break;
+      case "writable-cgroups":
+        result.writableCgroups = value === "" || parseBool(value);
+        if (result.writableCgroups === undefined) throw invalid(`invalid --security-opt 2: ${JSON.stringify(option)}`);
         break;
       case "seccomp":
         result.seccompUnconfined = value === "unconfined";

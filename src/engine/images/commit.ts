@@ -7,14 +7,13 @@ import { hasEnded, reach, withProcess } from "../containers/live.ts";
 import type { EngineContext } from "../context.ts";
 import type { ContainerConfig } from "../shapes.ts";
 import type { CommitRequest } from "../types.ts";
-import { applyChanges } from "./changes.ts";
 import { familiar, withDefaultTag } from "./references.ts";
 
 export async function commit(ctx: EngineContext, request: CommitRequest): Promise<{ Id: string }> {
   const container = ctx.registry.get(request.container);
   const reference = request.repo ? withDefaultTag(request.tag ? `${request.repo}:${request.tag}` : request.repo) : "";
   const own = imageConfig(container.record.config);
-  const config = applyChanges(request.config ? over(imageConfig(request.config), own) : own, request.changes);
+  const config = request.change(request.config ? over(imageConfig(request.config), own) : own);
   const id = await withProcess(ctx, container, () =>
     still(ctx, container, request.pause, () =>
       ctx.runtime.images.commit({

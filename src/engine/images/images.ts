@@ -3,12 +3,12 @@ import { invalid, notFound } from "../../base/errors.ts";
 import { linearPattern } from "../../base/pattern.ts";
 import { type Platform, parsePlatform } from "../../base/platform.ts";
 import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
+import type { Container } from "../containers/container.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { flag, knownFilters, labels, withoutLabels } from "../filters.ts";
 import { parseRfc3339, parseTimestamp } from "../time.ts";
 import type { Filters, Images, Json } from "../types.ts";
-import { applyChanges } from "./changes.ts";
 import { commit } from "./commit.ts";
 import { historyOf, sharedSizes } from "./history.ts";
 import { manifestsOf } from "./manifests.ts";
@@ -17,13 +17,14 @@ import { push } from "./push.ts";
 import { familiar, parseReference, withDefaultTag } from "./references.ts";
 import { reported } from "./reported.ts";
 
+const uses = ({ record }: Container, imageId: string): boolean =>
+  record.imageId === imageId || record.mounts.some(({ image }) => image === imageId);
+
 /** What `images.remove` says when a container holds an image: one of ours, or of another engine on the same containerd. */
 async function usersOf(ctx: EngineContext): Promise<(imageId: string) => string | undefined> {
   const others = (await ctx.runtime.madeFrom()).filter(({ id }) => !ctx.registry.isOurs(id));
   return (imageId) =>
-    ctx.registry
-      .all()
-      .find(({ record }) => record.imageId === imageId || record.mounts.some(({ image }) => image === imageId))?.id ??
+    ctx.registry.all().find((container) => uses(container, imageId))?.id ??
     ctx.registry.mayUse(imageId)[0] ??
     others.find((other) => other.imageId === imageId)?.id;
 }
@@ -46,7 +47,8 @@ function withDefaultTagIfAny(ref: string): string {
   }
 }
 
-const created = (image: Image): number => Math.floor((parseRfc3339(image.created) ?? 0) / 1000);
+/** Milliseconds, with their fraction: images of one build are made within a second. */
+const created = (image: Image): number => parseRfc3339(image.created) ?? 0;
 
 function emit(ctx: EngineContext, action: string, id: string, name: string, image?: Image): void {
   ctx.events.emit({ type: "image", action, id, attributes: { ...image?.config.Labels, name } });
@@ -56,7 +58,7 @@ function emit(ctx: EngineContext, action: string, id: string, name: string, imag
 export const listed = (image: Image): Json => ({
   // Counted and shared by `system df` only, as the API has it.
   Containers: -1,
-  Created: created(image),
+  Created: Math.floor(created(image) / 1000),
   Id: image.id,
   Labels: image.config.Labels ?? null,
   ParentId: image.parent ?? "",
@@ -121,18 +123,17 @@ export function createImages(ctx: EngineContext): Images {
       for await (const item of progress) yield { ...item };
       for (const name of names) {
         const isId = name.startsWith("sha256:");
-        emit(ctx, "load", name, name);
+        emit(ctx, "load", (await store.find(name))?.id ?? name, familiar(name));
         yield { stream: isId ? `Loaded image ID: ${name}\n` : `Loaded image: ${familiar(name)}\n` };
       }
     },
 
     async *importTar(tar, options) {
-      const config = applyChanges(options.config ?? {}, options.changes);
       const reference = options.reference ? withDefaultTag(options.reference) : undefined;
       const platform = options.platform ? parsePlatform(options.platform) : undefined;
       if (platform && platform.os !== "linux") throw invalid("operating system is not supported");
       const id = await store.importTar(tar, {
-        config,
+        config: options.config,
         ...(reference !== undefined && { reference }),
         ...(options.comment && { comment: options.comment }),
         ...(platform && { platform }),
@@ -157,7 +158,7 @@ export function createImages(ctx: EngineContext): Images {
       const find = await store.finder();
       const images = references.map((ref) => find(ref));
       await store.save(references, out, platform && { platform });
-      for (const [index, ref] of references.entries()) emit(ctx, "save", ref, ref, images[index]);
+      for (const [index, ref] of references.entries()) emit(ctx, "save", images[index]?.id ?? ref, ref, images[index]);
     },
 
     async tag(ref, repo, tag) {
@@ -171,7 +172,8 @@ export function createImages(ctx: EngineContext): Images {
     async remove(ref, { force, platforms = [] }) {
       const image = await get(ctx, ref);
       for (const platform of platforms) requirePlatform(ref, image, platform);
-      return told(ctx, image, await store.remove(ref, { force, inUse: await usersOf(ctx) }));
+      const runs = (imageId: string) => ctx.registry.all().find((one) => one.up && uses(one, imageId))?.id;
+      return told(ctx, image, await store.remove(ref, { force, inUse: await usersOf(ctx), runs }));
     },
 
     async prune(filters) {
@@ -182,7 +184,7 @@ export function createImages(ctx: EngineContext): Images {
       const inUse = await usersOf(ctx);
       const pruned = await store.prune((image) => {
         const tagged = image.references.some((name) => !name.includes("@"));
-        if (image.hidden || (danglingOnly && tagged) || created(image) * 1000 > before) return false;
+        if (image.hidden || (danglingOnly && tagged) || created(image) > before) return false;
         const have = image.config.Labels ?? {};
         return labels(filters, have) && withoutLabels(filters, have) && !inUse(image.id);
       });
@@ -199,7 +201,7 @@ export function createImages(ctx: EngineContext): Images {
 /** Emits what went of an image, and gives the answer's list of it. */
 function told(ctx: EngineContext, image: Image, parts: readonly RemovedPart[]): Json[] {
   for (const part of parts) {
-    if ("Untagged" in part) emit(ctx, "untag", part.Untagged, part.Untagged, image);
+    if ("Untagged" in part) emit(ctx, "untag", image.id, part.Untagged, image);
     else emit(ctx, "delete", part.Deleted, part.Deleted);
   }
   return parts.map((part) => ("Untagged" in part ? { Untagged: familiar(part.Untagged) } : { ...part }));
@@ -228,10 +230,9 @@ async function select(ctx: EngineContext, all: readonly Image[], filters: Filter
     const limit = await at(ref);
     images = images.filter((image) => created(image) > limit);
   }
-  const [until] = filters.get("until") ?? [];
-  if (until !== undefined) {
+  for (const until of filters.get("until") ?? []) {
     const limit = parseTimestamp(until, ctx.clock.now());
-    images = images.filter((image) => created(image) * 1000 <= limit);
+    images = images.filter((image) => created(image) < limit);
   }
   const dangling = flag(filters, "dangling");
   const asked = referenceFilter(filters);

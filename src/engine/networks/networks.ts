@@ -18,6 +18,8 @@ export function createNetworks(ctx: EngineContext): Networks {
   const usedBy = (spec: NetworkSpec): boolean =>
     ctx.registry
       .all()
+      // The container of a task runs once.
+      .filter(({ record }) => !record.task || record.state.status !== "exited")
       .some((container) => Object.values(container.record.networks).some((use) => use.networkId === spec.id)) ||
     ctx.registry.mayUse(spec.id).length > 0;
 

@@ -70,6 +70,8 @@ const used = ["container", "image", "volume", "build-cache"];
 const VOLUMES_AT_ONCE = 4;
 const isCidr = (text: string): boolean => text.includes("/");
 
+const profileName = (seccomp: string): string => (["builtin", "unconfined"].includes(seccomp) ? seccomp : "custom");
+
 export function createSystem(ctx: EngineContext, options: SystemOptions): System {
   const count = (status: string) => ctx.registry.all().filter((c) => c.record.state.status === status).length;
   return {
@@ -179,12 +181,16 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
         DefaultRuntime: ctx.runtime.ociRuntimes[0]?.name ?? "",
         Swarm: swarm,
         LiveRestoreEnabled: true,
+        FirewallBackend: { Driver: "nftables" },
         Isolation: "",
         InitBinary: "docker-init",
         ContainerdCommit: { ID: runtime.containerdCommit, Expected: runtime.containerdCommit },
         RuncCommit: { ID: runtime.runtimeCommit, Expected: runtime.runtimeCommit },
         InitCommit: { ID: "", Expected: "" },
-        SecurityOptions: [...(ctx.runtime.appArmor.profile ? ["name=apparmor"] : []), "name=seccomp,profile=builtin"],
+        SecurityOptions: [
+          ...(ctx.runtime.appArmor.profile ? ["name=apparmor"] : []),
+          `name=seccomp,profile=${profileName(ctx.defaults.seccomp)}`,
+        ],
         Warnings: allWarnings.length > 0 ? allWarnings : null,
       };
     },

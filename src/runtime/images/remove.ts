@@ -47,18 +47,24 @@ export const removalList = (id: string, { untag, deleteImage, deletedLayers }: R
  * @param name the full name, if it was named so and not by id
  * @param images all that there are, this one too
  * @param user a container that uses the image
+ * @param runner one that runs with it: `rmi -f $(docker images -q)` leaves its image as it is
  */
 export function planRemoval(
   image: Image,
   name: string | undefined,
   images: readonly Image[],
-  options: { force: boolean; user: string | undefined },
+  options: { force: boolean; user: string | undefined; runner?: string | undefined },
 ): Removal {
   const all = [...image.references, ...image.repoDigests];
   const repositories = new Set(all.map((reference) => repositoryOf(parseReference(reference))));
   const short = shortId(image.id.replace("sha256:", ""));
   let untag: string[];
   if (name === undefined) {
+    if (options.runner !== undefined) {
+      throw conflict(
+        `conflict: unable to delete ${short} (cannot be forced) - image is being used by running container ${shortId(options.runner)}`,
+      );
+    }
     if (repositories.size > 1 && !options.force) {
       throw conflict(
         `conflict: unable to delete ${short} (must be forced) - image is referenced in multiple repositories`,

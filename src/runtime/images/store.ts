@@ -18,6 +18,7 @@ import type {
   IndexMember,
   Layers,
   Progress,
+  ImageRemoval,
   PrunedImage,
   PushedTag,
   RegistryAuth,
@@ -195,14 +196,11 @@ export class ContainerdImages implements ImageStore {
     });
   }
 
-  remove(
-    nameOrId: string,
-    options: { force?: boolean; inUse: (imageId: string) => string | undefined },
-  ): Promise<RemovedPart[]> {
+  remove(nameOrId: string, { force = false, inUse, runs }: ImageRemoval): Promise<RemovedPart[]> {
     return this.#names.run(async () => {
       const { image, name, all } = await this.#must(nameOrId);
       return await this.#records.changing.run(image.id, async () => {
-        const plan = planRemoval(image, name, all, { force: options.force ?? false, user: options.inUse(image.id) });
+        const plan = planRemoval(image, name, all, { force, user: inUse(image.id), runner: runs?.(image.id) });
         for (const each of plan.untag) await this.#records.forget(each);
         if (!plan.deleteImage) return removalList(image.id, plan);
         // A pull has given it another name by now.

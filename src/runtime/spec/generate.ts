@@ -39,7 +39,7 @@ export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
   const result: OciSpec = {
     ociVersion: "1.0.2",
     process: {
-      terminal: spec.tty,
+      ...terminalOf(spec),
       args: spec.init ? [INIT_PATH, "--", ...spec.args] : spec.args,
       env: environment(spec),
       cwd: spec.cwd || "/",
@@ -76,11 +76,9 @@ export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
   if (Object.keys(annotations).length > 0) result.annotations = annotations;
   const propagation = rootPropagation(mounts);
   if (propagation) result.linux.rootfsPropagation = propagation;
-  if (!spec.privileged && !spec.seccompUnconfined) {
-    result.linux.seccomp = spec.seccompProfile
-      ? customSeccomp(spec.seccompProfile, capabilities)
-      : defaultSeccomp(capabilities);
-  }
+  if (spec.seccompUnconfined) return result;
+  if (spec.seccompProfile) result.linux.seccomp = customSeccomp(spec.seccompProfile, capabilities);
+  else if (!spec.privileged) result.linux.seccomp = defaultSeccomp(capabilities);
   return result;
 }
 
@@ -90,16 +88,22 @@ export function execProcess(container: OciProcess, spec: ExecSpec, user: OciUser
   const capabilities = spec.privileged
     ? processCapabilities(kernelCapabilities(), { uid: 0, gid: 0 })
     : processCapabilities(container.capabilities.bounding, user);
+  const { consoleSize, ...inherited } = container;
   return {
-    ...container,
-    terminal: spec.tty,
+    ...inherited,
+    ...terminalOf(spec),
     args: spec.args,
-    env: mergeEnv([...container.env, ...(spec.tty ? ["TERM=xterm"] : [])], spec.env),
+    env: mergeEnv([...container.env, spec.tty ? "TERM=xterm" : "TERM"], spec.env),
     cwd: spec.cwd || "/",
     user,
     capabilities,
   };
 }
+
+const terminalOf = ({ tty, size }: Pick<ExecSpec, "tty" | "size">): Pick<OciProcess, "terminal" | "consoleSize"> => ({
+  terminal: tty,
+  ...(tty && size && { consoleSize: size }),
+});
 
 /** JSON has no 2^64-1: RLIM_INFINITY is the largest integer a double holds exactly. */
 const limit = (value: number): number => (value < 0 ? Number.MAX_SAFE_INTEGER : value);
@@ -117,7 +121,10 @@ function environment(spec: ContainerSpec): string[] {
     ["HOSTNAME", spec.hostname],
   ];
   if (spec.tty) defaults.push(["TERM", "xterm"]);
-  return [...defaults.filter(([name]) => !set.has(name)).map(([name, value]) => `${name}=${value}`), ...spec.env];
+  return [
+    ...defaults.filter(([name]) => !set.has(name)).map(([name, value]) => `${name}=${value}`),
+    ...spec.env.filter((entry) => entry.includes("=")),
+  ];
 }
 
 /** `base` with `over`: a later value replaces an earlier one, a name without "=" takes it away. */

@@ -56,7 +56,7 @@ function defaultMounts(spec: ContainerSpec, shmPath: string | undefined): OciMou
       destination: "/sys/fs/cgroup",
       type: "cgroup",
       source: "cgroup",
-      options: [...readonly, "nosuid", "noexec", "nodev"],
+      options: [...((spec.writableCgroups ?? spec.privileged) ? [] : ["ro"]), "nosuid", "noexec", "nodev"],
     },
   ];
   if (spec.ipcMode === "host") {

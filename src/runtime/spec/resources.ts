@@ -46,7 +46,8 @@ function cpuOf(resources: Resources): OciResources["cpu"] {
     cpu.period = CPU_PERIOD;
     cpu.quota = Math.round((resources.nanoCpus * CPU_PERIOD) / 1e9);
   }
-  if (resources.cpuQuota) cpu.quota = resources.cpuQuota;
+  // As with processes, "none" is what a new cgroup has.
+  if (resources.cpuQuota && resources.cpuQuota > 0) cpu.quota = resources.cpuQuota;
   if (resources.cpuPeriod) cpu.period = resources.cpuPeriod;
   if (resources.cpusetCpus) cpu.cpus = resources.cpusetCpus;
   if (resources.cpusetMems) cpu.mems = resources.cpusetMems;

@@ -45,7 +45,8 @@ export function scopeAssignments(resources: Resources, cgroup2: boolean): string
     if (name === "CPUQuotaPeriodUSec") return `CPUQuotaPeriodSec=${value}us`;
     return `${name}=${value === INFINITY ? "infinity" : value}`;
   });
-  return [...all, ...scopeProcessors(resources, cgroup2)];
+  const lifted = (resources.cpuQuota ?? 0) < 0 ? ["CPUQuota="] : [];
+  return [...all, ...lifted, ...scopeProcessors(resources, cgroup2)];
 }
 
 /** What annotations cannot say: the processors and memory nodes that a container may use. */

@@ -280,6 +280,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
         (sandboxes.get(id) ?? []).map((endpoint) => ({ ...endpoint, name })),
       );
     },
+    handOver: () => {},
     setActivity: async () => {},
     acknowledged: async () => [],
     isSilent: () => undefined,

@@ -330,7 +330,15 @@ test("a commit that waited while its container was removed makes no image of wha
   const { containers, images } = host.engine;
   const { Id: id } = await containers.create(request({ name: "going" }));
   const removed = containers.remove(id, { force: false, volumes: false });
-  const commit = images.commit({ container: id, repo: "", tag: "", comment: "", author: "", pause: true, changes: [] });
+  const commit = images.commit({
+    container: id,
+    repo: "",
+    tag: "",
+    comment: "",
+    author: "",
+    pause: true,
+    change: (own) => own,
+  });
   await Promise.all([removed, assert.rejects(commit, /No such container/)]);
 });
 

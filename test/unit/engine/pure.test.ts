@@ -18,7 +18,7 @@ import { netCounters, parsePs, systemCpuNs } from "../../../src/engine/container
 import { securityOptions } from "../../../src/engine/containers/verify.ts";
 import { createEvents, matchesEvent } from "../../../src/engine/events.ts";
 import { labels, pattern, withoutLabels } from "../../../src/engine/filters.ts";
-import { applyChanges } from "../../../src/engine/images/changes.ts";
+import { applyChanges } from "../../../src/build/plan/changes.ts";
 import { matchesReference } from "../../../src/engine/images/images.ts";
 import { familiar, parseReference, withDefaultTag } from "../../../src/engine/images/references.ts";
 import { containerConfig, hostConfig } from "../../../src/engine/shapes.ts";
@@ -50,6 +50,7 @@ test("the process's environment", () => {
     "HOSTNAME=own",
     "TERM=xterm",
     "A=1",
+    "B",
   ]);
 });
 
@@ -174,6 +175,16 @@ test("changes of an import", () => {
     ExposedPorts: { "80/tcp": {}, "53/udp": {} },
     Entrypoint: ["/bin/sh", "-c", "run it"],
     Labels: { k: "v w" },
+  });
+  const later = applyChanges({ Env: ["PATH=/old", "A=1", "PATH=/bin"], WorkingDir: "/srv" }, [
+    "ENV PATH=/opt:$PATH",
+    "WORKDIR app",
+    "EXPOSE 80-81",
+  ]);
+  assert.deepEqual(later, {
+    Env: ["PATH=/opt:/bin", "A=1"],
+    WorkingDir: "/srv/app",
+    ExposedPorts: { "80/tcp": {}, "81/tcp": {} },
   });
   assert.throws(() => applyChanges({}, ["RUN x"]), /run is not a valid change command/);
 });

@@ -1,0 +1,35 @@
+/** Build arguments that speak to the builder itself, whether or not a Dockerfile declares them. Pure. */
+import { invalid } from "../base/errors.ts";
+import { parseBool } from "../engine/values.ts";
+import type { BuildRequest } from "./types.ts";
+
+export interface BuiltinArgs {
+  /** Of RUN steps; undefined for the usual one. */
+  readonly hostname: string | undefined;
+  /** Milliseconds: what is made here is no younger. */
+  readonly epoch: number | undefined;
+  /** Cache mounts of different namespaces are different ones. */
+  readonly cacheNamespace: string;
+  /** Of a context that is a repository. */
+  readonly keepGitDir: boolean;
+  /** The result has the form of one for several platforms in any case. */
+  readonly multiPlatform: boolean;
+}
+
+export function builtinArgs({ buildArgs }: Pick<BuildRequest, "buildArgs">): BuiltinArgs {
+  const text = (name: string) => buildArgs.get(name) ?? "";
+  const truth = (name: string) => {
+    const value = text(name) !== "" && parseBool(text(name));
+    if (value === undefined) throw invalid(`invalid boolean value for ${name}: ${text(name)}`);
+    return value;
+  };
+  const epoch = text("SOURCE_DATE_EPOCH");
+  if (!/^\d{0,11}$/.test(epoch)) throw invalid(`invalid SOURCE_DATE_EPOCH: ${epoch}`);
+  return {
+    hostname: text("BUILDKIT_SANDBOX_HOSTNAME") || undefined,
+    epoch: epoch === "" ? undefined : Number(epoch) * 1000,
+    cacheNamespace: text("BUILDKIT_CACHE_MOUNT_NS"),
+    keepGitDir: truth("BUILDKIT_CONTEXT_KEEP_GIT_DIR"),
+    multiPlatform: truth("BUILDKIT_MULTI_PLATFORM"),
+  };
+}

@@ -1,0 +1,34 @@
+/** `docker commit --change` and `docker import --change`: the instructions of a Dockerfile that write no files. Pure. */
+import { invalid } from "../../base/errors.ts";
+import { hostPlatform } from "../../base/platform.ts";
+import type { ImageConfig } from "../../runtime/types.ts";
+import { readDockerfile } from "../dockerfile/lines.ts";
+import { parseCommand } from "../dockerfile/parse.ts";
+import { DEFAULT_PATH, type DraftConfig, emptyDraft } from "./draft.ts";
+import { StagePlanner } from "./stage.ts";
+
+const allowed = /^(?:cmd|entrypoint|env|expose|healthcheck|label|onbuild|stopsignal|user|volume|workdir)$/i;
+
+export function applyChanges(base: ImageConfig, changes: readonly string[]): ImageConfig {
+  if (changes.every((text) => text.trim() === "")) return base;
+  const { token, instructions } = readDockerfile(changes.join("\n"));
+  const draft = { ...emptyDraft(hostPlatform()), config: structuredClone(base) as DraftConfig };
+  const none = new Map<string, string>();
+  const planner = new StagePlanner(
+    {
+      ...{ index: 0, shown: "", where: "", scope: "", token, draft, allow: [] },
+      ...{ buildArgs: none, globalArgs: none, inherited: none, variables: none },
+      ...{ origin: () => ({ kind: "nothing" }), uses: () => {}, asked: () => {} },
+    },
+    instructions.length,
+  );
+  for (const source of instructions) {
+    if (!allowed.test(source.keyword)) throw invalid(`${source.keyword.toLowerCase()} is not a valid change command`);
+    planner.add({ ...parseCommand(source, token), source }, false);
+  }
+  // What every built image gets was not asked for here.
+  const { ArgsEscaped, Env, ...config } = draft.config;
+  const path = `PATH=${DEFAULT_PATH}`;
+  const env = (Env ?? []).filter((entry) => entry !== path || base.Env?.includes(path));
+  return { ...config, ...(env.length > 0 && { Env: env }) } as ImageConfig;
+}

@@ -1,0 +1,115 @@
+/**
+ * What a container's processes begin with, and what is kept of their words: terminals, variables, limits, output.
+ * With `SKEIN_CONTROL=1` the real Docker Engine answers; some of this wants a newer one than 20.10.
+ */
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, afterEach, before, test } from "node:test";
+import { ask } from "../../bench/support/api.ts";
+import { EngineHost } from "../support/engine.ts";
+import { eventually } from "../support/lab.ts";
+
+let host: EngineHost;
+before(async () => {
+  host = await EngineHost.make("process", "10.149.0.0/24");
+});
+afterEach(() => host.clear());
+after(() => host?.[Symbol.asyncDispose]());
+
+const post = async (path: string, body?: object) => (await ask(host.host("host"), "POST", path, body)).text;
+const start = (name: string, ...flags: string[]) =>
+  host.docker("run", "-d", "--name", name, ...flags, "alpine", "sleep", "1000");
+
+test("a terminal has the client's size from the first instruction on", async () => {
+  const Cmd = ["sh", "-c", "stty size; sleep 1000"];
+  await post("/containers/create?name=sized", {
+    Image: "alpine",
+    Cmd,
+    Tty: true,
+    HostConfig: { ConsoleSize: [57, 123] },
+  });
+  await host.docker("start", "sized");
+  await eventually("it has spoken", async () => (await host.attempt("logs", "sized")).stdout !== "");
+  assert.equal(await host.docker("logs", "sized"), "57 123");
+  // crun gives a command's terminal no size: that follows at once.
+  await start("other", "--runtime", "runc");
+  for (let height = 31; height < 36; height++) {
+    const exec = { Cmd: ["stty", "size"], Tty: true, AttachStdout: true, ConsoleSize: [height, 99] };
+    const { Id } = JSON.parse(await post("/containers/other/exec", exec));
+    assert.equal((await post(`/exec/${Id}/start`, { Tty: true })).trim(), `${height} 99`);
+  }
+  await assert.rejects(post("/containers/sized/resize?h=-1&w=80"), /400 .*invalid resize height/);
+});
+
+test("a variable without a value is taken away, and TERM is for processes on a terminal", async () => {
+  await post("/containers/create?name=bare", { Image: "alpine", Cmd: ["env"], Env: ["HOSTNAME"] });
+  assert.doesNotMatch(await host.docker("start", "-a", "bare"), /HOSTNAME/);
+  await start("tty", "-t");
+  assert.doesNotMatch(await host.docker("exec", "tty", "env"), /TERM/);
+  await start("own", "-t", "-e", "TERM=vt100");
+  assert.match(await host.docker("exec", "own", "env"), /^TERM=vt100$/m);
+});
+
+test("a seccomp profile holds for a privileged container", async () => {
+  const profile = join(host.scratch, "no-mkdir.json");
+  const syscalls = [{ names: ["mkdir", "mkdirat"], action: "SCMP_ACT_ERRNO" }];
+  writeFileSync(profile, JSON.stringify({ defaultAction: "SCMP_ACT_ALLOW", syscalls }));
+  const { stderr } = await host.attempt(
+    "run",
+    "--privileged",
+    "--security-opt",
+    `seccomp=${profile}`,
+    "alpine",
+    "mkdir",
+    "/x",
+  );
+  assert.match(stderr, /Operation not permitted/);
+});
+
+test("cgroups can be written to where that is asked for", async () => {
+  const mounts = (...flags: string[]) =>
+    host.docker("run", "--rm", ...flags, "alpine", "grep", "-E", " cgroup2? ", "/proc/mounts");
+  assert.doesNotMatch(await mounts(), / rw,/);
+  assert.doesNotMatch(await mounts("--security-opt", "writable-cgroups=true"), / ro,/);
+  assert.doesNotMatch(await mounts("--privileged", "--security-opt", "writable-cgroups=false"), / rw,/);
+});
+
+test("a quota of processor time can be lifted", async () => {
+  await start("busy", "--cpu-quota", "20000", "--cpu-period", "100000");
+  const quota = () =>
+    host.docker("exec", "busy", "sh", "-c", "cd /sys/fs/cgroup; cat cpu.max cpu/cpu.cfs_quota_us 2>&-; true");
+  assert.match(await quota(), /^20000\b/);
+  await host.docker("update", "--cpu-quota", "-1", "busy");
+  assert.match(await quota(), /^(-1|max)\b/);
+  await host.docker("restart", "-t0", "busy");
+  assert.match(await quota(), /^(-1|max)\b/);
+});
+
+test("the log has no newline that the process did not write", async () => {
+  await host.docker("run", "--name", "brief", "alpine", "printf", "one\\ntwo");
+  assert.equal((await host.attempt("logs", "brief")).stdout, "one\ntwo");
+  assert.equal((await host.attempt("logs", "--tail", "1", "brief")).stdout, "two");
+});
+
+test("a health check that takes too long is told with what it has said", async () => {
+  await start(
+    "slow",
+    "--health-cmd",
+    "echo connecting; sleep 100",
+    "--health-interval",
+    "100ms",
+    "--health-timeout",
+    "1s",
+  );
+  await eventually("a probe was ended", async () =>
+    (await host.inspect("slow", "{{json .State.Health.Log}}")).includes("exceeded timeout (1s): connecting"),
+  );
+});
+
+test("--volumes-from is read-only whatever other modes it names, and knows no mistyped one", async () => {
+  await host.docker("create", "--name", "keeper", "-v", "/data", "alpine", "true");
+  const write = (mode: string) => host.attempt("run", "--volumes-from", `keeper:${mode}`, "alpine", "touch", "/data/x");
+  assert.match((await write("ro,z")).stderr, /Read-only file system/);
+  assert.match((await write("readonly")).stderr, /invalid mode: readonly/);
+});
