@@ -51,6 +51,13 @@ test("a variable without a value is taken away, and TERM is for processes on a t
   assert.match(await host.docker("exec", "own", "env"), /^TERM=vt100$/m);
 });
 
+test("a command has its user's HOME, or the root, and the container's score for want of memory", async () => {
+  await start("app", "--user", "1234", "--oom-score-adj", "300");
+  const home = (...flags: string[]) => host.docker("exec", ...flags, "app", "sh", "-c", "echo $HOME");
+  assert.deepEqual([await home(), await home("-u", "root"), await home("-e", "HOME=/x")], ["/", "/root", "/x"]);
+  assert.equal(await host.docker("exec", "app", "sh", "-c", "sleep 1; cat /proc/$$/oom_score_adj"), "300");
+});
+
 test("a seccomp profile holds for a privileged container", async () => {
   const profile = join(host.scratch, "no-mkdir.json");
   const syscalls = [{ names: ["mkdir", "mkdirat"], action: "SCMP_ACT_ERRNO" }];

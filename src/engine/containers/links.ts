@@ -94,7 +94,7 @@ export function linkEnv(ctx: EngineContext, container: Container): string[] {
     const prefix = alias.toUpperCase().replace(/-/g, "_");
     const ports = exposedPorts(target.record.config)
       .map(parsePort)
-      .sort((a, b) => a.port - b.port || Number(a.protocol > b.protocol) - Number(a.protocol < b.protocol));
+      .sort((a, b) => Number(b.protocol === "tcp") - Number(a.protocol === "tcp") || a.port - b.port);
     const [first] = ports;
     return [
       `${prefix}_NAME=/${container.name}/${alias}`,

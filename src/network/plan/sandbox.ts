@@ -30,7 +30,7 @@ export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: 
   for (const endpoint of sandbox.endpoints) {
     const network = world.networks.get(endpoint.networkId);
     if (!network || endpoint.ifName === "") continue;
-    ipv6 ||= network.spec.enableIPv6;
+    ipv6 ||= endpoint.ipv6 !== "";
     links.push(linkOf(network, endpoint, world));
     if (network.spec.driver === "overlay") {
       Object.assign(

@@ -11,9 +11,12 @@ import { ociResources } from "./resources.ts";
 import { scopeAnnotations } from "./scope.ts";
 import { customSeccomp, defaultSeccomp } from "./seccomp.ts";
 
+/** `home`: what HOME is where nobody sets it; crun leaves it out for a command of a user that has no name. */
+type Account = OciUser & { readonly home?: string };
+
 /** What the spec depends on besides the user's wish. */
 export interface RunFacts {
-  readonly user: OciUser;
+  readonly user: Account;
   /** Absolute path of the container's cgroup below each hierarchy's root. */
   readonly cgroupsPath: string;
   /** One unified cgroup hierarchy, no v1 controllers. */
@@ -41,9 +44,8 @@ export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
     process: {
       ...terminalOf(spec),
       args: spec.init ? [INIT_PATH, "--", ...spec.args] : spec.args,
-      env: environment(spec),
+      ...asUser(environment(spec), around.user),
       cwd: spec.cwd || "/",
-      user: around.user,
       capabilities: processCapabilities(capabilities, around.user),
       noNewPrivileges: spec.noNewPrivileges ?? false,
       // Always said: else it is the shim's, which differs from the machine's ordinary 0.
@@ -83,7 +85,7 @@ export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
 }
 
 /** The process of an exec: the container's own, but for what the exec says. */
-export function execProcess(container: OciProcess, spec: ExecSpec, user: OciUser): OciProcess {
+export function execProcess(container: OciProcess, spec: ExecSpec, user: Account): OciProcess {
   if (spec.args.length === 0) throw invalid("No exec command specified");
   const capabilities = spec.privileged
     ? processCapabilities(kernelCapabilities(), { uid: 0, gid: 0 })
@@ -93,11 +95,18 @@ export function execProcess(container: OciProcess, spec: ExecSpec, user: OciUser
     ...inherited,
     ...terminalOf(spec),
     args: spec.args,
-    env: mergeEnv([...container.env, spec.tty ? "TERM=xterm" : "TERM"], spec.env),
+    ...asUser(
+      mergeEnv([...container.env, spec.tty ? "TERM=xterm" : "TERM", ...(user.home ? ["HOME"] : [])], spec.env),
+      user,
+    ),
     cwd: spec.cwd || "/",
-    user,
     capabilities,
   };
+}
+
+function asUser(env: string[], { home, ...user }: Account): Pick<OciProcess, "env" | "user"> {
+  const isSet = home === undefined || env.some((entry) => /^HOME=./s.test(entry));
+  return { user, env: isSet ? env : [...env.filter((entry) => entry !== "HOME="), `HOME=${home}`] };
 }
 
 const terminalOf = ({ tty, size }: Pick<ExecSpec, "tty" | "size">): Pick<OciProcess, "terminal" | "consoleSize"> => ({

@@ -2,6 +2,7 @@
  * Commands that run in a container beside its first process. Each has FIFOs in a directory of its own, which outlives the
  * daemon: by it the next one finds what still runs (`leftovers.ts`).
  */
+import { writeFileSync } from "node:fs";
 import { KeyedSlots } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/remove-tree.ts";
@@ -23,6 +24,15 @@ import type { StoredContainers } from "./stored.ts";
  * a second, also for the one that this command waits for.
  */
 const AT_ONCE = 4;
+
+/** crun does that for a container's first process only. */
+function adjustOomScore(pid: number, score = 0): void {
+  try {
+    if (score !== 0) writeFileSync(`/proc/${pid}/oom_score_adj`, String(score));
+  } catch {
+    // It has ended already.
+  }
+}
 
 export interface ExecsOptions {
   readonly containerd: Containerd;
@@ -78,6 +88,7 @@ export class Execs implements Disposable {
       await calls.add({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) });
       const { pid } = await calls.start(command);
       exits.started(id, execId, pid);
+      adjustOomScore(pid, process.oomScoreAdj);
       this.#open.set(io, id);
       void raw.then(async () => {
         // In this order: the shim gives what is still on its way two seconds, and then drops it.

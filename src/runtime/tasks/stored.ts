@@ -9,8 +9,8 @@ import { notFound } from "../../base/errors.ts";
 import { type Containerd, SNAPSHOTTER } from "../containerd/client.ts";
 import { ifFound, ignoreNotFound, isAlreadyExists, translate } from "../containerd/errors.ts";
 import { layersOf, readInLayers, type SnapshotMount } from "../rootfs.ts";
-import type { OciSpec, OciUser } from "../spec/oci.ts";
-import { resolveUser } from "../spec/user.ts";
+import type { OciSpec } from "../spec/oci.ts";
+import { type ResolvedUser, resolveUser } from "../spec/user.ts";
 import type { RootfsSpec } from "../types.ts";
 import { readRecord, specAny } from "./encode.ts";
 
@@ -135,13 +135,12 @@ export class StoredContainers {
   }
 
   /** Numbers of "user[:group]" by the container's own account files; `groups` are additional ones. */
-  async userOf(id: string, user: string, groups: readonly string[] = []): Promise<OciUser> {
+  async userOf(id: string, user: string, groups: readonly string[] = []): Promise<ResolvedUser> {
     const layers = await this.layersOf(id);
-    const { uid, gid, additionalGids } = resolveUser(user, groups, {
+    return resolveUser(user, groups, {
       passwd: readInLayers(layers, "/etc/passwd") ?? "",
       group: readInLayers(layers, "/etc/group") ?? "",
     });
-    return { uid, gid, ...(additionalGids ? { additionalGids } : {}) };
   }
 
   /** The OCI spec of the last start. */
