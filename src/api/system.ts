@@ -23,8 +23,9 @@ function isOn(name: string): boolean {
 /** Fields that later versions of the API dropped go to the clients that may read them. */
 function infoAsOf(version: string, info: Json): Json {
   const before = (limit: string) => compareVersions(version, limit) < 0;
+  const { FirewallBackend, ...older } = info;
   return {
-    ...info,
+    ...(before("1.49") ? older : info),
     ...(before("1.50") && {
       BridgeNfIptables: isOn("bridge-nf-call-iptables"),
       BridgeNfIp6tables: isOn("bridge-nf-call-ip6tables"),

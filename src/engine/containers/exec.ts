@@ -11,7 +11,7 @@ import type { Container, Exec } from "./container.ts";
 import { parseDetachKeys } from "./detach.ts";
 import { Backlog, CLIENT_HIGH, Flow } from "./flow.ts";
 import { processEnv } from "./merge.ts";
-import { handOverNetwork } from "./network-owner.ts";
+import { handOverNetwork, hostNames } from "./network-owner.ts";
 import { runSession } from "./session.ts";
 
 /** How many ended execs a container remembers for `exec inspect`. */
@@ -63,7 +63,7 @@ export async function launch(ctx: EngineContext, container: Container, exec: Exe
     const process = await ctx.runtime.exec(container.id, {
       execId: exec.id,
       args: config.Cmd,
-      env: processEnv({ Env: [...own.Env, ...config.Env], Tty: config.Tty }, own.Hostname),
+      env: processEnv({ Env: [...own.Env, ...config.Env], Tty: config.Tty }, hostNames(ctx, container).Hostname),
       cwd: config.WorkingDir || own.WorkingDir || "/",
       user: config.User || own.User,
       groups: container.record.hostConfig.GroupAdd,

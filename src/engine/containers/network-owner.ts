@@ -3,7 +3,7 @@ import { conflict, SkeinError } from "../../base/errors.ts";
 import { capabilitiesFor } from "../../runtime/spec/capabilities.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container } from "./container.ts";
-import { joined } from "./spec.ts";
+import { type HostNames, joined } from "./spec.ts";
 
 /** The container that this one's network mode names. */
 export const shares = ({ record }: Container): string | undefined =>
@@ -29,6 +29,12 @@ export function ownerIfAny(ctx: EngineContext, container: Container): Container 
     if (error instanceof SkeinError) return undefined;
     throw error;
   }
+}
+
+/** What its processes are called: /etc/hosts is the owner's, and programs look their own name up there. */
+export function hostNames(ctx: EngineContext, container: Container): HostNames {
+  const owner = container.record.hostConfig.UTSMode === "host" ? undefined : ownerIfAny(ctx, container);
+  return (owner ?? container).record.config;
 }
 
 /** Those of `--sysctl` that belong to a network namespace. They may be written with slashes. */

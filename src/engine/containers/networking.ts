@@ -27,7 +27,7 @@ interface Place {
 /** Makes the sandbox and connects it to everything the record names. Leaves nothing behind when it fails. */
 export async function joinNetworks(ctx: EngineContext, container: Container): Promise<Place> {
   const other = shares(container);
-  if (other !== undefined) return joinOther(ctx, container, other);
+  if (other !== undefined) return joinOther(ctx, other);
   const { record } = container;
   const { config, hostConfig: host } = record;
   const hostMode = host.NetworkMode === "host" && !config.NetworkDisabled;
@@ -56,15 +56,12 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
   }
 }
 
-function joinOther(ctx: EngineContext, { record }: Container, ref: string): Place {
+function joinOther(ctx: EngineContext, ref: string): Place {
   const named = ctx.registry.get(ref);
   const other = networkOwner(ctx, named);
   for (const { id, up } of [named, other]) {
     if (!up) throw conflict(`cannot join network of a non running container: ${id}`);
   }
-  // Its /etc/hosts is the other's, and programs look their own name up there.
-  const { Hostname, Domainname } = other.record.config;
-  if (record.hostConfig.UTSMode !== "host") Object.assign(record.config, { Hostname, Domainname });
   return { netnsPath: ctx.network.sandbox(other.id)?.path, etc: etcFiles(ctx, other), own: false };
 }
 

@@ -2,6 +2,7 @@ import { hexId } from "../../base/id.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container } from "./container.ts";
 import { processEnv } from "./merge.ts";
+import { hostNames } from "./network-owner.ts";
 
 const MAX_OUTPUT = 4096;
 
@@ -18,7 +19,7 @@ export async function runProbe(
   const process = await ctx.runtime.exec(container.id, {
     execId,
     args: [...args],
-    env: processEnv(config, config.Hostname),
+    env: processEnv(config, hostNames(ctx, container).Hostname),
     cwd: config.WorkingDir || "/",
     user: config.User,
     groups: container.record.hostConfig.GroupAdd,

@@ -6,8 +6,12 @@ import type { ContainerRecord, MountPoint } from "./record.ts";
 import { sizeOf } from "./terminal.ts";
 import { securityOptions } from "./verify.ts";
 
+export type HostNames = Pick<ContainerRecord["config"], "Hostname" | "Domainname">;
+
 /** What was decided for this run. */
 export interface RunPlace {
+  /** Absent: its own. */
+  readonly names?: HostNames;
   /** Undefined: the host's network namespace. */
   readonly netnsPath: string | undefined;
   readonly etc: ContainerSpec["etc"];
@@ -99,7 +103,7 @@ export const rootfsSpec = ({
 
 export function runtimeSpec(record: ContainerRecord, place: RunPlace): ContainerSpec {
   const { config, hostConfig: host } = record;
-  const { defaults } = place;
+  const { defaults, names = config } = place;
   const security = securityOptions([
     ...(host.Privileged ? [] : [`seccomp=${defaults.seccomp}`]),
     `no-new-privileges=${defaults.noNewPrivileges}`,
@@ -108,11 +112,11 @@ export function runtimeSpec(record: ContainerRecord, place: RunPlace): Container
   return {
     ...rootfsSpec(record),
     ...(host.Runtime && { ociRuntime: host.Runtime }),
-    hostname: config.Hostname,
-    ...(config.Domainname && { domainname: config.Domainname }),
+    hostname: names.Hostname,
+    ...(names.Domainname && { domainname: names.Domainname }),
     args: [record.path, ...record.args],
     // As Docker: links come after the configured variables, which the process may override.
-    env: [...processEnv(config, config.Hostname), ...(place.linkEnv ?? [])],
+    env: [...processEnv(config, names.Hostname), ...(place.linkEnv ?? [])],
     cwd: config.WorkingDir || "/",
     user: config.User,
     groups: host.GroupAdd,

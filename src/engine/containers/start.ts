@@ -23,7 +23,7 @@ import { startExitCode } from "./exec.ts";
 import { Flow } from "./flow.ts";
 import { HealthMonitor, probeCommand } from "./health.ts";
 import { linkEnv, linkersOf } from "./links.ts";
-import { administers, handOverNetwork } from "./network-owner.ts";
+import { administers, handOverNetwork, hostNames } from "./network-owner.ts";
 import { joinNetworks, leaveNetworks } from "./networking.ts";
 import { runProbe } from "./probe.ts";
 import { checkPropagation } from "./propagation.ts";
@@ -81,6 +81,7 @@ export async function startNow(
         linkEnv: linkEnv(ctx, container),
         defaults: ctx.defaults,
         size: container.size,
+        names: hostNames(ctx, container),
       });
       if (!wanted()) throw new GivenUp("it was stopped meanwhile");
       const activity = record.task || !place.own ? undefined : ctx.network.setActivity(record.id, "active");
