@@ -4,7 +4,7 @@ import { hostPlatform } from "../../base/platform.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
 import { readDockerfile } from "../dockerfile/lines.ts";
 import { parseCommand } from "../dockerfile/parse.ts";
-import { DEFAULT_PATH, type DraftConfig, emptyDraft } from "./draft.ts";
+import { type DraftConfig, emptyDraft } from "./draft.ts";
 import { StagePlanner } from "./stage.ts";
 
 const allowed = /^(?:cmd|entrypoint|env|expose|healthcheck|label|onbuild|stopsignal|user|volume|workdir)$/i;
@@ -22,13 +22,12 @@ export function applyChanges(base: ImageConfig, changes: readonly string[]): Ima
     },
     instructions.length,
   );
+  // Every built image gets a PATH, and ArgsEscaped with its CMD: nobody asked for them here.
+  draft.config.Env = [...(base.Env ?? [])];
   for (const source of instructions) {
     if (!allowed.test(source.keyword)) throw invalid(`${source.keyword.toLowerCase()} is not a valid change command`);
     planner.add({ ...parseCommand(source, token), source }, false);
   }
-  // What every built image gets was not asked for here.
   const { ArgsEscaped, Env, ...config } = draft.config;
-  const path = `PATH=${DEFAULT_PATH}`;
-  const env = (Env ?? []).filter((entry) => entry !== path || base.Env?.includes(path));
-  return { ...config, ...(env.length > 0 && { Env: env }) } as ImageConfig;
+  return { ...config, ...(Env.length > 0 && { Env }) } as ImageConfig;
 }

@@ -211,12 +211,13 @@ class Planner {
     triggers: readonly string[];
   }> {
     const earlier = this.#parsed.stages.findLastIndex((stage, at) => at < index && stage.name === name.toLowerCase());
-    if (earlier >= 0) {
+    // A context takes the place of a stage, too.
+    const named = this.#options.request.namedContexts?.get(name);
+    if (earlier >= 0 && !named) {
       const { plan, ...rest } = await this.#stage(earlier);
       return { plan: { kind: "stage", stage: plan }, draft: continued(plan.draft), ...rest };
     }
     const none = { args: new Map<string, string>(), variables: new Map<string, string>(), triggers: [] };
-    const named = this.#options.request.namedContexts?.get(name);
     if (name === "scratch" || isScratch(named))
       return { plan: { kind: "nothing" }, draft: emptyDraft(platform), ...none };
     if (named && !isImage(named)) throw invalid(`skein does not support files as the base image ${name} yet`);

@@ -91,3 +91,14 @@ test("targets are told with what stands above them", () => {
     ["", "", "the-base", 22, true],
   ]);
 });
+
+test("a context takes the place of the stage that it is named as", async () => {
+  const parsed = parseDockerfile("FROM alpine AS base\nRUN false\nFROM base\n");
+  const namedContexts = new Map([["base", { kind: "image", reference: "scratch" } as const]]);
+  const request = { target: "", buildArgs: new Map(), allow: [], namedContexts };
+  const { stages } = await planBuild(parsed, { request, platform, image: () => assert.fail("no image is needed") });
+  assert.deepEqual(
+    stages.map(({ base }) => base.kind),
+    ["nothing"],
+  );
+});

@@ -186,6 +186,8 @@ test("changes of an import", () => {
     WorkingDir: "/srv/app",
     ExposedPorts: { "80/tcp": {}, "81/tcp": {} },
   });
+  const usual = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+  assert.deepEqual(applyChanges({}, [`ENV ${usual}`]), { Env: [usual] });
   assert.throws(() => applyChanges({}, ["RUN x"]), /run is not a valid change command/);
 });
 
