@@ -3,7 +3,7 @@
  * With `SKEIN_CONTROL=1` the real Docker Engine answers; some of this wants a newer one than 20.10.
  */
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 import { ask } from "../../bench/support/api.ts";
@@ -56,6 +56,16 @@ test("a command has its user's HOME, or the root, and the container's score for 
   const home = (...flags: string[]) => host.docker("exec", ...flags, "app", "sh", "-c", "echo $HOME");
   assert.deepEqual([await home(), await home("-u", "root"), await home("-e", "HOME=/x")], ["/", "/root", "/x"]);
   assert.equal(await host.docker("exec", "app", "sh", "-c", "sleep 1; cat /proc/$$/oom_score_adj"), "300");
+});
+
+test("the host's /dev/null stays root's after a command of another user", async () => {
+  await start("app");
+  const late = "sleep 1; stat -L -c '%u %F' /proc/$$/fd/0";
+  assert.equal(await host.docker("exec", "-u", "4321", "app", "sh", "-c", late), "0 character special file");
+});
+
+test("a VPN may make its tun device itself", { skip: !existsSync("/dev/net/tun") }, async () => {
+  await host.docker("run", "--rm", "alpine", "sh", "-c", "mknod /dev/tun c 10 200 && : <> /dev/tun");
 });
 
 test("a seccomp profile holds for a privileged container", async () => {

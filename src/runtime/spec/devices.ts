@@ -13,8 +13,8 @@ const allow = (type: string, major: number, minor: number): OciDeviceRule => ({
 });
 
 /**
- * null, zero, urandom, random, tty, console. runc adds pts and ptmx. There is one rule that denies, and it comes first: with cgroups
- * by systemd newer versions of crun refuse others.
+ * null, zero, urandom, random, tty, console, and tun, whose node VPNs make for themselves. Runtimes add pts and ptmx. There is
+ * one rule that denies, and it comes first: with cgroups by systemd newer versions of crun refuse others.
  */
 const defaultRules: readonly OciDeviceRule[] = [
   { allow: false, access: "rwm" },
@@ -24,6 +24,7 @@ const defaultRules: readonly OciDeviceRule[] = [
   allow("c", 1, 8),
   allow("c", 5, 0),
   allow("c", 5, 1),
+  allow("c", 10, 200),
 ];
 
 export function ociDevices(spec: ContainerSpec): { devices: OciDevice[]; rules: OciDeviceRule[] } {

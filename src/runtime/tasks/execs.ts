@@ -15,6 +15,7 @@ import { processAny } from "./encode.ts";
 import { ExecRoutes } from "./exec-calls.ts";
 import { type Exits, exitStatus } from "./exits.ts";
 import { LeftExecs } from "./leftovers.ts";
+import { takeNullBack } from "./null-device.ts";
 import { DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
 
@@ -59,6 +60,8 @@ export class Execs implements Disposable {
     const open = (id: string, execId: string, dir: string) => taskIo(containerd, id, execId, outputsIn(dir));
     this.#left = new LeftExecs({ containerd, exits, log, open });
     this.#routes = new ExecRoutes(containerd, options.shimOf);
+    // An earlier daemon may have ended in the middle of a start.
+    takeNullBack();
   }
 
   /** @throws as containerd refuses it; where it says nothing, the command may run all the same and is read to its end. */
@@ -86,7 +89,7 @@ export class Execs implements Disposable {
     const discard = () => calls.discard(command).catch(() => {});
     try {
       await calls.add({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) });
-      const { pid } = await calls.start(command);
+      const { pid } = await calls.start(command).finally(takeNullBack);
       exits.started(id, execId, pid);
       adjustOomScore(pid, process.oomScoreAdj);
       this.#open.set(io, id);
