@@ -107,9 +107,13 @@ test("what the host does to a container's network is mended all the same", skipC
 });
 
 test("a request that names networks and no mode gets no default bridge beside them", async () => {
-  await startByApi("kept-in", { NetworkingConfig: { EndpointsConfig: { inner: {} } } });
+  await startByApi("kept-in", {
+    MacAddress: "02:42:00:00:01:49",
+    NetworkingConfig: { EndpointsConfig: { inner: {} } },
+  });
   assert.deepEqual(await devices("kept-in"), ["eth0"]);
   assert.doesNotMatch(await sh("kept-in", "ip route"), /default/);
+  assert.equal(await sh("kept-in", "cat /sys/class/net/eth0/address"), "02:42:00:00:01:49");
 });
 
 test("NetworkDisabled leaves a container its loopback alone, whatever its mode", async () => {
@@ -142,7 +146,9 @@ test("a sidecar's image may expose ports; it has the other's host name, and take
 });
 
 test("exposed ports are listed once each, however they are written", skipControl, async () => {
-  await startByApi("wide", { ExposedPorts: { "80": {}, "80/tcp": {}, "53/UDP": {}, "7000-7002/tcp": {}, http: {} } });
+  await startByApi("wide", {
+    ExposedPorts: { "80": {}, "80/tcp": {}, "53/UDP": {}, "7000-7002/tcp": {}, "7001-7002": {}, http: {} },
+  });
   const [listed] = JSON.parse((await ask(host.host("host"), "GET", "/containers/json")).text);
   const ports = listed.Ports.map(({ PrivatePort, Type }: Record<string, string>) => `${PrivatePort}/${Type}`);
   assert.deepEqual(ports, ["53/udp", "80/tcp", "7000/tcp", "7001/tcp", "7002/tcp"]);

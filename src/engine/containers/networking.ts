@@ -167,8 +167,10 @@ export async function connectUse(
 /** The MAC address that older clients give to a container as a whole is that on the network of its mode. */
 export function mainMac({ record }: Container, network: NetworkSpec): string {
   const mode = record.hostConfig.NetworkMode === "default" ? "bridge" : record.hostConfig.NetworkMode;
-  const isMain = mode in record.networks ? mode === network.name : network.id.startsWith(mode);
-  return isMain ? record.config.MacAddress : "";
+  const [first] = Object.keys(record.networks);
+  // By a short id; or no mode was named, and other networks than the default one.
+  const isMeant = network.id.startsWith(mode) || (mode === "bridge" && first === network.name);
+  return mode === network.name || (isMeant && !(mode in record.networks)) ? record.config.MacAddress : "";
 }
 
 /** Addresses that the managers chose, between their answer and the connection. */

@@ -17,13 +17,20 @@ export function parsePort(text: string): { port: number; protocol: Protocol } {
 
 /** "80/tcp" of each, once. Clients and images also write "80", "80/TCP" and ranges; what is no port exposes nothing. */
 export function exposedPorts({ ExposedPorts }: Pick<ContainerConfig, "ExposedPorts">): string[] {
-  const all = Object.keys(ExposedPorts).flatMap((key) => {
+  const ranges = Object.keys(ExposedPorts).flatMap((key) => {
     const [, from, to = from, protocol = "tcp"] =
       /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/.exec(key.toLowerCase()) ?? [];
-    const length = Number(to) > 65535 ? 0 : Number(to) - Number(from) + 1;
-    return Array.from({ length }, (_, index) => `${Number(from) + index}/${protocol}`);
+    return Number(to) <= 65535 ? [{ from: Number(from), to: Number(to), protocol }] : [];
   });
-  return [...new Set(all)];
+  const ports: string[] = [];
+  // Ranges may overlap, thousands of times.
+  const next = new Map<string, number>();
+  for (const { from, to, protocol } of ranges.sort((a, b) => a.from - b.from)) {
+    let port = Math.max(from, next.get(protocol) ?? 0);
+    for (; port <= to; port++) ports.push(`${port}/${protocol}`);
+    next.set(protocol, port);
+  }
+  return ports;
 }
 
 function parseHostPort(text: string): { from: number; to: number } {
