@@ -6,7 +6,7 @@ import type { BuildRequest } from "./types.ts";
 export interface BuiltinArgs {
   /** Of RUN steps; undefined for the usual one. */
   readonly hostname: string | undefined;
-  /** Milliseconds: what is made here is no younger. */
+  /** Milliseconds: the time of the image and of its new steps. */
   readonly epoch: number | undefined;
   /** Cache mounts of different namespaces are different ones. */
   readonly cacheNamespace: string;

@@ -28,6 +28,8 @@ export function applyChanges(base: ImageConfig, changes: readonly string[]): Ima
     if (!allowed.test(source.keyword)) throw invalid(`${source.keyword.toLowerCase()} is not a valid change command`);
     planner.add({ ...parseCommand(source, token), source }, false);
   }
+  // A new entry point takes the command away; none at all does not.
+  if (!draft.config.Entrypoint && base.Cmd) draft.config.Cmd ??= [...base.Cmd];
   const { ArgsEscaped, Env, ...config } = draft.config;
   return { ...config, ...(Env.length > 0 && { Env }) } as ImageConfig;
 }

@@ -188,6 +188,9 @@ test("changes of an import", () => {
   });
   const usual = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
   assert.deepEqual(applyChanges({}, [`ENV ${usual}`]), { Env: [usual] });
+  const served = { Entrypoint: ["init"], Cmd: ["serve"] };
+  assert.deepEqual(applyChanges(served, ["ENTRYPOINT []"]), { Entrypoint: null, Cmd: ["serve"] });
+  assert.deepEqual(applyChanges(served, ['ENTRYPOINT ["sh"]']), { Entrypoint: ["sh"] });
   assert.throws(() => applyChanges({}, ["RUN x"]), /run is not a valid change command/);
 });
 
