@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { lstatSync, mkdtempSync, readFileSync, readlinkSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
+import { ask } from "../../bench/support/api.ts";
 import { EngineHost } from "../support/engine.ts";
 
 let host: EngineHost;
@@ -46,7 +47,10 @@ test("what is read-only is decided by where a path leads", async () => {
   await host.docker("create", "--name", "app", "--read-only", "-v", "/vol", "linked", "cat", "/vol/sent");
   await host.docker("cp", file, "app:/to-vol/");
   assert.equal(await host.docker("start", "-a", "app"), "sent");
-  assert.match((await host.attempt("cp", file, "app:/vol/to-conf/")).stderr, /rootfs is marked read-only/);
+  // The command line follows the link itself; SDKs do not.
+  const put = (path: string) => ask(host.host("host"), "PUT", `/containers/app/archive?path=${path}`);
+  await put("/to-vol");
+  await assert.rejects(put("/vol/to-conf"), /rootfs is marked read-only/);
 });
 
 test("the working directory is there before the first start", async () => {

@@ -110,14 +110,14 @@ test("a network is pruned while the containers of its ended tasks are still ther
   await create("spent", "--label", "spent");
   const job = ["--detach", "--name", "once", "--restart-condition", "none", "--constraint", "node.role==manager"];
   await lab.ok("manager", "service", "create", ...job, "--network", "spent", "skein/box", "true");
-  await eventually(
-    "the task has ended",
-    async () => (await lab.ok("manager", "ps", "-aq", "-f", "name=once", "-f", "status=exited")) !== "",
-  );
-  await lab.ok("manager", "service", "update", "--detach", "--replicas", "0", "--network-rm", "spent", "once");
+  const ended = () => lab.ok("manager", "ps", "-aq", "-f", "name=once", "-f", "status=exited");
+  await eventually("the task has ended", async () => (await ended()) !== "");
+  const container = await ended();
+  await lab.ok("manager", "service", "update", "--detach", "--network-rm", "spent", "once");
   await eventually("it is pruned", async () =>
     /spent/.test(await lab.ok("manager", "network", "prune", "-f", "--filter", "label=spent")),
   );
+  assert.ok((await ended()).includes(container));
   await lab.ok("manager", "service", "rm", "once");
 });
 
