@@ -46,14 +46,12 @@ export class Execution {
   readonly #used = new Set<StepRecord>();
   readonly #kept: Promise<void>[] = [];
   readonly #lent: ReadonlyMap<string, LentRecord>;
-  readonly #noCache: (stage: StagePlan) => boolean;
 
   /** `lent`: what images that the client names have of steps, by key. */
   constructor(job: BuildJob, caches: Caches, lent: ReadonlyMap<string, LentRecord>) {
     this.#lent = lent;
     this.#job = job;
     this.#caches = caches;
-    this.#noCache = (stage) => isUncached(job.request, stage);
   }
 
   async run({ target }: BuildPlan): Promise<Made> {
@@ -169,7 +167,7 @@ export class Execution {
     const first = keyOf(below.chain, work, inputs, this.#surroundings(work));
     return await host.locks.run(first, async () => {
       signal.throwIfAborted();
-      const fresh = this.#noCache(stage);
+      const fresh = isUncached(this.#job.request, stage);
       const keys = [first];
       const found = fresh ? undefined : ((await this.#take(records.find(first))) ?? (await this.#borrow(first)));
       if (found) return { record: found, cached: true };
