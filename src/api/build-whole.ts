@@ -37,6 +37,13 @@ export function wholeBuilds(buildkit: Buildkit) {
       uploads.delete(id);
     }
   };
+  const askedOf = async (request: ApiRequest) => {
+    const session = request.query.string("session");
+    // Nothing is refused sooner: the command line waits for ever if its build ends before it serves on its session.
+    if (session !== "") await buildkit.sessionAnswered(session);
+    const archive = await archiveOf(request);
+    return { ...wholeBuildOf(request.query), archive };
+  };
   return {
     async build(request: ApiRequest): Promise<Reply> {
       const { query, signal } = request;
@@ -48,7 +55,10 @@ export function wholeBuilds(buildkit: Buildkit) {
       }
       const over = new AbortController();
       running.set(id, over);
-      const asked = { ...wholeBuildOf(query), archive: await archiveOf(request) };
+      const asked = await askedOf(request).catch((error: unknown) => {
+        running.delete(id);
+        throw error;
+      });
       const lines = async function* (): AsyncGenerator<Json> {
         try {
           for await (const event of buildkit.build({ ...asked, signal: AbortSignal.any([signal, over.signal]) })) {

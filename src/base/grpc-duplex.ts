@@ -44,6 +44,8 @@ export interface DuplexCall {
 export class DuplexChannel {
   readonly #session: ClientHttp2Session;
   readonly #gone = new AbortController();
+  /** Resolves when the other side has begun to serve, or has gone. */
+  readonly answered: Promise<void>;
 
   constructor(socket: Duplex) {
     this.#session = connect("http://localhost", {
@@ -55,6 +57,10 @@ export class DuplexChannel {
     const leave = () => this.#gone.abort(new GrpcError(status.UNAVAILABLE, "the client went away"));
     this.#session.on("close", leave);
     socket.on("close", leave);
+    this.answered = new Promise((resolve) => {
+      this.#session.once("remoteSettings", () => resolve());
+      this.#gone.signal.addEventListener("abort", () => resolve(), { once: true });
+    });
   }
 
   /** Aborted when the connection has ended. */

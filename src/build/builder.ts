@@ -225,11 +225,8 @@ class Build {
     const startedAt = this.#host.now();
     for (const output of request.outputs) if ("names" in output) output.names.forEach(withDefaultTag);
     const common = this.#common;
-    const keepGitDir = request.context.kind === "remote" && builtinArgs(request).keepGitDir;
-    const main = await filesOf(request.context, common, keepGitDir);
+    const main = await filesOf(request.context, common, builtinArgs(request).keepGitDir);
     const source = await this.#dockerfile(main);
-    // Refused no sooner: Docker's command line 20.10 can wait for ever if a build fails before its session has answered.
-    builtinArgs(request);
     const { text } = source;
     const parsed = parseDockerfile(text);
     const platforms = request.platforms.length > 0 ? request.platforms.map(parsePlatform) : [hostPlatform()];

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
+import { connect, createServer } from "node:net";
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
@@ -392,6 +392,33 @@ test(
     assert.match(readdirSync(out).join(), /^linux_\w+$/);
   },
 );
+
+test("a build that is refused at once ends its client, also where the session is late", skipControl, async (t) => {
+  const path = join(host.scratch, "late.sock");
+  const relay = createServer({ allowHalfOpen: true }, (client) => {
+    client.once("data", (first) => {
+      const engine = connect({ path: host.host("host").socket, allowHalfOpen: true });
+      for (const one of [client, engine]) one.on("error", () => {});
+      engine.write(first);
+      client.pipe(engine);
+      setTimeout(() => engine.pipe(client), /^POST \S*\/session /.test(String(first)) ? 400 : 0);
+    });
+  }).listen(path);
+  t.after(() => relay.close());
+  const dir = context({ Dockerfile: "FROM alpine\n" });
+  const refusals = [
+    ["--build-arg=SOURCE_DATE_EPOCH=now", /invalid SOURCE_DATE_EPOCH/],
+    ["--build-arg=BUILDKIT_ATTEST_SBOM=1", /attestations of type sbom/],
+    ["--output=type=other", /"other"/],
+  ] as const;
+  for (const [flag, words] of refusals) {
+    const late = stock(flag, dir).map((word) => (word.startsWith("unix://") ? `unix://${path}` : word));
+    // The command line does not end by a gentler signal.
+    const { code, stderr } = await attempt(["timeout", "-s", "KILL", "20", ...late]);
+    assert.match(stderr, words);
+    assert.equal(code, 1, flag);
+  }
+});
 
 test("cache mounts are empty with --no-cache, and in another namespace", skipControl, async () => {
   const step = "RUN --mount=type=cache,target=/kept touch /kept/$FILE && echo $(ls /kept) > /seen";

@@ -43,6 +43,8 @@ export interface Buildkit extends Disposable {
   session(socket: Duplex, options: SessionOptions): Promise<void>;
   /** Throws where a session of this name is open. */
   checkSession(id: string): void;
+  /** Resolves when the client serves on the session of this name; rejects where it does not within seconds. */
+  sessionAnswered(name: string): Promise<void>;
 }
 
 export function createBuildkit({ engine, builder, root, log }: BuildkitOptions): Buildkit {
@@ -67,6 +69,7 @@ export function createBuildkit({ engine, builder, root, log }: BuildkitOptions):
     serve: (socket) => connections.injectConnection(socket),
     session: (socket, options) => sessions.serve(socket, options),
     checkSession: (id) => sessions.check(id),
+    sessionAnswered: async (name) => void (await sessions.get(name)),
     [Symbol.dispose]() {
       sessions[Symbol.dispose]();
       connections.destroy();

@@ -46,6 +46,7 @@ export class Sessions implements Disposable {
     const known = new Set(options.methods.map((method) => method.toLowerCase()));
     const session: BuildSession = { ...options, channel, supports: (method) => known.has(method.toLowerCase()) };
     this.#sessions.set(id, session);
+    await channel.answered;
     for (const waiting of this.#waiting.get(id) ?? []) waiting.resolve(session);
     const gone = deferred<void>();
     if (channel.signal.aborted) gone.resolve();
@@ -54,12 +55,12 @@ export class Sessions implements Disposable {
     this.#sessions.delete(id);
   }
 
-  /** The session of a name, which may have a prefix that tells builds apart; waits for one that is on its way. */
+  /** The session of a name, which may have a prefix that tells builds apart; waits until it has come and answered. */
   async get(name: string): Promise<BuildSession> {
     const id = /^[^:]*:(.+)$/.exec(name)?.[1] ?? name;
-    const known = this.#sessions.get(id);
-    if (known) return known;
     const waiting = deferred<BuildSession>();
+    const known = this.#sessions.get(id);
+    void known?.channel.answered.then(() => waiting.resolve(known));
     const others = this.#waiting.get(id) ?? new Set();
     this.#waiting.set(id, others.add(waiting));
     const timer = setTimeout(() => waiting.reject(notFound(`no active session for ${id}`)), WAIT_MS);

@@ -390,6 +390,7 @@ export const fakeBuildkit: Buildkit = {
   serve: (socket) => void socket.destroy(),
   session: async (socket) => void socket.destroy(),
   checkSession: () => {},
+  sessionAnswered: async () => {},
   [Symbol.dispose]() {},
 };
 
