@@ -185,7 +185,10 @@ async function build(
   for (const [ref, { id }] of [[request.config.Image, image] as const, ...images]) {
     if (!(await ctx.runtime.images.remains(id))) throw notFound(`No such image: ${withTag(ref)}`);
   }
-  for (const { type, name } of mounts) if (type === "volume") await ctx.volumes.whole(name);
+  for (const { name } of mounts.filter(({ type }) => type === "volume")) {
+    await ctx.volumes.whole(name);
+    await ctx.volumes.filled(name);
+  }
   const recorded = deferred<void>();
   try {
     const needsLayer = mounts.some((mount) => mount.copyUp);

@@ -13,7 +13,7 @@ import { unmountApart } from "../../kernel/mount-apart.ts";
 import { fillVolume } from "../files-apart.ts";
 import { rfc3339Nano } from "../time.ts";
 import { fileSystemOf } from "./file-system.ts";
-import { copyFor } from "./fill.ts";
+import { finishFill, isCutOff } from "./fill.ts";
 import { verifyOptions } from "./options.ts";
 import { readVolume, refuseUnread, type Volume } from "./stored.ts";
 
@@ -54,8 +54,11 @@ export class VolumeStore {
       if (!volume) continue;
       this.#volumes.set(name, volume);
       if (volume.unread) log.error("volume is left as it is", { volume: name, error: volume.unread });
-      const copy = copyFor(volume.path);
-      if (existsSync(copy)) void this.#filling.run(name, () => this.#sweep(copy));
+      else if (isCutOff(volume.path)) {
+        this.#filling
+          .run(name, () => finishFill(volume.path))
+          .catch((error) => log.error("a volume lacks files of its image", { volume: name, error: messageOf(error) }));
+      }
     }
   }
 
@@ -173,6 +176,11 @@ export class VolumeStore {
   /** Gives a volume that has no files yet those of a directory. One at a time: of thirty equal containers one copies. */
   fill(name: string, from: string): Promise<void> {
     return this.#filling.run(name, () => fillVolume(this.get(name).path, from));
+  }
+
+  /** Resolves when no files are on their way into the volume: one that is not empty may have only the first of them. */
+  filled(name: string): Promise<void> {
+    return this.#filling.run(name, async () => {});
   }
 
   /** Removes what nobody asks for any more; what cannot go is tried again at the next start. */

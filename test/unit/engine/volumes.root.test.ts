@@ -2,7 +2,17 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  linkSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
@@ -128,6 +138,23 @@ test("a fresh volume gets the image's files whole or not at all, once, and never
   };
   await host.engine.containers.create(request({ host: { Binds: ["busy:/data"] } }));
   assert.deepEqual([readdirSync(busy), read(busy, "conf")], [["conf"], "written"]);
+});
+
+test("files that a killed daemon was moving into a volume are all there for its next container", async () => {
+  await using host = await testHost();
+  const [{ path }, { path: early }] = [await make(host, "half"), await make(host, "early")];
+  const copy = join(path, "../new-whole");
+  mkdirSync(copy, { mode: 0o710 });
+  for (let n = 0; n < 3000; n++) writeFileSync(join(copy, `file-${n}`), "image");
+  renameSync(join(copy, "file-0"), join(path, "file-0"));
+  linkSync(join(copy, "file-1"), join(path, "file-1"));
+  // Killed while it copied: nothing says that this is all.
+  mkdirSync(join(early, "../new"));
+  writeFileSync(join(early, "../new/file"), "ima");
+  await host.restart();
+  await host.engine.containers.create(request({ host: { Binds: ["half:/data", "early:/other:nocopy"] } }));
+  assert.deepEqual([readdirSync(path).length, statSync(path).mode & 0o777, readdirSync(early)], [3000, 0o710, []]);
+  for (const one of [path, early]) assert.deepEqual(readdirSync(join(one, "..")).sort(), ["_data", "volume.json"]);
 });
 
 test("a volume that shows a directory of the host gets the image's files if that is empty, whole or not at all", async () => {
