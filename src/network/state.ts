@@ -4,7 +4,7 @@
  */
 import type { NamespaceKey } from "./plan/types.ts";
 import type { ResolverPorts } from "./resolver/types.ts";
-import type { NetworkSpec, PublishedPort, SandboxRequest, ServiceBinding } from "./types.ts";
+import type { NameLink, NetworkSpec, PublishedPort, SandboxRequest, ServiceBinding } from "./types.ts";
 
 export interface NetworkState {
   spec: NetworkSpec;
@@ -43,6 +43,8 @@ export interface EndpointState {
   networkId: string;
   name: string;
   aliases: string[];
+  /** In lower case. */
+  links?: NameLink[] | undefined;
   /** Name inside the sandbox, "" where there is no device (host, none). */
   ifName: string;
   /** Name of the outer half of its veth pair, on the host or in the overlay's namespace. */

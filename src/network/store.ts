@@ -102,6 +102,7 @@ const sandbox = z.object({
       networkId: z.string(),
       name: z.string(),
       aliases: z.array(z.string()),
+      links: z.array(z.object({ alias: z.string(), name: z.string() })).optional(),
       ifName: z.string(),
       outerName: z.string(),
       mac: z.string(),

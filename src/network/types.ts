@@ -104,12 +104,20 @@ export interface IngressPort extends PublishOptions {
   readonly headedPort?: number | undefined;
 }
 
+export interface NameLink {
+  readonly alias: string;
+  /** What is looked up in its place. */
+  readonly name: string;
+}
+
 export interface EndpointRequest {
   readonly networkId: string;
   /** The container's name: its primary DNS name and what `network inspect` shows. */
   readonly name: string;
   /** Further DNS names on this network: user aliases, short id, hostname. */
   readonly aliases: string[];
+  /** What the container alone calls others on this network (`--link`). */
+  readonly links?: readonly NameLink[];
   /** Plain or CIDR. For swarm networks the managers' choice. */
   readonly ipv4?: string;
   readonly ipv6?: string;

@@ -1,9 +1,10 @@
 /**
- * `--link`: other containers by an alias of one's own, in /etc/hosts, and on the default bridge as variables too. The
+ * `--link`: other containers by an alias of one's own, in /etc/hosts; on the default bridge as variables too, elsewhere in DNS. The
  * hosts file follows a target that starts again with another address; the variables are those of the start, as Docker's.
  */
 import { conflict, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { shortId } from "../../base/id.ts";
+import type { NameLink } from "../../network/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container } from "./container.ts";
 import { endpointOf } from "./endpoint.ts";
@@ -51,6 +52,9 @@ function targetOf(ctx: EngineContext, ref: string): Container | undefined {
   return named && ownerIfAny(ctx, named);
 }
 
+/** Beside the default bridge a link is to a name, which need not be there yet: "db" is not the beginning of an id. */
+const refOn = (network: string, ref: string): string => (network !== "bridge" && ref.length < 12 ? `/${ref}` : ref);
+
 interface Resolved extends Link {
   readonly target: Container;
   readonly ipv4: string;
@@ -61,7 +65,7 @@ function resolved(ctx: EngineContext, container: Container): { legacy: Resolved[
   const { hostConfig, networks } = container.record;
   const on = (network: string, texts: readonly string[]): Resolved[] =>
     texts.map(parseLink).flatMap((link) => {
-      const target = targetOf(ctx, link.ref);
+      const target = targetOf(ctx, refOn(network, link.ref));
       const use = target?.record.networks[network];
       const address = target?.up && use ? endpointOf(ctx, target, use)?.ipv4 : undefined;
       return target && address ? [{ ...link, target, ipv4: address.split("/")[0] ?? "" }] : [];
@@ -69,6 +73,10 @@ function resolved(ctx: EngineContext, container: Container): { legacy: Resolved[
   const legacy = isLegacy(container) ? on("bridge", hostConfig.Links) : [];
   return { legacy, all: [...legacy, ...Object.entries(networks).flatMap(([key, use]) => on(key, use.settings.Links))] };
 }
+
+/** For the name server. What is no container of this host may be one that comes later, one of another host, or a service. */
+export const nameLinks = (ctx: EngineContext, network: string, links: readonly string[]): NameLink[] =>
+  links.map(parseLink).map(({ ref, alias }) => ({ alias, name: targetOf(ctx, refOn(network, ref))?.name ?? ref }));
 
 /** Lines for /etc/hosts: "172.17.0.2	alias hostname name". */
 export function linkHosts(ctx: EngineContext, container: Container): string {
@@ -115,9 +123,11 @@ export function linkEnv(ctx: EngineContext, container: Container): string[] {
   });
 }
 
-const linkTexts = (container: Container): string[] => [
-  ...container.record.hostConfig.Links,
-  ...Object.values(container.record.networks).flatMap((use) => use.settings.Links),
+const linkedRefs = (container: Container): string[] => [
+  ...(isLegacy(container) ? container.record.hostConfig.Links : []).map((text) => parseLink(text).ref),
+  ...Object.entries(container.record.networks).flatMap(([key, { settings }]) =>
+    settings.Links.map(parseLink).map(({ ref }) => refOn(key, ref)),
+  ),
 ];
 
 /** A container's links on the default bridge with the id of `target` for its name; undefined where none has that. */
@@ -131,10 +141,7 @@ export function pinnedLinks(container: Container, target: Container): string[] |
 export function linkersOf(ctx: EngineContext, target: Container): Container[] {
   return ctx.registry
     .all()
-    .filter(
-      (other) =>
-        other !== target && other.up && linkTexts(other).some((text) => targetOf(ctx, parseLink(text).ref) === target),
-    );
+    .filter((other) => other !== target && other.up && linkedRefs(other).some((ref) => targetOf(ctx, ref) === target));
 }
 
 /** Names that links on the default bridge give to containers: "/other/alias", by the target's id. */

@@ -12,6 +12,7 @@ import type { EngineContext } from "../context.ts";
 import { dnsWithDefaults } from "../defaults.ts";
 import type { Container } from "./container.ts";
 import { etcFiles, updateLinked, writeEtc } from "./etc.ts";
+import { nameLinks } from "./links.ts";
 import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
 import { refuseOverlap } from "./overlap.ts";
 import { portBindings } from "./ports.ts";
@@ -155,6 +156,7 @@ export async function connectUse(
     networkId: network.id,
     name: container.name,
     aliases: dnsNames(container, network, use),
+    links: nameLinks(ctx, key, use.settings.Links),
     ...(ipv4 && { ipv4 }),
     ...(ipv6 && { ipv6 }),
     ...(mac && { mac }),

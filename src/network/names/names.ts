@@ -114,7 +114,11 @@ export class Names {
     const rank = (networkId: string) => (core.networks.get(networkId)?.spec.driver === "overlay" ? 0 : 1);
     return seen
       .sort((a, b) => rank(a.networkId) - rank(b.networkId))
-      .flatMap(({ networkId }) => this.network(networkId) ?? []);
+      .flatMap(({ networkId, links }) => {
+        const network = this.network(networkId);
+        if (!network || !links) return network ?? [];
+        return { ...network, alias: (asked: string) => links.findLast(({ alias }) => alias === asked)?.name };
+      });
   }
 
   /** What the resolver of a sandbox says to a name, in IPv4; undefined for what it would ask others. */

@@ -47,6 +47,12 @@ export class Endpoints {
       gatewayPriority: request.gatewayPriority,
       role,
     };
+    if (request.links?.length) {
+      endpoint.links = request.links.map(({ alias, name }) => ({
+        alias: alias.toLowerCase(),
+        name: name.toLowerCase(),
+      }));
+    }
     if (spec.configOnly) throw forbidden("cannot create endpoint on configuration-only network");
     if (spec.driver === "host" || spec.driver === "null") {
       if (spec.driver === "host" && sandbox.path) throw invalid("a private sandbox cannot join the host's network");
