@@ -2,14 +2,14 @@
  * Carries out a plan: stages side by side, each of them one step after the other, only those that somebody waits for. A step
  * that was done before is looked up, by what it stands on and what it takes.
  */
-import { createHash } from "node:crypto";
 import { messageOf } from "../base/errors.ts";
 import type { Layer } from "../runtime/types.ts";
-import { builtinArgs } from "./builtin-args.ts";
 import type { CacheDirectories } from "./cache/directories.ts";
 import type { DoneStep, LentRecord } from "./cache/inline.ts";
+import { hasFiles, isUncached, keyOf } from "./cache/keys.ts";
+import { Recipes, type Taker, takersIn } from "./cache/recipes.ts";
 import type { StepRecord, StepRecords } from "./cache/records.ts";
-import type { BuildPlan, CopyWork, Origin, RunWork, StagePlan, StepPlan, Work } from "./plan/types.ts";
+import type { BuildPlan, CopyWork, Origin, StagePlan, StepPlan, Work } from "./plan/types.ts";
 import { copyStep, directoryStep, type Gathered, gather, localSources } from "./run/copy.ts";
 import type { BuildJob } from "./run/host.ts";
 import { type Ground, runStep } from "./run/run.ts";
@@ -36,9 +36,6 @@ export interface Caches {
   readonly directories: CacheDirectories;
 }
 
-export const isUncached = ({ noCache }: BuildJob["request"], { name }: StagePlan): boolean =>
-  typeof noCache === "boolean" ? noCache : noCache.includes(name);
-
 export class Execution {
   readonly #job: BuildJob;
   readonly #caches: Caches;
@@ -46,24 +43,29 @@ export class Execution {
   readonly #used = new Set<StepRecord>();
   readonly #kept: Promise<void>[] = [];
   readonly #lent: ReadonlyMap<string, LentRecord>;
+  readonly #gathered = new Map<Taker, Promise<Gathered>>();
+  readonly #recipes: Recipes;
 
   /** `lent`: what images that the client names have of steps, by key. */
   constructor(job: BuildJob, caches: Caches, lent: ReadonlyMap<string, LentRecord>) {
     this.#lent = lent;
     this.#job = job;
     this.#caches = caches;
+    this.#recipes = new Recipes(job.request, async (taker) => (await this.#gather(taker)).digest);
   }
 
-  async run({ target }: BuildPlan): Promise<Made> {
+  async run({ target, stages }: BuildPlan): Promise<Made> {
     const letGo = this.#caches.records.hold(this.#used);
     try {
-      return await this.stage(target);
+      const made = await this.stage(target);
+      for (const spared of stages.filter((stage) => !this.#stages.has(stage))) this.#tellCached(spared);
+      return made;
     } catch (error) {
       this.#job.cancel(error);
       throw error;
     } finally {
-      // Nothing goes on behind the build's back.
-      await Promise.allSettled(this.#stages.values());
+      // Nothing goes on behind the build's back; also not what is begun meanwhile.
+      for (const all of [this.#stages, this.#gathered]) for (const one of all.values()) await one.catch(() => {});
       await Promise.all(this.#kept);
       this.#caches.records.used([...this.#used], this.#job.host.now());
       letGo();
@@ -85,13 +87,33 @@ export class Execution {
   }
 
   async #make(stage: StagePlan): Promise<Made> {
-    for (const other of neededBy(stage)) this.stage(other).catch(() => {});
+    for (const step of stage.steps.filter((one) => neededBy(one).length > 0)) {
+      if (this.#maySpare && (await this.#lentAs(stage, step))) continue;
+      for (const other of neededBy(step)) this.stage(other).catch(() => {});
+    }
     let made = await this.#base(stage);
     for (const step of stage.steps) {
       this.#job.signal.throwIfAborted();
       made = await this.#step(stage, step, made);
     }
     return made;
+  }
+
+  /** Whether a stage may stay unmade, where the steps that take from it are lent. */
+  get #maySpare(): boolean {
+    const { everyStep, cacheTo = [] } = this.#job.request;
+    return this.#lent.size > 0 && !everyStep && !cacheTo.some(({ whole }) => whole);
+  }
+
+  async #lentAs(stage: StagePlan, step: StepPlan): Promise<LentRecord | undefined> {
+    return this.#lent.get((await this.#recipes.of(stage, step)) ?? "");
+  }
+
+  #tellCached({ base, from, steps }: StagePlan): void {
+    for (const step of [...(base.kind === "image" ? [from] : []), ...steps.filter(({ work }) => work)]) {
+      this.#tell(step, "started");
+      this.#tell(step, "ended", { cached: true });
+    }
   }
 
   async #base({ base, from }: StagePlan): Promise<Made> {
@@ -131,18 +153,27 @@ export class Execution {
       this.#mention(step);
       return below;
     }
+    const { inlineCache, cacheTo = [] } = this.#job.request;
+    const hasRecipe = neededBy(step).length > 0 && (this.#maySpare || inlineCache || cacheTo.length > 0);
+    const recipe = hasRecipe ? await this.#recipes.of(stage, step) : undefined;
+    const isLent = recipe !== undefined && this.#maySpare && this.#lent.get(recipe)?.parent === below.chain;
+    const lent = isLent ? await this.#borrow(recipe) : undefined;
     // The time that others take is not this step's.
-    const inputs = await this.#inputs(work);
+    const inputs = lent ? [] : await this.#inputs(work);
     this.#tell(step, "started");
     try {
-      const { record, cached } = await this.#done(stage, step, work, inputs, below);
+      const { record, cached } = lent
+        ? { record: lent, cached: true }
+        : await this.#done(stage, step, work, inputs, below);
       this.#tell(step, "ended", { cached });
       const written = new Map(below.written);
       if (step.entry !== undefined) written.set(step.entry, record.layer && record.createdAt);
       const layers = record.layer ? [...below.layers, record.layer] : below.layers;
       const done = {
-        ...{ keys: [record.id, ...record.keys], layers: layers.length, wrote: record.layer !== undefined },
-        ...{ description: step.description, at: record.createdAt },
+        // Not the keys that a record has gained since: the same steps are to give the same image.
+        keys: [record.id, ...record.keys.slice(0, 1)],
+        ...{ layers: layers.length, wrote: record.layer !== undefined },
+        ...{ description: step.description, at: record.createdAt, ...(recipe && { recipe }) },
       };
       return {
         ...{ chain: record.chain, layers, diffIds: layers.map(({ diffId }) => diffId), written },
@@ -162,19 +193,19 @@ export class Execution {
     inputs: readonly string[],
     below: Made,
   ): Promise<{ record: Pick<StepRecord, "id" | "keys" | "chain" | "layer" | "createdAt">; cached: boolean }> {
-    const { host, signal } = this.#job;
+    const { host, signal, request } = this.#job;
     const { records } = this.#caches;
-    const first = keyOf(below.chain, work, inputs, this.#surroundings(work));
+    const first = keyOf(below.chain, work, inputs, request);
     return await host.locks.run(first, async () => {
       signal.throwIfAborted();
-      const fresh = isUncached(this.#job.request, stage);
+      const fresh = isUncached(request, stage);
       const keys = [first];
       const found = fresh ? undefined : ((await this.#take(records.find(first))) ?? (await this.#borrow(first)));
       if (found) return { record: found, cached: true };
       let files: Gathered | undefined;
       if (work.kind === "copy") {
-        files = await gather(this.#job, work);
-        const second = keyOf(below.chain, work, [files.digest]);
+        files = await this.#gather(work);
+        const second = keyOf(below.chain, work, [files.digest], request);
         const same = fresh ? undefined : await this.#take(records.find(second));
         if (same) {
           if (!hasFiles(work)) records.alias(same, first);
@@ -229,23 +260,6 @@ export class Execution {
     return copyStep(this.#job, work, files, below);
   }
 
-  /** What the client says of all RUN steps makes other steps of them. */
-  #surroundings({ kind }: Work): object | undefined {
-    const { network, extraHosts, limits } = this.#job.request;
-    if (kind !== "run") return undefined;
-    const { shmSize, ulimits, cgroupParent } = limits;
-    const { hostname } = builtinArgs(this.#job.request);
-    const said = {
-      ...(hostname !== undefined && { hostname }),
-      ...(network !== "" && network !== "default" && { network }),
-      ...(extraHosts.length > 0 && { extraHosts }),
-      ...(shmSize !== undefined && { shmSize }),
-      ...(ulimits && { ulimits }),
-      ...(cgroupParent !== undefined && { cgroupParent }),
-    };
-    return Object.keys(said).length > 0 ? said : undefined;
-  }
-
   /** What a step takes from elsewhere, by the names of whole trees: that is known without reading a file. */
   async #inputs(work: Work): Promise<string[]> {
     if (work.kind === "copy") {
@@ -257,9 +271,16 @@ export class Execution {
     for (const mount of work.mounts) {
       if (mount.type !== "bind") continue;
       if (mount.origin.kind !== "context") ids.push(await this.#identity(mount.origin));
-      else ids.push((await gather(this.#job, wholeOf(mount.origin, mount.source))).digest);
+      else ids.push((await this.#gather(mount)).digest);
     }
     return ids;
+  }
+
+  #gather(taker: Taker): Promise<Gathered> {
+    const known =
+      this.#gathered.get(taker) ?? gather(this.#job, "sources" in taker ? taker : wholeOf(taker.origin, taker.source));
+    this.#gathered.set(taker, known);
+    return known;
   }
 
   async #identity(origin: Origin): Promise<string> {
@@ -269,32 +290,12 @@ export class Execution {
   }
 }
 
-/** A context has no name that tells of its files. */
-const hasFiles = ({ origin, sources }: CopyWork): boolean => origin.kind === "context" && sources.length > 0;
-
 const wholeOf = (origin: Origin, source: string): CopyWork => ({
   ...{ kind: "copy", add: false, origin, sources: [source || "/"], documents: [], dest: "/", chown: "", chmod: "" },
   ...{ link: false, parents: false, exclude: [], checksum: "", keepGitDir: false, unpack: undefined },
 });
 
-function neededBy({ steps }: StagePlan): StagePlan[] {
-  const origins = steps.flatMap(({ work }) => {
-    if (work?.kind === "copy") return [work.origin];
-    return work?.kind === "run" ? work.mounts.map(({ origin }) => origin) : [];
-  });
-  return origins.flatMap((origin) => (origin.kind === "stage" ? [origin.stage] : []));
-}
-
-function keyOf(parent: string, work: Work, inputs: readonly string[], surroundings?: object): string {
-  const plain = work.kind === "run" ? runKey(work) : work.kind === "copy" ? copyKey(work) : work;
-  return createHash("sha256")
-    .update(JSON.stringify([2, parent, plain, inputs, ...(surroundings ? [surroundings] : [])]))
-    .digest("hex");
-}
-
-const runKey = ({ mounts, ...work }: RunWork) => ({
-  ...work,
-  mounts: mounts.map(({ origin, ...mount }) => ({ ...mount, origin: origin.kind })),
-});
-
-const copyKey = ({ origin, ...work }: CopyWork) => ({ ...work, origin: origin.kind });
+const neededBy = ({ work }: StepPlan): StagePlan[] =>
+  (work?.kind === "run" ? work.mounts : takersIn(work)).flatMap(({ origin }) =>
+    origin.kind === "stage" ? [origin.stage] : [],
+  );

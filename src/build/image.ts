@@ -27,6 +27,12 @@ export function imageConfig({ draft }: StagePlan, made: Made, request: BuildRequ
   created = fixed ?? created;
   const { platform, author, config } = draft;
   const all = { ...config.Labels, ...request.labels };
+  // With recipes a change in another stage gives another image, also where the same files come of it.
+  const steps = made.steps.map((step) => ({
+    ...step,
+    at: epoch ?? step.at,
+    recipe: request.inlineCache ? step.recipe : undefined,
+  }));
   const document = {
     architecture: platform.architecture,
     ...(platform.variant && { variant: platform.variant }),
@@ -34,7 +40,7 @@ export function imageConfig({ draft }: StagePlan, made: Made, request: BuildRequ
     config: { ...config, ...(Object.keys(all).length > 0 && { Labels: all }) },
     ...(created && { created }),
     history,
-    ...cacheNote(made.steps.map((step) => ({ ...step, at: epoch ?? step.at }))),
+    ...cacheNote(steps),
     os: platform.os,
     rootfs: { type: "layers", diff_ids: made.diffIds },
   };

@@ -175,6 +175,8 @@ export interface BuildRequest {
   readonly cacheFrom: readonly CacheSource[];
   /** Where the steps of this build are put, beside this host's own cache. */
   readonly cacheTo?: readonly CacheTarget[];
+  /** The image is meant as a cache: it also tells what spares a later build the stages that it copied from. */
+  readonly inlineCache?: boolean;
   /** No step is taken from the cache: all, or those of the stages named here. */
   readonly noCache: boolean | readonly string[];
   /** Base images are asked for anew at their registries. */

@@ -420,6 +420,46 @@ test("a build that is refused at once ends its client, also where the session is
   }
 });
 
+test("an image with an inline cache spares the stages that it copied from, as long as nothing leads to other ones", async () => {
+  const dir = context({
+    Dockerfile: `FROM alpine AS tools
+ARG FLAVOUR
+RUN cat /proc/sys/kernel/random/uuid > /tool
+FROM alpine AS make
+COPY --from=tools /tool /
+RUN --mount=source=source,target=/source cat /tool /source > /made
+FROM alpine
+COPY --from=make /made /
+RUN --mount=from=tools,target=/tools cp /tools/tool /
+COPY page /`,
+    source: "first",
+    page: "first",
+  });
+  const inline = "--build-arg=BUILDKIT_INLINE_CACHE=1";
+  const made = async (name: string, ...flags: string[]) => {
+    await host.docker("builder", "prune", "-af");
+    await ok(stock("-t", name, ...flags, dir));
+    return await host.docker("run", "--rm", name, "cat", "/tool", "/made");
+  };
+  const first = await made("lender", inline);
+  writeFileSync(join(dir, "page"), "second");
+  assert.equal(await made("second", "--cache-from=lender", inline), first);
+  assert.equal(await host.docker("run", "--rm", "second", "cat", "/page"), "second");
+  assert.equal(await made("third", "--cache-from=second"), first);
+  assert.notEqual(await made("other", "--cache-from=lender", "--build-arg=FLAVOUR=other"), first);
+  writeFileSync(join(dir, "source"), "second");
+  assert.match(await made("other", "--cache-from=lender"), /^(\S+)\n\1\nsecond$/);
+});
+
+test("a change in a stage of which the same files come gives the same image", async () => {
+  const built = async (n: number) => {
+    const Dockerfile = `FROM alpine AS make\nRUN echo ${n} > /other; echo same > /made\nFROM alpine\nCOPY --from=make /made /`;
+    await ok(stock("-t", "same", context({ Dockerfile })));
+    return await host.inspect("same", "{{.Id}}");
+  };
+  assert.equal(await built(1), await built(2));
+});
+
 test("cache mounts are empty with --no-cache, and in another namespace", skipControl, async () => {
   const step = "RUN --mount=type=cache,target=/kept touch /kept/$FILE && echo $(ls /kept) > /seen";
   const dir = context({ Dockerfile: `FROM alpine\nARG FILE\n${step}\n` });

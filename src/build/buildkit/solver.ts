@@ -2,6 +2,7 @@
 import type { Readable } from "node:stream";
 import { invalid, notFound, notImplemented } from "../../base/errors.ts";
 import type { Engine, Images } from "../../engine/types.ts";
+import { parseBool } from "../../engine/values.ts";
 import { normalise } from "../../runtime/images/reference.ts";
 import type { ImageStore } from "../../runtime/types.ts";
 import type { Builder, BuildRequest, Files } from "../types.ts";
@@ -94,6 +95,9 @@ export class Solver {
       outputs,
       cacheFrom: cacheSourcesOf(attributes, session, signal),
       cacheTo: cacheTargetsOf(asked.cacheExports, caches),
+      inlineCache:
+        asked.cacheExports.some(({ type }) => type === "inline") ||
+        parseBool(attributes["build-arg:BUILDKIT_INLINE_CACHE"] ?? "") === true,
       signal: session ? AbortSignal.any([signal, session.channel.signal]) : signal,
     };
     if (answer) {

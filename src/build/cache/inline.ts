@@ -16,6 +16,8 @@ export interface DoneStep {
   readonly description: string;
   /** Milliseconds since the epoch. */
   readonly at: number;
+  /** Of a step that takes from other stages (`recipes.ts`). */
+  readonly recipe?: string | undefined;
 }
 
 const shape = z.object({
@@ -26,6 +28,7 @@ const shape = z.object({
       wrote: z.boolean(),
       description: z.string(),
       at: z.number(),
+      recipe: z.string().optional(),
     }),
   ),
 });
@@ -40,20 +43,24 @@ export function stepsOf(config: Uint8Array): readonly DoneStep[] {
 
 /** A step as the cache has it, but of an image: only the build that names the image believes it. */
 export interface LentRecord extends Pick<StepRecord, "id" | "keys" | "chain" | "layer" | "createdAt"> {
+  /** The chain that it stands on. */
+  readonly parent: string;
   /** Brings its layer here, from where the image is. */
   readonly fetch?: (work: LayerWork) => Promise<void>;
 }
 
-/** The steps of an image, by each of their keys. */
+/** The steps of an image, by each of their keys and by their recipes. */
 export function lentBy({ config, layers }: BaseImage): ReadonlyMap<string, LentRecord> {
   const chains = chainIds(layers.map(({ diffId }) => diffId));
   const lent = new Map<string, LentRecord>();
-  for (const { keys, layers: height, wrote, at } of stepsOf(config)) {
+  for (const { keys, layers: height, wrote, at, recipe } of stepsOf(config)) {
     const [id = "", ...more] = keys;
     const layer = wrote ? layers[height - 1] : undefined;
     const chain = height === 0 ? "" : chains[height - 1];
     if (chain === undefined || (wrote && !layer)) continue;
-    for (const key of keys) lent.set(key, { id, keys: more, chain, createdAt: at, ...(layer && { layer }) });
+    const parent = wrote ? (chains[height - 2] ?? "") : chain;
+    const record = { id, keys: more, chain, parent, createdAt: at, ...(layer && { layer }) };
+    for (const key of recipe ? [...keys, recipe] : keys) lent.set(key, record);
   }
   return lent;
 }

@@ -28,9 +28,9 @@ test("what one build writes into an image another one finds there, by each key",
   const lent = lentBy(imageOf({ os: "linux", ...cacheNote(steps) }));
   assert.equal(lent.size, 4);
   assert.deepEqual(lent.get(key("2")), {
-    ...{ id: key("1"), keys: [key("2")], chain: chains[1], createdAt: 5, layer: layers[1] },
+    ...{ id: key("1"), keys: [key("2")], chain: chains[1], parent: chains[0], createdAt: 5, layer: layers[1] },
   });
-  assert.deepEqual(lent.get(key("3")), { id: key("3"), keys: [], chain: chains[1], createdAt: 6 });
+  assert.deepEqual(lent.get(key("3")), { id: key("3"), keys: [], chain: chains[1], parent: chains[1], createdAt: 6 });
   assert.equal(lent.get(key("4"))?.chain, chains[2]);
 });
 

@@ -1,0 +1,41 @@
+/** The key of a step: what it stands on, what it does and what it takes. Pure. */
+import { createHash } from "node:crypto";
+import { builtinArgs } from "../builtin-args.ts";
+import type { CopyWork, RunWork, StagePlan, Work } from "../plan/types.ts";
+import type { BuildRequest } from "../types.ts";
+
+export const isUncached = ({ noCache }: BuildRequest, { name }: StagePlan): boolean =>
+  typeof noCache === "boolean" ? noCache : noCache.includes(name);
+
+/** A context has no name that tells of its files. */
+export const hasFiles = ({ origin, sources }: CopyWork): boolean => origin.kind === "context" && sources.length > 0;
+
+export function keyOf(parent: string, work: Work, inputs: readonly string[], request: BuildRequest): string {
+  const plain = work.kind === "run" ? runKey(work) : work.kind === "copy" ? copyKey(work) : work;
+  return createHash("sha256")
+    .update(JSON.stringify([2, parent, plain, inputs, ...(work.kind === "run" ? surroundings(request) : [])]))
+    .digest("hex");
+}
+
+const runKey = ({ mounts, ...work }: RunWork) => ({
+  ...work,
+  mounts: mounts.map(({ origin, ...mount }) => ({ ...mount, origin: origin.kind })),
+});
+
+const copyKey = ({ origin, ...work }: CopyWork) => ({ ...work, origin: origin.kind });
+
+/** What the client says of all RUN steps makes other steps of them. */
+function surroundings(request: BuildRequest): object[] {
+  const { network, extraHosts, limits } = request;
+  const { shmSize, ulimits, cgroupParent } = limits;
+  const { hostname } = builtinArgs(request);
+  const said = {
+    ...(hostname !== undefined && { hostname }),
+    ...(network !== "" && network !== "default" && { network }),
+    ...(extraHosts.length > 0 && { extraHosts }),
+    ...(shmSize !== undefined && { shmSize }),
+    ...(ulimits && { ulimits }),
+    ...(cgroupParent !== undefined && { cgroupParent }),
+  };
+  return Object.keys(said).length > 0 ? [said] : [];
+}
