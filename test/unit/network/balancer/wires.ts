@@ -108,9 +108,12 @@ export function askTcp(ns: NetNs, address: string, port: number): Promise<string
   );
 }
 
+/** A port that the kernel chooses may be that of an earlier question, whose way is remembered. */
+let nextPort = 20_000;
+
 /** One datagram from a new socket. */
 export async function askUdp(ns: NetNs, address: string, port: number): Promise<string> {
-  const socket = await udpSocketIn(ns, address.includes(":") ? "::" : "0.0.0.0", 0);
+  const socket = await udpSocketIn(ns, address.includes(":") ? "::" : "0.0.0.0", nextPort++);
   return answerOf(
     socket,
     () => socket.connect(port, address, () => socket.send("?")),
