@@ -87,6 +87,7 @@ class Controller implements NetworkController {
   async create(spec: NetworkSpec, options: { lbAddress?: string } = {}): Promise<NetworkSpec> {
     if (spec.scope === "local") return (await this.#parts.networks.createLocal(spec)).spec;
     this.#parts.encryption.require(spec);
+    using _ = await this.hold(spec.id);
     const state = await this.#parts.networks.createSwarm(spec, options.lbAddress);
     if (spec.driver === "overlay") await this.#parts.overlays.bringUp(state, options.lbAddress);
     return state.spec;
@@ -95,8 +96,8 @@ class Controller implements NetworkController {
   async remove(id: string): Promise<void> {
     const state = this.#core.networks.get(id);
     if (!state) throw notFound(`network ${id} not found`);
+    if (state.spec.driver === "overlay") return await this.#parts.overlays.removeUnused(state);
     this.#parts.networks.checkRemovable(state);
-    if (state.spec.driver === "overlay") await this.#parts.overlays.tearDown(state);
     await this.#parts.networks.remove(state);
   }
 
@@ -148,6 +149,7 @@ class Controller implements NetworkController {
   }
 
   async connect(sandboxId: string, request: EndpointRequest): Promise<Endpoint> {
+    using _ = await this.hold(request.networkId);
     const endpoint = await this.#parts.sandboxes.connect(sandboxId, request);
     return this.#parts.sandboxes.shown(this.#parts.sandboxes.get(sandboxId), endpoint);
   }
@@ -263,8 +265,8 @@ class Controller implements NetworkController {
     return this.#parts.liveness.isSilent(host);
   }
 
-  untilTornDown(networkId: string): Promise<void> {
-    return this.#parts.overlays.untilTornDown(networkId);
+  hold(networkId: string): Promise<Disposable> {
+    return this.#parts.overlays.hold(networkId);
   }
 
   setLoadBalancers(addresses: ReadonlyMap<string, string>): Promise<void> {

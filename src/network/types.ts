@@ -284,8 +284,11 @@ export interface NetworkController extends AsyncDisposable {
   isSilent(host: string): boolean | undefined;
   /** The load balancer address (CIDR) of this node per swarm network id; networks that vanish are torn down. */
   setLoadBalancers(addresses: ReadonlyMap<string, string>): Promise<void>;
-  /** Resolves when the network is whole, or gone: one that has vanished is still known while it is torn down. */
-  untilTornDown(networkId: string): Promise<void>;
+  /**
+   * Resolves when an overlay network is whole, or gone: it is still known while it is torn down. Until this is disposed of it is not
+   * torn down, so that it can be looked for, made and connected to.
+   */
+  hold(networkId: string): Promise<Disposable>;
   /** Leaves gossip and removes every swarm network. */
   stopCluster(): Promise<void>;
 

@@ -145,7 +145,9 @@ export async function connectUse(
   use: NetworkUse,
 ): Promise<void> {
   const known = (use.networkId && ctx.networks.find(use.networkId)) || ctx.networks.recorded(key);
-  const network = known?.scope === "local" ? known : await attachThroughManagers(ctx, container, key, known, use);
+  using held = new DisposableStack();
+  const network =
+    known?.scope === "local" ? known : await attachThroughManagers(ctx, container, { key, known, use, held });
   refuseOverlap(ctx, network, connected(ctx, container));
   const { settings } = use;
   const mac = settings.MacAddress || mainMac(container, network);
@@ -178,12 +180,11 @@ export function mainMac({ record }: Container, network: NetworkSpec): string {
 /** Addresses that the managers chose, between their answer and the connection. */
 const lentAddresses = new WeakMap<NetworkUse, { ipv4?: string; ipv6?: string }>();
 
+/** `held` keeps the network on this host: the managers' word that it is needed no more may still be on its way. */
 async function attachThroughManagers(
   ctx: EngineContext,
   container: Container,
-  key: string,
-  known: NetworkSpec | undefined,
-  use: NetworkUse,
+  { key, known, use, held }: { key: string; known: NetworkSpec | undefined; use: NetworkUse; held: DisposableStack },
 ): Promise<NetworkSpec> {
   const swarm = ctx.swarm();
   if (swarm?.node.local().state !== "active") throw notFound(`network ${key} not found`);
@@ -198,6 +199,7 @@ async function attachThroughManagers(
       containerId: container.id,
     });
     use.attachmentId = attachmentId;
+    for (const { network } of task.networks) if (network) held.use(await ctx.network.hold(network.id));
     const [attachment] = await swarm.networks.attachments(task);
     if (!attachment) throw unavailable("the managers assigned no address");
     await ensureHere(ctx, attachment.network, attachment.lbAddress);

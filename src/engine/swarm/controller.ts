@@ -92,7 +92,7 @@ export class ContainerController implements TaskController {
     const before = this.#state();
     if (!before) throw new TaskFailed(`No such container: ${this.#name}`);
     if (before.status === "created") {
-      await networks.renew(this.#task, signal);
+      using _ = await networks.renew(this.#task, signal);
       try {
         await containers.start(before.id);
       } catch (error) {

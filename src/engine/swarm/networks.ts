@@ -151,20 +151,22 @@ export class SwarmNetworks implements SwarmNetworkSource {
 
   /**
    * Before a task's start. Between a node's last task on a network and its next one the managers take the network away and give it
-   * back, and the next one may have been prepared on what was about to go.
+   * back, and the next one may have been prepared on what was about to go. Its networks stay until the result is disposed of.
    */
-  async renew(task: Task, signal: AbortSignal): Promise<void> {
+  async renew(task: Task, signal: AbortSignal): Promise<Disposable> {
     const { network } = this.#options;
     const wanted = overlaysOf(task);
-    for (const id of wanted) await network.untilTornDown(id);
+    using held = new DisposableStack();
+    for (const id of wanted) held.use(await network.hold(id));
     if (wanted.some((id) => !network.get(id))) await this.attachments(task, signal);
+    return held.move();
   }
 
   /** Creates the network on this host unless it is there. */
   async #realize(spec: NetworkSpec): Promise<void> {
     const { network } = this.#options;
     await this.#creating.run(spec.id, async () => {
-      await network.untilTornDown(spec.id);
+      using _ = await network.hold(spec.id);
       // One of another driver is told that it is wanted, or it might go for want of users.
       if (network.get(spec.id) && spec.driver === "overlay") return;
       const lbAddress = this.#loadBalancers.get(spec.id);

@@ -224,14 +224,14 @@ export class NetworkLifecycle {
     this.#core.pools.remove(state.spec.id);
   }
 
-  /** Throws when the network may not go. */
-  checkRemovable(state: NetworkState): void {
+  /** Throws when the network may not go. `isAwaited`: an endpoint is on its way. */
+  checkRemovable(state: NetworkState, isAwaited = false): void {
     const { spec } = state;
     if (predefined.has(spec.name) && spec.scope === "local") {
       throw forbidden(`${spec.name} is a pre-defined network and cannot be removed`);
     }
     const active = attachedTo(this.#core.world, spec.id).some(({ endpoint }) => endpoint.role !== "lb");
-    if (active) {
+    if (active || isAwaited) {
       throw forbidden(`error while removing network: network ${spec.name} id ${spec.id} has active endpoints`);
     }
     const user = [...this.#core.networks.values()].find((n) => n.spec.configFrom === spec.name);

@@ -32,6 +32,8 @@ export class Overlays {
   readonly #vanished = new Set<string>();
   /** Those of them that are being taken apart. */
   readonly #leaving = new KeyedMutex();
+  /** How many keep each network from that. */
+  readonly #holds = new Map<string, number>();
 
   constructor(
     core: Core,
@@ -67,7 +69,7 @@ export class Overlays {
     // The filter of tunnels before there is one.
     await this.#core.settle(["host"], "tables");
     await this.ensure(network);
-    await this.#balancer(network, lbAddress ?? this.#addresses.get(network.spec.id) ?? network.lbAddress);
+    await this.#balancer(network, this.#addresses.get(network.spec.id) ?? lbAddress ?? network.lbAddress);
   }
 
   async bringUpAll(): Promise<void> {
@@ -129,9 +131,11 @@ export class Overlays {
     for (const network of this.#overlays()) {
       const { id } = network.spec;
       const address = addresses.get(id);
-      if (address) await this.#balancer(network, address);
-      // One that never had an address here is new: its address is on the way.
-      else if (network.lbAddress !== undefined) {
+      if (address) {
+        using _ = await this.hold(id);
+        if (core.networks.get(id) === network) await this.#balancer(network, address);
+      } else if (network.lbAddress !== undefined) {
+        // One that never had an address here is new: its address is on the way.
         this.#vanished.add(id);
         await this.removeIfVanished(id);
       }
@@ -141,20 +145,45 @@ export class Overlays {
   /** A network that the managers took away from this node goes with the last container on it. */
   async removeIfVanished(networkId: string): Promise<void> {
     const core = this.#core;
-    const network = core.networks.get(networkId);
-    if (!network || !this.#vanished.has(networkId)) return;
-    if (attachedTo(core.world, networkId).some(({ endpoint }) => endpoint.role === "user")) return;
-    this.#vanished.delete(networkId);
+    if (!this.#vanished.has(networkId)) return;
     await this.#leaving.run(networkId, async () => {
-      if (core.networks.get(networkId) === network) await this.remove(network);
+      const network = core.networks.get(networkId);
+      const isUsed = attachedTo(core.world, networkId).some(({ endpoint }) => endpoint.role === "user");
+      if (!network || isUsed || this.#holds.has(networkId)) return;
+      if (this.#vanished.delete(networkId)) await this.#remove(network);
     });
   }
 
-  untilTornDown(networkId: string): Promise<void> {
-    return this.#leaving.run(networkId, () => {});
+  /** At somebody's wish. */
+  removeUnused(network: NetworkState): Promise<void> {
+    const { id } = network.spec;
+    return this.#leaving.run(id, async () => {
+      if (this.#core.networks.get(id) !== network) return;
+      this.#networks.checkRemovable(network, this.#holds.has(id));
+      await this.#remove(network);
+    });
   }
 
-  async tearDown(network: NetworkState): Promise<void> {
+  /** See `NetworkController.hold`. */
+  async hold(networkId: string): Promise<Disposable> {
+    const holds = this.#holds;
+    await this.#leaving.run(networkId, () => void holds.set(networkId, (holds.get(networkId) ?? 0) + 1));
+    return {
+      [Symbol.dispose]: () => {
+        const left = (holds.get(networkId) ?? 0) - 1;
+        if (left > 0) holds.set(networkId, left);
+        else holds.delete(networkId);
+        this.removeIfVanished(networkId).catch((error) =>
+          this.#core.log.error("a network that this host needs no more could not be removed", {
+            network: networkId,
+            error: messageOf(error),
+          }),
+        );
+      },
+    };
+  }
+
+  async #remove(network: NetworkState): Promise<void> {
     const core = this.#core;
     const id = balancerId(network);
     // The sandbox goes by a name: a network that took this one's place (a new ingress) may have it by now.
@@ -162,10 +191,6 @@ export class Overlays {
     if (mine) await this.#sandboxes.remove(id);
     this.#cluster.leave(network.spec.id);
     await core.endOverlay(overlayKey(network.spec.id), overlayPin(network.spec.id));
-  }
-
-  async remove(network: NetworkState): Promise<void> {
-    await this.tearDown(network);
     await this.#networks.remove(network);
   }
 
@@ -179,7 +204,7 @@ export class Overlays {
         for (const { sandbox, endpoint } of attachedTo(core.world, network.spec.id)) {
           if (endpoint.role === "user") await this.#sandboxes.disconnect(sandbox.id, network.spec.id);
         }
-        if (network.spec.driver === "overlay") await this.remove(network);
+        if (network.spec.driver === "overlay") await this.#remove(network);
       } catch (error) {
         core.log.error("this host left the swarm, and a network of it could not be removed", {
           network: network.spec.name,

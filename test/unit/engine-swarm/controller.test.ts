@@ -46,16 +46,17 @@ test("a task's life, in order", async () => {
   assert.equal(controller.status()?.exitCode, 143, "the last status is still told after the container is gone");
 });
 
-test("a task's networks are renewed before its container starts", async () => {
+test("a task's networks are renewed before its container starts, and held until it has", async () => {
   const fake = new FakeHost();
   fake.renew = async () => {
     await settle();
     fake.calls.push("renewed");
+    return { [Symbol.dispose]: () => void fake.calls.push("let go") };
   };
   const controller = fake.controller(makeTask());
   await controller.prepare(never);
   await controller.start(never);
-  assert.deepEqual(fake.calls.slice(1, 3), ["renewed", "start"]);
+  assert.deepEqual(fake.calls.slice(1, 4), ["renewed", "start", "let go"]);
 });
 
 test("a container that cannot be stopped is tried again: its task is not over while it runs", async () => {

@@ -22,7 +22,7 @@ export class FakeHost {
   readonly created: ContainerCreate[] = [];
   readonly stream = new Emitter<EngineEvent>();
   attachments: TaskAttachment[] = [];
-  renew = async (): Promise<void> => {};
+  renew = async (): Promise<Disposable> => new DisposableStack();
   hasImage = true;
   pullError: Error | undefined;
   startError: Error | undefined;

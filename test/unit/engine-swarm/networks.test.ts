@@ -31,7 +31,7 @@ function fakeNetwork() {
       return spec;
     },
     remove: async (id: string) => void made.delete(id),
-    untilTornDown: async () => {},
+    hold: async () => new DisposableStack(),
     setLoadBalancers: async (addresses: ReadonlyMap<string, string>) => {
       calls.push(`lb ${[...addresses.values()].join(",")}`);
     },
@@ -91,7 +91,7 @@ test("a task that was prepared on a network which is being torn down gets it ane
   await networks.attachments(makeTask());
   const before = [...made.keys()].sort();
   const tornDown = new Promise((resolve) => setImmediate(resolve)).then(() => made.clear());
-  room.untilTornDown = () => tornDown;
+  room.hold = () => tornDown.then(() => new DisposableStack());
   await networks.renew(makeTask(), signal);
   await tornDown;
   assert.deepEqual([...made.keys()].sort(), before);

@@ -293,7 +293,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     setKeys: async () => {},
     setManagers: () => {},
     setLoadBalancers: async () => {},
-    untilTornDown: async () => {},
+    hold: async () => new DisposableStack(),
     stopCluster: async () => {},
     reconcile: async () => [],
     paths: () => [],

@@ -4,6 +4,7 @@
  */
 import { execFileSync } from "node:child_process";
 import { createInterface } from "node:readline";
+import { messageOf } from "../../../src/base/errors.ts";
 import { createLogger } from "../../../src/base/log.ts";
 import { createNetworkController } from "../../../src/network/controller.ts";
 
@@ -28,6 +29,11 @@ const special: Record<string, (args: unknown[]) => unknown> = {
   setLoadBalancers: ([entries]) => controller.setLoadBalancers(new Map(entries as [string, string][])),
   setKeys: ([gossip, ipsec = []]) => controller.setKeys({ gossip: keysOf(gossip), ipsec: keysOf(ipsec) }),
   countTraffic: ([asker, ids]) => controller.countTraffic(String(asker), new Set(ids as string[])),
+  /** Several calls in one turn; gives why each failed, "" for those that did not. */
+  together: (calls) =>
+    Promise.all(
+      (calls as [string, ...unknown[]][]).map(([method, ...args]) => called(method, args).then(() => "", messageOf)),
+    ),
   drift: () => drift.splice(0),
   /** A look inside; with a command, right after it was run in a namespace and before anybody can have noticed. */
   look: ([pin, command]) => {
@@ -44,19 +50,21 @@ const special: Record<string, (args: unknown[]) => unknown> = {
   },
 };
 
+const called = async (method: string, args: unknown[]): Promise<unknown> =>
+  special[method]
+    ? await special[method](args)
+    : await (controller as unknown as Record<string, (...a: unknown[]) => unknown>)[method]?.(...args);
+
 const answer = (message: unknown) => process.stdout.write(`${JSON.stringify(message)}\n`);
 createInterface({ input: process.stdin }).on("line", (line) => {
   const { id, method, args } = JSON.parse(line) as { id: number; method: string; args: unknown[] };
   void (async () => {
-    const fn =
-      special[method] ??
-      ((all: unknown[]) => (controller as unknown as Record<string, (...a: unknown[]) => unknown>)[method]?.(...all));
     try {
       const started = performance.now();
-      const result = await fn(args);
+      const result = await called(method, args);
       answer({ id, result: result ?? null, ms: performance.now() - started });
     } catch (error) {
-      answer({ id, error: error instanceof Error ? error.message : String(error) });
+      answer({ id, error: messageOf(error) });
     }
   })();
 });

@@ -165,8 +165,30 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
     assert.equal(listed.find((e) => e.key === "lb-net1")?.ipv4, "10.0.1.99/24", "a new address replaces the old");
   });
 
-  await t.test("a network can be made again at once under its old number", async () => {
+  await t.test("who connects while a network goes is refused, or the network stays for it", async () => {
     await h1.call("removeSandbox", id("a"));
+    const connect = ["connect", id("a"), { networkId: net1.id, name: "c-a", aliases: [], ipv4: "10.0.1.10" }];
+    for (const away of [
+      ["setLoadBalancers", []],
+      ["remove", net1.id],
+    ]) {
+      for (const calls of [
+        [away, connect],
+        [connect, away],
+      ]) {
+        await h1.call("create", net1, { lbAddress: "10.0.1.2/24" });
+        await container(h1, "a", []);
+        const refusal: string | undefined = (await h1.call<string[]>("together", ...calls))[calls.indexOf(connect)];
+        if (refusal === "") assert.ok(await h1.call("get", net1.id), `${calls.map(([method]) => method)}`);
+        else assert.equal(refusal, `network ${net1.id} not found`);
+        await h1.call("setLoadBalancers", [[net1.id, "10.0.1.2/24"]]);
+        await h1.call("removeSandbox", id("a"));
+      }
+    }
+    await h1.call("create", net1, { lbAddress: "10.0.1.2/24" });
+  });
+
+  await t.test("a network can be made again at once under its old number", async () => {
     for (let i = 0; i < 3; i++) {
       await h1.call("remove", net1.id);
       await h1.call("create", net1, { lbAddress: "10.0.1.2/24" });
