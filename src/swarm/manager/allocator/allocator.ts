@@ -247,10 +247,22 @@ export class Allocator {
       for (const { next } of planned) this.#dirty[kind].add(next.id);
       throw error;
     }
+    this.#release(kind, planned);
     if (skipped.length === 0) return;
     this.#state = AllocatorState.of(this.#store.view, this.#clock, this.#state);
     for (const id of skipped) this.#dirty[kind].add(id);
     this.#loop.mark();
+  }
+
+  /** A commit tells only what comes of all its writes: of an object that another of them removed, nobody hears what it was given. */
+  #release(kind: Allocated, planned: readonly { next: AnyObject }[]): void {
+    let freed = false;
+    for (const { next } of planned) {
+      const now = this.#store.view.get(kind, next.id);
+      const change = { action: now ? "update" : "remove", kind, object: now ?? next, old: next } as StoreChange;
+      if (this.#state.apply(change, this.#clock.steady())) freed = true;
+    }
+    if (freed) this.#unblock();
   }
 }
 
