@@ -255,10 +255,13 @@ function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options
   const resolved = resolveNetworks(spec, tx);
   checkService(resolved, tx, service.id);
   if (service.spec?.mode.case !== spec.mode.case) throw rpcError("Unimplemented", "service mode change is not allowed");
+  // Not the version of an earlier write in this commit, on which the next spec may be written. Tasks know their spec by it.
+  const stored = versionOf(options.store.view.get("service", service.id) ?? service);
+  const index = stored === service.specVersion?.index ? stored + 1n : stored;
   const next: Service = {
     ...service,
     spec: resolved,
-    specVersion: create(VersionSchema, { index: versionOf(service) }),
+    specVersion: create(VersionSchema, { index }),
     previousSpec: service.spec,
     previousSpecVersion: service.specVersion,
     updateStatus: undefined,
