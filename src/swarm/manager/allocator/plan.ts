@@ -123,16 +123,20 @@ function planVnis(network: Network, state: AllocatorState, asked: string | undef
 
 const isIngressPort = ({ publishMode }: PortConfig) => publishMode === PortConfig_PublishMode.INGRESS;
 
+export const hasIngressPort = ({ spec }: Service): boolean => spec?.endpoint?.ports.some(isIngressPort) ?? false;
+
+export const attachmentConfigs = ({ spec }: Service): readonly NetworkAttachmentConfig[] =>
+  spec?.task?.networks.length ? spec.task.networks : (spec?.networks ?? []);
+
 /** Networks of a service's tasks in order: ingress first when a port is published there. */
 export function networksOf(service: Service, store: Reader): { network: Network; config?: NetworkAttachmentConfig }[] {
-  const configs = service.spec?.task?.networks.length ? service.spec.task.networks : (service.spec?.networks ?? []);
   const result: { network: Network; config?: NetworkAttachmentConfig }[] = [];
-  if (service.spec?.endpoint?.ports.some(isIngressPort)) {
+  if (hasIngressPort(service)) {
     const network = store.all("network").find(isIngress);
     if (!network) throw new CannotAllocate("ingress network not present");
     result.push({ network });
   }
-  for (const config of configs) {
+  for (const config of attachmentConfigs(service)) {
     const network = store.get("network", config.target);
     if (!network) throw new CannotAllocate(`network ${config.target} not found`);
     result.push({ network, config });

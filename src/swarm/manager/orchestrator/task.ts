@@ -12,10 +12,13 @@ import {
 import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { swarmId } from "../../../base/id.ts";
+import { oncePer } from "../../../base/memo.ts";
 import { publishLabels } from "../../../base/publish.ts";
 import { taskWithDefaults } from "../../defaults.ts";
+import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
 import { timestampMs } from "../defaults.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
+import { isOver, stateOf } from "../tasks.ts";
 
 export interface NewTask {
   readonly service: Service;
@@ -86,15 +89,45 @@ function hasSameLabels({ spec }: Service, { serviceAnnotations }: Task): boolean
   return JSON.stringify(wanted) === JSON.stringify(publishLabels(serviceAnnotations?.labels ?? {}));
 }
 
+const noEndpoint = create(EndpointSpecSchema);
+
+/** Undefined until the allocator has seen the service's present spec. */
+const endpointOf = oncePer(({ spec, endpoint }: Service) =>
+  equals(EndpointSpecSchema, spec?.endpoint ?? noEndpoint, endpoint?.spec ?? noEndpoint) ? endpoint : undefined,
+);
+
+/**
+ * Whether a task has the networks, virtual IPs and ports of its service. Its spec does not tell: it was given those that the
+ * service had at that time, and a service that goes back to a former spec does not get its former addresses.
+ */
+function hasSameEndpoint(service: Service, task: Task): boolean {
+  if (stateOf(task) < TaskState.PENDING || isOver(task)) return true;
+  const networks = attachmentConfigs(service);
+  const attached = task.networks.slice(hasIngressPort(service) ? 1 : 0);
+  if (!isSameList(networks, attached, ({ target }, { network }) => target === network?.id)) return false;
+  const [wanted, has] = [endpointOf(service), task.endpoint];
+  if (!wanted || !has || wanted === has) return true;
+  return (
+    (wanted.spec ?? noEndpoint).mode === (has.spec ?? noEndpoint).mode &&
+    isSameList(wanted.ports, has.ports, (a, b) => portFields.every((field) => a[field] === b[field])) &&
+    !wanted.virtualIps.some((a) => has.virtualIps.some((b) => a.networkId === b.networkId && a.addr !== b.addr))
+  );
+}
+
+const portFields = ["protocol", "targetPort", "publishedPort", "publishMode"] as const;
+
+const isSameList = <A, B>(as: readonly A[], bs: readonly B[], isSame: (a: A, b: B) => boolean): boolean =>
+  as.length === bs.length && as.every((a, at) => bs[at] !== undefined && isSame(a, bs[at]));
+
 /** True when the task is not what its service asks for now. `node`: where it is. */
 export function isDirty(service: Service, task: Task, node: Node | undefined): boolean {
+  if (!hasSameEndpoint(service, task)) return true;
   if (service.specVersion && task.specVersion && service.specVersion.index === task.specVersion.index) return false;
   if (!isSameWork(service, task, node)) return true;
   if (!hasSameLabels(service, task)) return true;
-  const none = create(EndpointSpecSchema);
   return (
     task.endpoint !== undefined &&
-    !equals(EndpointSpecSchema, service.spec?.endpoint ?? none, task.endpoint.spec ?? none)
+    !equals(EndpointSpecSchema, service.spec?.endpoint ?? noEndpoint, task.endpoint.spec ?? noEndpoint)
   );
 }
 
