@@ -39,9 +39,12 @@ export class Actions {
     return this.created.length === 0 && this.desired.size === 0 && this.service === undefined;
   }
 
-  /** Writes the actions, or so many of them as fit into a step; gives the others. A desired state never goes back. */
-  apply(tx: Transaction, serviceId: string): Actions {
-    const service = tx.get("service", serviceId);
+  /**
+   * Writes the actions, or so many of them as fit into a step; gives the others. A desired state never goes back.
+   * `planned`: the service as the planner saw it.
+   */
+  apply(tx: Transaction, planned: Service | undefined): Actions {
+    const service = planned && tx.get("service", planned.id);
     const left = new Actions();
     let room = MAX_WRITES;
     for (const [id, state] of this.desired) {
@@ -57,7 +60,8 @@ export class Actions {
       if (room-- > 0) tx.create("task", task);
       else left.created.push(task);
     }
-    if (this.service) tx.update("service", this.service(service));
+    // What became of an update says nothing of one that a user has made meanwhile.
+    if (this.service && service.spec === planned.spec) tx.update("service", this.service(service));
     return left;
   }
 }

@@ -131,7 +131,7 @@ export class Orchestrator {
     if (actions.isEmpty) return;
     let left = new Actions();
     await this.#store.update((tx) => {
-      left = actions.apply(tx, id);
+      left = actions.apply(tx, service);
     });
     if (!left.isEmpty) this.#rest.set(id, { service: this.#store.view.get("service", id), actions: left });
   }

@@ -222,7 +222,10 @@ function begin(
   const fresh = clean ?? actions.create(newTask(place, tasks, world));
   // One that has not run yet is as much on trial as a new one.
   if (!clean || stateOf(clean) < TaskState.RUNNING) run.watched.set(fresh.id, 0);
-  if (!startFirst) for (const task of tasks) if (task.id !== fresh.id) actions.want(task, TaskState.SHUTDOWN);
+  const old = tasks.filter((task) => task !== fresh);
+  // One serves on, also where an earlier update has left two.
+  const serving = startFirst ? (old.findLast((task) => stateOf(task) === TaskState.RUNNING) ?? old.at(-1)) : undefined;
+  for (const task of old) if (task !== serving) actions.want(task, TaskState.SHUTDOWN);
   return { slot, taskId: fresh.id };
 }
 

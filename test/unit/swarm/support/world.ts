@@ -151,12 +151,17 @@ export async function createWorld(commitMs: () => number = () => 0): Promise<Wor
     },
   };
   const report = (id: string, state: TaskState) => {
-    busy.delete(id);
-    void store.update((tx) => {
+    const written = store.update((tx) => {
       const task = tx.get("task", id);
       if (!task?.status || stateOf(task) >= state) return;
       tx.update("task", { ...task, status: { ...task.status, state } });
     });
+    const goOn = () => {
+      busy.delete(id);
+      const task = store.view.get("task", id);
+      if (task) step(task);
+    };
+    written.then(goOn, () => {});
   };
   const later = (task: Task, ms: number, state: TaskState) => {
     busy.add(task.id);
