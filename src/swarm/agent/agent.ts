@@ -76,6 +76,7 @@ export class Agent implements AsyncDisposable {
       log,
       session: (signal) => this.#awaitSession(signal),
       tasks: () => this.worker.tasks(),
+      isAttached: (id) => executor.isAttached?.(id) ?? true,
     });
     this.worker = new Worker({
       executor,

@@ -4,10 +4,12 @@
  * nothing to run: the task only stands for the container that the engine connects by itself.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { type Deferred, deferred } from "../../base/async.ts";
+import { type Deferred, deferred, Emitter } from "../../base/async.ts";
 import type { TaskController } from "../types.ts";
 
 export class Attachments {
+  /** A task has come with its addresses. */
+  readonly arrivals = new Emitter<Task>();
   #assigned = new Map<string, Task>();
   #waiting = new Map<string, Deferred<Task>>();
   /** Resolved when the container is done with its address. */
@@ -30,8 +32,14 @@ export class Attachments {
     }
   }
 
+  /** Those that came in this run of the daemon, and that nobody is done with. */
+  assigned(): Task[] {
+    return [...this.#assigned.values()];
+  }
+
   /** The container is done with its address: its task is complete, and stays so until the managers remove it. */
   detached(id: string): void {
+    this.#assigned.delete(id);
     this.#end(id).resolve();
   }
 
@@ -57,6 +65,7 @@ export class Attachments {
       start: async () => {
         this.#assigned.set(task.id, current);
         this.#waiting.get(task.id)?.resolve(current);
+        this.arrivals.emit(current);
       },
       wait: (signal) =>
         new Promise((resolve, reject) => {

@@ -32,15 +32,22 @@ export interface AttachmentClientOptions {
   readonly log: Logger;
   /** Every task assigned here. */
   tasks(): Task[];
+  /** False where it is sure that no container has this task's address. */
+  isAttached(taskId: string): boolean;
   /** The session of now, or the next one. */
   session(signal: AbortSignal): Promise<RegisteredSession>;
 }
 
 export class AttachmentClient {
   #options: AttachmentClientOptions;
+  /** Requests that are under way. */
+  readonly #asking = new Set<{ readonly containerId: string }>();
+  /** Tasks that `attach` has given out. */
+  readonly #given = new Set<string>();
 
   constructor(options: AttachmentClientOptions) {
     this.#options = options;
+    options.attachments.arrivals.on(() => this.#giveBackUnclaimed());
   }
 
   async attach(request: {
@@ -51,9 +58,18 @@ export class AttachmentClient {
   }): Promise<{ attachmentId: string; task: Task }> {
     const { target, addresses, containerId } = request;
     using limit = timeLimit(this.#options.clock, ATTACH_MS, request.signal);
+    const asking = { containerId };
+    this.#asking.add(asking);
+    using over = new DisposableStack();
+    over.defer(() => {
+      this.#asking.delete(asking);
+      this.#giveBackUnclaimed();
+    });
     const attachmentId = await this.#ask(target, addresses, containerId, limit.signal);
     try {
-      return { attachmentId, task: await this.#options.attachments.wait(attachmentId, limit.signal) };
+      const task = await this.#options.attachments.wait(attachmentId, limit.signal);
+      this.#given.add(attachmentId);
+      return { attachmentId, task };
     } catch (error) {
       void this.detach(attachmentId);
       throw new SkeinError(
@@ -69,6 +85,7 @@ export class AttachmentClient {
    * back with the next session, even after a restart.
    */
   async detach(attachmentId: string): Promise<void> {
+    this.#given.delete(attachmentId);
     this.#options.attachments.detached(attachmentId);
     using limit = timeLimit(this.#options.clock, DETACH_MS);
     try {
@@ -85,6 +102,16 @@ export class AttachmentClient {
   resume(): void {
     for (const { id, spec, status: state } of this.#options.tasks()) {
       if (spec?.runtime.case === "attachment" && state && isTerminal(state.state)) void this.detach(id);
+    }
+  }
+
+  /** The managers' answer was lost, or the daemon that asked is gone: such a task would keep its network from being removed. */
+  #giveBackUnclaimed(): void {
+    const { attachments, isAttached } = this.#options;
+    const awaited = new Set([...this.#asking].map(({ containerId }) => containerId));
+    for (const { id, spec } of attachments.assigned()) {
+      const isAwaited = spec?.runtime.case === "attachment" && awaited.has(spec.runtime.value.containerId);
+      if (!isAwaited && !this.#given.has(id) && !isAttached(id)) void this.detach(id);
     }
   }
 

@@ -368,6 +368,25 @@ describe("the agent", () => {
     await agent.close();
   });
 
+  it("gives back an address of which nobody has heard, and none that is awaited or in use", async () => {
+    const { agent, executor, manager, settle } = await start();
+    Object.assign(executor, { isAttached: (id: string) => id === "used" });
+    const [stream] = manager.last.assignments;
+    stream?.push(complete());
+    const asked = agent.attachNetwork(request);
+    await settle();
+    const ofAnother = { spec: { runtime: { case: "attachment", value: { containerId: "c2" } } } };
+    const tasks = [attachment("lost"), attachment("unknown", ofAnother), attachment("used", ofAnother)];
+    stream?.push(next(1, ...tasks.map((value) => update({ case: "task", value }))));
+    await settle();
+    assert.deepEqual(manager.detached, ["unknown"]);
+    stream?.push(next(2, update({ case: "task", value: attachment("a1") })));
+    await asked;
+    await settle();
+    assert.deepEqual(manager.detached, ["unknown", "lost"]);
+    await agent.close();
+  });
+
   it("gives back after a restart what it could not before", async () => {
     const { agent, manager } = await start([
       { task: attachment("kept", { status: { state: TaskState.RUNNING } }), removing: false },
