@@ -4,6 +4,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
+import { ask } from "../../bench/support/api.ts";
 import { run } from "../../src/lab/process.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
@@ -244,6 +245,21 @@ test("networks that are not attachable are refused, by run and by connect", asyn
     assert.doesNotMatch(stderr, /Could not attach.*Could not attach/);
   }
   await lab.ok("manager", "network", "rm", "closed");
+});
+
+test("the managers tell which containers hold an address, when asked for attachments", async () => {
+  const tasks = async (query: string) => JSON.parse((await ask(lab.host("manager"), "GET", `/tasks${query}`)).text);
+  const attachments = await tasks(`?filters=${encodeURIComponent('{"runtime":["attachment"]}')}`);
+  const id = await lab.ok("manager", "inspect", "--format", "{{.Id}}", "one");
+  assert.match(JSON.stringify(attachments), new RegExp(`"NetworkAttachmentSpec":{"ContainerID":"${id}"`));
+  assert.doesNotMatch(JSON.stringify(await tasks("")), /NetworkAttachmentSpec/);
+});
+
+test("a drained node's own containers get addresses", async (t) => {
+  const set = (to: string) => lab.ok("manager", "node", "update", "--availability", to, "worker-1");
+  await set("drain");
+  t.after(() => set("active"));
+  await lab.ok("worker-1", "run", "--rm", "--network", "back", "skein/box", "sh", "-c", "ip a | grep -F 10.11.1.");
 });
 
 test("on a worker the name of an overlay network goes before a local network whose id begins so", async () => {

@@ -8,7 +8,7 @@ import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
 import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute, taskName } from "./access.ts";
 import { taskToJson } from "./convert/task.ts";
-import { accept, byEnum, byLabels, byPrefix, byValue, values } from "./filters.ts";
+import { accept, byEnum, byLabels, byPrefix, values } from "./filters.ts";
 import { logsReply } from "./logs.ts";
 
 const knownFilters = ["name", "id", "label", "service", "node", "desired-state", "_up-to-date", "runtime"];
@@ -25,10 +25,11 @@ function listTasks(control: ControlApi, filters: Filters): Task[] {
   const services = new Set(values(filters, "service").map((ref) => findService(control, ref).id));
   const nodes = new Set(values(filters, "node").map((ref) => findNode(control, ref).id));
   const upToDate = values(filters, "_up-to-date").length > 0;
+  // What stands for a container of a user on an overlay network is listed only when it is asked for.
+  const runtimes = values(filters, "runtime").length > 0 ? values(filters, "runtime") : ["container"];
   return control.tasks().filter(
     (task) =>
-      task.spec?.runtime.case !== "attachment" &&
-      byValue(filters, "runtime", "container") &&
+      runtimes.includes(task.spec?.runtime.case === "attachment" ? "attachment" : "container") &&
       (services.size === 0 || services.has(task.serviceId)) &&
       (nodes.size === 0 || nodes.has(task.nodeId)) &&
       byPrefix(filters, "name", taskName(task)) &&

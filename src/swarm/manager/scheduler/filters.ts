@@ -18,12 +18,14 @@ export interface Filter {
 
 const on = (nodes: number) => (nodes === 1 ? "on 1 node" : `on ${nodes} nodes`);
 
-const ready: Filter = {
+/** Availability is about services: a node's own containers get their addresses also where it is drained. */
+const ready = (task: Task): Filter => ({
   check: ({ node }) =>
-    node.status?.state === NodeStatus_State.READY && node.spec?.availability === NodeSpec_Availability.ACTIVE,
+    node.status?.state === NodeStatus_State.READY &&
+    (node.spec?.availability === NodeSpec_Availability.ACTIVE || task.spec?.runtime.case === "attachment"),
   explain: (nodes) =>
     nodes === 1 ? "1 node not available for new tasks" : `${nodes} nodes not available for new tasks`,
-};
+});
 
 function resources(task: Task): Filter | undefined {
   const wanted = task.spec?.resources?.reservations;
@@ -171,7 +173,7 @@ function maxReplicas(task: Task): Filter | undefined {
 /** The filters that concern this task. */
 function filtersFor(task: Task, all: readonly NodeInfo[]): Filter[] {
   const optional = [resources, plugins, constraints, platforms, ports, publishing, encryption, tunnels, maxReplicas];
-  return [ready, ...optional.flatMap((make) => make(task, all) ?? [])];
+  return [ready(task), ...optional.flatMap((make) => make(task, all) ?? [])];
 }
 
 /** The first filter that refuses each node; explains with the most frequent reason first. */
