@@ -88,7 +88,8 @@ export async function listenManager(
   let credentials = initial;
   /** By peer; an address may be used again before its last connection was heard to close. */
   const members = new Map<string, { readonly socket: TLSSocket; readonly identity: Identity }>();
-  const sockets = new Set<TLSSocket>();
+  /** From before their handshake on: one that ends it after the port was closed would keep that from ending. */
+  const sockets = new Set<Socket>();
   const handshakes = new Crowd(handshakeLimits.max, handshakeLimits.perAddress);
   const greeted = new Map<string, () => void>();
   const strangers = new Crowd(strangerLimits.max, strangerLimits.perAddress);
@@ -156,9 +157,7 @@ export async function listenManager(
         socket.destroy();
         return;
       }
-      sockets.add(socket);
       socket.once("close", () => {
-        sockets.delete(socket);
         if (members.get(peer)?.socket === socket) members.delete(peer);
       });
       if (tunnels && socket.alpnProtocol === tunnels.alpn) {
@@ -183,7 +182,11 @@ export async function listenManager(
       if (greeted.get(peer) === done) greeted.delete(peer);
     };
     greeted.set(peer, done);
-    socket.once("close", done);
+    sockets.add(socket);
+    socket.once("close", () => {
+      sockets.delete(socket);
+      done();
+    });
   });
   tls.on("tlsClientError", (error, socket) => log.debug("TLS handshake failed", { peer: peerOf(socket), error }));
   await new Promise<void>((resolve, reject) => {

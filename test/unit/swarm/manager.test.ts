@@ -2,11 +2,14 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { X509Certificate } from "node:crypto";
+import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import http2 from "node:http2";
+import { createConnection } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { connect } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
@@ -388,6 +391,21 @@ test("a manager that is killed finds everything again", { timeout: 30_000 }, asy
     await again.close();
     rmSync(dir, { recursive: true });
   }
+});
+
+test("a connection that ends its handshake late does not keep a manager from ending", { timeout: 20_000 }, async () => {
+  const dial = () => createConnection(Number(manager.localAddr.split(":")[1]), "127.0.0.1");
+  const late = dial().on("error", () => {});
+  const { certPem: cert, keyPem: key } = await joinAs(tokens()?.worker ?? "");
+  const closed = manager.close();
+  for (let isOpen = true; isOpen; await delay(20)) {
+    const probe = dial();
+    isOpen = await once(probe, "connect").then(Boolean, () => false);
+    probe.destroy();
+  }
+  if (!late.destroyed) connect({ socket: late, cert, key, rejectUnauthorized: false }).on("error", () => {});
+  await closed;
+  manager = await startManager(options());
 });
 
 test("a renewed certificate is served to new connections, and the store goes on", async () => {

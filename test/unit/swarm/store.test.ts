@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NetworkSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { systemClock, VirtualClock } from "../../../src/base/clock.ts";
+import { GrpcError, status } from "../../../src/base/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { signCsr } from "../../../src/swarm/ca/certificates.ts";
 import { MemoryBackend, type OnEntries, TooLarge } from "../../../src/swarm/store/backend.ts";
@@ -200,6 +201,16 @@ test("etcd: survives its own death and ours", { timeout: 30_000 }, async (t) => 
   } finally {
     await etcd.stop();
   }
+});
+
+test("etcd: a change of its leader does not fail the first reading", async () => {
+  const failures = [new GrpcError(status.UNAVAILABLE, "etcdserver: leader changed")];
+  const range = async () => {
+    if (failures.length > 0) throw failures.pop();
+    return { header: { revision: 7n }, kvs: [], more: false };
+  };
+  const backend = new EtcdBackend(() => ({ kv: { range } }) as never, "node1", systemClock, nullLogger);
+  assert.deepEqual(await backend.load(), { revision: 7n, entries: [] });
 });
 
 test("etcd: a worker's certificate does not open the store", { timeout: 30_000 }, async (t) => {

@@ -32,8 +32,8 @@ const PREFIX_END = "/skein0";
 const WRITERS = "/skein-txn/";
 const WRITERS_END = "/skein-txn0";
 const PAGE = 2000n;
-/** How long a commit waits for etcd to come back before it fails. */
-const COMMIT_PATIENCE_MS = 30_000;
+/** How long a commit, or the first reading, waits for etcd to come back before it fails. */
+const PATIENCE_MS = 30_000;
 const CALL_TIMEOUT_MS = 10_000;
 
 const bytes = (text: string) => new TextEncoder().encode(text);
@@ -119,11 +119,7 @@ export class EtcdBackend implements StoreBackend {
     let revision = 0n;
     let { key } = objectKeys;
     for (;;) {
-      const { rangeEnd } = objectKeys;
-      const page = await this.#client().kv.range(
-        { key, rangeEnd, limit: PAGE, revision },
-        { timeoutMs: CALL_TIMEOUT_MS },
-      );
+      const page = await this.#page(key, revision);
       revision ||= page.header?.revision ?? 0n;
       all.push(...page.kvs);
       const last = page.kvs.at(-1);
@@ -132,6 +128,21 @@ export class EtcdBackend implements StoreBackend {
     }
     await this.#learn(all, this.#closing.signal);
     return { revision, entries: all.flatMap((kv) => this.#entry(kv, false) ?? []) };
+  }
+
+  /** etcd fails a read when its leader changes, as it does when managers start together. */
+  async #page(key: Uint8Array, revision: bigint) {
+    const { signal } = this.#closing;
+    const request = { key, rangeEnd: objectKeys.rangeEnd, limit: PAGE, revision };
+    const deadline = this.#clock.steady() + PATIENCE_MS;
+    for (;;) {
+      try {
+        return await this.#client().kv.range(request, { timeoutMs: CALL_TIMEOUT_MS, signal });
+      } catch (error) {
+        if (!passing(error) || this.#clock.steady() >= deadline) throw error;
+        await sleep(this.#clock, 100, signal);
+      }
+    }
   }
 
   /** Takes the lead in the name of `nodeId`; gives the revision for the fence. Linearizable: needs a quorum. */
@@ -202,7 +213,7 @@ export class EtcdBackend implements StoreBackend {
         create(RequestOpSchema, { request: { case: "requestRange", value: { key } } }),
       ),
     });
-    const deadline = this.#clock.steady() + COMMIT_PATIENCE_MS;
+    const deadline = this.#clock.steady() + PATIENCE_MS;
     let doubt = false;
     for (let wait = 20; ; wait = Math.min(wait * 2, 500)) {
       try {
