@@ -314,6 +314,7 @@ COPY --from=below /when /
   const when = () => host.docker("run", "--rm", "cached", "cat", "/when");
   const local = join(host.scratch, "cache");
   for (const [to, from] of [
+    [`type=local,dest=${local}-min`, `type=local,src=${local}-min`],
     [`type=local,dest=${local},mode=max`, `type=local,src=${local}`],
     [`type=registry,ref=${registry.address}/cache,mode=max`, `type=registry,ref=${registry.address}/cache`],
   ]) {
@@ -326,6 +327,14 @@ COPY --from=below /when /
     assert.match(again, /importing cache manifest from/);
     assert.equal(await when(), first);
   }
+  // A stage that the result could do without is in a cache of all stages all the same.
+  const first = await when();
+  const from = `--cache-from=type=registry,ref=${registry.address}/cache`;
+  await host.docker("builder", "prune", "-af");
+  await ok(buildxWords("build", from, `--cache-to=type=local,dest=${local}-next,mode=max`, dir));
+  await host.docker("builder", "prune", "-af");
+  await ok(buildxWords("build", "-t", "cached", "--target=below", `--cache-from=type=local,src=${local}-next`, dir));
+  assert.equal(await when(), first);
 });
 
 test("an image of an OCI layout is a context, and leaves nothing behind", {
