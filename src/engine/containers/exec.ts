@@ -1,5 +1,6 @@
 /** `docker exec`: a further process in a running container. */
 import { AsyncQueue } from "../../base/async.ts";
+import { sleep } from "../../base/clock.ts";
 import { conflict, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { OutputChunk, StartedProcess } from "../../runtime/types.ts";
@@ -7,7 +8,7 @@ import type { EngineContext } from "../context.ts";
 import type { ExecConfig } from "../shapes.ts";
 import type { AttachIo, AttachSession, Json } from "../types.ts";
 import { emitContainer } from "./attributes.ts";
-import type { Container, Exec } from "./container.ts";
+import type { Container, ContainerRun, Exec } from "./container.ts";
 import { parseDetachKeys } from "./detach.ts";
 import { Backlog, CLIENT_HIGH, Flow } from "./flow.ts";
 import { processEnv } from "./merge.ts";
@@ -16,6 +17,8 @@ import { runSession } from "./session.ts";
 
 /** How many ended execs a container remembers for `exec inspect`. */
 const REMEMBERED = 100;
+/** How long the news of a container's end may take. */
+const END_TOLD_MS = 250;
 
 export function requireRunning(container: Container, doing: string): void {
   const { status } = container.record.state;
@@ -56,6 +59,7 @@ export function claimExec(exec: Exec): void {
 /** Runs the process. Throws runc's message; the exec then has exit code 126 or 127. */
 export async function launch(ctx: EngineContext, container: Container, exec: Exec): Promise<StartedProcess> {
   const { config, size } = exec;
+  const { run } = container;
   const own = container.record.config;
   emitContainer(ctx, container, `exec_start: ${config.Cmd.join(" ")}`, { execID: exec.id });
   try {
@@ -83,8 +87,16 @@ export async function launch(ctx: EngineContext, container: Container, exec: Exe
   } catch (error) {
     exec.state = "exited";
     exec.exitCode = startExitCode(messageOf(error));
+    const isOfRuntime = error instanceof SkeinError && ["internal", "unavailable"].includes(error.code);
+    if (isOfRuntime && (await endsNow(ctx, run))) throw conflict(`container ${container.id} is not running`);
     throw error;
   }
+}
+
+/** Of a container that has just ended the runtime says many things, but not that. */
+async function endsNow({ clock }: EngineContext, run: ContainerRun | undefined): Promise<boolean> {
+  if (!run) return true;
+  return await Promise.race([run.process.exit.then(() => true), sleep(clock, END_TOLD_MS).then(() => false)]);
 }
 
 /** Docker's exit code for a process that could not be started. */

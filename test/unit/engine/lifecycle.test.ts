@@ -459,6 +459,23 @@ test("containers without a name that are made at once get names of their own", a
   assert.equal(new Set(made.map(({ Id }) => host.engine.containers.state(Id).name)).size, 200);
 });
 
+test("a command that meets its container's end is told that; another failure in the runtime's words", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const { id, process } = await start(host);
+  host.runtime.exec = () => Promise.reject(unavailable("the connection to the shim is closed"));
+  for (const [words, meanwhile] of [
+    [/the shim is closed/, () => host.clock.advanceAsync(1000)],
+    [/is not running$/, () => process.end(0)],
+  ] as const) {
+    const { Id } = await containers.execCreate(id, execConfig({ Cmd: ["true"] }, ""));
+    const refused = assert.rejects(containers.execStart(Id, { detach: true, tty: false }), words);
+    await settle();
+    await meanwhile();
+    await refused;
+  }
+});
+
 test("a terminal that is resized at the very end of its command is no error", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
