@@ -16,7 +16,10 @@ export function hexId(): string {
   return randomBytes(32).toString("hex");
 }
 
+/** Digits of Docker's short form of an id. */
+export const SHORT_ID = 12;
+
 /** Docker's short form of an id. */
 export function shortId(id: string): string {
-  return id.slice(0, 12);
+  return id.slice(0, SHORT_ID);
 }

@@ -1,6 +1,5 @@
 /** `docker exec`: a further process in a running container. */
 import { AsyncQueue } from "../../base/async.ts";
-import { sleep } from "../../base/clock.ts";
 import { conflict, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { OutputChunk, StartedProcess } from "../../runtime/types.ts";
@@ -8,16 +7,17 @@ import type { EngineContext } from "../context.ts";
 import type { ExecConfig } from "../shapes.ts";
 import type { AttachIo, AttachSession, Json } from "../types.ts";
 import { emitContainer } from "./attributes.ts";
-import type { Container, ContainerRun, Exec } from "./container.ts";
+import type { Container, Exec } from "./container.ts";
 import { parseDetachKeys } from "./detach.ts";
 import { Backlog, CLIENT_HIGH, Flow } from "./flow.ts";
+import { hasEnded } from "./live.ts";
 import { processEnv } from "./merge.ts";
 import { handOverNetwork, hostNames } from "./network-owner.ts";
 import { runSession } from "./session.ts";
 
 /** How many ended execs a container remembers for `exec inspect`. */
 const REMEMBERED = 100;
-/** How long the news of a container's end may take. */
+/** How long a command that could not be started waits for news of its container's end. */
 const END_TOLD_MS = 250;
 
 export function requireRunning(container: Container, doing: string): void {
@@ -88,15 +88,12 @@ export async function launch(ctx: EngineContext, container: Container, exec: Exe
     exec.state = "exited";
     exec.exitCode = startExitCode(messageOf(error));
     const isOfRuntime = error instanceof SkeinError && ["internal", "unavailable"].includes(error.code);
-    if (isOfRuntime && (await endsNow(ctx, run))) throw conflict(`container ${container.id} is not running`);
+    // Of a container that has just ended the runtime says many things, but not that.
+    if (isOfRuntime && (!run || (await hasEnded(ctx, run, END_TOLD_MS)))) {
+      throw conflict(`container ${container.id} is not running`);
+    }
     throw error;
   }
-}
-
-/** Of a container that has just ended the runtime says many things, but not that. */
-async function endsNow({ clock }: EngineContext, run: ContainerRun | undefined): Promise<boolean> {
-  if (!run) return true;
-  return await Promise.race([run.process.exit.then(() => true), sleep(clock, END_TOLD_MS).then(() => false)]);
 }
 
 /** Docker's exit code for a process that could not be started. */

@@ -3,7 +3,7 @@
  * hosts file follows a target that starts again with another address; the variables are those of the start, as Docker's.
  */
 import { conflict, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { shortId } from "../../base/id.ts";
+import { SHORT_ID, shortId } from "../../base/id.ts";
 import type { NameLink } from "../../network/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container } from "./container.ts";
@@ -53,7 +53,8 @@ function targetOf(ctx: EngineContext, ref: string): Container | undefined {
 }
 
 /** Beside the default bridge a link is to a name, which need not be there yet: "db" is not the beginning of an id. */
-const refOn = (network: string, ref: string): string => (network !== "bridge" && ref.length < 12 ? `/${ref}` : ref);
+const refOn = (network: string, ref: string): string =>
+  network !== "bridge" && ref.length < SHORT_ID ? `/${ref}` : ref;
 
 interface Resolved extends Link {
   readonly target: Container;

@@ -40,9 +40,9 @@ export async function askProcess<T>(ctx: EngineContext, container: Container, jo
 }
 
 /** Whether the process is known to have ended, or is within a moment. */
-export async function hasEnded(ctx: EngineContext, run: Pick<ContainerRun, "process">): Promise<boolean> {
+export async function hasEnded(ctx: EngineContext, run: Pick<ContainerRun, "process">, ms = TOLD_MS): Promise<boolean> {
   const timer = new AbortController();
-  const late = sleep(ctx.clock, TOLD_MS, timer.signal).then(
+  const late = sleep(ctx.clock, ms, timer.signal).then(
     () => false,
     () => false,
   );

@@ -1,9 +1,8 @@
 /** Finds networks by name, id or id prefix, those of this host and those of the swarm together. */
 import { invalid, notFound } from "../../base/errors.ts";
+import { SHORT_ID } from "../../base/id.ts";
 import type { NetworkController, NetworkSpec } from "../../network/types.ts";
 import type { SwarmNetworkSource } from "../types.ts";
-
-const SHORT_ID = 12;
 
 export class NetworkDirectory {
   readonly #local: NetworkController;

@@ -9,7 +9,7 @@ import type { TaskController } from "../types.ts";
 
 export class Attachments {
   /** A task has come with its addresses. */
-  readonly arrivals = new Emitter<Task>();
+  readonly arrivals = new Emitter<void>();
   #assigned = new Map<string, Task>();
   #waiting = new Map<string, Deferred<Task>>();
   /** Resolved when the container is done with its address. */
@@ -65,7 +65,7 @@ export class Attachments {
       start: async () => {
         this.#assigned.set(task.id, current);
         this.#waiting.get(task.id)?.resolve(current);
-        this.arrivals.emit(current);
+        this.arrivals.emit();
       },
       wait: (signal) =>
         new Promise((resolve, reject) => {

@@ -114,6 +114,12 @@ function assertAsWanted(world: World, { id, spec, endpoint, updateStatus, jobSta
   }
 }
 
+async function assertAtRest(world: World): Promise<void> {
+  const { revision } = world.store;
+  await world.run(5_000);
+  assert.equal(world.store.revision, revision, "it does not come to rest");
+}
+
 async function story(seed: number): Promise<void> {
   const pick = random(seed);
   let slowest = 1;
@@ -146,9 +152,7 @@ async function story(seed: number): Promise<void> {
   );
   assert.ok(done > 20, "nearly all was refused");
   for (const one of view.all("service")) assertAsWanted(world, one);
-  const { revision } = world.store;
-  await world.run(5000);
-  assert.equal(world.store.revision, revision, "it does not come to rest");
+  await assertAtRest(world);
   assert.deepEqual(world.allocator.state.dump(), AllocatorState.of(view, world.clock).dump());
 
   await settled(view.all("service").map(({ id }) => world.control.removeService(id)));
@@ -244,9 +248,7 @@ class Steps {
 
   async rests(): Promise<void> {
     await this.#world.run(20_000);
-    const { revision } = this.#world.store;
-    await this.#world.run(5_000);
-    assert.equal(this.#world.store.revision, revision, "it does not come to rest");
+    await assertAtRest(this.#world);
   }
 
   async settles(): Promise<void> {

@@ -121,7 +121,7 @@ function planVnis(network: Network, state: AllocatorState, asked: string | undef
   return vnis;
 }
 
-const isIngressPort = ({ publishMode }: PortConfig) => publishMode === PortConfig_PublishMode.INGRESS;
+export const isIngressPort = ({ publishMode }: PortConfig) => publishMode === PortConfig_PublishMode.INGRESS;
 
 export const hasIngressPort = ({ spec }: Service): boolean => spec?.endpoint?.ports.some(isIngressPort) ?? false;
 

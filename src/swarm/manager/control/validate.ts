@@ -14,7 +14,6 @@ import {
   type IPAMConfig,
   type PortConfig,
   PortConfig_Protocol,
-  PortConfig_PublishMode,
   type UpdateConfig,
 } from "#proto/docker/swarmkit/types_pb.js";
 import {
@@ -33,6 +32,7 @@ import { checkTemplates } from "../../expand.ts";
 import type { Reader } from "../../store/memory.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
+import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL } from "../bootstrap.ts";
 import { durationMs } from "../defaults.ts";
@@ -178,7 +178,6 @@ const protocols = {
   [PortConfig_Protocol.UDP]: "udp",
   [PortConfig_Protocol.SCTP]: "sctp",
 } as const;
-const isIngressPort = (port: PortConfig) => port.publishMode === PortConfig_PublishMode.INGRESS;
 const portName = (port: PortConfig) => `${PortConfig_Protocol[port.protocol]}/${port.publishedPort}`;
 
 function checkEndpoint(spec: ServiceSpec): void {

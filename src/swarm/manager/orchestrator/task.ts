@@ -3,6 +3,7 @@ import { create, equals } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import {
   type Cluster,
+  type Endpoint,
   EndpointSchema,
   type Node,
   type Service,
@@ -12,6 +13,7 @@ import {
 import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { swarmId } from "../../../base/id.ts";
+import { sameList } from "../../../base/list.ts";
 import { oncePer } from "../../../base/memo.ts";
 import { publishLabels } from "../../../base/publish.ts";
 import { taskWithDefaults } from "../../defaults.ts";
@@ -102,22 +104,25 @@ const endpointOf = oncePer(({ spec, endpoint }: Service) =>
  */
 function hasSameEndpoint(service: Service, task: Task): boolean {
   if (stateOf(task) < TaskState.PENDING || isOver(task)) return true;
-  const networks = attachmentConfigs(service);
-  const attached = task.networks.slice(hasIngressPort(service) ? 1 : 0);
-  if (!isSameList(networks, attached, ({ target }, { network }) => target === network?.id)) return false;
+  const networks = attachmentConfigs(service).map(({ target }) => target);
+  const attached = task.networks.slice(hasIngressPort(service) ? 1 : 0).map(({ network }) => network?.id);
+  if (!sameList(networks, attached)) return false;
   const [wanted, has] = [endpointOf(service), task.endpoint];
   if (!wanted || !has || wanted === has) return true;
   return (
     (wanted.spec ?? noEndpoint).mode === (has.spec ?? noEndpoint).mode &&
-    isSameList(wanted.ports, has.ports, (a, b) => portFields.every((field) => a[field] === b[field])) &&
+    sameList(portsOf(wanted), portsOf(has)) &&
     !wanted.virtualIps.some((a) => has.virtualIps.some((b) => a.networkId === b.networkId && a.addr !== b.addr))
   );
 }
 
-const portFields = ["protocol", "targetPort", "publishedPort", "publishMode"] as const;
-
-const isSameList = <A, B>(as: readonly A[], bs: readonly B[], isSame: (a: A, b: B) => boolean): boolean =>
-  as.length === bs.length && as.every((a, at) => bs[at] !== undefined && isSame(a, bs[at]));
+const portsOf = ({ ports }: Endpoint): number[] =>
+  ports.flatMap(({ protocol, targetPort, publishedPort, publishMode }) => [
+    protocol,
+    targetPort,
+    publishedPort,
+    publishMode,
+  ]);
 
 /** True when the task is not what its service asks for now. `node`: where it is. */
 export function isDirty(service: Service, task: Task, node: Node | undefined): boolean {
