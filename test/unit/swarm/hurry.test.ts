@@ -281,6 +281,19 @@ test("a service that goes back to a network has one virtual IP there, also for t
     await steps.settles();
   }));
 
+test("a service that publishes a port anew has one number for it, also for tasks that it has kept", () =>
+  atEachMoment(async (steps) => {
+    const publishing = (...targets: number[]) => ({
+      endpoint: { ports: targets.map((targetPort) => ({ targetPort })) },
+    });
+    await steps.put("v1", publishing(80, 443));
+    await steps.settles();
+    await steps.put("v1", publishing(80));
+    await steps.gap();
+    await steps.put("v1", publishing(80, 443));
+    await steps.settles();
+  }));
+
 test("an update that fails does not pause or roll back the next one", async () => {
   for (const failureAction of [0, 2]) {
     await atEachMoment(async (steps) => {
