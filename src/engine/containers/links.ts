@@ -3,7 +3,7 @@
  * hosts file follows a target that starts again with another address; the variables are those of the start, as Docker's.
  */
 import { conflict, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { SHORT_ID, shortId } from "../../base/id.ts";
+import { shortId } from "../../base/id.ts";
 import type { NameLink } from "../../network/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container } from "./container.ts";
@@ -52,9 +52,12 @@ function targetOf(ctx: EngineContext, ref: string): Container | undefined {
   return named && ownerIfAny(ctx, named);
 }
 
-/** Beside the default bridge a link is to a name, which need not be there yet: "db" is not the beginning of an id. */
+/** Words such as "db" and "db1": names that people give, with which some id of a host begins all too often. */
+const SHORT_NAME = /^[a-f][0-9a-f]{0,2}$/;
+
+/** Beside the default bridge a link is to a name, which need not be there yet, or be that of a container. */
 const refOn = (network: string, ref: string): string =>
-  network !== "bridge" && ref.length < SHORT_ID ? `/${ref}` : ref;
+  network !== "bridge" && SHORT_NAME.test(ref) ? `/${ref}` : ref;
 
 interface Resolved extends Link {
   readonly target: Container;

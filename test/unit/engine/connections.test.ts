@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { hexId } from "../../../src/base/id.ts";
 import { endpointSettings } from "../../../src/engine/shapes.ts";
@@ -91,6 +92,24 @@ test("a link's name finds its container", async () => {
   assert.equal(containers.resolve("app/mysql"), Id);
   assert.equal(containers.resolve("/app/mysql"), Id);
   assert.throws(() => containers.resolve("app/other"), /No such container: app\/other/);
+});
+
+test("on a network of one's own a link is to the beginning of an id, but not by a word like db", async () => {
+  await using host = await testHost();
+  await network(host, "app", "10.1.0.0/24");
+  const { containers } = host.engine;
+  const make = async (Links: string[] = []) =>
+    (await containers.create(request({ host: { NetworkMode: "app" }, networks: { app: { Links } } }))).Id;
+  let target = await make();
+  while (!/^[a-f]/.test(target)) {
+    await containers.remove(target, {});
+    target = await make();
+  }
+  await containers.start(target);
+  const asker = await make([`${target.slice(0, 3)}:word`, `${target.slice(0, 6)}:prefix`]);
+  await containers.start(asker);
+  const { HostsPath } = (await containers.inspect(asker)) as { HostsPath: string };
+  assert.deepEqual(readFileSync(HostsPath, "utf8").match(/word|prefix/g), ["prefix"]);
 });
 
 test("an update lifts the limit of processes with 0, and leaves it where it is not named", async () => {
