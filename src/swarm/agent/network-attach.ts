@@ -7,7 +7,7 @@ import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { ResourceAllocator } from "#proto/docker/swarmkit/resource_pb.js";
 import { type Clock, sleep } from "../../base/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
-import { grpcCodeOf, status } from "../../base/grpc.ts";
+import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { rpcErrorText } from "../../base/rpc-error.ts";
 import type { Attachments } from "./attachments.ts";
@@ -17,6 +17,7 @@ import { isTerminal } from "./transitions.ts";
 /** Docker's own limit for an attachment, in all. */
 const ATTACH_MS = 20_000;
 const DETACH_MS = 5_000;
+const AGAIN_MS = 100;
 
 /** What the managers refuse, by the API's kinds. */
 const kinds: Partial<Record<number, "notFound" | "forbidden" | "invalid">> = {
@@ -115,19 +116,39 @@ export class AttachmentClient {
     }
   }
 
+  /**
+   * Asks until a manager has answered: one that is lost, or has lost its leader, has not. What it may have made all the same is
+   * replaced by the next request, or given back as unclaimed.
+   */
   async #ask(target: string, addresses: string[], containerId: string, signal: AbortSignal): Promise<string> {
+    const { clock, session } = this.#options;
+    let unanswered: unknown;
     try {
-      const { connection } = await this.#options.session(signal);
-      const allocator = connection.client(ResourceAllocator);
-      const response = await allocator.attachNetwork({ config: { target, addresses }, containerId }, { signal });
-      return response.attachmentId;
-    } catch (error) {
+      for (;;) {
+        const { connection, over } = await session(signal);
+        try {
+          const request = { config: { target, addresses }, containerId };
+          const call = { signal: AbortSignal.any([signal, over]) };
+          return (await connection.client(ResourceAllocator).attachNetwork(request, call)).attachmentId;
+        } catch (error) {
+          if (signal.aborted || !(over.aborted || isPassing(error))) throw error;
+          if (!over.aborted) unanswered = error;
+        }
+        await sleep(clock, AGAIN_MS, signal);
+      }
+    } catch (thrown) {
+      const error = signal.aborted ? (unanswered ?? signal.reason) : thrown;
       const code = grpcCodeOf(error);
       const kind = (code !== undefined && kinds[code]) || "internal";
       throw new SkeinError(kind, `Could not attach to network ${target}: ${rpcErrorText(error)}`, { cause: error });
     }
   }
 }
+
+/** The second is how SwarmKit's managers say that the lead has changed, or that nobody has it. */
+const isPassing = (error: unknown): boolean =>
+  [status.UNAVAILABLE, status.ABORTED, status.CANCELLED].some((code) => code === grpcCodeOf(error)) ||
+  /lost leader status|no elected cluster leader|does not have a leader/.test(grpcMessageOf(error));
 
 /** A signal that ends after `ms` as Go's contexts do, or with `outer`. */
 function timeLimit(clock: Clock, ms: number, outer?: AbortSignal): Disposable & { readonly signal: AbortSignal } {

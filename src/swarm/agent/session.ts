@@ -50,6 +50,8 @@ export interface RegisteredSession {
   readonly id: string;
   sendUpdates(updates: StatusUpdate[]): Promise<void>;
   readonly connection: Connection;
+  /** Aborted at its end. A call to a manager that is lost does not end by itself. */
+  readonly over: AbortSignal;
 }
 
 /** Runs a session to its end, and rejects with the reason of that. The connection stays open. */
@@ -69,6 +71,7 @@ export async function runSession(options: SessionOptions): Promise<never> {
     options.onRegistered({
       id,
       connection,
+      over: signal,
       sendUpdates: async (updates) => {
         try {
           await sendUpdates(dispatcher, id, updates, signal);

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { describe, it } from "node:test";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import {
@@ -365,6 +366,40 @@ describe("the agent", () => {
       code: "notFound",
       message: "Could not attach to network nowhere: rpc error: code = NotFound desc = network nowhere not found",
     });
+    await agent.close();
+  });
+
+  it("asks the next manager for an address when one is lost in the middle of the question", async () => {
+    const { agent, manager, settle } = await start();
+    manager.beforeAttach = async (signal) => {
+      await once(signal, "abort");
+      throw new GrpcError(status.CANCELLED, "cancelled");
+    };
+    const asked = agent.attachNetwork(request);
+    await settle();
+    manager.beforeAttach = undefined;
+    manager.last.messages.fail(new GrpcError(status.DEADLINE_EXCEEDED, "no heartbeat"));
+    await settle(1_000);
+    assert.deepEqual(manager.attached, ["a1"]);
+    manager.last.assignments[0]?.push(complete(update({ case: "task", value: attachment("a1") })));
+    assert.equal((await asked).attachmentId, "a1");
+    await agent.close();
+  });
+
+  it("waits for a leader, and says that there is none when the time is over", async () => {
+    const { agent, manager, settle } = await start();
+    const refusals = [
+      new GrpcError(status.UNAVAILABLE, "Connection dropped"),
+      new GrpcError(status.UNKNOWN, "node lost leader status"),
+    ];
+    manager.beforeAttach = () =>
+      Promise.reject(refusals.shift() ?? new GrpcError(status.UNAVAILABLE, "The swarm does not have a leader."));
+    const refused = assert.rejects(
+      agent.attachNetwork(request),
+      /Could not attach to network side: .*not have a leader/,
+    );
+    await settle(20_000);
+    await refused;
     await agent.close();
   });
 

@@ -144,6 +144,7 @@ export class FakeManager {
   readonly sessions: FakeSession[] = [];
   readonly heartbeats: string[] = [];
   beforeAnswer: (() => Promise<void>) | undefined;
+  beforeAttach: ((signal: AbortSignal) => Promise<void>) | undefined;
   readonly updates: string[] = [];
   connections = 0;
   closed = 0;
@@ -197,7 +198,8 @@ export class FakeManager {
         for (const { taskId, status: s } of updates) this.updates.push(`${taskId}:${TaskState[s.state]}`);
         return {};
       },
-      attachNetwork: async ({ config }: { config: { target: string } }) => {
+      attachNetwork: async ({ config }: { config: { target: string } }, { signal }: { signal: AbortSignal }) => {
+        await this.beforeAttach?.(signal);
         if (config.target === "nowhere") throw new GrpcError(status.NOT_FOUND, "network nowhere not found");
         const attachmentId = `a${this.attached.length + 1}`;
         this.attached.push(attachmentId);
