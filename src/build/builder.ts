@@ -19,6 +19,7 @@ import { CacheDirectories } from "./cache/directories.ts";
 import type { LentRecord } from "./cache/inline.ts";
 import { isUncached } from "./cache/keys.ts";
 import { lentIn } from "./cache/lent.ts";
+import { Mirrors } from "./cache/mirrors.ts";
 import { StepRecords } from "./cache/records.ts";
 import { type CheckJob, checkAll, checkOptionsOf, findings, problemOf, violation } from "./check.ts";
 import { Contexts, filesOf, ignoredIn, usedBy } from "./context.ts";
@@ -79,7 +80,8 @@ export async function createBuilder({
   const directories = new CacheDirectories(join(paths.root, "mounts"));
   const host: BuildHost = { engine, log, paths, locks: new KeyedMutex(), now: () => Date.now() };
   const running = new Map<AbortController, Promise<unknown>>();
-  const cache = buildCache(host, records, directories);
+  const mirrors = new Mirrors(join(paths.root, "contexts"), host.now);
+  const cache = buildCache(host, records, directories, mirrors);
   let tidied = host.now();
   /** The cache grows with every build, and nobody need prune it. */
   const tidy = () => {
@@ -112,6 +114,7 @@ export async function createBuilder({
   };
   return {
     cache,
+    mirrors,
     build: (request, onEvent) => during(request, onEvent, (build) => build.run()),
     check: (request, onEvent) => during(request, onEvent, (build) => build.check()),
     outline: (request, onEvent) => during(request, onEvent, (build) => build.outline()),

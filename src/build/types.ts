@@ -7,6 +7,13 @@ import type { Duplex, Readable } from "node:stream";
 import type { BlobSink, BlobSource, RegistryAuth } from "../runtime/types.ts";
 import type { DockerfileFinding } from "./dockerfile/check.ts";
 
+export interface ContextMirrors {
+  /** `same`: what the files depend on; those who say the same meanwhile get the same tree. */
+  share(same: string, make: () => Promise<FileTree>): Promise<FileTree>;
+  /** A directory that nobody else uses, with what was there under this name before. */
+  take(name: string): AsyncDisposable & { readonly dir: string };
+}
+
 export interface Builder extends AsyncDisposable {
   /**
    * Resolves when all outputs are there. Rejects with a `SkeinError` in Docker's words; `BuildFailure` for a step that
@@ -14,6 +21,8 @@ export interface Builder extends AsyncDisposable {
    */
   build(request: BuildRequest, onEvent: (event: BuildEvent) => void): Promise<BuildResult>;
   readonly cache: BuildCache;
+  /** The part of the cache in which a protocol keeps its clients' directories. */
+  readonly mirrors: ContextMirrors;
   /** `docker build --check`: looks, and builds nothing. Rejects where the Dockerfile cannot be read at all. */
   check(request: BuildRequest, onEvent: (event: BuildEvent) => void): Promise<CheckReport>;
   /** `--call=outline`: what the target takes from whoever builds it. */

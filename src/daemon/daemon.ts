@@ -221,7 +221,7 @@ async function start(
   const { dataRoot: root, runDir: run } = config;
   const buildLog = log.with({ room: "build" });
   const builder = parts.use(await createBuilder({ engine, root, run, log: buildLog, cacheLimits: config.buildCache }));
-  const buildkit = parts.use(createBuildkit({ engine, builder, root, log: buildLog }));
+  const buildkit = parts.use(createBuildkit({ engine, builder, log: buildLog }));
   mark("engineMs");
   const interfaces = () => {
     using rtnl = openRtnl();

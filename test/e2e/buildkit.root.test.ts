@@ -65,6 +65,19 @@ async function ok(words: readonly string[]): Promise<string> {
   return `${stderr}${stdout}`;
 }
 
+test("the copy of a context counts as cache, and is pruned with it", async () => {
+  const build = clients[0]?.[1] ?? assert.fail();
+  const dir = context({
+    Dockerfile: "FROM alpine\nRUN --mount=target=/src cat /src/large >/dev/null",
+    large: "x".repeat(3e6),
+  });
+  await ok(build([dir]));
+  assert.match(await host.docker("system", "df", "-v"), /source\.local +3MB/);
+  assert.match(await host.docker("builder", "prune", "-f"), /\s3(\.\d+)?MB$/);
+  assert.doesNotMatch(await host.docker("system", "df", "-v"), /source\.local/);
+  assert.match(await ok(build([dir])), /transferring context: 3\.00MB/);
+});
+
 test("a build ends in an image that runs; the same again is cached, and only changes are sent", async () => {
   for (const [name, build] of clients) {
     const dir = context({

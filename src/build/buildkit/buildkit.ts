@@ -1,5 +1,4 @@
 /** BuildKit's protocol put together: the services on connections that left HTTP. Start reading here. */
-import { join } from "node:path";
 import type { Duplex, Readable } from "node:stream";
 import { toBinary } from "@bufbuild/protobuf";
 import { Control, StatusResponseSchema } from "#proto/docker/buildkit/control_pb.js";
@@ -15,13 +14,10 @@ import { gatewayService } from "./gateway.ts";
 import { type SolveOrder, SolveJob, Jobs } from "./job.ts";
 import { type SessionOptions, Sessions } from "./sessions.ts";
 import { Solver } from "./solver.ts";
-import { Mirrors } from "./sync/mirrors.ts";
 
 export interface BuildkitOptions {
   readonly engine: Engine;
   readonly builder: Builder;
-  /** The engine's own. */
-  readonly root: string;
   readonly log: Logger;
 }
 
@@ -47,10 +43,10 @@ export interface Buildkit extends Disposable {
   sessionAnswered(name: string): Promise<void>;
 }
 
-export function createBuildkit({ engine, builder, root, log }: BuildkitOptions): Buildkit {
+export function createBuildkit({ engine, builder, log }: BuildkitOptions): Buildkit {
   const sessions = new Sessions();
   const jobs = new Jobs();
-  const solver = new Solver(engine, builder, sessions, new Mirrors(join(root, "build", "contexts"), () => Date.now()));
+  const solver = new Solver(engine, builder, sessions);
   const server = new Server({ "grpc.max_receive_message_length": 16 * 1024 * 1024 });
   const onFailure = ({ path, message }: Failure) => log.debug("BuildKit call failed", { path, error: message });
   addService(server, Control, controlService({ engine, cache: builder.cache, jobs, sessions, solver }), onFailure);

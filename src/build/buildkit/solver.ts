@@ -16,7 +16,6 @@ import type { SolveJob } from "./job.ts";
 import type { Sessions } from "./sessions.ts";
 import { type Answer, answerTo } from "./subrequests.ts";
 import { sessionFiles } from "./sync/files.ts";
-import type { Mirrors } from "./sync/mirrors.ts";
 
 export interface Solving {
   readonly frontend: string;
@@ -38,16 +37,14 @@ export interface Solved {
 export class Solver {
   readonly #builder: Builder;
   readonly #sessions: Sessions;
-  readonly #mirrors: Mirrors;
   readonly #images: Images;
   readonly #store: ImageStore;
 
-  constructor({ images, runtime }: Engine, builder: Builder, sessions: Sessions, mirrors: Mirrors) {
+  constructor({ images, runtime }: Engine, builder: Builder, sessions: Sessions) {
     this.#images = images;
     this.#store = runtime.images;
     this.#builder = builder;
     this.#sessions = sessions;
-    this.#mirrors = mirrors;
   }
 
   /** Rejects with a `GrpcError` that tells the place in the Dockerfile. */
@@ -76,7 +73,7 @@ export class Solver {
       const other = others.get(name);
       const owner = other === undefined ? session : await this.#sessions.get(other);
       if (!owner) throw invalid("could not access local files without session");
-      return sessionFiles(owner, name, this.#mirrors);
+      return sessionFiles(owner, name, this.#builder.mirrors);
     };
     let source: SourceText | undefined;
     const noted = (read: SourceText) => {

@@ -5,10 +5,16 @@ import { layerSize } from "../../runtime/layer-size.ts";
 import type { BuildHost } from "../run/host.ts";
 import type { BuildCache, CacheRecord } from "../types.ts";
 import { choose } from "./choose.ts";
-import type { CacheDirectories } from "./directories.ts";
+import type { CacheDirectories, KeptDirectory } from "./directories.ts";
+import type { Mirrors } from "./mirrors.ts";
 import type { StepRecords } from "./records.ts";
 
-export function buildCache(host: BuildHost, records: StepRecords, directories: CacheDirectories): BuildCache {
+export function buildCache(
+  host: BuildHost,
+  records: StepRecords,
+  directories: CacheDirectories,
+  mirrors: Mirrors,
+): BuildCache {
   const list = async (): Promise<CacheRecord[]> => {
     const images = await host.engine.runtime.images.list();
     const inImages = new Set(images.flatMap(({ layers }) => layers));
@@ -31,20 +37,10 @@ export function buildCache(host: BuildHost, records: StepRecords, directories: C
           shared: layer !== undefined && inImages.has(layer.diffId),
         };
       }),
-      ...(await Promise.all(
-        directories.list().map(
-          async ({ id, name, path, ...times }): Promise<CacheRecord> => ({
-            id,
-            parents: [],
-            kind: "exec.cachemount",
-            description: `cached mount ${name}`,
-            size: await layerSize(path),
-            usageCount: 1,
-            shared: false,
-            ...times,
-          }),
-        ),
-      )),
+      ...(await Promise.all([
+        ...directories.list().map(({ name, ...kept }) => recordOf(kept, "exec.cachemount", `cached mount ${name}`)),
+        ...mirrors.list().map((kept) => recordOf(kept, "source.local", "local source for context")),
+      ])),
     ];
   };
   return {
@@ -56,11 +52,19 @@ export function buildCache(host: BuildHost, records: StepRecords, directories: C
       for (const record of chosen) {
         const step = records.list().find(({ id }) => id === record.id);
         if (step) await records.remove(step);
-        else if (!(await directories.remove(record.id))) continue;
+        else if (!(await (record.kind === "source.local" ? mirrors : directories).remove(record.id))) continue;
         removed.push(record);
       }
       if (removed.length > 0) await host.engine.runtime.layers.collect();
       return removed;
     },
   };
+}
+
+async function recordOf(
+  { path, ...kept }: KeptDirectory,
+  kind: CacheRecord["kind"],
+  description: string,
+): Promise<CacheRecord> {
+  return { ...kept, kind, description, size: await layerSize(path), parents: [], usageCount: 1, shared: false };
 }

@@ -9,14 +9,17 @@ import { hexId } from "../../base/id.ts";
 import { removeTree, removeTreeLater } from "../../base/remove-tree.ts";
 import type { RunMount } from "../plan/mounts.ts";
 
-export interface CacheDirectory {
+export interface KeptDirectory {
   readonly id: string;
-  /** What the Dockerfile calls it. */
-  readonly name: string;
   readonly path: string;
   readonly createdAt: number;
   readonly lastUsedAt: number;
   readonly inUse: boolean;
+}
+
+export interface CacheDirectory extends KeptDirectory {
+  /** What the Dockerfile calls it. */
+  readonly name: string;
 }
 
 interface Use {

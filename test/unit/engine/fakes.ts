@@ -402,5 +402,11 @@ export const fakeBuilder: Builder = {
     throw notImplemented("builds here");
   },
   cache: { list: async () => [], prune: async () => [] },
+  mirrors: {
+    share: (_same, make) => make(),
+    take() {
+      throw notImplemented("builds here");
+    },
+  },
   [Symbol.asyncDispose]: async () => {},
 };

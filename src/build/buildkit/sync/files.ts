@@ -3,10 +3,9 @@ import { posix } from "node:path";
 import { invalid } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc-duplex.ts";
 import { type Raw, rawOf } from "../../files/raw.ts";
-import type { Files, FileTree } from "../../types.ts";
+import type { ContextMirrors, Files, FileTree } from "../../types.ts";
 import type { BuildSession } from "../sessions.ts";
 import { Mirror } from "./mirror.ts";
-import type { Mirrors } from "./mirrors.ts";
 import { receive, type Told } from "./transfer.ts";
 
 const METHOD = "/moby.filesync.v1.FileSync/DiffCopy";
@@ -18,7 +17,7 @@ interface Wanted {
 }
 
 /** `name`: "context", "dockerfile" or what the client calls another one. */
-export function sessionFiles(session: BuildSession, name: string, mirrors: Mirrors): Files {
+export function sessionFiles(session: BuildSession, name: string, mirrors: ContextMirrors): Files {
   const ask = ({ follow, exclude }: Wanted, signal: AbortSignal): DuplexCall => {
     if (!session.supports(METHOD)) throw invalid("no local sources enabled");
     const metadata = {

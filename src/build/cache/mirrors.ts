@@ -3,21 +3,24 @@
  * one session that want the same files share them.
  */
 import { createHash } from "node:crypto";
-import { mkdirSync, readdirSync, renameSync, statSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, renameSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { hexId } from "../../../base/id.ts";
-import { removeTreeLater } from "../../../base/remove-tree.ts";
-import type { FileTree } from "../../types.ts";
+import { hexId } from "../../base/id.ts";
+import { removeTree, removeTreeLater } from "../../base/remove-tree.ts";
+import type { ContextMirrors, FileTree } from "../types.ts";
+import type { KeptDirectory } from "./directories.ts";
 
 /** As BuildKit's own: what nobody used for two days goes. */
 const KEPT_MS = 48 * 3_600_000;
+
+const GONE = "gone-";
 
 interface Shared {
   readonly tree: Promise<FileTree>;
   users: number;
 }
 
-export class Mirrors {
+export class Mirrors implements ContextMirrors {
   readonly #root: string;
   readonly #now: () => number;
   readonly #busy = new Set<string>();
@@ -27,9 +30,9 @@ export class Mirrors {
     this.#root = root;
     this.#now = now;
     mkdirSync(root, { recursive: true, mode: 0o700 });
+    for (const id of readdirSync(root)) if (id.startsWith(GONE)) removeTree(join(root, id));
   }
 
-  /** `same`: what the files depend on; those who say the same meanwhile get the same tree. */
   async share(same: string, make: () => Promise<FileTree>): Promise<FileTree> {
     const shared = this.#shared.get(same) ?? { tree: make(), users: 0 };
     this.#shared.set(same, shared);
@@ -48,7 +51,6 @@ export class Mirrors {
     }
   }
 
-  /** A directory that nobody else uses, with what was there under this name before. */
   take(name: string): AsyncDisposable & { readonly dir: string } {
     const key = createHash("sha256").update(name).digest("hex").slice(0, 32);
     for (let place = 0; ; place++) {
@@ -60,28 +62,36 @@ export class Mirrors {
       return {
         dir,
         [Symbol.asyncDispose]: async () => {
+          this.#busy.delete(id);
           // The second of a kind was for two builds at once.
-          if (place > 0) await this.#remove(id);
-          else this.#busy.delete(id);
+          if (place > 0) await this.remove(id);
           await this.#collect();
         },
       };
     }
   }
 
-  async #collect(): Promise<void> {
-    for (const id of readdirSync(this.#root)) {
-      const used = statSync(join(this.#root, id), { throwIfNoEntry: false })?.mtimeMs;
-      if (!this.#busy.has(id) && used !== undefined && used < this.#now() - KEPT_MS) await this.#remove(id);
-    }
+  list(): KeptDirectory[] {
+    return readdirSync(this.#root).flatMap((id) => {
+      if (id.startsWith(GONE)) return [];
+      const path = join(this.#root, id);
+      const { birthtimeMs: createdAt, mtimeMs: lastUsedAt } = statSync(path);
+      return [{ id, path, createdAt, lastUsedAt, inUse: this.#busy.has(id) }];
+    });
   }
 
-  /** Under another name first: half a mirror must never be taken for one. */
-  async #remove(id: string): Promise<void> {
-    const gone = `gone-${hexId()}`;
-    this.#busy.delete(id);
-    renameSync(join(this.#root, id), join(this.#root, gone));
-    this.#busy.add(gone);
-    await removeTreeLater(join(this.#root, gone)).finally(() => this.#busy.delete(gone));
+  /** Gives false for one that is used, or gone. Under another name first: half a mirror must never be taken for one. */
+  async remove(id: string): Promise<boolean> {
+    const dir = join(this.#root, id);
+    if (this.#busy.has(id) || !existsSync(dir)) return false;
+    const gone = join(this.#root, `${GONE}${hexId()}`);
+    renameSync(dir, gone);
+    await removeTreeLater(gone);
+    return true;
+  }
+
+  async #collect(): Promise<void> {
+    const old = this.list().filter(({ lastUsedAt }) => lastUsedAt < this.#now() - KEPT_MS);
+    for (const { id } of old) await this.remove(id);
   }
 }
