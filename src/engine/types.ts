@@ -256,10 +256,10 @@ export interface Containers {
   /** The swarm's networks are gone from containers: this host has left it. */
   leaveSwarm(): Promise<void>;
   /**
-   * To be called before `runtime.start` for a container that is no user's and shows up nowhere: until it is disposed of, what
-   * a killed daemon leaves of that container goes at the next start.
+   * To be called before `runtime.start` for a container that is no user's and shows up nowhere. Disposing removes it, now or
+   * as soon as that can be done; what a killed daemon leaves of it goes at the next start.
    */
-  claim(id: string): Disposable;
+  claim(id: string): AsyncDisposable;
   /** Discovery of a task's container: see NetworkController.setActivity. */
   setActivity(ref: string, activity: "active" | "draining" | "inactive"): Promise<void>;
 }

@@ -37,7 +37,6 @@ export async function runStep(
   const { runtime } = host.engine;
   const id = hexId();
   await using undo = new AsyncDisposableStack();
-  undo.use(host.engine.containers.claim(id));
   const dir = join(host.paths.run, "steps", id);
   undo.defer(() => removeTree(dir));
   const ready = await prepareMounts(job, caches, work.mounts, undo);
@@ -50,9 +49,7 @@ export async function runStep(
     layer,
     mounts.map(({ target }) => target),
   );
-  undo.defer(() =>
-    runtime.remove(id).catch((error) => host.log.warn("build step left", { container: id, error: messageOf(error) })),
-  );
+  undo.use(host.engine.containers.claim(id));
   const spec = {
     ...specOf(job, work, id),
     ...place,

@@ -17,7 +17,7 @@ import { inspectContainer } from "./inspect.ts";
 import { linked, removeLink } from "./links.ts";
 import { listContainers, writeContainers } from "./list.ts";
 import { askProcess, hasEnded, reach } from "./live.ts";
-import { remove } from "./remove.ts";
+import { claim, remove } from "./remove.ts";
 import { streamStats, top } from "./stats.ts";
 import { kill, pause, stop, unpause } from "./stop.ts";
 import { checkedSize, sizeOf } from "./terminal.ts";
@@ -150,7 +150,7 @@ export function createContainers(ctx: EngineContext): Containers {
       }
       await disconnect(ctx, container, networkRef);
     },
-    claim: (id) => ctx.registry.claim(id),
+    claim: (id) => claim(ctx, id),
     isAttached: (id) =>
       ctx.registry.all().some(({ record }) => Object.values(record.networks).some((use) => use.attachmentId === id)) ||
       ctx.registry.unread().some((one) => mentions(one, id)),

@@ -105,9 +105,8 @@ export class ContainerRegistry {
   }
 
   /** Keeps the directory that makes the next daemon remove a container which has no record. */
-  claim(id: string): Disposable {
+  claim(id: string): void {
     mkdirSync(this.dir(id), { recursive: true });
-    return { [Symbol.dispose]: () => this.#leftovers.remove(this.dir(id)) };
   }
 
   nameTaken(name: string): boolean {

@@ -69,6 +69,18 @@ export async function removeNow(
   container.ends.emit({ what: "removed", exitCode: record.state.exitCode });
 }
 
+/** See `Containers.claim`. */
+export function claim(ctx: EngineContext, id: string): AsyncDisposable {
+  ctx.registry.claim(id);
+  return {
+    [Symbol.asyncDispose]: () =>
+      ctx.runtime.remove(id).then(
+        () => ctx.registry.finish(id),
+        () => void removeBehind(ctx, id),
+      ),
+  };
+}
+
 /** containerd may be away for the moment, and a disk busy for long. What is left when the daemon ends is for the next one. */
 async function removeBehind(ctx: EngineContext, id: string): Promise<void> {
   let told = "";

@@ -102,7 +102,7 @@ test("on a network of one's own a link is to the beginning of an id, but not by 
     (await containers.create(request({ host: { NetworkMode: "app" }, networks: { app: { Links } } }))).Id;
   let target = await make();
   while (!/^[a-f]/.test(target)) {
-    await containers.remove(target, {});
+    await containers.remove(target, { force: false, volumes: false });
     target = await make();
   }
   await containers.start(target);

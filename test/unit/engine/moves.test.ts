@@ -229,6 +229,20 @@ for (const [condition, status, when] of waits) {
   });
 }
 
+test("the container of a build's step that cannot be removed stays claimed until it is gone", async () => {
+  await using host = await testHost();
+  const id = "b".repeat(64);
+  const isClaimed = () => existsSync(join(host.root, "data", "containers", id));
+  const removed: string[] = [];
+  host.runtime.remove = () => Promise.reject(new Error("containerd does not answer"));
+  await host.engine.containers.claim(id)[Symbol.asyncDispose]();
+  await settle();
+  assert.ok(isClaimed());
+  host.runtime.remove = async (one: string) => void removed.push(one);
+  await host.clock.advanceAsync(2_000);
+  assert.deepEqual([removed, isClaimed()], [[id], false]);
+});
+
 test("a layer that cannot be removed holds nobody up: it is tried again until it is gone", async () => {
   await using host = await testHost();
   const id = await bring(host, "exited");
