@@ -46,8 +46,14 @@ export const unavailable = (message: string) => new SkeinError("unavailable", me
 export const notImplemented = (what: string) => new SkeinError("notImplemented", `skein does not support ${what} yet`);
 
 /** The text of anything thrown. */
-export function messageOf(error: unknown): string {
+export function messageOf(thrown: unknown): string {
+  const error = firstFailure(thrown);
   return error instanceof Error ? error.message : String(error);
+}
+
+/** What went wrong first, where clearing up after it failed as well: the error that `using` throws then says nothing. */
+export function firstFailure(error: unknown): unknown {
+  return error instanceof SuppressedError ? firstFailure(error.suppressed) : error;
 }
 
 /** The `code` of a system error (`ENOENT`, `EEXIST`), if it is one. */

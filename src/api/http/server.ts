@@ -5,7 +5,7 @@
 import { type IncomingMessage, type Server, ServerResponse } from "node:http";
 import { type Duplex, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
-import { invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { firstFailure, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
 import { drained, hijackedOver, hijackHead, noInput, takeOver } from "./hijack.ts";
@@ -91,7 +91,8 @@ async function serve(
     const { request, match } = understand(options.router, message, body, leaving.left);
     options.admit?.(request);
     await send(await match.route.handle(request), response, message, socket, leaving);
-  } catch (error) {
+  } catch (thrown) {
+    const error = firstFailure(thrown);
     if (leaving.closed.aborted || (leaving.left.aborted && !(error instanceof SkeinError))) {
       response.destroy();
       return;

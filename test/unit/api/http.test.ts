@@ -34,6 +34,11 @@ before(async () => {
     route("DELETE", "/containers/:name", () => {
       throw conflict("busy");
     }),
+    route("GET", "/twice", () => {
+      using undo = new DisposableStack();
+      undo.defer(() => assert.fail("not cleared up"));
+      throw conflict("busy");
+    }),
     route("POST", "/nothing", () => empty()),
     route("GET", "/stream", () =>
       jsonStream(
@@ -163,6 +168,11 @@ test("names may contain slashes and escapes", async () => {
     "localhost:5000/a/b:c",
   );
   assert.equal((await call("GET", "/images/%zz/json")).status, 400);
+});
+
+test("where clearing up after a failure fails too, the first is the answer", async () => {
+  const { status, body } = await call("GET", "/twice");
+  assert.deepEqual([status, JSON.parse(body)], [409, { message: "busy" }]);
 });
 
 test("unknown pages and wrong methods are 404", async () => {
