@@ -142,6 +142,21 @@ test("dual stack without an IPv6 subnet: one of the swarm's own", async () => {
   await lab.ok("manager", "network", "rm", "own");
 });
 
+test("a network that has the VNI of a removed one waits until the last task on that has stopped", async () => {
+  const vni = ["--opt", "com.docker.network.driver.overlay.vxlanid_list=7001"];
+  await create("former", ...vni);
+  await lab.ok(
+    "manager", "service", "create", "--no-resolve-image", "--name", "slow", "--network", "former", ...soonStable,
+    "--constraint", "node.hostname==worker-1", "--stop-grace-period", "2s", "skein/box", "sleep", "1000",
+  ); // biome-ignore format: one option after another
+  await lab.ok("manager", "service", "rm", "slow");
+  await lab.ok("manager", "network", "rm", "former");
+  await create("heir", ...vni);
+  await start("worker-1", "heir-1", "heir");
+  await start("manager", "heir-2", "heir");
+  await reaches("manager", "heir-2", (await addressesOf("worker-1", "heir-1", "heir")).v4);
+});
+
 test("gateway, range, auxiliary addresses, VNI, labels and internal are what was asked for", async () => {
   await create(
     "full", "--internal", "--subnet", "10.22.0.0/24", "--gateway", "10.22.0.254", "--ip-range", "10.22.0.64/29",

@@ -2,18 +2,24 @@
  * Overlay networks on this host: namespace, gossip, and the sandbox of this node's load balancer address.
  * The ingress network's balancer is `ingress_sbox`, which also has a way to the host.
  */
-import { KeyedMutex } from "../../base/async.ts";
-import { messageOf } from "../../base/errors.ts";
+import { deferred, KeyedMutex } from "../../base/async.ts";
+import { messageOf, unavailable } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
 import type { WireguardTunnels } from "../datapath/wireguard.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
-import { encryptionOf } from "../drivers/overlay.ts";
+import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import type { NamespaceKey } from "../plan/types.ts";
 import { WIREGUARD_KEY } from "../plan/wireguard.ts";
 import { attachedTo } from "../plan/world.ts";
 import type { Sandboxes } from "../sandboxes/sandboxes.ts";
 import { INGRESS_SANDBOX_ID, lbSandboxId, type NetworkState, overlayKey, sandboxKey } from "../state.ts";
+import type { NetworkSpec } from "../types.ts";
 import type { NetworkLifecycle } from "./networks.ts";
+
+/** How long a network waits for its VXLAN ids: three times what a container has for stopping. */
+const IDS_MS = 30_000;
+
+const idsOf = (spec: NetworkSpec): number[] => parseOverlay(spec).subnets.map(({ vni }) => vni);
 
 export const overlayPin = (networkId: string): string => `1-${networkId.slice(0, 10)}`;
 const balancerPin = (network: NetworkState): string =>
@@ -47,6 +53,31 @@ export class Overlays {
     this.#sandboxes = sandboxes;
     this.#cluster = cluster;
     this.#wireguard = wireguard;
+  }
+
+  /**
+   * The kernel has one tunnel for a VXLAN id. A network that is removed stays here until its last container has ended, and another
+   * one may have been given its id by then. The ingress network does not wait: it is asked for again, and others wait behind it.
+   */
+  async awaitIds(spec: NetworkSpec): Promise<void> {
+    const { clock, events, networks } = this.#core;
+    if (networks.get(spec.id)) return;
+    const wanted = new Set(idsOf(spec));
+    const owner = () =>
+      this.#overlays().find((one) => one.spec.id !== spec.id && idsOf(one.spec).some((id) => wanted.has(id)));
+    if (owner() && !spec.ingress) {
+      const over = deferred<void>();
+      const cancel = clock.after(IDS_MS, over.resolve);
+      const stopListening = events.on(() => owner() || over.resolve());
+      await over.promise;
+      cancel();
+      stopListening();
+    }
+    const former = owner()?.spec;
+    if (!former) return;
+    throw unavailable(
+      `network ${spec.name} has a VXLAN id of network ${former.name} (${former.id}), which containers of this host are still on`,
+    );
   }
 
   /** The namespace with its switch. */

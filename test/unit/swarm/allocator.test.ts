@@ -130,6 +130,9 @@ test("networks get consecutive subnets and VNIs; foreign subnets are jumped over
   assert.throws(() => plan("c", { ipam: { configs: [{ subnet: "10.0.3.0/24" }] } }), /Pool overlaps/);
   assert.deepEqual(plan("local", { driverConfig: { name: "bridge" } }), [undefined, undefined]);
   assert.deepEqual(plan("d"), ["10.0.5.0/24", "4100"]);
+  const own = { driverConfig: { options: { "com.docker.network.driver.overlay.vxlanid_list": "77" } } };
+  assert.deepEqual(plan("own", own), ["10.0.6.0/24", "77"]);
+  assert.deepEqual(plan("e"), ["10.0.7.0/24", "4101"], "a user's number is not counted on from");
   const tiny = new AllocatorState();
   const exhausted = { subnets: [cidr("10.0.0.0/23")], size: 24, seed: "swarm" };
   const grow = (id: string) => {

@@ -218,7 +218,8 @@ export class AllocatorState {
     this.#pools.set(network.id, pools);
     for (const vni of vnisOf(network)) {
       this.#vnis.set(vni, network.id);
-      this.#nextVni = vni + 1;
+      // Onwards, whatever order the store has: a host may still have a network that is gone.
+      if (!network.spec?.driverConfig?.options[VNI_OPTION]) this.#nextVni = Math.max(this.#nextVni, vni + 1);
     }
     return false;
   }
