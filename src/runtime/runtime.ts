@@ -3,8 +3,10 @@ import { execFile } from "node:child_process";
 import { mkdirSync, rmdirSync } from "node:fs";
 import { promisify } from "node:util";
 import { KeyedMutex } from "../base/async.ts";
+import { sleep, systemClock } from "../base/clock.ts";
 import { conflict, messageOf } from "../base/errors.ts";
 import { makeDirectory } from "../base/file.ts";
+import { grpcCodeOf, status } from "../base/grpc.ts";
 import type { Logger } from "../base/log.ts";
 import { cgroupTrees, hasMixedControllers, liftCpuQuota, liftPidsLimit, removeCgroups } from "../kernel/cgroup.ts";
 import { expectMove } from "../kernel/cgroup-moves.ts";
@@ -60,6 +62,8 @@ const SWEEP_AGAIN_MS = 30_000;
 const HELD_MS = 60_000;
 /** How long what a user asks of a running task may take. */
 const ASK_MS = 30_000;
+/** How long containerd may take to be there again after its end, ms. */
+const BACK_MS = 10_000;
 
 /**
  * Starts, or finds, containerd and gives the runtime on it. Throws `unavailable` when containerd cannot be had.
@@ -283,9 +287,21 @@ class ContainerdRuntime implements Runtime {
     return this.#containers.end(id);
   }
 
+  /** Waits for a containerd that is being started again: who loses the signal to stop is killed when its time is over. */
   async kill(id: string, signal: number, options: { all?: boolean; execId?: string } = {}): Promise<void> {
     const { all = false, execId = "" } = options;
-    await this.#call((call) => this.#containerd.tasks.kill({ containerId: id, execId, signal, all }, call));
+    const deadline = systemClock.steady() + BACK_MS;
+    await this.#call(async (call) => {
+      for (;;) {
+        try {
+          return await this.#containerd.tasks.kill({ containerId: id, execId, signal, all }, call);
+        } catch (error) {
+          if (grpcCodeOf(error) !== status.UNAVAILABLE || this.#disposed || systemClock.steady() > deadline)
+            throw error;
+          await sleep(systemClock, 50);
+        }
+      }
+    });
   }
 
   async resize(id: string, width: number, height: number, execId = ""): Promise<void> {

@@ -327,4 +327,12 @@ describe("containers on containerd", () => {
     assert.equal((await runIt("after", ["true"])).code, 0);
     await b.runtime.remove("sup");
   });
+
+  test("a signal waits for a containerd that has just been killed", async () => {
+    const process = await b.runtime.start(b.spec("signalled", ["sleep", "100"]));
+    b.killContainerd();
+    await b.runtime.kill("signalled", 9);
+    assert.equal((await process.exit).exitCode, 137);
+    await b.runtime.remove("signalled");
+  });
 });
