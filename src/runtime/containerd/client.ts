@@ -93,20 +93,47 @@ export async function withLease<T>(containerd: Containerd, job: (lease: Lease) =
   return done;
 }
 
+/** The leases that this process has made and not given up. */
+const open = new Set<string>();
+const PASSING = /^skein-[0-9a-f]{24}$/;
+
 export async function openLease(containerd: Containerd): Promise<Lease> {
   const expire = new Date(Date.now() + 24 * 3600_000).toISOString();
   const id = `skein-${hexId().slice(0, 24)}`;
-  await containerd.leases.create({ id, labels: { "containerd.io/gc.expire": expire } }, containerd.call());
+  open.add(id);
+  try {
+    await containerd.leases.create({ id, labels: { "containerd.io/gc.expire": expire } }, containerd.call());
+  } catch (error) {
+    open.delete(id);
+    throw error;
+  }
   return { id };
 }
 
 /** `sync`: what nothing else holds is gone when this resolves. */
 export async function endLease(containerd: Containerd, { id }: Lease, sync: boolean): Promise<void> {
   await containerd.leases.delete({ id, sync }, containerd.call()).catch(() => {});
+  open.delete(id);
+}
+
+/**
+ * Ends the leases of work that a crash has cut off, of a daemon or of containerd. Until then a pull that is repeated finds what it
+ * had. Gives whether there were any. On a containerd that others use too, one may be another engine's.
+ */
+export async function endLostLeases(containerd: Containerd): Promise<boolean> {
+  if (!containerd.files) return false;
+  const { leases } = await containerd.leases.list({}, containerd.call());
+  const lost = leases.filter(({ id }) => PASSING.test(id) && !open.has(id));
+  for (const lease of lost) await endLease(containerd, lease, false);
+  return lost.length > 0;
 }
 
 /** Resolves when what nothing holds is gone: whoever deletes a lease may wait for the collector. */
 export async function collectGarbage(containerd: Containerd): Promise<void> {
   const { id } = await openLease(containerd);
-  await containerd.leases.delete({ id, sync: true }, containerd.call());
+  try {
+    await containerd.leases.delete({ id, sync: true }, containerd.call());
+  } finally {
+    open.delete(id);
+  }
 }

@@ -5,7 +5,15 @@
 import { notFound } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
-import { type Containerd, collectGarbage, endLease, type Lease, openLease, SNAPSHOTTER } from "../containerd/client.ts";
+import {
+  type Containerd,
+  collectGarbage,
+  endLease,
+  endLostLeases,
+  type Lease,
+  openLease,
+  SNAPSHOTTER,
+} from "../containerd/client.ts";
 import { ifFound, ignoreNotFound, isAlreadyExists } from "../containerd/errors.ts";
 import { layersOf } from "../rootfs.ts";
 import type {
@@ -102,6 +110,7 @@ export class ContainerdLayers implements Layers {
   }
 
   async collect(): Promise<void> {
+    await endLostLeases(this.#containerd);
     await collectGarbage(this.#containerd);
     this.#directories.clear();
     this.#log.debug("unused layers collected");

@@ -4,7 +4,7 @@ import { Mutex, Slots } from "../../base/async.ts";
 import { invalid, messageOf, notFound, notImplemented } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
-import { type Containerd, collectGarbage, withLease } from "../containerd/client.ts";
+import { type Containerd, collectGarbage, endLostLeases, withLease } from "../containerd/client.ts";
 import { login } from "../registry/login.ts";
 import { noRules, type RegistryRules } from "../registry/rules.ts";
 import type {
@@ -232,7 +232,7 @@ export class ContainerdImages implements ImageStore {
         const { layers: deletedLayers, bytes } = users.without(image);
         pruned.push({ image, bytes, parts: removalList(image.id, { untag, deleteImage: true, deletedLayers }) });
       }
-      if (pruned.length > 0) await collectGarbage(this.#containerd);
+      if ((await endLostLeases(this.#containerd)) || pruned.length > 0) await collectGarbage(this.#containerd);
       return pruned;
     });
   }

@@ -12,9 +12,10 @@ import { gunzipSync, gzipSync, zstdCompressSync } from "node:zlib";
 import { type Pack, pack } from "tar-stream";
 import { orAbort } from "../../../src/base/async.ts";
 import { sleep, systemClock } from "../../../src/base/clock.ts";
-import { connectContainerd } from "../../../src/runtime/containerd/client.ts";
+import { connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
 import { roomAt } from "../../../src/runtime/images/disk-space.ts";
 import { Records } from "../../../src/runtime/images/records.ts";
+import { writeBlob } from "../../../src/runtime/images/write.ts";
 import type { Progress } from "../../../src/runtime/types.ts";
 import { type Bench, bench, busyboxTar, output } from "./support.ts";
 
@@ -181,6 +182,24 @@ describe("images", () => {
     assert.deepEqual(last?.parts, [{ Untagged: "kept:1" }, { Deleted: named }, { Deleted: sha(files) }]);
     assert.ok(last.bytes >= 50_000);
     assert.deepEqual(await b.content(), before);
+  });
+
+  test("a prune frees what a killed daemon was working on, and leaves what is being worked on", async () => {
+    const socket = `${b.dir}/run/containerd/containerd.sock`;
+    const containerd = connectContainerd(socket, "skein", roomAt(b.dir));
+    const lost = { id: `skein-${"0".repeat(24)}` };
+    await containerd.leases.create(lost, containerd.call());
+    const left = await writeBlob(containerd, [Buffer.from("half a pull")], { lease: lost });
+    await withLease(containerd, async (lease) => {
+      const used = await writeBlob(containerd, [Buffer.from("a pull under way")], { lease });
+      await b.runtime.images.prune(() => false);
+      const there = await b.content();
+      assert.deepEqual(
+        [left, used].map(({ digest }) => there.includes(`content ls -q: ${digest}`)),
+        [false, true],
+      );
+    });
+    containerd.close();
   });
 
   test("images are found without a question to containerd", async () => {
