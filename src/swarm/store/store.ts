@@ -32,6 +32,8 @@ const BATCH_ITEMS = 500;
 /** A transaction that lost this many races in a row is given up. */
 const MAX_RACES = 10;
 
+const closed = () => unavailable("the swarm store is closed");
+
 interface Job {
   run(tx: Transaction): void;
   resolve(): void;
@@ -48,7 +50,7 @@ export class ObjectStore {
   #busy = false;
   #closed = false;
   #listeners = new Set<(changes: StoreChange[]) => void>();
-  #caughtUp: { revision: bigint; resolve: () => void }[] = [];
+  #caughtUp: { revision: bigint; resolve: () => void; reject: (error: unknown) => void }[] = [];
   #watched = 0n;
   /** Objects this store removed and whose last change the watch has not told yet. */
   #tombs = new Map<string, bigint>();
@@ -85,7 +87,7 @@ export class ObjectStore {
     return this.#revision;
   }
 
-  /** Resolves when everything up to this revision is visible here: for what another manager wrote. */
+  /** Resolves when everything up to this revision is visible here: for what another manager wrote. Rejects at `close`. */
   async reached(revision: bigint): Promise<void> {
     if (this.#revision < revision) await this.#catchUp(revision);
   }
@@ -103,7 +105,7 @@ export class ObjectStore {
   update<T>(fn: (tx: Transaction) => T, urgent = false): Promise<T> {
     return new Promise<T>((resolve, reject) => {
       if (this.#closed) {
-        reject(unavailable("the swarm store is closed"));
+        reject(closed());
         return;
       }
       let value: T;
@@ -158,7 +160,7 @@ export class ObjectStore {
   close(): void {
     this.#closed = true;
     this.#stopWatch();
-    for (const job of this.#queue.splice(0)) job.reject(unavailable("the swarm store is closed"));
+    for (const waiting of [...this.#queue.splice(0), ...this.#caughtUp.splice(0)]) waiting.reject(closed());
   }
 
   async #drain(): Promise<void> {
@@ -285,7 +287,8 @@ export class ObjectStore {
 
   #catchUp(revision: bigint): Promise<void> {
     if (this.#watched >= revision) return Promise.resolve();
-    return new Promise((resolve) => this.#caughtUp.push({ revision, resolve }));
+    if (this.#closed) return Promise.reject(closed());
+    return new Promise((resolve, reject) => this.#caughtUp.push({ revision, resolve, reject }));
   }
 
   #emit(changes: StoreChange[]): void {

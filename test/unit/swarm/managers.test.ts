@@ -246,6 +246,26 @@ test("a write goes to the manager that leads now, though its frozen forerunner l
   world.close();
 });
 
+test("a write through a manager that hears no more of the others is answered: it was made", async () => {
+  for (const lose of ["cut off", "demoted"]) {
+    const world = await createWorld();
+    const leader = { channel: { client: () => ({ write: async () => ({ id: "s", revision: 1_000n }) }) } };
+    const link = { get: () => leader, answering: async () => leader };
+    const parts = { store: world.store, clock: world.clock, lead: {}, upkeep: {}, link, standing: { look() {} } };
+    let answer = "";
+    createAnyControl(parts as unknown as AnyControlOptions)
+      .removeService("s")
+      .catch((error) => {
+        answer = `${error.status} ${error.message}`;
+      });
+    await world.run(0);
+    if (lose === "demoted") world.store.close();
+    await world.run(lose === "demoted" ? 0 : 20_000);
+    assert.match(answer, /^503 the change was made, but/, lose);
+    world.close();
+  }
+});
+
 test("a member's peer URL tells its node", () => {
   assert.equal(nodeOfPeerUrl(peerUrl("abc123")), "abc123");
   assert.equal(nodeOfPeerUrl("https://127.0.0.1:2380"), undefined);

@@ -6,8 +6,10 @@ import type { Duplex } from "node:stream";
 import { Logs } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { Managers, type WriteRequest } from "#proto/skein/swarm/managers_pb.js";
+import { orAbort } from "../../../base/async.ts";
 import type { Clock } from "../../../base/clock.ts";
 import { connectionPair } from "../../../base/connection-pair.ts";
+import { unavailable } from "../../../base/errors.ts";
 import { grpcCodeOf, status } from "../../../base/grpc.ts";
 import { joinCall } from "../../chunks.ts";
 import type { ObjectStore } from "../../store/store.ts";
@@ -100,19 +102,32 @@ async function whoWrites(options: AnyControlOptions): Promise<ControlApi | undef
   }
 }
 
-async function sendWrite({ link, store }: AnyControlOptions, request: WriteRequest): Promise<string> {
-  const leader = link.get();
+async function sendWrite(options: AnyControlOptions, request: WriteRequest): Promise<string> {
+  const leader = options.link.get();
   if (!leader) throw noLeader();
   try {
     const given = { signal: leader.gone, timeoutMs: WRITE_MS };
     const answer = await leader.channel.client(Managers).write(request, given);
     if (answer.error) throw writeError(answer.error);
-    await store.reached(answer.revision);
+    await seen(options, answer.revision);
     return answer.id;
   } catch (error) {
     const code = grpcCodeOf(error);
     const lost = code === status.UNAVAILABLE || code === status.CANCELLED || code === status.DEADLINE_EXCEEDED;
     throw lost ? noLeader() : error;
+  }
+}
+
+/** A manager that is demoted or cut off just then never hears of what the leader has done for it. */
+async function seen({ clock, store }: AnyControlOptions, revision: bigint): Promise<void> {
+  const late = new AbortController();
+  const cancel = clock.after(WRITE_MS, () => late.abort());
+  try {
+    await orAbort(store.reached(revision), late.signal);
+  } catch {
+    throw unavailable("the change was made, but this manager has lost the others and cannot show it: ask another one");
+  } finally {
+    cancel();
   }
 }
 
