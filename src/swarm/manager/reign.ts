@@ -170,7 +170,9 @@ function managerHandlers(
       return {};
     },
     write: async (request, context) => {
-      authority.require(context, managersOnly);
+      // Without a method: a promoted node asks whether its managers are Docker's, before it has a manager's certificate.
+      authority.require(context, request.method === "" ? anyNode : managersOnly);
+      if (request.method === "") return {};
       if (!(await confirmLead())) throw noLeaderNow();
       return performWrite(control, request, () => store.revision);
     },
