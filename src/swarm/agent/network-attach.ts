@@ -145,10 +145,12 @@ export class AttachmentClient {
   }
 }
 
-/** The second is how SwarmKit's managers say that the lead has changed, or that nobody has it. */
+/** By these words managers say that the lead has changed, or that nobody has it. */
 const isPassing = (error: unknown): boolean =>
   [status.UNAVAILABLE, status.ABORTED, status.CANCELLED].some((code) => code === grpcCodeOf(error)) ||
-  /lost leader status|no elected cluster leader|does not have a leader/.test(grpcMessageOf(error));
+  /lost leader status|no elected cluster leader|does not have a leader|another manager leads|redirect to leader/.test(
+    grpcMessageOf(error),
+  );
 
 /** A signal that ends after `ms` as Go's contexts do, or with `outer`. */
 function timeLimit(clock: Clock, ms: number, outer?: AbortSignal): Disposable & { readonly signal: AbortSignal } {

@@ -204,7 +204,11 @@ test("etcd: survives its own death and ours", { timeout: 30_000 }, async (t) => 
 });
 
 test("etcd: a change of its leader does not fail the first reading", async () => {
-  const failures = [new GrpcError(status.UNAVAILABLE, "etcdserver: leader changed")];
+  const failures = [
+    new GrpcError(status.UNAVAILABLE, "etcdserver: leader changed"),
+    new GrpcError(status.UNKNOWN, "raft proposal dropped"),
+    new GrpcError(status.UNKNOWN, "Received HTTP status code 200"),
+  ];
   const range = async () => {
     if (failures.length > 0) throw failures.pop();
     return { header: { revision: 7n }, kvs: [], more: false };

@@ -58,7 +58,9 @@ export const atRevision = (key: Uint8Array, value: bigint) =>
 /** Codes after which it is unknown or certain that nothing happened, and trying again makes sense. */
 function passing(error: unknown): boolean {
   const code = grpcCodeOf(error);
-  return code === status.UNAVAILABLE || code === status.DEADLINE_EXCEEDED || code === status.CANCELLED;
+  if (code === status.UNAVAILABLE || code === status.DEADLINE_EXCEEDED || code === status.CANCELLED) return true;
+  // An etcd that ends in the middle of its answer, and one that is handing the lead over.
+  return code === status.UNKNOWN && /Received HTTP status code 200|raft proposal dropped/.test(messageOf(error));
 }
 
 /** etcd's own limit, and that of its gRPC server. */
