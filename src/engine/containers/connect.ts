@@ -46,7 +46,8 @@ export async function connect(
     refuseShared(container);
     if (record.config.NetworkDisabled) throw conflict(`container ${record.name} was created with NetworkDisabled`);
     const network = (await findNetworks(ctx, container.id, [networkRef]))(networkRef);
-    if (!network && ctx.swarm()?.node.local().state !== "active") throw notFound(`network ${networkRef} not found`);
+    if (!network && (ctx.swarm()?.node.local().state ?? "inactive") === "inactive")
+      throw notFound(`network ${networkRef} not found`);
     const key = network?.name ?? networkRef;
     if (network?.driver === "host") {
       throw invalid("cannot connect container to host network");

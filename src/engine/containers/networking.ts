@@ -2,12 +2,14 @@
  * A container's part in networks: its sandbox is made when it starts and removed when it stops; what it is to be connected
  * to is kept in its record. On attachable swarm networks the managers are asked for an address first.
  */
+import { sleep } from "../../base/clock.ts";
 import { conflict, forbidden, messageOf, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, status as grpcStatus } from "../../base/grpc.ts";
 import { shortId } from "../../base/id.ts";
 import { rpcErrorText } from "../../base/rpc-error.ts";
 import type { EndpointRequest, NetworkSpec } from "../../network/types.ts";
 import type { ContainerSpec } from "../../runtime/types.ts";
+import type { SwarmNode } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
 import { dnsWithDefaults } from "../defaults.ts";
 import type { Container } from "./container.ts";
@@ -17,6 +19,9 @@ import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
 import { refuseOverlap } from "./overlap.ts";
 import { portBindings } from "./ports.ts";
 import type { NetworkUse, StoredAttachment } from "./record.ts";
+
+/** As long as managers may take for an address. */
+const MANAGERS_MS = 20_000;
 
 interface Place {
   readonly netnsPath: string | undefined;
@@ -187,7 +192,8 @@ async function attachThroughManagers(
   { key, known, use, held }: { key: string; known: NetworkSpec | undefined; use: NetworkUse; held: DisposableStack },
 ): Promise<NetworkSpec> {
   const swarm = ctx.swarm();
-  if (swarm?.node.local().state !== "active") throw notFound(`network ${key} not found`);
+  if (!swarm) throw notFound(`network ${key} not found`);
+  await awaitManagers(ctx, swarm.node, key);
   const wanted = [use.settings.IPAMConfig?.IPv4Address, use.settings.IPAMConfig?.IPv6Address].filter(
     (address): address is string => address !== undefined && address !== "",
   );
@@ -210,6 +216,22 @@ async function attachThroughManagers(
     detachFromManagers(ctx, container, use);
     throw attachError(key, error);
   }
+}
+
+/** A node that is joining, or a manager that has just started, is `pending`: the networks of its swarm are there all the same. */
+async function awaitManagers({ clock, ending }: EngineContext, node: SwarmNode, key: string): Promise<void> {
+  if (node.local().state === "pending") {
+    const over = new AbortController();
+    const stopListening = node.onChange(({ state }) => state === "pending" || over.abort());
+    await sleep(clock, MANAGERS_MS, AbortSignal.any([over.signal, ending.signal])).catch(() => {});
+    stopListening();
+  }
+  const { error, state } = node.local();
+  if (state === "inactive") throw notFound(`network ${key} not found`);
+  if (state === "active") return;
+  throw unavailable(
+    `Could not attach to network ${key}: ${state === "pending" ? "this node has not found its managers yet" : error}`,
+  );
 }
 
 function attachError(key: string, error: unknown): SkeinError {

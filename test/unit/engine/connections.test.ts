@@ -1,10 +1,11 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { Emitter } from "../../../src/base/async.ts";
 import { hexId } from "../../../src/base/id.ts";
 import { endpointSettings } from "../../../src/engine/shapes.ts";
 import type { NetworkSpec } from "../../../src/network/types.ts";
-import { request, type TestHost, testHost } from "./fakes.ts";
+import { request, settle, type TestHost, testHost } from "./fakes.ts";
 
 const settings = (fields: object = {}) => endpointSettings(fields, "");
 
@@ -71,6 +72,36 @@ test("after its swarm is left a container has none of its networks, and starts",
   await containers.leaveSwarm();
   await containers.start("web");
   assert.deepEqual(Object.keys((await inspect(host, "web")).NetworkSettings.Networks), ["bridge"]);
+});
+
+test("a start on a swarm's network waits for a node that is coming back, and says why one cannot", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const changes = new Emitter<object>();
+  let local = { state: "pending", error: "" };
+  const node = {
+    local: () => local,
+    onChange: (listener: (event: object) => void) => changes.on(listener),
+    attachNetwork: () => Promise.reject(new Error("the managers were asked")),
+  };
+  host.engine.connectSwarm(node as never, { list: () => [], predefined: () => undefined } as never);
+  await containers.create(request({ name: "web", host: { NetworkMode: "overlay" } }));
+  const late = assert.rejects(containers.start("web"), { code: "unavailable", message: /not found its managers yet/ });
+  await settle();
+  await host.clock.advanceAsync(20_000);
+  await late;
+  for (const [state, error, words] of [
+    ["active", "", /the managers were asked/],
+    ["locked", "Swarm is encrypted", /Could not attach to network overlay: Swarm is encrypted/],
+    ["inactive", "", /network overlay not found/],
+  ] as const) {
+    local = { state: "pending", error: "" };
+    const refused = assert.rejects(containers.start("web"), words);
+    await settle();
+    local = { state, error };
+    changes.emit(local);
+    await refused;
+  }
 });
 
 test("a network that is gone can be left by a container that does not run", async () => {
