@@ -47,7 +47,11 @@ function usageAsOf(version: string, usage: Json): Json {
 export function systemRoutes(engine: Engine, builder: Builder): ApiRoute[] {
   return [
     route("GET", "/_ping", () => text("OK")),
-    route("HEAD", "/_ping", () => text("")),
+    route("HEAD", "/_ping", () => {
+      // The command line's first word: an `exec` follows sooner than the kernel would be ready for it.
+      setImmediate(() => engine.runtime.expectExec());
+      return text("");
+    }),
     route("GET", "/version", async () => json(await engine.system.version())),
     route("GET", "/info", async ({ version }) => json(infoAsOf(version, await engine.system.info()))),
     route("GET", "/system/df", async ({ version, query }) => {

@@ -555,7 +555,7 @@ export interface Runtime extends AsyncDisposable {
    * `exit` settled. Undefined when there is none. Throws `unavailable` when that cannot be told now.
    */
   adopt(id: string): Promise<StartedProcess | undefined>;
-  /** An `exec` is about to come: what it would wait for is begun. Nothing depends on it. */
+  /** An `exec` may be about to come: what it would wait for is begun. Nothing depends on it. */
   expectExec(): void;
   exec(id: string, spec: ExecSpec): Promise<StartedProcess>;
   kill(id: string, signal: number, options?: { all?: boolean; execId?: string }): Promise<void>;

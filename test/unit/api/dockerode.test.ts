@@ -1,7 +1,8 @@
 /** A client that no one here wrote, on the whole API over a host in memory. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
-import type { Server } from "node:http";
+import { request, type Server } from "node:http";
 import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -130,4 +131,16 @@ test("volumes, networks, events, system", async () => {
   assert.equal((await docker.info()).Swarm.LocalNodeState, "inactive");
   await assert.rejects(docker.listServices(), { statusCode: 503 });
   assert.equal((await docker.df()).Images.length, 1);
+});
+
+test("the command line's first ping has the runtime get ready; a monitor's does not", async (t) => {
+  const expected = t.mock.method(host.runtime, "expectExec");
+  for (const [method, calls] of [
+    ["GET", 0],
+    ["HEAD", 1],
+  ] as const) {
+    await once(request({ socketPath: join(dir, "s.sock"), method, path: "/_ping", agent: false }).end(), "response");
+    await settle();
+    assert.equal(expected.mock.callCount(), calls, method);
+  }
 });
