@@ -1,10 +1,11 @@
 /** Tells by one system call whether anything was mounted or unmounted: the kernel wakes whoever polls the list of mounts. */
-import { closeSync, openSync } from "node:fs";
+import { closeSync, openSync, readFileSync } from "node:fs";
 import { Epoll, EPOLLET, EPOLLIN } from "./epoll.ts";
 
 export class MountWatch implements Disposable {
   readonly #list = openSync("/proc/self/mountinfo", "r");
   readonly #epoll = new Epoll();
+  #table = "";
 
   constructor() {
     this.#epoll.add(this.#list, EPOLLIN + EPOLLET);
@@ -17,6 +18,12 @@ export class MountWatch implements Disposable {
       touched = true;
     });
     return touched;
+  }
+
+  /** The list, read again only after a change: with each container it takes longer. For a while only: a rename is not told. */
+  table(): string {
+    if (this.touched()) this.#table = readFileSync("/proc/self/mountinfo", "utf8");
+    return this.#table;
   }
 
   [Symbol.dispose](): void {

@@ -9,6 +9,7 @@ import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTreeLater } from "../../base/remove-tree.ts";
 import { mountPointsIn } from "../../kernel/mount.ts";
+import type { MountWatch } from "../../kernel/mount-watch.ts";
 import { unmountApart } from "../../kernel/mount-apart.ts";
 import { fillVolume } from "../files-apart.ts";
 import { rfc3339Nano } from "../time.ts";
@@ -128,8 +129,9 @@ export class VolumeStore {
   /**
    * Removes a volume that no container has, with what is in it; what is mounted in it by others is in the way. When not
    * all of it can go, the volume stays, with the rest. Gives false when there is none and `force` takes that for done.
+   * `mounts`: for who removes many.
    */
-  async remove(name: string, force: boolean): Promise<boolean> {
+  async remove(name: string, force: boolean, mounts?: MountWatch): Promise<boolean> {
     if (this.find(name)?.options.type) await this.mounts.run(name, () => this.#unmountUnused(name));
     while (this.#making.has(name) && this.#volumes.has(name)) await this.whole(name).catch(() => {});
     const volume = this.find(name);
@@ -141,7 +143,7 @@ export class VolumeStore {
     if (users.length > 0) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
     refuseUnread(volume, "remove");
     const dir = join(this.#dir, name);
-    const [mounted] = mountPointsIn(dir);
+    const [mounted] = mountPointsIn(dir, mounts?.table());
     if (mounted !== undefined) throw conflict(`remove ${name}: something is mounted at ${mounted}, unmount it first`);
     // All at once first: of a removal that is cut off nothing comes back in a new volume of that name.
     const gone = join(this.#dir, `${GONE}${hexId()}`);

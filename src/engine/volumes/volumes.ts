@@ -1,5 +1,6 @@
 /** `docker volume`. */
 import { messageOf, notImplemented } from "../../base/errors.ts";
+import { MountWatch } from "../../kernel/mount-watch.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
 import { usersOfVolumes, volumeUsers } from "../containers/registry.ts";
 import type { EngineContext } from "../context.ts";
@@ -64,8 +65,10 @@ export function createVolumes(ctx: EngineContext): Volumes {
       const all = flag(filters, "all") ?? false;
       const VolumesDeleted: string[] = [];
       let SpaceReclaimed = 0;
+      const users = usersOfVolumes(ctx);
+      using mounts = new MountWatch();
       for (const volume of ctx.volumes.all()) {
-        if ((!all && !volume.anonymous) || volume.unread || volumeUsers(ctx, volume.name).length > 0) continue;
+        if ((!all && !volume.anonymous) || volume.unread || users(volume.name).length > 0) continue;
         // As Docker: one that is a mount takes no room here, and its options may be known nowhere else.
         if (volume.options.type) continue;
         if (!labels(filters, volume.labels) || !withoutLabels(filters, volume.labels)) continue;
@@ -73,7 +76,7 @@ export function createVolumes(ctx: EngineContext): Volumes {
         // Somebody may have come to use it meanwhile, or have been quicker.
         if (ctx.volumes.find(volume.name) !== volume || volumeUsers(ctx, volume.name).length > 0) continue;
         try {
-          if (!(await ctx.volumes.remove(volume.name, true))) continue;
+          if (!(await ctx.volumes.remove(volume.name, true, mounts))) continue;
         } catch (error) {
           ctx.log.warn("a volume could not be removed: prune goes on without it", {
             volume: volume.name,

@@ -245,6 +245,24 @@ test("what is mounted in a volume is in the way of its removal, and not touched"
   }
 });
 
+test("a prune sees what is mounted in a volume while it is at work", async () => {
+  await using host = await testHost();
+  await make(host, "first");
+  const { path } = await make(host, "second");
+  mkdirSync(join(path, "below"));
+  writeFileSync(join(path, "other"), "kept");
+  const stop = host.engine.events.stream.on(() => {
+    stop();
+    run("mount", "-t", "tmpfs", "tmpfs", join(path, "below"));
+  });
+  try {
+    assert.deepEqual((await host.engine.volumes.prune(new Map([["all", ["true"]]]))).VolumesDeleted, ["first"]);
+    assert.equal(read(path, "other"), "kept");
+  } finally {
+    run("umount", join(path, "below"));
+  }
+});
+
 test("a volume that shows a directory, on a data root behind a link: mounted once, and its removal takes no file", async () => {
   await using host = await testHost();
   const [data, real, shown] = ["data", "real", "shown"].map((name) => join(host.root, name)) as [
