@@ -8,7 +8,8 @@
  * kill of the leader's process and etcd until all nodes have a session with the new one and a new task runs, with the CPU
  * that managers, their etcds and the simulated nodes took meanwhile.
  *
- * `SKEIN_BENCH_PROFILE=dir` writes CPU profiles of all processes for the create and for the change of leader.
+ * `SKEIN_BENCH_PROFILE=dir` writes CPU profiles of all processes for joining, the create, the idle time and the
+ * change of leader.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -103,8 +104,10 @@ async function one(nodes: number): Promise<void> {
 
   let start = performance.now();
   const addrs = managers.map(({ addr }) => addr);
-  await agents.ask("join", { count: nodes, managers: addrs, token: tokens.worker });
-  await until("all nodes ready", async () => (await counts()).ready === all);
+  await profiled("join", { manager: first.child, agents }, async () => {
+    await agents.ask("join", { count: nodes, managers: addrs, token: tokens.worker });
+    await until("all nodes ready", async () => (await counts()).ready === all);
+  });
   result.joinSeconds = seconds(performance.now() - start);
 
   const network = values.network ? await first.child.ask<string>("network", "net") : "";
@@ -136,7 +139,7 @@ async function one(nodes: number): Promise<void> {
   before = await look();
   agentsBefore = await agents.ask<Usage>("usage");
   const changes = (await counts()).changes;
-  await sleep(systemClock, idleMs);
+  await profiled("idle", { manager: first.child, agents }, () => sleep(systemClock, idleMs));
   after = await look();
   agentsAfter = await agents.ask<Usage>("usage");
   result.idleCores = {

@@ -62,9 +62,12 @@ interface RawCall {
   on(event: "cancelled", fn: () => void): unknown;
 }
 
+/** One for all: grpc-js says "cancelled" at the end of every call, and a new error is a tenth of a short one. */
+const wentAway = new GrpcError(grpc.status.CANCELLED, "the caller went away");
+
 function contextOf(call: RawCall): CallContext {
   const abort = new AbortController();
-  call.on("cancelled", () => abort.abort(new GrpcError(grpc.status.CANCELLED, "the caller went away")));
+  call.on("cancelled", () => abort.abort(wentAway));
   return { metadata: call.metadata, signal: abort.signal, peer: call.getPeer(), call };
 }
 

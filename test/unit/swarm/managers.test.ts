@@ -302,6 +302,8 @@ test("sealed values: another key, another place, a changed byte are refused", ()
   assert.deepEqual(Buffer.from(unseal(key, sealed, "secret/1")), plain);
   assert.throws(() => unseal(randomBytes(32), sealed, "secret/1"));
   assert.throws(() => unseal(key, sealed, "secret/2"));
+  const nonces = Array.from({ length: 1000 }, () => Buffer.from(seal(key, plain, "secret/1")).toString("hex", 1, 13));
+  assert.equal(new Set(nonces).size, 1000);
   const changed = Uint8Array.from(sealed);
   changed[changed.length - 1] = (changed.at(-1) ?? 0) ^ 1;
   assert.throws(() => unseal(key, changed, "secret/1"));

@@ -36,7 +36,7 @@ const PAGE = 2000n;
 const PATIENCE_MS = 30_000;
 const CALL_TIMEOUT_MS = 10_000;
 
-const bytes = (text: string) => new TextEncoder().encode(text);
+const bytes = (text: string): Uint8Array => Buffer.from(text);
 const keyOf = (kind: string, id: string) => bytes(`${PREFIX}${kind}/${id}`);
 
 /** What the key of a value is about; undefined for keys that hold no object. */
