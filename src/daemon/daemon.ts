@@ -200,6 +200,7 @@ async function start(
   parts.use(runtime);
   parts.use(network);
   mark("runtimeMs");
+  const swarmRestored = Promise.withResolvers<void>();
   const engine = parts.use(
     await createEngine({
       runtime,
@@ -216,6 +217,7 @@ async function start(
       registries: config.registries,
       api: { max: MAX_API, min: MIN_API, release: DOCKER_RELEASE },
       swarmInfo,
+      swarmRestored: swarmRestored.promise,
     }),
   );
   const { dataRoot: root, runDir: run } = config;
@@ -237,6 +239,7 @@ async function start(
     remoteApi.emit("connection", connection);
   };
   await joinSwarm(config, engine, name, interfaces, answer, log.with({ room: "swarm" }), parts);
+  swarmRestored.resolve();
   mark("swarmMs");
   for (const endpoint of config.endpoints) {
     const tls = endpoint.kind === "tcp" ? endpoint.tls : undefined;

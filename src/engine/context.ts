@@ -42,5 +42,7 @@ export interface EngineContext {
   readonly locks: KeyedMutex;
   /** Aborted when the machine goes down: nothing is started any more, and an end is no user's doing. */
   readonly ending: AbortController;
+  /** Until then a network of the swarm cannot be told from one that does not exist. */
+  readonly swarmRestored: Promise<void>;
   swarm(): { node: SwarmNode; networks: SwarmNetworkSource } | undefined;
 }

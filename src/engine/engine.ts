@@ -62,6 +62,8 @@ interface EngineOptions {
   readonly proxies?: () => ProxySettings;
   readonly isDebug?: () => boolean;
   readonly api: ApiRange;
+  /** Resolves when the node knows whether it is in a swarm. */
+  readonly swarmRestored?: Promise<void>;
   /** The `Swarm` section of `docker info`. */
   readonly swarmInfo?: (node: SwarmNode | undefined) => SwarmSection;
 }
@@ -100,6 +102,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     locks: new ContainerLocks(registry),
     ending: new AbortController(),
     swarm: () => swarm,
+    swarmRestored: options.swarmRestored ?? Promise.resolve(),
   };
   const stopTelling = tellNetworkEvents(ctx);
   for (const stream of [ctx.events.stream, ctx.events.tasks]) stream.on(() => ctx.tally.events++);

@@ -9,7 +9,7 @@ import { shortId } from "../../base/id.ts";
 import { rpcErrorText } from "../../base/rpc-error.ts";
 import type { EndpointRequest, NetworkSpec } from "../../network/types.ts";
 import type { ContainerSpec } from "../../runtime/types.ts";
-import type { SwarmNode } from "../../swarm/types.ts";
+import type { LocalNode, SwarmNode } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
 import { dnsWithDefaults } from "../defaults.ts";
 import type { Container } from "./container.ts";
@@ -218,20 +218,20 @@ async function attachThroughManagers(
   }
 }
 
-/** A node that is joining, or a manager that has just started, is `pending`: the networks of its swarm are there all the same. */
+/** A node that is joining, or a manager that has just started, is not active yet: the networks of its swarm are there all the same. */
 async function awaitManagers({ clock, ending }: EngineContext, node: SwarmNode, key: string): Promise<void> {
-  if (node.local().state === "pending") {
+  const isComing = ({ preparing, state }: LocalNode) => preparing || state === "pending";
+  if (isComing(node.local())) {
     const over = new AbortController();
-    const stopListening = node.onChange(({ state }) => state === "pending" || over.abort());
+    const stopListening = node.onChange((local) => isComing(local) || over.abort());
     await sleep(clock, MANAGERS_MS, AbortSignal.any([over.signal, ending.signal])).catch(() => {});
     stopListening();
   }
-  const { error, state } = node.local();
-  if (state === "inactive") throw notFound(`network ${key} not found`);
-  if (state === "active") return;
-  throw unavailable(
-    `Could not attach to network ${key}: ${state === "pending" ? "this node has not found its managers yet" : error}`,
-  );
+  const local = node.local();
+  if (local.state === "active") return;
+  if (local.state === "inactive" && !isComing(local)) throw notFound(`network ${key} not found`);
+  const why = isComing(local) ? "this node has not found its managers yet" : local.error;
+  throw unavailable(`Could not attach to network ${key}: ${why}`);
 }
 
 function attachError(key: string, error: unknown): SkeinError {

@@ -248,7 +248,11 @@ export function scheduleRestart(ctx: EngineContext, container: Container, delay:
   container.cancelRestart?.();
   container.cancelRestart = ctx.clock.after(delay, () => {
     container.cancelRestart = undefined;
-    void ctx.locks.run(container.id, () => restartNow(ctx, container));
+    const restart = () => ctx.locks.run(container.id, () => restartNow(ctx, container));
+    const isLocal = Object.keys(container.record.networks).every(
+      (key) => ctx.networks.recorded(key)?.scope === "local",
+    );
+    void (isLocal ? restart() : ctx.swarmRestored.then(restart));
   });
 }
 

@@ -78,7 +78,7 @@ test("a start on a swarm's network waits for a node that is coming back, and say
   await using host = await testHost();
   const { containers } = host.engine;
   const changes = new Emitter<object>();
-  let local = { state: "pending", error: "" };
+  let local: object = { state: "pending", error: "" };
   const node = {
     local: () => local,
     onChange: (listener: (event: object) => void) => changes.on(listener),
@@ -95,13 +95,34 @@ test("a start on a swarm's network waits for a node that is coming back, and say
     ["locked", "Swarm is encrypted", /Could not attach to network overlay: Swarm is encrypted/],
     ["inactive", "", /network overlay not found/],
   ] as const) {
-    local = { state: "pending", error: "" };
+    local = { state: "inactive", preparing: true };
     const refused = assert.rejects(containers.start("web"), words);
     await settle();
     local = { state, error };
     changes.emit(local);
     await refused;
   }
+});
+
+test("after a reboot only containers on a swarm's networks wait until the node is restored", async () => {
+  await using host = await testHost();
+  const { id } = await network(host, "overlay", "10.3.0.0/24");
+  for (const name of ["bridge", "overlay"]) {
+    const fields = { NetworkMode: name, RestartPolicy: { Name: "always" } };
+    await host.engine.containers.create(request({ name: `on-${name}`, host: fields }));
+    await host.engine.containers.start(`on-${name}`);
+  }
+  await host.network.remove(id);
+  host.runtime.processes.clear();
+  const restored = Promise.withResolvers<void>();
+  await host.restart({ swarmRestored: restored.promise });
+  const { containers } = host.engine;
+  const errorOf = async (name: string) => ((await containers.inspect(name)).State as { Error: string }).Error;
+  await host.clock.advanceAsync(1_000);
+  assert.deepEqual([containers.state("on-bridge").status, await errorOf("on-overlay")], ["running", ""]);
+  restored.resolve();
+  await settle();
+  assert.equal(await errorOf("on-overlay"), "network overlay not found");
 });
 
 test("a network that is gone can be left by a container that does not run", async () => {

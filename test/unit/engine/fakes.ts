@@ -327,7 +327,7 @@ export interface TestHost extends AsyncDisposable {
   readonly clock: VirtualClock;
   readonly root: string;
   /** As after `kill -9`: a new engine on the same state, runtime and network. */
-  restart(): Promise<void>;
+  restart(more?: object): Promise<void>;
 }
 
 export async function testHost(): Promise<TestHost> {
@@ -336,8 +336,9 @@ export async function testHost(): Promise<TestHost> {
   const runtime = new FakeRuntime();
   const net = fakeNetwork();
   const clock = new VirtualClock(1_700_000_000_000);
-  const make = () =>
+  const make = (more: object = {}) =>
     createEngine({
+      ...more,
       runtime,
       network: net,
       root: join(root, "data"),
@@ -353,8 +354,8 @@ export async function testHost(): Promise<TestHost> {
     network: net,
     clock,
     root,
-    async restart() {
-      host.engine = await make();
+    async restart(more) {
+      host.engine = await make(more);
     },
     async [Symbol.asyncDispose]() {
       await host.engine[Symbol.asyncDispose]();
