@@ -194,8 +194,11 @@ class Controller implements NetworkController {
     const overlays = sandbox.endpoints.filter(
       ({ role, networkId }) => role === "user" && core.networks.get(networkId)?.spec.driver === "overlay",
     );
+    const isGone = () => wanted === "serving" && core.sandboxes.get(sandboxId) !== sandbox;
     const silent = await Promise.all(
-      overlays.map(({ networkId, id }) => this.#parts.acknowledgements.acknowledged(networkId, id, wanted, signal)),
+      overlays.map(({ networkId, id }) =>
+        this.#parts.acknowledgements.acknowledged(networkId, id, wanted, signal, isGone),
+      ),
     );
     return [...new Set(silent.flat())];
   }

@@ -76,6 +76,7 @@ export async function withdraw(
     }
   } catch (error) {
     if (signal.aborted) throw error;
+    if (hasLeft(error)) return;
     log.warn("a task could not be withdrawn before its end", { task: task.id, error: messageOf(error) });
   }
 }
@@ -111,8 +112,7 @@ async function acknowledged({ network, log }: TrafficHost, id: string, signal: A
       });
   } catch (error) {
     if (signal.aborted) throw error;
-    // It has ended by itself, and left its networks.
-    if (error instanceof SkeinError && error.code === "notFound") return;
+    if (hasLeft(error)) return;
     log.warn("other nodes could not be asked whether they know of a task's start or end", { error: messageOf(error) });
   }
 }
@@ -135,3 +135,6 @@ export function hostPorts({ network }: Pick<TrafficHost, "network">, task: Task,
   }
   return [...seen.values()];
 }
+
+/** The task has ended by itself, and left its networks. */
+const hasLeft = (error: unknown): boolean => error instanceof SkeinError && error.code === "notFound";

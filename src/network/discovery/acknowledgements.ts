@@ -88,12 +88,14 @@ export class Acknowledgements {
   /**
    * Resolves when every node of the network acts on what this node told of its endpoint, or when the time is up; gives
    * the names of nodes of ours that did not answer. Suspected nodes are not waited for: they get no answer themselves.
+   * `isGone`: the endpoint is no more, and nobody will ever say that it serves.
    */
   async acknowledged(
     networkId: string,
     endpointId: string,
     wanted: BackendState,
     signal?: AbortSignal,
+    isGone: () => boolean = () => false,
   ): Promise<string[]> {
     this.attach();
     const { clock, isOurs } = this.#options;
@@ -111,7 +113,7 @@ export class Acknowledgements {
     const question = { silent: new Set(present.filter(isOurs)), change: deferred<void>() };
     this.#asked.set(id, question);
     try {
-      for (;;) {
+      while (!isGone()) {
         const now = clock.steady();
         const here = new Set(others());
         for (const name of question.silent) if (!here.has(name)) question.silent.delete(name);
@@ -134,6 +136,7 @@ export class Acknowledgements {
         signal?.throwIfAborted();
         question.change = deferred();
       }
+      return [];
     } finally {
       this.#asked.delete(id);
     }

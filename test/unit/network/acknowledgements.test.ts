@@ -80,6 +80,15 @@ test("answered at once where the tables say so, else when they do", async () => 
   assert.ok(a.sent <= 3, "who has answered is not asked again");
 });
 
+test("an endpoint that ends before the others know of it is not waited for, and nobody is blamed", async () => {
+  const cluster = new Cluster();
+  const a = cluster.add("a");
+  cluster.add("b");
+  const end = cluster.clock.now() + 50;
+  const told = a.acknowledgements.acknowledged("net", "ep", "serving", undefined, () => cluster.clock.now() >= end);
+  assert.deepEqual(await outcome(cluster, told), { silent: [], ms: 100 });
+});
+
 test("lost words are said again; who stays silent is waited for two seconds", async () => {
   const cluster = new Cluster();
   const a = cluster.add("a");
