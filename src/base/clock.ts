@@ -45,6 +45,44 @@ export function sleep(clock: Clock, ms: number, signal?: AbortSignal): Promise<v
   });
 }
 
+/** As `sleep`, but no longer than `holds`, which is asked at once and at every change. `onChange` gives how to stop listening. */
+export async function sleepWhile(
+  clock: Clock,
+  ms: number,
+  holds: () => boolean,
+  onChange: (listener: () => void) => () => void,
+  signal?: AbortSignal,
+): Promise<void> {
+  if (!holds()) return;
+  const over = new AbortController();
+  const stopListening = onChange(() => holds() || over.abort());
+  try {
+    await sleep(clock, ms, signal ? AbortSignal.any([signal, over.signal]) : over.signal);
+  } catch (error) {
+    if (!over.signal.aborted) throw error;
+  } finally {
+    stopListening();
+  }
+}
+
+/** A signal that ends after `ms` as Go's contexts do, or with `outer`. */
+export function timeLimit(
+  clock: Clock,
+  ms: number,
+  outer?: AbortSignal,
+): Disposable & { readonly signal: AbortSignal } {
+  const timer = new AbortController();
+  const done = new AbortController();
+  sleep(clock, ms, done.signal).then(
+    () => timer.abort(new Error("context deadline exceeded")),
+    () => {},
+  );
+  return {
+    signal: outer ? AbortSignal.any([timer.signal, outer]) : timer.signal,
+    [Symbol.dispose]: () => done.abort(),
+  };
+}
+
 interface Pending {
   at: number;
   seq: number;

@@ -62,7 +62,7 @@ interface RawCall {
   on(event: "cancelled", fn: () => void): unknown;
 }
 
-/** One for all: grpc-js says "cancelled" at the end of every call, and a new error is a tenth of a short one. */
+/** One for all: grpc-js says "cancelled" at the end of every call, and a new error is a twentieth of a heartbeat. */
 const wentAway = new GrpcError(grpc.status.CANCELLED, "the caller went away");
 
 function contextOf(call: RawCall): CallContext {

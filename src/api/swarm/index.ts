@@ -1,5 +1,5 @@
 /** Every route of the swarm. */
-import { sleep, systemClock } from "../../base/clock.ts";
+import { sleepWhile, systemClock } from "../../base/clock.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
 import type { SwarmApi } from "./access.ts";
@@ -47,15 +47,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
  * the sake of the containers.
  */
 async function prepared(node: SwarmNode | undefined, signal: AbortSignal): Promise<void> {
-  if (!node?.local().preparing) return;
-  const over = new AbortController();
-  const known = Promise.withResolvers<void>();
-  const off = node.onChange((local) => local.preparing || known.resolve());
-  try {
-    const patience = sleep(systemClock, PREPARING_MS, AbortSignal.any([signal, over.signal]));
-    await Promise.race([known.promise, patience]);
-  } finally {
-    off();
-    over.abort();
-  }
+  if (!node) return;
+  const isPreparing = () => node.local().preparing === true;
+  await sleepWhile(systemClock, PREPARING_MS, isPreparing, (changed) => node.onChange(changed), signal);
 }

@@ -2,7 +2,7 @@
  * A container's part in networks: its sandbox is made when it starts and removed when it stops; what it is to be connected
  * to is kept in its record. On attachable swarm networks the managers are asked for an address first.
  */
-import { sleep } from "../../base/clock.ts";
+import { sleepWhile } from "../../base/clock.ts";
 import { conflict, forbidden, messageOf, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, status as grpcStatus } from "../../base/grpc.ts";
 import { shortId } from "../../base/id.ts";
@@ -221,12 +221,14 @@ async function attachThroughManagers(
 /** A node that is joining, or a manager that has just started, is not active yet: the networks of its swarm are there all the same. */
 async function awaitManagers({ clock, ending }: EngineContext, node: SwarmNode, key: string): Promise<void> {
   const isComing = ({ preparing, state }: LocalNode) => preparing || state === "pending";
-  if (isComing(node.local())) {
-    const over = new AbortController();
-    const stopListening = node.onChange((local) => isComing(local) || over.abort());
-    await sleep(clock, MANAGERS_MS, AbortSignal.any([over.signal, ending.signal])).catch(() => {});
-    stopListening();
-  }
+  const waited = sleepWhile(
+    clock,
+    MANAGERS_MS,
+    () => isComing(node.local()),
+    (changed) => node.onChange(changed),
+    ending.signal,
+  );
+  await waited.catch(() => {});
   const local = node.local();
   if (local.state === "active") return;
   if (local.state === "inactive" && !isComing(local)) throw notFound(`network ${key} not found`);

@@ -4,7 +4,7 @@
  */
 import type { Network, Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { deferred, KeyedMutex } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/clock.ts";
+import { type Clock, sleep, sleepWhile } from "../../base/clock.ts";
 import { notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { oncePer } from "../../base/memo.ts";
@@ -89,19 +89,8 @@ export class SwarmNetworks implements SwarmNetworkSource {
 
   /** Scripts ask for a new network's subnet at once: it is there when `create` answers, unless the allocator is busy. */
   async #allocated(control: ControlApi, id: string): Promise<void> {
-    const done = deferred<void>();
-    const look = () => {
-      if (control.network(id)?.driverState) done.resolve();
-    };
-    const stopWatching = control.onChange(look);
-    const patience = new AbortController();
-    try {
-      look();
-      await Promise.race([done.promise, sleep(this.#options.clock, ALLOCATION_WAIT_MS, patience.signal)]);
-    } finally {
-      stopWatching();
-      patience.abort();
-    }
+    const lacksSubnet = () => !control.network(id)?.driverState;
+    await sleepWhile(this.#options.clock, ALLOCATION_WAIT_MS, lacksSubnet, (changed) => control.onChange(changed));
   }
 
   /** On a manager from the swarm, on a worker from this host only. */

@@ -2,7 +2,8 @@
  * Overlay networks on this host: namespace, gossip, and the sandbox of this node's load balancer address.
  * The ingress network's balancer is `ingress_sbox`, which also has a way to the host.
  */
-import { deferred, KeyedMutex } from "../../base/async.ts";
+import { KeyedMutex } from "../../base/async.ts";
+import { sleepWhile } from "../../base/clock.ts";
 import { messageOf, unavailable } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
 import type { WireguardTunnels } from "../datapath/wireguard.ts";
@@ -65,14 +66,13 @@ export class Overlays {
     const wanted = new Set(idsOf(spec));
     const owner = () =>
       this.#overlays().find((one) => one.spec.id !== spec.id && idsOf(one.spec).some((id) => wanted.has(id)));
-    if (owner() && !spec.ingress) {
-      const over = deferred<void>();
-      const cancel = clock.after(IDS_MS, over.resolve);
-      const stopListening = events.on(() => owner() || over.resolve());
-      await over.promise;
-      cancel();
-      stopListening();
-    }
+    if (!spec.ingress)
+      await sleepWhile(
+        clock,
+        IDS_MS,
+        () => owner() !== undefined,
+        (changed) => events.on(changed),
+      );
     const former = owner()?.spec;
     if (!former) return;
     throw unavailable(

@@ -5,7 +5,7 @@
 
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { ResourceAllocator } from "#proto/docker/swarmkit/resource_pb.js";
-import { type Clock, sleep } from "../../base/clock.ts";
+import { type Clock, sleep, timeLimit } from "../../base/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
@@ -151,17 +151,3 @@ const isPassing = (error: unknown): boolean =>
   /lost leader status|no elected cluster leader|does not have a leader|another manager leads|redirect to leader/.test(
     grpcMessageOf(error),
   );
-
-/** A signal that ends after `ms` as Go's contexts do, or with `outer`. */
-function timeLimit(clock: Clock, ms: number, outer?: AbortSignal): Disposable & { readonly signal: AbortSignal } {
-  const timer = new AbortController();
-  const done = new AbortController();
-  sleep(clock, ms, done.signal).then(
-    () => timer.abort(new Error("context deadline exceeded")),
-    () => {},
-  );
-  return {
-    signal: outer ? AbortSignal.any([timer.signal, outer]) : timer.signal,
-    [Symbol.dispose]: () => done.abort(),
-  };
-}

@@ -171,8 +171,11 @@ function managerHandlers(
     },
     write: async (request, context) => {
       // Without a method: a promoted node asks whether its managers are Docker's, before it has a manager's certificate.
-      authority.require(context, request.method === "" ? anyNode : managersOnly);
-      if (request.method === "") return {};
+      if (request.method === "") {
+        authority.require(context, anyNode);
+        return {};
+      }
+      authority.require(context, managersOnly);
       if (!(await confirmLead())) throw noLeaderNow();
       return performWrite(control, request, () => store.revision);
     },

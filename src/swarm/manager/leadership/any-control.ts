@@ -7,7 +7,7 @@ import { Logs } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { Managers, type WriteRequest } from "#proto/skein/swarm/managers_pb.js";
 import { orAbort } from "../../../base/async.ts";
-import type { Clock } from "../../../base/clock.ts";
+import { type Clock, timeLimit } from "../../../base/clock.ts";
 import { connectionPair } from "../../../base/connection-pair.ts";
 import { unavailable } from "../../../base/errors.ts";
 import { grpcCodeOf, status } from "../../../base/grpc.ts";
@@ -120,14 +120,11 @@ async function sendWrite(options: AnyControlOptions, request: WriteRequest): Pro
 
 /** A manager that is demoted or cut off just then never hears of what the leader has done for it. */
 async function seen({ clock, store }: AnyControlOptions, revision: bigint): Promise<void> {
-  const late = new AbortController();
-  const cancel = clock.after(WRITE_MS, () => late.abort());
+  using limit = timeLimit(clock, WRITE_MS);
   try {
-    await orAbort(store.reached(revision), late.signal);
+    await orAbort(store.reached(revision), limit.signal);
   } catch {
     throw unavailable("the change was made, but this manager has lost the others and cannot show it: ask another one");
-  } finally {
-    cancel();
   }
 }
 
