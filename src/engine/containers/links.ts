@@ -53,11 +53,11 @@ function targetOf(ctx: EngineContext, ref: string): Container | undefined {
 }
 
 /** Words such as "db" and "db1": names that people give, with which some id of a host begins all too often. */
-const SHORT_NAME = /^[a-f][0-9a-f]{0,2}$/;
+const shortName = /^[a-f][0-9a-f]{0,2}$/;
 
 /** Beside the default bridge a link is to a name, which need not be there yet, or be that of a container. */
 const refOn = (network: string, ref: string): string =>
-  network !== "bridge" && SHORT_NAME.test(ref) ? `/${ref}` : ref;
+  network !== "bridge" && shortName.test(ref) ? `/${ref}` : ref;
 
 interface Resolved extends Link {
   readonly target: Container;

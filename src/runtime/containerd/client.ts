@@ -95,7 +95,7 @@ export async function withLease<T>(containerd: Containerd, job: (lease: Lease) =
 
 /** The leases that this process has made and not given up. */
 const open = new Set<string>();
-const PASSING = /^skein-[0-9a-f]{24}$/;
+const passingLease = /^skein-[0-9a-f]{24}$/;
 
 export async function openLease(containerd: Containerd): Promise<Lease> {
   const expire = new Date(Date.now() + 24 * 3600_000).toISOString();
@@ -123,7 +123,7 @@ export async function endLease(containerd: Containerd, { id }: Lease, sync: bool
 export async function endLostLeases(containerd: Containerd): Promise<boolean> {
   if (!containerd.files) return false;
   const { leases } = await containerd.leases.list({}, containerd.call());
-  const lost = leases.filter(({ id }) => PASSING.test(id) && !open.has(id));
+  const lost = leases.filter(({ id }) => passingLease.test(id) && !open.has(id));
   for (const lease of lost) await endLease(containerd, lease, false);
   return lost.length > 0;
 }
