@@ -12,14 +12,14 @@ import { globSync } from "node:fs";
 import { relative } from "node:path";
 import { run } from "node:test";
 import { archiveOf, collections } from "../src/lab/image/library.ts";
-import { removeOrphans } from "../src/lab/orphans.ts";
 import { ownLabs } from "../src/lab/owner.ts";
 import { run as execute } from "../src/lab/process.ts";
 import { imageCache } from "../src/lab/tour.ts";
 import { type Batch, batchesOf, needsMachine } from "./support/batches.ts";
 import { begins, boundsOf } from "./support/bounds.ts";
 import { inLanes } from "./support/lanes.ts";
-import { scratchInMemory } from "./support/scratch.ts";
+import { removeLeftovers, removeRun } from "./support/leftovers.ts";
+import { makeScratch } from "./support/scratch.ts";
 import { makeSeeds } from "./support/seeds.ts";
 import { childWith, threadsOf } from "./support/threads.ts";
 
@@ -177,7 +177,7 @@ async function makeImages(files: number): Promise<void> {
   if (files > 1) for (const collection of collections) await archiveOf(imageCache, collection);
   if (files < 10) return;
   try {
-    process.on("exit", await makeSeeds());
+    await makeSeeds();
   } catch (error) {
     console.log(`each lab loads its images itself: ${error}`);
   }
@@ -189,7 +189,7 @@ async function inOnePiece(file: string): Promise<Result> {
   const began = performance.now();
   const result = await tests({ name: file, files: [file] }, (text) => lines.push(text));
   // A file that had to be ended could not clean up.
-  if (result.failures.length > 0) await removeOrphans();
+  if (result.failures.length > 0) await removeLeftovers();
   const seconds = Math.round((performance.now() - began) / 1000);
   took.push({ file, seconds });
   console.log([`\n# ${file} (${seconds} s)`, ...lines].join("\n"));
@@ -275,9 +275,9 @@ for (const [name, number] of [
     stop.abort();
   });
 }
-process.on("exit", scratchInMemory());
+const scratch = makeScratch();
 ownLabs();
-for (const name of await removeOrphans()) console.log(`took down the lab ${name} of a test that was killed`);
+for (const name of await removeLeftovers()) console.log(`took down the lab ${name} of a test that was killed`);
 
 /** Before all files of tests. */
 const first: (() => Promise<void>)[] = [];
@@ -303,8 +303,8 @@ if (patterns.length === 0) {
 const nextFile = turns(all);
 await inLanes(() => first.shift() ?? nextFile());
 await runAgain();
+await removeRun(scratch);
 if (interrupted !== undefined) {
-  await removeOrphans();
   console.log("interrupted");
   process.exit(128 + interrupted);
 }

@@ -7,6 +7,7 @@ import { execFileSync, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
@@ -46,10 +47,12 @@ async function silentServer(path: string): Promise<AsyncDisposable> {
   };
 }
 
-test("a disk as a volume: mounted once for all who start together, and unmounted behind the last", async (t) => {
+test("a disk as a volume: mounted once for all who start together, and unmounted behind the last", async () => {
   const image = join(host.scratch, "disk");
   const device = await sh(`truncate -s 16M ${image}; mkfs.ext4 -q ${image}; losetup --find --show ${image}`);
-  t.after(() => sh(`losetup --detach ${device}`));
+  // It goes with the last who has it open, however this process ends.
+  await using _held = await open(device);
+  await sh(`losetup --detach ${device}`);
   await volume("disk", { type: "ext4", device, o: "noatime" });
   const mounts = async () => Number(await sh(`grep -c "/volumes/disk/_data .*noatime" /proc/self/mounts || :`));
   const names = ["one", "two", "three"];

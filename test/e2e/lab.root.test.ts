@@ -10,6 +10,7 @@ import { run } from "../../src/lab/process.ts";
 import { labSpec } from "../../src/lab/spec.ts";
 import { loadState, saveState } from "../../src/lab/state.ts";
 import { eventually } from "../support/lab.ts";
+import { outside } from "../support/outside.ts";
 
 const name = "labt";
 const subnet = "10.79.0.0/24";
@@ -52,16 +53,15 @@ test("without root it says so", async () => {
 
 test("a subnet in use is refused by name, and nothing is half-made", async () => {
   await skein("lab", "down", "--name", name);
-  await run(["ip", "link", "add", "sklabtx", "type", "veth", "peer", "name", "sklabty"]);
-  try {
+  {
+    using _link = outside("link", "sklabtx");
+    await run(["ip", "link", "add", "sklabtx", "type", "veth", "peer", "name", "sklabty"]);
     await run(["ip", "addr", "add", "10.79.0.200/25", "dev", "sklabtx"]);
     await run(["ip", "link", "set", "sklabtx", "up"]);
     const { code, stderr } = await up();
     assert.equal(code, 1);
     assert.match(stderr, /subnet 10\.79\.0\.0\/24 overlaps 10\.79\.0\.128\/25 on sklabtx/);
     assert.match(stderr, /--subnet/);
-  } finally {
-    await run(["ip", "link", "del", "sklabtx"]);
   }
   assert.deepEqual(await leftovers(), []);
 });

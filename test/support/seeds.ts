@@ -26,8 +26,8 @@ function copy(from: string, to: string): void {
   execFileSync("cp", ["-a", from, to]);
 }
 
-/** Makes them for this process and all that it starts. Gives what removes them in the end. */
-export async function makeSeeds(): Promise<() => void> {
+/** Makes them for this process and all that it starts. They go with the directory of the run. */
+export async function makeSeeds(): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), "skein-seeds-"));
   try {
     await down(LAB.name);
@@ -45,7 +45,6 @@ export async function makeSeeds(): Promise<() => void> {
     await down(LAB.name);
   }
   process.env[VARIABLE] = dir;
-  return () => removeTree(dir);
 }
 
 /**

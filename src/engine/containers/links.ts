@@ -56,8 +56,7 @@ function targetOf(ctx: EngineContext, ref: string): Container | undefined {
 const shortName = /^[a-f][0-9a-f]{0,2}$/;
 
 /** Beside the default bridge a link is to a name, which need not be there yet, or be that of a container. */
-const refOn = (network: string, ref: string): string =>
-  network !== "bridge" && shortName.test(ref) ? `/${ref}` : ref;
+const refOn = (network: string, ref: string): string => (network !== "bridge" && shortName.test(ref) ? `/${ref}` : ref);
 
 interface Resolved extends Link {
   readonly target: Container;

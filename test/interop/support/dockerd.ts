@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
+import { outside } from "../../support/outside.ts";
 
 const run = promisify(execFile);
 const binary = "/usr/sbin/dockerd";
@@ -46,6 +47,7 @@ export class Dockerd implements AsyncDisposable {
   readonly peerAddress: string;
   /** A bridge to which its cable goes; without one, this end has `peerAddress`. */
   readonly bridge: string | undefined;
+  readonly #made = new DisposableStack();
   #pid: number | undefined;
 
   /** `prefix` names the namespace and the links; `subnet` like "10.211.1". */
@@ -60,7 +62,8 @@ export class Dockerd implements AsyncDisposable {
 
   async start(): Promise<void> {
     const ip = (...args: string[]) => execFileSync("ip", args);
-    execFileSync("sh", ["-c", `ip netns del ${this.ns} 2>/dev/null; ip link del ${this.link} 2>/dev/null; true`]);
+    this.#made.use(outside("netns", this.ns));
+    this.#made.use(outside("link", this.link));
     ip("netns", "add", this.ns);
     ip("link", "add", this.link, "type", "veth", "peer", "name", "eth0", "netns", this.ns);
     if (this.bridge) ip("link", "set", this.link, "master", this.bridge);
@@ -113,7 +116,7 @@ export class Dockerd implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stopDaemon().catch(() => this.stopDaemon("SIGKILL"));
     // The engine's own containerd is its child and ends with it; what it mounted lived in its mount namespace.
-    execFileSync("sh", ["-c", `ip netns del ${this.ns} 2>/dev/null; ip link del ${this.link} 2>/dev/null; true`]);
+    this.#made.dispose();
     rmSync(this.dir, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 });
   }
 }

@@ -10,6 +10,7 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { unmount } from "../../../src/kernel/mount.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import type { ExecSpec, Mount } from "../../../src/runtime/types.ts";
+import { outside } from "../../support/outside.ts";
 import { type Bench, bench, busyboxTar, output, specOf } from "./support.ts";
 
 const execSpec = (execId: string, args: string[], more: Partial<ExecSpec> = {}): ExecSpec => ({
@@ -221,16 +222,13 @@ describe("containers on containerd", () => {
 
   test("a network namespace by path", async () => {
     const name = `rt-${process.pid}`;
+    using _netns = outside("netns", name);
     execFileSync("ip", ["netns", "add", name]);
-    try {
-      execFileSync("ip", ["-n", name, "link", "add", "probe0", "type", "bridge"]);
-      const script = "ls /sys/class/net; cat /proc/sys/net/ipv4/ip_unprivileged_port_start";
-      const { out } = await runIt("net", ["sh", "-c", script], { netnsPath: `/run/netns/${name}` });
-      assert.match(out, /probe0/);
-      assert.match(out, /\n0\n$/);
-    } finally {
-      execFileSync("ip", ["netns", "del", name]);
-    }
+    execFileSync("ip", ["-n", name, "link", "add", "probe0", "type", "bridge"]);
+    const script = "ls /sys/class/net; cat /proc/sys/net/ipv4/ip_unprivileged_port_start";
+    const { out } = await runIt("net", ["sh", "-c", script], { netnsPath: `/run/netns/${name}` });
+    assert.match(out, /probe0/);
+    assert.match(out, /\n0\n$/);
   });
 
   test("an image that a container mounts stays as long as the container, whatever becomes of its name", async () => {

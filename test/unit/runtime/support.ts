@@ -7,7 +7,6 @@ import type { Readable } from "node:stream";
 import { promisify } from "node:util";
 import { pack } from "tar-stream";
 import { nullLogger } from "../../../src/base/log.ts";
-import { removeCgroups } from "../../../src/kernel/cgroup.ts";
 import { findRuntimes } from "../../../src/runtime/oci.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import type {
@@ -17,6 +16,7 @@ import type {
   RuntimeOptions,
   StartedProcess,
 } from "../../../src/runtime/types.ts";
+import { outside } from "../../support/outside.ts";
 
 const applets =
   "sh true false echo cat sleep id env hostname ls mount grep sed head dd stty rm mkdir wc ps tr yes kill pwd ip test uname od touch cut";
@@ -81,6 +81,7 @@ export interface Bench extends AsyncDisposable {
 export async function bench(place = tmpdir(), more: Partial<RuntimeOptions> = {}): Promise<Bench> {
   const dir = mkdtempSync(`${place}/rt-`);
   const cgroupParent = `/skein-test${dir.slice(dir.lastIndexOf("/"))}`;
+  const cgroup = outside("cgroup", cgroupParent);
   const options = { root: `${dir}/root`, run: `${dir}/run`, cgroupParent, ...more };
   const runtime = await startRuntime(options, nullLogger);
   const image = await runtime.images.importTar(busyboxTar(), { reference: "box" });
@@ -117,8 +118,7 @@ export async function bench(place = tmpdir(), more: Partial<RuntimeOptions> = {}
         for (const { id } of await runtime.list()) await runtime.remove(id);
         await stop();
       }
-      removeCgroups(cgroupParent, { deep: true });
-      removeCgroups("/skein-test");
+      cgroup[Symbol.dispose]();
       rmSync(dir, { recursive: true, force: true });
     },
   };
