@@ -22,6 +22,11 @@ export interface EnginePaths {
   readonly volumes: string;
 }
 
+export interface ConnectedSwarm {
+  readonly node: SwarmNode;
+  readonly networks: SwarmNetworkSource;
+}
+
 export interface EngineContext {
   readonly runtime: Runtime;
   readonly network: NetworkController;
@@ -44,5 +49,5 @@ export interface EngineContext {
   readonly ending: AbortController;
   /** Until then a network of the swarm cannot be told from one that does not exist. */
   readonly swarmRestored: Promise<void>;
-  swarm(): { node: SwarmNode; networks: SwarmNetworkSource } | undefined;
+  swarm(): ConnectedSwarm | undefined;
 }

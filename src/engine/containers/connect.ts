@@ -1,12 +1,12 @@
 /** `docker network connect` and `disconnect`. */
-import { conflict, forbidden, invalid, notFound } from "../../base/errors.ts";
+import { conflict, forbidden, invalid } from "../../base/errors.ts";
 import type { EngineContext } from "../context.ts";
 import type { EndpointSettings } from "../shapes.ts";
 import type { Container } from "./container.ts";
 import { checkSettings, use } from "./create.ts";
 import { findNetworks } from "./network-refs.ts";
 import { updateLinked } from "./etc.ts";
-import { connectUse, disconnectUse } from "./networking.ts";
+import { activeSwarm, connectUse, disconnectUse } from "./networking.ts";
 import { refuseOverlap } from "./overlap.ts";
 
 function refuseShared(container: Container): void {
@@ -46,8 +46,7 @@ export async function connect(
     refuseShared(container);
     if (record.config.NetworkDisabled) throw conflict(`container ${record.name} was created with NetworkDisabled`);
     const network = (await findNetworks(ctx, container.id, [networkRef]))(networkRef);
-    if (!network && (ctx.swarm()?.node.local().state ?? "inactive") === "inactive")
-      throw notFound(`network ${networkRef} not found`);
+    if (!network) await activeSwarm(ctx, networkRef);
     const key = network?.name ?? networkRef;
     if (network?.driver === "host") {
       throw invalid("cannot connect container to host network");

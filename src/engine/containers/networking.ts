@@ -9,8 +9,8 @@ import { shortId } from "../../base/id.ts";
 import { rpcErrorText } from "../../base/rpc-error.ts";
 import type { EndpointRequest, NetworkSpec } from "../../network/types.ts";
 import type { ContainerSpec } from "../../runtime/types.ts";
-import type { LocalNode, SwarmNode } from "../../swarm/types.ts";
-import type { EngineContext } from "../context.ts";
+import type { LocalNode } from "../../swarm/types.ts";
+import type { ConnectedSwarm, EngineContext } from "../context.ts";
 import { dnsWithDefaults } from "../defaults.ts";
 import type { Container } from "./container.ts";
 import { etcFiles, updateLinked, writeEtc } from "./etc.ts";
@@ -191,9 +191,7 @@ async function attachThroughManagers(
   container: Container,
   { key, known, use, held }: { key: string; known: NetworkSpec | undefined; use: NetworkUse; held: DisposableStack },
 ): Promise<NetworkSpec> {
-  const swarm = ctx.swarm();
-  if (!swarm) throw notFound(`network ${key} not found`);
-  await awaitManagers(ctx, swarm.node, key);
+  const swarm = await activeSwarm(ctx, key);
   const wanted = [use.settings.IPAMConfig?.IPv4Address, use.settings.IPAMConfig?.IPv6Address].filter(
     (address): address is string => address !== undefined && address !== "",
   );
@@ -218,19 +216,25 @@ async function attachThroughManagers(
   }
 }
 
-/** A node that is joining, or a manager that has just started, is not active yet: the networks of its swarm are there all the same. */
-async function awaitManagers({ clock, ending }: EngineContext, node: SwarmNode, key: string): Promise<void> {
+/**
+ * The swarm that may have the network `key`. A node that is joining, or a manager that has just started, is not active yet: the
+ * networks of its swarm are there all the same.
+ */
+export async function activeSwarm(ctx: EngineContext, key: string): Promise<ConnectedSwarm> {
+  const swarm = ctx.swarm();
+  if (!swarm) throw notFound(`network ${key} not found`);
+  const { node } = swarm;
   const isComing = ({ preparing, state }: LocalNode) => preparing || state === "pending";
   const waited = sleepWhile(
-    clock,
+    ctx.clock,
     MANAGERS_MS,
     () => isComing(node.local()),
     (changed) => node.onChange(changed),
-    ending.signal,
+    ctx.ending.signal,
   );
   await waited.catch(() => {});
   const local = node.local();
-  if (local.state === "active") return;
+  if (local.state === "active") return swarm;
   if (local.state === "inactive" && !isComing(local)) throw notFound(`network ${key} not found`);
   const why = isComing(local) ? "this node has not found its managers yet" : local.error;
   throw unavailable(`Could not attach to network ${key}: ${why}`);

@@ -102,6 +102,23 @@ test("a start on a swarm's network waits for a node that is coming back, and say
     changes.emit(local);
     await refused;
   }
+
+  await containers.create(request({ name: "stopped" }));
+  for (const [state, error, outcome] of [
+    ["locked", "Swarm is encrypted", "unavailable"],
+    ["inactive", "", "notFound"],
+    ["active", "", "connected"],
+  ] as const) {
+    local = { state: "inactive", preparing: true };
+    const ended = containers.connect("stopped", "overlay", settings()).then(
+      () => "connected",
+      ({ code }) => code,
+    );
+    await settle();
+    local = { state, error };
+    changes.emit(local);
+    assert.equal(await ended, outcome);
+  }
 });
 
 test("after a reboot only containers on a swarm's networks wait until the node is restored", async () => {
