@@ -44,6 +44,9 @@ const raw = {
   syscall: lib.func("long syscall(long number, long command, void *attributes, long length)") as Call<
     [number, number, Buffer, number]
   >,
+  renameat2: lib.func("int renameat2(int fromDir, str from, int toDir, str to, uint flags)") as Call<
+    [number, string, number, string, number]
+  >,
   close: lib.func("int close(int fd)") as Call<[number]>,
   flock: lib.func("int flock(int fd, int operation)") as Call<[number, number]>,
   sigmask: lib.func("int pthread_sigmask(int how, void *set, void *old)") as Call<[number, Buffer, Buffer | null]>,
@@ -109,6 +112,12 @@ export function umount2(target: string, flags: number): void {
 }
 
 const AT_FDCWD = -100;
+
+/** Each of two names means what the other meant, in one step. */
+export function exchange(one: string, other: string): void {
+  const RENAME_EXCHANGE = 2;
+  check(`exchange ${one} and ${other}`, () => raw.renameat2(AT_FDCWD, one, AT_FDCWD, other, RENAME_EXCHANGE));
+}
 
 /** A bind mount that is nowhere yet. By its number, as the next: C libraries before 2.36 have no function for it. */
 export function cloneMount(source: string): number {

@@ -3,7 +3,7 @@
  * power loss (networks, the place in the cluster) waits for the disk.
  * Address leases are not kept apart: they are the addresses of the endpoints.
  */
-import { mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import * as z from "zod";
 import { DurableFiles } from "../base/durable.ts";
@@ -11,6 +11,7 @@ import { readFileIfAny, writeFileAtomic } from "../base/file.ts";
 import { parseDocument } from "../base/format.ts";
 import type { Logger } from "../base/log.ts";
 import { type Unread, unreadOf } from "../base/unread.ts";
+import { writePassingFile } from "../kernel/passing-file.ts";
 import type { NetworkState, SandboxState } from "./state.ts";
 import type { ClusterNetworking, WireguardHost } from "./types.ts";
 
@@ -186,7 +187,7 @@ export class NetworkStore {
 
   /** A sandbox does not outlive the machine's run, so its file need not either: no wait for the disk. */
   saveSandbox(state: SandboxState): void {
-    replaceFile(join(this.#sandboxes, fileOf(state.id)), JSON.stringify(state));
+    writePassingFile(join(this.#sandboxes, fileOf(state.id)), JSON.stringify(state));
   }
 
   deleteSandbox(id: string): void {
@@ -236,6 +237,11 @@ export class NetworkStore {
   }
 
   sandboxes(): SandboxState[] {
+    // What a power cut has emptied, or a kill has left beside its file.
+    for (const file of readdirSync(this.#sandboxes)) {
+      const path = join(this.#sandboxes, file);
+      if (file.endsWith(".tmp") || statSync(path, { throwIfNoEntry: false })?.size === 0) this.#forget(path);
+    }
     return this.#read<SandboxState>("sandbox", this.#sandboxes, sandbox);
   }
 

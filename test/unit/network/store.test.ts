@@ -54,9 +54,13 @@ test("what is kept comes back; what is broken is passed over, loudly, and stays 
     writeFileSync(join(dir, "networks", "broken.json"), '{"spec": {');
     writeFileSync(join(dir, "sandboxes", "c2.json"), '{"id": 7}');
     writeFileSync(join(dir, "sandboxes", "c3.json.tmp"), "half");
+    writeFileSync(join(dir, "sandboxes", "c4.json"), "");
     assert.deepEqual(store.networks(), [net]);
     assert.deepEqual(store.sandboxes(), [box]);
-    assert.equal(lines.length, 2);
+    assert.equal(lines.length, 2, "what a power cut has emptied is no fault");
+    store.saveSandbox({ ...box, activity: "draining" });
+    assert.deepEqual(readdirSync(join(dir, "sandboxes")).sort(), ["c1.json", "c2.json"]);
+    assert.deepEqual(store.sandboxes(), [{ ...box, activity: "draining" }]);
     assert.deepEqual(
       store.unread().map(({ kind, id }) => [kind, id]),
       [["network", "broken"]],
