@@ -35,6 +35,7 @@ import { resourcesAny } from "./tasks/encode.ts";
 import { EarlyShims } from "./tasks/early-shims.ts";
 import { Exits } from "./tasks/exits.ts";
 import { holdFifos, unmountRootfs } from "./tasks/leftovers.ts";
+import { Pace } from "./tasks/pace.ts";
 import { StoredContainers } from "./tasks/stored.ts";
 import type {
   ContainerSpec,
@@ -118,6 +119,7 @@ class ContainerdRuntime implements Runtime {
   readonly #oomLog: OomLog | undefined;
   readonly #log: Logger;
   #sweeps: NodeJS.Timeout[] = [];
+  readonly #signals = new Pace();
   #disposed = false;
   #version: Promise<RuntimeVersion> | undefined;
 
@@ -294,7 +296,9 @@ class ContainerdRuntime implements Runtime {
     await this.#call(async (call) => {
       for (;;) {
         try {
-          return await this.#containerd.tasks.kill({ containerId: id, execId, signal, all }, call);
+          return await this.#signals.run(() =>
+            this.#containerd.tasks.kill({ containerId: id, execId, signal, all }, call),
+          );
         } catch (error) {
           if (grpcCodeOf(error) !== status.UNAVAILABLE || this.#disposed || systemClock.steady() > deadline)
             throw error;

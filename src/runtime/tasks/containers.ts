@@ -33,6 +33,7 @@ import { runcOptions } from "./encode.ts";
 import { Execs } from "./execs.ts";
 import { type Exits, exitStatus, isoOf } from "./exits.ts";
 import type { EarlyShim, EarlyShims } from "./early-shims.ts";
+import { Pace } from "./pace.ts";
 import { type Shim, shimAt, shims } from "./shims.ts";
 import { SharedMemory } from "./shm.ts";
 import { BEGIN_MS, makeFifos, type Stdio, taskIo } from "./stdio.ts";
@@ -103,6 +104,7 @@ export class TaskContainers {
   readonly #kept = new Set<Stdio>();
   readonly #shm: SharedMemory;
   readonly #execs: Execs;
+  readonly #deletions = new Pace();
   readonly #seccomp = new CompiledSeccomp();
 
   constructor(containerd: Containerd, stored: StoredContainers, exits: Exits, options: ContainersOptions, log: Logger) {
@@ -259,7 +261,7 @@ export class TaskContainers {
     const reaped = exit.then(async () => {
       // In this order: the shim gives what is still on its way two seconds, and then drops it.
       await io.finish(grace);
-      await this.#deleteTask(id);
+      await this.#deletions.run(() => this.#deleteTask(id));
       this.#execs.ended(id);
       try {
         this.#options.early?.ended(id);

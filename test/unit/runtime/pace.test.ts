@@ -1,0 +1,25 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as turn } from "node:timers/promises";
+import { VirtualClock } from "../../../src/base/clock.ts";
+import { Pace } from "../../../src/runtime/tasks/pace.ts";
+
+test("calls begin a few at a time, and one that hangs keeps no other from beginning", async () => {
+  const clock = new VirtualClock();
+  const pace = new Pace(2, clock);
+  const begun: PromiseWithResolvers<string>[] = [];
+  const call = () => begun[begun.push(Promise.withResolvers()) - 1]?.promise ?? assert.fail();
+  const [hanging, failing] = Array.from({ length: 6 }, () => pace.run(call));
+  assert.equal(begun.length, 2);
+  begun[1]?.reject(new Error("no"));
+  await assert.rejects(failing as Promise<string>, /no/);
+  await turn();
+  assert.equal(begun.length, 3);
+  await clock.advanceAsync(100);
+  await turn();
+  assert.equal(begun.length, 5);
+  begun[0]?.resolve("late");
+  assert.equal(await hanging, "late");
+  await turn();
+  assert.equal(begun.length, 5, "its place is given once");
+});
