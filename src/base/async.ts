@@ -36,6 +36,24 @@ export class Mutex {
   }
 }
 
+/** For a job that costs the same for many items as for one: those that come while it is at work are its next batch. */
+export function inBatches<T>(job: (items: T[]) => Promise<void>): (items: readonly T[]) => Promise<void> {
+  const turns = new Mutex();
+  let next: { readonly items: T[]; readonly done: Promise<void> } | undefined;
+  return (more) => {
+    if (!next) {
+      const items: T[] = [];
+      const done = turns.run(() => {
+        next = undefined;
+        return job(items);
+      });
+      next = { items, done };
+    }
+    next.items.push(...more);
+    return next.done;
+  };
+}
+
 /** So many jobs at a time as `limit` gives when one ends or comes; the others wait in their order. */
 export class Slots {
   readonly #limit: () => number;

@@ -20,6 +20,7 @@ import { WIREGUARD_KEY } from "./plan/wireguard.ts";
 import { type Discovered, nothingDiscovered, type NetworkWorld } from "./plan/world.ts";
 import { describe, type RepairStep } from "./reconcile/diff.ts";
 import { BIG_TABLE, lookIntoLarge } from "./reconcile/intact.ts";
+import { LeavingLinks, type OuterLink } from "./reconcile/leaving.ts";
 import { Namespaces } from "./reconcile/namespaces.ts";
 import { type Comparison, type Drifted, Reconciler } from "./reconcile/reconciler.ts";
 import type { Depth } from "./reconcile/snapshot.ts";
@@ -28,8 +29,6 @@ import { NetworkStore } from "./store.ts";
 import type { ClusterNetworking, NetworkControllerOptions, NetworkEvent } from "./types.ts";
 
 const ETHERNET_MTU = 1500;
-/** How long the kernel is given to take a namespace apart. */
-const LATER_MS = 500;
 /** After a change of tables, until the next daemon would know of it. */
 const NOTE_MS = 1_000;
 
@@ -66,8 +65,7 @@ export class Core {
   #legless = false;
   /** A port was published since the ingress network came. A new daemon knows it by the leg itself. */
   #legWanted: boolean;
-  readonly #later = new Set<NamespaceKey>();
-  #cancelLater: (() => void) | undefined;
+  readonly #leaving: LeavingLinks;
   #cancelNote: (() => void) | undefined;
 
   constructor(options: NetworkControllerOptions) {
@@ -77,6 +75,13 @@ export class Core {
     this.store = new NetworkStore(options.stateDir, options.log);
     this.namespaces = new Namespaces(options.netnsDir);
     this.events = new Emitter((error) => options.log.error("a listener of network events failed", { error }));
+    this.#leaving = new LeavingLinks(this.clock, (due) => {
+      this.#removeLeft(due).catch((error) =>
+        this.log.error("devices of ended containers could not be removed: the regular comparison tries again", {
+          error: messageOf(error),
+        }),
+      );
+    });
     this.#reconciler = new Reconciler(this.namespaces, options.log);
     this.#legWanted = this.namespaces.host.rtnl.link(LEG_NAME) !== undefined;
     this.lookAtHost();
@@ -171,17 +176,10 @@ export class Core {
     if (isLarge) await lookIntoLarge(open);
   }
 
-  /** The outer half of a pair whose inner half's namespace has just ended: the kernel is given a while to remove it. */
-  letGo(key: NamespaceKey, link: string): void {
-    this.#later.add(key);
-    this.#reconciler.letGo(key, link);
-    this.#cancelLater ??= this.clock.after(LATER_MS, () => {
-      this.sweep().catch((error) =>
-        this.log.error("devices of ended containers could not be removed: the regular comparison tries again", {
-          error: messageOf(error),
-        }),
-      );
-    });
+  /** Outer halves of pairs are left to the kernel. To be disposed of when the namespace of the inner halves has ended. */
+  letGo(links: readonly OuterLink[]): Disposable {
+    for (const { key, name } of links) this.#reconciler.letGo(key, name);
+    return { [Symbol.dispose]: () => this.#leaving.add(links) };
   }
 
   /** Ends the namespace of an overlay network, or what lies below some; `file` is its pin. */
@@ -198,17 +196,17 @@ export class Core {
   }
 
   /** Does now what was put off. */
-  async sweep(): Promise<void> {
-    this.#cancelLater?.();
-    this.#cancelLater = undefined;
-    const due = [...this.#later];
-    this.#later.clear();
-    for (const key of due) this.#reconciler.expect(key);
-    await this.settle(due);
+  sweep(): Promise<void> {
+    return this.#removeLeft(this.#leaving.take());
+  }
+
+  async #removeLeft(links: readonly OuterLink[]): Promise<void> {
+    for (const { key, name } of links) this.#reconciler.expect(key, name);
+    await this.settle([...new Set(links.map(({ key }) => key))]);
   }
 
   close(): void {
-    this.#cancelLater?.();
+    this.#leaving[Symbol.dispose]();
     if (this.#cancelNote) this.#noteTables();
     this.namespaces[Symbol.dispose]();
   }

@@ -49,6 +49,16 @@ test("a sender that never rests is heard by the next container, at whichever add
   await host.docker("rm", "-f", "second", "third");
 });
 
+test("so are several, whose containers are removed at once", async () => {
+  const numbers = [1, 2, 3, 4, 5, 6];
+  using senders = new DisposableStack();
+  for (const n of numbers) senders.use(sender(5000 + n));
+  for (const first of [30, 40]) {
+    await Promise.all(numbers.map((n) => hears(`many${n}`, `172.30.0.${first + n}`, `${5000 + n}`)));
+    await host.docker("rm", "-f", ...numbers.map((n) => `many${n}`));
+  }
+});
+
 test("a range of thousands of ports is published, also for who sent before", async () => {
   using _ = sender(12_500);
   await hears("calls", "172.30.0.20", "10000-12999");

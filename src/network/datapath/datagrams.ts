@@ -11,6 +11,8 @@ import type { Core } from "../core.ts";
 import type { EndpointState } from "../state.ts";
 
 const IPPROTO_UDP = 17;
+/** To read about so many entries takes as long as the kernel's walk through its table. */
+const ENTRIES_PER_WALK = 2_000;
 
 /** Ports of this host that are published from now on. */
 export async function forgetUntranslated(core: Core, origDstPorts: ReadonlySet<number>): Promise<void> {
@@ -32,21 +34,23 @@ export async function forgetUntranslated(core: Core, origDstPorts: ReadonlySet<n
  * Translations outlive their rule, and would lead the next user's clients astray. Only when the rule is out of the kernel, or a
  * sender's next packet makes them anew; and before the addresses are another container's.
  */
-export async function forgetTranslated(
-  core: Core,
-  sandbox: string,
-  endpoints: readonly EndpointState[],
-): Promise<void> {
+export async function forgetTranslated(core: Core, endpoints: readonly EndpointState[]): Promise<void> {
   try {
     using conntrack = openConntrack();
-    for (const { ipv4, ipv6 } of endpoints) {
-      if (ipv4) await conntrack.flush({ family: 4, replySrc: plainIp(ipv4) });
-      if (ipv6) await conntrack.flush({ family: 6, replySrc: plainIp(ipv6) });
+    for (const [family, field] of [
+      [4, "ipv4"],
+      [6, "ipv6"],
+    ] as const) {
+      const addresses = endpoints.filter((endpoint) => endpoint[field]).map((endpoint) => plainIp(endpoint[field]));
+      if (addresses.length === 0) continue;
+      // For one address the kernel picks the entries itself; for several it hands over all.
+      const together = conntrack.count() < addresses.length * ENTRIES_PER_WALK;
+      for (const replySrc of together ? [addresses] : addresses) await conntrack.flush({ family, replySrc });
     }
   } catch (error) {
     core.log.warn(
       "translations of an ended container's ports could not be removed: UDP clients may reach nobody for a while",
-      { sandbox, error: messageOf(error) },
+      { endpoints: endpoints.map(({ name }) => name).join(", "), error: messageOf(error) },
     );
   }
 }

@@ -121,7 +121,7 @@ export class Reconciler {
     return steps;
   }
 
-  /** Leaves a link alone until `expect` is called: its namespace has just ended. */
+  /** Leaves a link alone until `expect` is called: its namespace is about to end. */
   letGo(key: NamespaceKey, link: string): void {
     const links = this.#leaving.get(key) ?? new Set();
     this.#leaving.set(key, links.add(link));
@@ -137,9 +137,10 @@ export class Reconciler {
     });
   }
 
-  /** From now on what was let go is to be gone. */
-  expect(key: NamespaceKey): void {
-    this.#leaving.delete(key);
+  /** From now on a link that was let go is to be gone. */
+  expect(key: NamespaceKey, link: string): void {
+    const links = this.#leaving.get(key);
+    if (links?.delete(link) && links.size === 0) this.#leaving.delete(key);
   }
 
   /** The inner halves that a sandbox waits for have lost their pair: their outer halves are to be made anew. */

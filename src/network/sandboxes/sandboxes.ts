@@ -1,4 +1,5 @@
 /** Sandboxes and their endpoints: making, connecting, disconnecting, removing. */
+import { inBatches } from "../../base/async.ts";
 import { turnstile } from "../../base/breath.ts";
 import { forbidden, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
@@ -37,6 +38,8 @@ export interface EndpointHooks {
 export class Sandboxes {
   readonly #core: Core;
   readonly #turn = turnstile();
+  /** Each is a walk through all connections of the machine. */
+  readonly #forgetTranslated = inBatches<EndpointState>((endpoints) => forgetTranslated(this.#core, endpoints));
   readonly #ports: HostPorts;
   readonly #hooks: EndpointHooks;
   readonly #endpoints: Endpoints;
@@ -111,13 +114,13 @@ export class Sandboxes {
       core.store.deleteSandbox(id);
       // With its last process gone the kernel takes the namespace apart, both halves of each pair included, without
       // anybody waiting for it. What is left after a while is deleted.
-      for (const endpoint of endpoints) {
-        for (const key of this.#outer(endpoint)) core.letGo(key, endpoint.outerName);
-      }
+      using _left = core.letGo(
+        endpoints.flatMap((endpoint) => this.#outer(endpoint).map((key) => ({ key, name: endpoint.outerName }))),
+      );
       try {
         if (unpublished) {
           await core.settle(["host"], "tables");
-          await forgetTranslated(core, id, endpoints);
+          await this.#forgetTranslated(endpoints);
           // All who waited for the same change of the tables go on at once.
           await this.#turn();
         }
@@ -224,7 +227,7 @@ export class Sandboxes {
       }
       const unpublished = !wayOut(core.world, sandbox) && this.#unpublish(sandbox);
       await this.#settle(sandbox, endpoints);
-      if (unpublished) await forgetTranslated(core, sandbox.id, endpoints);
+      if (unpublished) await this.#forgetTranslated(endpoints);
     } finally {
       for (const endpoint of endpoints) this.#endpoints.release(endpoint);
     }

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { AsyncQueue, Emitter, KeyedMutex, Mutex } from "../../../src/base/async.ts";
+import { AsyncQueue, Emitter, inBatches, KeyedMutex, Mutex } from "../../../src/base/async.ts";
 
 test("a mutex runs jobs one after another, past failures", async () => {
   const mutex = new Mutex();
@@ -57,4 +57,20 @@ test("a queue that nobody reads fails at its limit instead of growing", async ()
   const queue = new AsyncQueue<number>(2);
   for (let i = 0; i < 3; i++) queue.push(i);
   await assert.rejects(Array.fromAsync(queue), /too slow/);
+});
+
+test("what comes while a batch is at work is the next one, and hears only of that", async () => {
+  const batches: number[][] = [];
+  const first = Promise.withResolvers<void>();
+  const add = inBatches<number>(async (items) => {
+    if (batches.push([...items]) === 1) await first.promise;
+  });
+  const failed = assert.rejects(add([1]), /no/);
+  await new Promise((resolve) => setImmediate(resolve));
+  const later = Promise.all([add([2, 3]), add([4])]);
+  await new Promise((resolve) => setImmediate(resolve));
+  assert.deepEqual(batches, [[1]]);
+  first.reject(new Error("no"));
+  await Promise.all([failed, later]);
+  assert.deepEqual(batches, [[1], [2, 3, 4]]);
 });
