@@ -51,7 +51,6 @@ export class Reconciler {
         (depth === "change" && this.#change(open, wanted)) ||
         this.#difference(open, wanted, depth === "change" ? "quick" : depth, drifted);
       const waits = steps.some((step) => step.do === "await inner");
-      // Only the host has much that stays as it is while one thing comes.
       const before = open.settled;
       open.settled = undefined;
       // Nothing can be put on a device that is not there: its pair comes first, then this again.
@@ -66,7 +65,8 @@ export class Reconciler {
       }
       if (!waits)
         open.applied = depth === "tables" && open.applied ? { ...open.applied, tables: wanted.tables } : wanted;
-      if (key === "host" && !waits) open.settled = depth === "tables" ? before : wanted;
+      // Only the host and the switches have much that stays as it is while one thing comes.
+      if ((key === "host" || key.startsWith("overlay/")) && !waits) open.settled = depth === "tables" ? before : wanted;
       return steps;
     });
   }

@@ -98,7 +98,7 @@ export class Upkeep {
 
   /** The kernel tells who touches devices, so that thousands are listed by one pass of several only. */
   #isSpared(key: NamespaceKey): boolean {
-    const settled = this.#parts.core.namespaces.find(key)?.settled;
+    const settled = key === "host" ? this.#parts.core.namespaces.host.settled : undefined;
     return settled !== undefined && settled.links.length > MANY_LINKS && this.#spared++ % PASSES_AT_MANY !== 0;
   }
 
