@@ -41,6 +41,8 @@ export class Core {
   readonly events: Emitter<NetworkEvent>;
   readonly networks = new NetworkTable();
   readonly sandboxes = new Map<string, SandboxState>();
+  /** Sandboxes of an earlier daemon were taken over. */
+  hasInherited = false;
   readonly pools = new Pools();
   /** Changes of one sandbox, or of one network, one after another. */
   readonly locks = new KeyedMutex();

@@ -42,6 +42,7 @@ export class Restore {
     }
     sandbox.endpoints = sandbox.endpoints.filter((endpoint) => core.networks.has(endpoint.networkId));
     core.sandboxes.set(sandbox.id, sandbox);
+    core.hasInherited = true;
     if (file) core.namespaces.ensure(sandboxKey(sandbox.id), file);
     for (const endpoint of sandbox.endpoints) {
       const network = core.networks.get(endpoint.networkId);

@@ -23,7 +23,7 @@ export function outdated(entries: readonly Neigh[], link: number, known: Readonl
   });
 }
 
-/** No sandbox remembers for longer what this daemon has not heard of because it came after it. */
+/** No sandbox that is older than this daemon remembers for longer what the daemon has not heard of. */
 const YOUTH_MS = 120_000;
 
 export class Neighbours {
@@ -44,7 +44,7 @@ export class Neighbours {
   follow(networkId: string, anyway = false): void {
     const known = this.#known(networkId);
     const core = this.#core;
-    const young = core.clock.steady() - this.#began < YOUTH_MS;
+    const young = core.hasInherited && core.clock.steady() - this.#began < YOUTH_MS;
     const compared = this.#compared.get(networkId);
     const last = compared ?? new Map<string, string>();
     let outdates = anyway || !compared;

@@ -1,7 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { VirtualClock } from "../../../src/base/clock.ts";
 import type { Neigh } from "../../../src/kernel/types.ts";
-import { outdated } from "../../../src/network/sandboxes/neighbours.ts";
+import { NetworkTable } from "../../../src/network/networks/table.ts";
+import { Neighbours, outdated } from "../../../src/network/sandboxes/neighbours.ts";
 
 const entry = (address: string, mac: string, rest: Partial<Neigh> = {}): Neigh => ({
   link: 2,
@@ -27,4 +29,31 @@ test("only what names another MAC than the known one is outdated, on its own dev
     entry("10.0.0.1", "02:42:00:00:00:01"),
   ];
   assert.deepEqual(outdated([...right, stale, stale6], 2, known), [stale, stale6]);
+});
+
+test("sandboxes are looked into for an address that has another MAC; for a new one only while they may know more than the daemon", () => {
+  for (const hasInherited of [false, true]) {
+    const clock = new VirtualClock();
+    const neighs: { address: string; mac: string }[] = [];
+    const box = { id: "c1", endpoints: [{ networkId: "n1", ifName: "eth0", ipv4: "", ipv6: "" }] };
+    let looks = 0;
+    const neighbours = new Neighbours({
+      clock,
+      hasInherited,
+      world: { sandboxes: new Map([["c1", box]]), networks: new NetworkTable() },
+      planOf: () => ({ neighs }),
+      namespaces: { find: () => void looks++ },
+    } as never);
+    const isLookedAfter = (address: string, mac: string) => {
+      neighs.splice(0, 1, { address, mac });
+      looks = 0;
+      neighbours.follow("n1");
+      return looks > 0;
+    };
+    assert.equal(isLookedAfter("10.0.0.5", "a"), true);
+    assert.equal(isLookedAfter("10.0.0.6", "b"), hasInherited);
+    clock.advance(120_000);
+    assert.equal(isLookedAfter("10.0.0.7", "c"), false);
+    assert.equal(isLookedAfter("10.0.0.5", "d"), true);
+  }
 });
