@@ -7,6 +7,7 @@
  * `dnat to 10.0.0.2`, and `nft` shows it so. The second is for a connection that is on its way while this is written: the kernel
  * empties the map of the rule that goes before it takes the rule away.
  */
+import { oncePer } from "../../base/memo.ts";
 import { toBytes } from "../inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import type { Deal } from "../types.ts";
@@ -65,9 +66,11 @@ const header = (family: number, resource = 0) => Buffer.from([family, 0, resourc
 /** Makes each chain deal anew; all at once, or none. */
 export function deal(socket: NetlinkSocket, deals: readonly Deal[]): void {
   const batch = (type: number) => ({ type, flags: 0, builder: new MessageBuilder(header(0, NFTABLES)) });
-  const requests = deals.flatMap((one, index) => messagesOf(one, index + 1));
-  socket.transaction("deal connections", batch(BATCH_BEGIN), requests, batch(BATCH_END));
+  socket.transaction("deal connections", batch(BATCH_BEGIN), requestsOf(deals), batch(BATCH_END));
 }
+
+/** The same go to each container of a network. */
+const requestsOf = oncePer((deals: readonly Deal[]) => deals.flatMap((one, index) => messagesOf(one, index + 1)));
 
 function messagesOf({ family, table, chain, addresses }: Deal, id: number): NetlinkRequest[] {
   const type = types[family];
