@@ -156,7 +156,11 @@ export function planTasks(service: Service, tasks: readonly Task[], world: Swarm
   const made = new Set(actions.created);
   return after
     .filter((task) => !made.has(task))
-    .map((task) => ({ ...task, desiredState: actions.desired.get(task.id) ?? task.desiredState }));
+    .map((task) => {
+      const desiredState = actions.desired.get(task.id) ?? task.desiredState;
+      // What is known of a task goes by its object (`isDirty`).
+      return desiredState === task.desiredState ? task : { ...task, desiredState };
+    });
 }
 
 /** Lets tasks that wait in READY run when their turn has come. */

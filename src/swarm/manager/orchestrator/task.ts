@@ -81,6 +81,17 @@ function isSameWork({ spec }: Service, task: Task, node: Node | undefined): bool
   return equals(TaskSpecSchema, a, b);
 }
 
+/** The last answer for each task: an update asks about all that it has not reached, at each of its steps. */
+const compared = new WeakMap<Task, { spec: Service["spec"]; node: Node | undefined; isSame: boolean }>();
+
+function isKnownSameWork(service: Service, task: Task, node: Node | undefined): boolean {
+  const last = compared.get(task);
+  if (last && last.spec === service.spec && last.node === node) return last.isSame;
+  const isSame = isSameWork(service, task, node);
+  compared.set(task, { spec: service.spec, node, isSame });
+  return isSame;
+}
+
 function hasItsImage({ status }: Task): boolean {
   return status !== undefined && status.state >= TaskState.READY && status.state <= TaskState.RUNNING;
 }
@@ -128,7 +139,7 @@ const portsOf = ({ ports }: Endpoint): number[] =>
 export function isDirty(service: Service, task: Task, node: Node | undefined): boolean {
   if (!hasSameEndpoint(service, task)) return true;
   if (service.specVersion && task.specVersion && service.specVersion.index === task.specVersion.index) return false;
-  if (!isSameWork(service, task, node)) return true;
+  if (!isKnownSameWork(service, task, node)) return true;
   if (!hasSameLabels(service, task)) return true;
   return (
     task.endpoint !== undefined &&
