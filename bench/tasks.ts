@@ -1,6 +1,6 @@
 /**
  * Tasks of a service on three hosts beside the real Docker Engine of this machine: two swarms of three hosts in one lab,
- * in turns. Root. `bin/node bench/tasks.ts [create] [overlay] [replace] [logs] [--turns 3] [--sizes 3,30,90] [--only skein|docker]`, without
+ * in turns. Root. `bin/node bench/tasks.ts [create] [overlay] [replace] [update] [logs] [--turns 3] [--sizes 3,30,90] [--only skein|docker]`, without
  * words all of them.
  *
  * Measured from the request to the manager's API: until all tasks are Running; until no container of theirs is left on
@@ -30,7 +30,8 @@ const turns = Number(values.turns);
 const filter = (of: Record<string, string[]>) => encodeURIComponent(JSON.stringify(of));
 const sizes = values.sizes.split(",").map(Number);
 const LOOK_MS = 5;
-const PATIENCE_MS = 60_000;
+const PATIENCE_MS = 300_000;
+const UPDATED = 150;
 const name = "tsk";
 const ours = ["skein-a", "skein-b", "skein-c"];
 const theirs = ["docker-a", "docker-b", "docker-c"];
@@ -156,6 +157,24 @@ async function replaced(hosts: readonly HostSpec[]): Promise<[number, number]> {
   return [known, took];
 }
 
+/** Each task that comes or goes concerns all others of its network. Until they run, and from an update's request to its end. */
+async function updated(hosts: readonly HostSpec[]): Promise<[number, number]> {
+  const [manager] = hosts;
+  if (!manager) throw new Error("no hosts");
+  const made = await create(manager, UPDATED, true);
+  const start = performance.now();
+  const how = ["--update-parallelism", "10", "--update-monitor", "100ms"];
+  await dockerOk(manager, ["service", "update", "--detach", "--no-resolve-image", "--force", ...how, "bench"]);
+  await until("the update's end", async () => {
+    const { UpdateStatus } = await api<{ UpdateStatus?: { State: string } }>(manager, "/services/bench");
+    await sleep(systemClock, 100);
+    return UpdateStatus?.State === "completed";
+  });
+  const took = performance.now() - start;
+  await remove(hosts);
+  return [made, took];
+}
+
 /** By the command line, which takes a quarter of the processors' time. */
 async function logs(hosts: readonly HostSpec[]): Promise<[number]> {
   const [manager] = hosts;
@@ -202,5 +221,8 @@ for (const [word, overlay, amounts] of [
 }
 if (asked("replace")) {
   await sideBySide("a killed task", replaced, [", known to the manager", " replaced"]);
+}
+if (asked("update")) {
+  await sideBySide(`${UPDATED} tasks on an overlay,`, updated, [" create → all Running", " updated ten at a time"]);
 }
 if (asked("logs")) await sideBySide("service logs, 300,000 lines of three tasks", logs, [""]);
