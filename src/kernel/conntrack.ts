@@ -2,6 +2,7 @@
  * The connection table (ctnetlink). Changing a map of backends does not move live connections: they follow
  * their entry here until it is deleted.
  */
+import { closeSync, openSync, readSync } from "node:fs";
 import { Mutex } from "../base/async.ts";
 import { breather } from "../base/breath.ts";
 import { KernelError } from "./error.ts";
@@ -58,15 +59,26 @@ const header = (family: number) => Buffer.from([family, 0, 0, 0]);
 
 /** Opens the connection table of `ns`, default the thread's own namespace. */
 export function openConntrack(ns?: NetNs): Conntrack {
-  const open = () => new NetlinkSocket(NETLINK_NETFILTER);
-  return new Table(ns ? ns.run(open) : open());
+  const open = () => new Table(new NetlinkSocket(NETLINK_NETFILTER), openCount());
+  return ns ? ns.run(open) : open();
+}
+
+/** Whoever asks by netlink waits for any walk that is under way. Undefined while the kernel has not loaded its module. */
+function openCount(): number | undefined {
+  try {
+    return openSync("/proc/sys/net/netfilter/nf_conntrack_count", "r");
+  } catch {
+    return undefined;
+  }
 }
 
 class Table implements Conntrack {
   #socket: NetlinkSocket;
+  #count: number | undefined;
 
-  constructor(socket: NetlinkSocket) {
+  constructor(socket: NetlinkSocket, count: number | undefined) {
     this.#socket = socket;
+    this.#count = count;
   }
 
   async flush(filter: ConntrackFilter): Promise<number> {
@@ -110,6 +122,10 @@ class Table implements Conntrack {
   }
 
   count(): number {
+    if (this.#count !== undefined) {
+      const text = Buffer.alloc(16);
+      return Number(text.toString("latin1", 0, readSync(this.#count, text, 0, text.length, 0)));
+    }
     const [message] = this.#socket.request("count connections", CT_GET_STATS, 0, new MessageBuilder(header(0)));
     return (message && attributes(message.body, 4).get(CTA_STATS_GLOBAL_ENTRIES)?.readUInt32BE()) ?? 0;
   }
@@ -123,6 +139,8 @@ class Table implements Conntrack {
   }
 
   [Symbol.dispose](): void {
+    if (this.#count !== undefined) closeSync(this.#count);
+    this.#count = undefined;
     this.#socket[Symbol.dispose]();
   }
 }
