@@ -32,6 +32,8 @@ const sizes = values.sizes.split(",").map(Number);
 const LOOK_MS = 5;
 const PATIENCE_MS = 300_000;
 const UPDATED = 150;
+/** A task that serves, and keeps a connection to its service. */
+const talking = "httpd -p 80; sleep 1; sleep 100000 | nc bench 80; exec sleep 100000";
 const name = "tsk";
 const ours = ["skein-a", "skein-b", "skein-c"];
 const theirs = ["docker-a", "docker-b", "docker-c"];
@@ -100,13 +102,18 @@ async function until(what: string, done: () => Promise<boolean>): Promise<number
   return performance.now() - start;
 }
 
-async function create(manager: HostSpec, replicas: number, overlay: boolean): Promise<number> {
+async function create(
+  manager: HostSpec,
+  replicas: number,
+  overlay: boolean,
+  Command = ["sleep", "100000"],
+): Promise<number> {
   const start = performance.now();
   await api(manager, "/services/create", "POST", {
     Name: "bench",
     Mode: { Replicated: { Replicas: replicas } },
     TaskTemplate: {
-      ContainerSpec: { Image: "skein/box", Command: ["sleep", "100000"], StopSignal: "SIGKILL" },
+      ContainerSpec: { Image: "skein/box", Command, StopSignal: "SIGKILL" },
       RestartPolicy: { Condition: "any", Delay: 0 },
       ...(overlay ? { Networks: [{ Target: "net" }] } : {}),
     },
@@ -161,7 +168,7 @@ async function replaced(hosts: readonly HostSpec[]): Promise<[number, number]> {
 async function updated(hosts: readonly HostSpec[]): Promise<[number, number]> {
   const [manager] = hosts;
   if (!manager) throw new Error("no hosts");
-  const made = await create(manager, UPDATED, true);
+  const made = await create(manager, UPDATED, true, ["sh", "-c", talking]);
   const start = performance.now();
   const how = ["--update-parallelism", "10", "--update-monitor", "100ms"];
   await dockerOk(manager, ["service", "update", "--detach", "--no-resolve-image", "--force", ...how, "bench"]);
@@ -193,11 +200,12 @@ async function sideBySide(
   what: string,
   job: (hosts: readonly HostSpec[]) => Promise<readonly number[]>,
   parts: string[],
+  times = turns,
 ) {
   const results: [number[][], number[][]] = [[], []];
   const sides = [values.only === "docker" ? [] : ours, values.only === "skein" ? [] : theirs];
   await inTurns(
-    turns,
+    times,
     ...sides.map((names, side) => async () => {
       if (names.length > 0) results[side]?.push([...(await job(hostsOf(names)))]);
       return 0;
@@ -223,6 +231,6 @@ if (asked("replace")) {
   await sideBySide("a killed task", replaced, [", known to the manager", " replaced"]);
 }
 if (asked("update")) {
-  await sideBySide(`${UPDATED} tasks on an overlay,`, updated, [" create → all Running", " updated ten at a time"]);
+  await sideBySide(`${UPDATED} tasks on an overlay,`, updated, [" create → all Running", " updated ten at a time"], 1);
 }
 if (asked("logs")) await sideBySide("service logs, 300,000 lines of three tasks", logs, [""]);
