@@ -95,6 +95,7 @@ export class Propagation {
     }
     if (!changed.has("endpoints")) return;
     await datapath.prepare(network);
+    for (let wait = datapath.gone.inTheWay(networkId); wait; wait = datapath.gone.inTheWay(networkId)) await wait;
     names.changed(networkId);
     datapath.changed(network);
     const serving = cluster.participants(networkId).filter(({ local, draining }) => !local && !draining);
@@ -104,6 +105,7 @@ export class Propagation {
     const early = network.spec.ingress && datapath.forgetEarly();
     this.#serving.set(networkId, new Set(serving.map(({ endpointId }) => endpointId)));
     applied(networkId);
-    await Promise.all([early, datapath.forgetDead(network)]);
+    datapath.gone.follow(networkId);
+    await early;
   }
 }

@@ -2,11 +2,7 @@
  * What resolver and balancer contribute to plans, computed from discovery once per network and change, however many
  * sandboxes show it.
  */
-import { toIpv6 } from "../../base/dual-stack.ts";
-import { messageOf } from "../../base/errors.ts";
-import { openConntrack } from "../../kernel/conntrack.ts";
 import { hasFeature } from "../../kernel/feature.ts";
-import { abortTcp, tcpConnectionsTo } from "../../kernel/sockdiag.ts";
 import { meshHostSysctls, meshHostTable } from "../balancer/mesh-host.ts";
 import { meshSandboxTable } from "../balancer/mesh-sandbox.ts";
 import { planMeshTask } from "../balancer/mesh-task.ts";
@@ -14,29 +10,25 @@ import { portsTable } from "../balancer/ports.ts";
 import type { MeshPort } from "../balancer/types.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
-import { dualStack } from "../drivers/overlay.ts";
 import type { Names } from "../names/names.ts";
-import { defaultRouting, LEG_NAME, legOf } from "../plan/leg.ts";
+import { LEG_NAME, legOf } from "../plan/leg.ts";
 import { bridgesOf } from "../plan/bridges.ts";
 import { type PlannedTable, tableId } from "../plan/table.ts";
 import { tunnelTable } from "../plan/tunnels.ts";
 import type { NamespaceKey, SandboxExtras } from "../plan/types.ts";
-import { attachedTo, type NetworkWorld } from "../plan/world.ts";
+import { attachedTo } from "../plan/world.ts";
 import { resolverTable, translatingTable } from "../resolver/table.ts";
 import { type NetworkState, type SandboxState, sandboxKey } from "../state.ts";
 import type { PublishedPort } from "../types.ts";
 import { AtConnect } from "./at-connect.ts";
 import { hostState, ingressOf, meshEntries, meshHost, meshPorts, meshSandbox, meshTask } from "./balancer-state.ts";
 import { forgetUntranslated } from "./datagrams.ts";
+import { GoneTasks } from "./gone-tasks.ts";
 import type { HostPorts } from "./host-ports.ts";
 import { MeshReservations } from "./mesh-ports.ts";
 import type { Proxies } from "./proxies.ts";
 import { servicesOf } from "./services.ts";
 import { VipTables } from "./vips.ts";
-
-const IPPROTO_TCP = 6;
-/** How long the daemon of a node that left is given to come back. */
-const RETURN_MS = 5_000;
 
 export class Datapath {
   readonly #core: Core;
@@ -45,10 +37,8 @@ export class Datapath {
   readonly #vips: VipTables;
   /** Where it is asked for. */
   readonly atConnect: AtConnect | undefined;
+  readonly gone: GoneTasks;
   #mesh: readonly MeshPort[] | undefined;
-  /** Addresses that took part at the last look, by network: those that are gone leave connections behind. */
-  readonly #known = new Map<string, ReadonlyMap<string, string>>();
-  readonly #waiting = new Set<() => void>();
   /** UDP ports of the mesh at the last look. */
   #datagrams: ReadonlySet<number> = new Set();
   readonly #reservations: MeshReservations;
@@ -59,6 +49,7 @@ export class Datapath {
     this.#core = core;
     this.#cluster = cluster;
     this.#names = names;
+    this.gone = new GoneTasks(core, cluster);
     this.#vips = new VipTables(core, cluster);
     this.atConnect = core.options.vipAtConnect ? new AtConnect(core.log) : undefined;
     this.#reservations = new MeshReservations(ports, core.log);
@@ -177,31 +168,6 @@ export class Datapath {
     this.#reservations.follow(this.#meshPorts(), this.#core.namespaces.host.rtnl.addrs());
   }
 
-  /**
-   * Connections to tasks that are gone are forgotten: their next packet meets another task, which resets it, rather
-   * than silence; those of this host's own containers end at once. A suspected node's tasks are not gone; those of a node that left may only have a daemon that is being
-   * restarted, which comes back under another name.
-   */
-  async forgetDead(network: NetworkState): Promise<void> {
-    const { id } = network.spec;
-    const now = this.#cluster.addresses(id);
-    const gone = [...(this.#known.get(id) ?? [])].filter(([address]) => !now.has(address));
-    this.#known.set(id, now);
-    const dead = gone.filter(([, owner]) => this.#cluster.isMember(owner)).map(([address]) => address);
-    const lost = gone.filter(([, owner]) => !this.#cluster.isMember(owner)).map(([address]) => address);
-    await this.#flush(id, dead);
-    if (lost.length === 0) return;
-    const cancel = this.#core.clock.after(RETURN_MS, () => {
-      this.#waiting.delete(cancel);
-      const back = this.#cluster.addresses(id);
-      void this.#flush(
-        id,
-        lost.filter((address) => !back.has(address)),
-      );
-    });
-    this.#waiting.add(cancel);
-  }
-
   /** The mesh's tables are in the kernel. */
   async forgetEarly(): Promise<void> {
     const ports = this.#meshPorts().filter(({ protocol }) => protocol === "udp");
@@ -211,75 +177,15 @@ export class Datapath {
     await forgetUntranslated(this.#core, added);
   }
 
-  /**
-   * Each look at the kernel's connections takes milliseconds, however few there are: others get their turn in between. The end
-   * of the task that this follows is told to the managers meanwhile.
-   */
-  async #flush(networkId: string, addresses: readonly string[]): Promise<void> {
-    const core = this.#core;
-    if (addresses.length === 0) return;
-    const spec = core.networks.get(networkId)?.spec;
-    const dual = spec && dualStack(spec);
-    const twins = dual ? addresses.flatMap((address) => toIpv6(dual, address) ?? []) : [];
-    await this.#flushLeg(networkId, addresses);
-    for (const { sandbox } of attachedTo(core.world, networkId)) {
-      await new Promise(setImmediate);
-      const space = () => core.namespaces.find(sandboxKey(sandbox.id))?.ns;
-      const ns = space();
-      if (!ns || sandbox.kind === "lb") continue;
-      try {
-        using conntrack = openConntrack(ns);
-        const flows = [
-          ...(await conntrack.take({ family: 4, replySrc: addresses })),
-          ...(twins.length > 0 ? await conntrack.take({ family: 6, replySrc: twins }) : []),
-        ];
-        if (space() !== ns) continue;
-        // One that was not answered is dealt to another task when it is tried again.
-        const streams = flows.filter(({ protocol, answered }) => protocol === IPPROTO_TCP && answered);
-        // Where nothing is translated nothing is tracked.
-        const ended = abortTcp(ns, [...streams, ...tcpConnectionsTo(ns, new Set([...addresses, ...twins]))]);
-        if (ended > 0) core.log.info("connections to tasks that are gone were ended", { sandbox: sandbox.id, ended });
-      } catch (error) {
-        core.log.warn("connections to tasks that are gone could not be ended: their clients wait until they give up", {
-          sandbox: sandbox.id,
-          error: messageOf(error),
-        });
-      }
-    }
-  }
-
-  /** Connections that went by the host's own leg: those of the host's own to the same addresses elsewhere are not ours. */
-  async #flushLeg(networkId: string, replySrc: readonly string[]): Promise<void> {
-    const { world } = this.#core;
-    if (legOf(world)?.network.spec.id === networkId) await this.#flushMarked(world, { replySrc });
-  }
-
-  async #flushMarked({ meshRouting }: NetworkWorld, of: { replySrc?: readonly string[] }): Promise<void> {
-    const { mark: value, mask } = meshRouting || defaultRouting;
-    try {
-      using conntrack = openConntrack();
-      await conntrack.flush({ family: 4, ...of, mark: { value, mask } });
-    } catch (error) {
-      this.#core.log.warn(
-        "connections to tasks that are gone could not be ended: their clients wait until they give up",
-        { sandbox: "host", error: messageOf(error) },
-      );
-    }
-  }
-
   close(): void {
-    for (const cancel of this.#waiting) cancel();
-    this.#waiting.clear();
+    this.gone.close();
     this.atConnect?.[Symbol.dispose]();
   }
 
   forget(networkId: string): void {
     this.#vips.forget(networkId);
-    this.#known.delete(networkId);
     this.#core.forgetLeg();
-    const { world } = this.#core;
-    // The leg went with it, and what was on its way there would now go anywhere.
-    if (!legOf(world)) void this.#flushMarked(world, {});
+    this.gone.forget(networkId);
     this.#mesh = undefined;
     this.reserve();
   }

@@ -1,0 +1,50 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { systemClock } from "../../../src/base/clock.ts";
+import { GoneTasks } from "../../../src/network/datapath/gone-tasks.ts";
+import { Propagation } from "../../../src/network/propagation.ts";
+import { endpoint, network, sandbox, world } from "./fixtures.ts";
+
+const CONTAINERS = 20;
+
+test("tables go on changing while containers are swept, but lead to a gone address only afterwards", async (t) => {
+  const boxes = Array.from({ length: CONTAINERS }, (_, n) => sandbox(`c${n}`, [endpoint({ networkId: "n1" })]));
+  const here = world([network({ id: "n1", name: "net", driver: "overlay" })], boxes);
+  let swept = 0;
+  /** For each change of the tables, how many containers had been swept by then. */
+  const sweptAtChange: number[] = [];
+  const core = {
+    clock: systemClock,
+    world: here,
+    networks: here.networks,
+    namespaces: { find: () => void swept++ },
+    locks: { run: async (_key: string, job: () => Promise<void>) => await Promise.resolve().then(job) },
+    settle: async () => void sweptAtChange.push(swept),
+  };
+  let addresses: string[] = [];
+  const cluster = {
+    addresses: () => new Map(addresses.map((address) => [address, "node"])),
+    isMember: () => true,
+    participants: () => [],
+  };
+  const gone = new GoneTasks(core as never, cluster);
+  t.after(() => gone.close());
+  const nothing = () => [];
+  const datapath = { gone, prepare: nothing, changed: nothing, affected: nothing };
+  const propagation = new Propagation({
+    core,
+    cluster,
+    datapath,
+    names: { changed: nothing },
+    applied: nothing,
+  } as never);
+  for (addresses of [
+    ["10.0.0.5", "10.0.0.6"],
+    ["10.0.0.6"],
+    ["10.0.0.6", "10.0.0.7"],
+    ["10.0.0.5", "10.0.0.6", "10.0.0.7"],
+  ]) {
+    await propagation.changed("n1", "endpoints");
+  }
+  assert.deepEqual(sweptAtChange, [0, 0, 0, CONTAINERS]);
+});
