@@ -8,7 +8,9 @@
 import { closeSync, constants, existsSync, mkdirSync, openSync, rmdirSync, unlinkSync } from "node:fs";
 import { Socket, type SocketConstructorOpts } from "node:net";
 import type { Writable } from "node:stream";
+import { setTimeout as delay } from "node:timers/promises";
 import { deferred, Emitter } from "../../base/async.ts";
+import { errnoOf } from "../../base/errors.ts";
 import { removeTree } from "../../base/remove-tree.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { ignoreNotFound } from "../containerd/errors.ts";
@@ -22,6 +24,8 @@ export const DRAIN_MS = 2_000;
 /** How often an ended process's pipes are looked at, ms. */
 const LOOK_MS = 100;
 const CLOSE_MS = 10_000;
+/** At least so often it is asked whether the shim reads a process's input, ms. */
+const READER_MS = 250;
 
 /** Paths of the FIFOs as containerd gets them; empty where there is none. */
 export interface FifoPaths {
@@ -80,6 +84,8 @@ export class Stdio implements ProcessIo {
   #outputs = new Emitter<OutputChunk>();
   #readers: Socket[] = [];
   #stdin: Socket | undefined;
+  readonly #stdinPath: string;
+  #isOver = false;
   #closeIo: () => Promise<void>;
   #flowing = false;
   #paused = false;
@@ -89,6 +95,7 @@ export class Stdio implements ProcessIo {
   /** `closeIo` tells the shim to close its own end of stdin. */
   constructor(paths: FifoPaths, closeIo: () => Promise<void>) {
     this.#closeIo = closeIo;
+    this.#stdinPath = paths.stdin;
     const ends: Promise<void>[] = [];
     try {
       if (paths.stdout) ends.push(this.#read(paths.stdout, "stdout"));
@@ -159,6 +166,7 @@ export class Stdio implements ProcessIo {
    * or slow, or a machine so busy that this process did not run, costs no output.
    */
   async finish(ms: number): Promise<void> {
+    this.#isOver = true;
     this.#stdin?.destroy();
     const before = this.#bytes;
     let last = before;
@@ -179,17 +187,47 @@ export class Stdio implements ProcessIo {
   async closeStdin(): Promise<void> {
     const stdin = this.#stdin;
     if (!stdin || stdin.destroyed) return;
-    // Our end goes first, with all that was written in the pipe: the shim then sees end of file behind it.
-    await new Promise<void>((resolve) => {
-      stdin.once("close", () => resolve());
-      stdin.end(() => stdin.destroy());
-    });
+    // The shim opens its reading end in its own time. A pipe that nobody has open is emptied, and the shim would wait for a writer.
+    const kept = openToWrite(this.#stdinPath);
+    try {
+      await new Promise<void>((resolve) => {
+        stdin.once("close", () => resolve());
+        stdin.end(() => stdin.destroy());
+      });
+      for (let ms = 1; !this.#isOver && lacksReader(this.#stdinPath); ms = Math.min(2 * ms, READER_MS)) {
+        await delay(ms);
+      }
+    } finally {
+      // Our end goes first, with all that was written in the pipe: the shim then sees end of file behind it.
+      if (kept !== undefined) closeSync(kept);
+    }
     await this.#closeIo();
   }
 
   destroy(): void {
+    this.#isOver = true;
     for (const reader of this.#readers) reader.destroy();
     this.#stdin?.destroy();
+  }
+}
+
+const WRITING = constants.O_WRONLY | constants.O_NONBLOCK;
+
+/** Undefined where it cannot be had: the input must end all the same. */
+function openToWrite(fifo: string): number | undefined {
+  try {
+    return openSync(fifo, WRITING);
+  } catch {
+    return undefined;
+  }
+}
+
+function lacksReader(fifo: string): boolean {
+  try {
+    closeSync(openSync(fifo, WRITING));
+    return false;
+  } catch (error) {
+    return errnoOf(error) === "ENXIO";
   }
 }
 
