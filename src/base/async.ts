@@ -1,4 +1,5 @@
 /** Small tools for asynchronous code. */
+import { pushAll } from "./list.ts";
 
 /** A promise with its handles outside. */
 export interface Deferred<T> {
@@ -49,7 +50,7 @@ export function inBatches<T>(job: (items: T[]) => Promise<void>): (items: readon
       });
       next = { items, done };
     }
-    next.items.push(...more);
+    pushAll(next.items, more);
     return next.done;
   };
 }
