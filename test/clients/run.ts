@@ -68,7 +68,7 @@ async function clientsOf(host: string): Promise<Tally[]> {
     const env = { ...common, docker };
     tallies.push(await steps(version.replace(/,.*/, ""), env, dockerSteps));
     const plugin = await run([docker, "compose", "version", "--short"], { env });
-    if (plugin.code !== 0 || !/^v?\d/.test(plugin.stdout)) continue;
+    if (plugin.code !== 0 || !/^\S+\n$/.test(plugin.stdout)) continue;
     const client = `docker compose ${plugin.stdout.trim()}`;
     tallies.push(await steps(client, { ...env, compose: `${docker} compose -f ${scratch}/compose.yml` }, composeSteps));
   }

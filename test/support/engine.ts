@@ -20,10 +20,11 @@ const ociRuntime = process.env.SKEIN_RUNTIME;
 /** For tests of what only one of the two has. */
 export const skipControl = control ? { skip: "Skein's own" } : {};
 
-/** The command lines of this machine, one per version, newest first. */
+/** The command lines of this machine, one per version, in the order of `PATH`. */
 export const clis: readonly (readonly [version: string, path: string])[] = [
   ...new Map(
-    ["/usr/local/bin/docker", "/usr/bin/docker", "/usr/local/lib/skein/docker"]
+    [...(process.env.PATH ?? "").split(":"), "/usr/local/bin", "/usr/bin", "/usr/local/lib/skein"]
+      .map((dir) => join(dir, "docker"))
       .filter((path) => existsSync(path))
       .map((path) => [execFileSync(path, ["--version"], { encoding: "utf8" }).trim(), path] as const),
   ),
