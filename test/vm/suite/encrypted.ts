@@ -49,7 +49,7 @@ after(async () => {
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 
 async function join(host: TestHost, keys = ring(10), address = host.address) {
-  await host.call("restore", []);
+  await host.call("restore", Object.values(ids));
   await host.call("startCluster", {
     ...{ bindAddress: address, advertiseAddress: address, dataPathAddress: address, dataPathPort: port },
   });
