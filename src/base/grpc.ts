@@ -149,8 +149,8 @@ function callOptions(options: CallOptions | undefined): grpc.CallOptions {
   return options?.timeoutMs === undefined ? {} : { deadline: Date.now() + options.timeoutMs };
 }
 
-function toMetadata(options: CallOptions | undefined): grpc.Metadata {
-  const metadata = new grpc.Metadata();
+function toMetadata(options: CallOptions | undefined, waitForReady: boolean): grpc.Metadata {
+  const metadata = new grpc.Metadata({ waitForReady });
   for (const [key, value] of Object.entries(options?.metadata ?? {})) metadata.set(key, value);
   return metadata;
 }
@@ -179,11 +179,25 @@ function writerOf(call: Writable): (message: unknown) => Promise<void> {
   return (message) => (over ? Promise.resolve() : writeTo(call, message));
 }
 
+const GONE = "it has gone and not come back";
+
 /** A connection to one address, on which clients of several services can share. */
 export class Channel {
   readonly raw: grpc.Client;
+  readonly #patienceMs: number;
+  /** The server has answered, and has not been waited for in vain since. */
+  #isExpected = false;
+  /** While it is waited for: whether it came back. */
+  #back: Promise<boolean> | undefined;
 
-  constructor(address: string, channelCredentials: grpc.ChannelCredentials, options: grpc.ClientOptions = {}) {
+  /** `patienceMs`: so long calls wait for a server that was there and has gone, as one that is being started again. */
+  constructor(
+    address: string,
+    channelCredentials: grpc.ChannelCredentials,
+    options: grpc.ClientOptions = {},
+    patienceMs = 0,
+  ) {
+    this.#patienceMs = patienceMs;
     this.raw = new grpc.Client(address, channelCredentials, {
       "grpc.max_receive_message_length": -1,
       "grpc.max_send_message_length": -1,
@@ -214,47 +228,33 @@ export class Channel {
 
   #method(method: DescMethod, { decode, encode }: Form): unknown {
     const path = pathOf(method);
+    const { raw } = this;
     switch (method.methodKind) {
       case "unary":
         return (request: unknown, options?: CallOptions) =>
           new Promise((resolve, reject) => {
-            const call = this.raw.makeUnaryRequest(
-              path,
-              encode,
-              decode,
-              request,
-              toMetadata(options),
-              callOptions(options),
-              (error, response) => (error ? reject(error) : resolve(response)),
+            this.#begin(options, (...how) =>
+              raw.makeUnaryRequest(path, encode, decode, request, ...how, (error, response) =>
+                error ? reject(error) : resolve(response),
+              ),
             );
-            cancelOn(call, options?.signal);
           });
       case "server_streaming":
         return (request: unknown, options?: CallOptions) => {
-          const call = this.raw.makeServerStreamRequest(
-            path,
-            encode,
-            decode,
-            request,
-            toMetadata(options),
-            callOptions(options),
+          const call = this.#begin(options, (...how) =>
+            raw.makeServerStreamRequest(path, encode, decode, request, ...how),
           );
-          cancelOn(call, options?.signal);
           unread(call);
           return call;
         };
       case "client_streaming":
         return (options?: CallOptions) => {
           const result = Promise.withResolvers<unknown>();
-          const call = this.raw.makeClientStreamRequest(
-            path,
-            encode,
-            decode,
-            toMetadata(options),
-            callOptions(options),
-            (error, response) => (error ? result.reject(error) : result.resolve(response)),
+          const call = this.#begin(options, (...how) =>
+            raw.makeClientStreamRequest(path, encode, decode, ...how, (error, response) =>
+              error ? result.reject(error) : result.resolve(response),
+            ),
           );
-          cancelOn(call, options?.signal);
           return {
             write: writerOf(call),
             end: () => call.end(),
@@ -263,8 +263,7 @@ export class Channel {
         };
       case "bidi_streaming":
         return (options?: CallOptions) => {
-          const call = this.raw.makeBidiStreamRequest(path, encode, decode, toMetadata(options), callOptions(options));
-          cancelOn(call, options?.signal);
+          const call = this.#begin(options, (...how) => raw.makeBidiStreamRequest(path, encode, decode, ...how));
           unread(call);
           return {
             write: writerOf(call),
@@ -273,6 +272,32 @@ export class Channel {
           };
         };
     }
+  }
+
+  #begin<C extends grpc.Call>(
+    options: CallOptions | undefined,
+    make: (metadata: grpc.Metadata, options: grpc.CallOptions) => C,
+  ): C {
+    const back = this.#comingBack();
+    const call = make(toMetadata(options, back !== undefined), callOptions(options));
+    cancelOn(call, options?.signal);
+    // gRPC would let it wait for ever.
+    void back?.then((came) => came || call.call?.cancelWithStatus(grpc.status.UNAVAILABLE, GONE));
+    return call;
+  }
+
+  /** Undefined where a call is to be made, or to fail, at once. */
+  #comingBack(): Promise<boolean> | undefined {
+    if (this.#patienceMs === 0) return undefined;
+    const isThere = this.raw.getChannel().getConnectivityState(false) === grpc.connectivityState.READY;
+    this.#isExpected ||= isThere;
+    if (isThere || !this.#isExpected) return undefined;
+    this.#back ??= this.ready(this.#patienceMs).then((came) => {
+      this.#isExpected = came;
+      this.#back = undefined;
+      return came;
+    });
+    return this.#back;
   }
 
   /** Connects if need be; false when that is not done within `timeoutMs`. */

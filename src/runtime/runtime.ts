@@ -15,7 +15,7 @@ import { OomLog } from "../kernel/oom.ts";
 import { AppArmor } from "./apparmor.ts";
 import { type CgroupDriver, type CgroupPlace, cgroupOf, cgroupPlace, scopeNamed, scopeOf } from "./cgroups.ts";
 import { changesOf } from "./changes.ts";
-import { type Containerd, connectContainerd } from "./containerd/client.ts";
+import { BACK_MS, type Containerd, connectContainerd } from "./containerd/client.ts";
 import { ownPaths } from "./containerd/config.ts";
 import { translate } from "./containerd/errors.ts";
 import { Supervisor } from "./containerd/supervisor.ts";
@@ -63,8 +63,6 @@ const SWEEP_AGAIN_MS = 30_000;
 const HELD_MS = 60_000;
 /** How long what a user asks of a running task may take. */
 const ASK_MS = 30_000;
-/** How long containerd may take to be there again after its end, ms. */
-const BACK_MS = 10_000;
 
 /**
  * Starts, or finds, containerd and gives the runtime on it. Throws `unavailable` when containerd cannot be had.
@@ -289,7 +287,7 @@ class ContainerdRuntime implements Runtime {
     return this.#containers.end(id);
   }
 
-  /** Waits for a containerd that is being started again: who loses the signal to stop is killed when its time is over. */
+  /** Sent again where containerd ends meanwhile: who loses the signal to stop is killed when its time is over. */
   async kill(id: string, signal: number, options: { all?: boolean; execId?: string } = {}): Promise<void> {
     const { all = false, execId = "" } = options;
     const deadline = systemClock.steady() + BACK_MS;

@@ -7,6 +7,7 @@ import { removeTree } from "../../src/base/remove-tree.ts";
 import { inside, startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
+import { killProgram } from "../support/faults.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
 const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
@@ -58,6 +59,12 @@ test("another run directory, or another data root, starts no container a second 
     assert.equal(await pid(), first, "it ran on all the while");
   }
   await lab.ok("m1", "rm", "-f", "one");
+});
+
+test("commands wait for a containerd that is started again", { timeout: 120_000 }, async () => {
+  await killProgram(lab, "m1", "containerd");
+  await Promise.all([lab.ok("m1", "tag", "skein/box", "meanwhile"), lab.ok("m1", "run", "--rm", "skein/box", "true")]);
+  await lab.ok("m1", "rmi", "meanwhile");
 });
 
 test("what a killed daemon left mounted, and files that are nobody's, end no start", { timeout: 120_000 }, async () => {

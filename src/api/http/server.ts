@@ -5,8 +5,10 @@
 import { type IncomingMessage, type Server, ServerResponse } from "node:http";
 import { type Duplex, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
-import { firstFailure, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { firstFailure, invalid, messageOf, notFound, SkeinError, unavailable } from "../../base/errors.ts";
+import { grpcCodeOf, status as grpcStatus } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
+import { rpcErrorText } from "../../base/rpc-error.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
 import { drained, hijackedOver, hijackHead, noInput, takeOver } from "./hijack.ts";
 import { jsonBytes } from "./json.ts";
@@ -92,7 +94,7 @@ async function serve(
     options.admit?.(request);
     await send(await match.route.handle(request), response, message, socket, leaving);
   } catch (thrown) {
-    const error = firstFailure(thrown);
+    const error = whereUnreached(firstFailure(thrown));
     if (leaving.closed.aborted || (leaving.left.aborted && !(error instanceof SkeinError))) {
       response.destroy();
       return;
@@ -103,6 +105,10 @@ async function serve(
     sendError(error, response, socket);
   }
 }
+
+/** A part of the engine that could not be reached is no fault of the request, nor of the code. */
+const whereUnreached = (error: unknown): unknown =>
+  grpcCodeOf(error) === grpcStatus.UNAVAILABLE ? unavailable(rpcErrorText(error)) : error;
 
 function stackOf(error: unknown): string {
   return error instanceof Error ? (error.stack ?? error.message) : String(error);

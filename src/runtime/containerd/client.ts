@@ -14,6 +14,8 @@ import type { BlobFiles } from "../images/blob-files.ts";
 import type { Room } from "../images/disk-space.ts";
 
 export const SNAPSHOTTER = "overlayfs";
+/** How long containerd may take to be there again after its end. Calls wait so long. */
+export const BACK_MS = 10_000;
 
 export interface Containerd {
   readonly namespace: string;
@@ -38,12 +40,13 @@ export interface Containerd {
 }
 
 export function connectContainerd(socketPath: string, namespace: string, room: Room, files?: BlobFiles): Containerd {
-  const channel = new Channel(`unix:${socketPath}`, credentials.createInsecure(), {
+  const options = {
     // containerd is on this machine: when it was restarted, find it again at once.
     "grpc.initial_reconnect_backoff_ms": 50,
     "grpc.max_reconnect_backoff_ms": 500,
     "grpc.use_local_subchannel_pool": 1,
-  });
+  };
+  const channel = new Channel(`unix:${socketPath}`, credentials.createInsecure(), options, BACK_MS);
   const plain: CallOptions = { metadata: { "containerd-namespace": namespace } };
   return {
     namespace,

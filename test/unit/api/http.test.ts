@@ -15,6 +15,7 @@ import { Router, route } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { createUnframer, frame } from "../../../src/api/http/stdcopy.ts";
 import { conflict } from "../../../src/base/errors.ts";
+import { GrpcError, status as grpcStatus } from "../../../src/base/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { int, list, optional, str, struct } from "../../../src/base/shape.ts";
 
@@ -38,6 +39,9 @@ before(async () => {
       using undo = new DisposableStack();
       undo.defer(() => assert.fail("not cleared up"));
       throw conflict("busy");
+    }),
+    route("GET", "/unreached", () => {
+      throw new GrpcError(grpcStatus.UNAVAILABLE, "Connection dropped");
     }),
     route("POST", "/nothing", () => empty()),
     route("GET", "/stream", () =>
@@ -173,6 +177,12 @@ test("names may contain slashes and escapes", async () => {
 test("where clearing up after a failure fails too, the first is the answer", async () => {
   const { status, body } = await call("GET", "/twice");
   assert.deepEqual([status, JSON.parse(body)], [409, { message: "busy" }]);
+});
+
+test("a part of the engine that cannot be reached is 503, in Go's words", async () => {
+  const { status, body } = await call("GET", "/unreached");
+  const message = "rpc error: code = Unavailable desc = Connection dropped";
+  assert.deepEqual([status, JSON.parse(body)], [503, { message }]);
 });
 
 test("unknown pages and wrong methods are 404", async () => {

@@ -1,6 +1,10 @@
 import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { Channel, credentials, GrpcError, grpcCodeOf, grpcMessageOf, status, writeTo } from "../../../src/base/grpc.ts";
@@ -113,4 +117,54 @@ test("a writer that waits often leaves no listeners behind", async () => {
     await written;
     assert.deepEqual(call.eventNames(), []);
   }
+});
+
+test("calls wait for a server that was there and is started again, as long as the channel's patience", {
+  timeout: 30_000,
+}, async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), "skein-grpc-"));
+  const address = `unix:${dir}/socket`;
+  const again = { "grpc.initial_reconnect_backoff_ms": 20, "grpc.max_reconnect_backoff_ms": 20 };
+  const patient = new Channel(address, credentials.createInsecure(), again, 2_000);
+  t.after(() => {
+    patient.close();
+    rmSync(dir, { recursive: true });
+  });
+  const serve = async () => {
+    const one = new Server();
+    t.after(() => one.forceShutdown());
+    addService(one, CA, { getRootCACertificate: () => ({}), getUnlockKey: () => ({}) });
+    addService(one, LogBroker, {
+      async *listenSubscriptions() {
+        yield { id: "a" };
+      },
+      publishLogs: () => ({}),
+    });
+    await new Promise((resolve) => one.bindAsync(address, ServerCredentials.createInsecure(), resolve));
+    return one;
+  };
+  const end = async (one: Server) => {
+    one.forceShutdown();
+    const { raw } = patient;
+    const ready = raw.getChannel().getConnectivityState(false);
+    await new Promise((resolve) => raw.getChannel().watchConnectivityState(ready, Number.POSITIVE_INFINITY, resolve));
+  };
+  const ask = () => patient.client(CA).getRootCACertificate({});
+  const listen = () => Array.fromAsync(patient.client(LogBroker).listenSubscriptions({}));
+  const atOnce = { code: status.UNAVAILABLE, message: /No connection established/ };
+  await assert.rejects(ask(), atOnce, "it was never there");
+
+  const first = await serve();
+  await patient.ready(10_000);
+  await ask();
+  await end(first);
+  const waiting = Promise.all([listen(), ask()]);
+  await delay(100);
+  const second = await serve();
+  assert.equal((await waiting)[0].length, 1);
+
+  await end(second);
+  const inVain = { code: status.UNAVAILABLE, message: /has gone and not come back/ };
+  await Promise.all([assert.rejects(ask(), inVain), assert.rejects(listen(), inVain)]);
+  await assert.rejects(ask(), atOnce, "it was waited for");
 });
