@@ -259,6 +259,20 @@ test("what cannot be is refused in Docker's words, and leaves nothing", async ()
   assert.equal(await lab.ok("manager", "network", "ls", "--quiet"), before);
 });
 
+test("a container that was stopped while its host left and joined again starts on its network", async () => {
+  await create("kept");
+  await start("worker-1", "sleeper", "kept");
+  await lab.ok("worker-1", "kill", "sleeper");
+  await lab.ok("worker-1", "swarm", "leave");
+  const token = await lab.ok("manager", "swarm", "join-token", "-q", "worker");
+  await lab.ok("worker-1", "swarm", "join", "--token", token, `${lab.host("manager").address}:2377`);
+  await start("manager", "caller", "kept");
+  await lab.ok("worker-1", "start", "sleeper");
+  await reaches("manager", "caller", (await addressesOf("worker-1", "sleeper", "kept")).v4);
+  await lab.ok("manager", "rm", "--force", "caller");
+  await lab.ok("worker-1", "rm", "--force", "sleeper");
+});
+
 test("a path that takes less than 1500 bytes: found when the host appears, told, and no packet too large is made", async () => {
   await create("wide");
   await start("manager", "w1", "wide");

@@ -7,6 +7,7 @@ import { checkSettings, use } from "./create.ts";
 import { findNetworks } from "./network-refs.ts";
 import { updateLinked } from "./etc.ts";
 import { activeSwarm, connectUse, disconnectUse } from "./networking.ts";
+import { dropSwarmNetworks } from "./left-swarm.ts";
 import { refuseOverlap } from "./overlap.ts";
 
 function refuseShared(container: Container): void {
@@ -79,21 +80,14 @@ export async function connect(
   });
 }
 
-/** This host is in no swarm any more: the swarm's networks are gone from its containers, which start without them. */
+/** This host is in no swarm any more. Containers that do not run keep its networks for now: it may join again before they start. */
 export async function leaveSwarm(ctx: EngineContext): Promise<void> {
   for (const container of ctx.registry.all()) {
     await ctx.locks.run(container.id, () => {
-      const { record } = container;
-      const kept = Object.entries(record.networks).filter(([, { networkId }]) => !isOfSwarm(networkId));
-      if (kept.length === Object.keys(record.networks).length) return;
-      record.networks = Object.fromEntries(kept);
-      ctx.registry.note(container);
+      if (container.up) dropSwarmNetworks(ctx, container);
     });
   }
 }
-
-/** Managers give ids of 25 letters and digits, hosts of 64. */
-const isOfSwarm = (networkId: string): boolean => /^[0-9a-z]{25}$/.test(networkId);
 
 export async function disconnect(ctx: EngineContext, container: Container, networkRef: string): Promise<void> {
   await ctx.locks.run(container.id, async () => {

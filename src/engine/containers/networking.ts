@@ -14,6 +14,7 @@ import type { ConnectedSwarm, EngineContext } from "../context.ts";
 import { dnsWithDefaults } from "../defaults.ts";
 import type { Container } from "./container.ts";
 import { etcFiles, updateLinked, writeEtc } from "./etc.ts";
+import { dropSwarmNetworks, isInNoSwarm } from "./left-swarm.ts";
 import { nameLinks } from "./links.ts";
 import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
 import { refuseOverlap } from "./overlap.ts";
@@ -35,6 +36,7 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
   const other = shares(container);
   if (other !== undefined) return joinOther(ctx, other);
   const { record } = container;
+  if (isInNoSwarm(ctx)) dropSwarmNetworks(ctx, container);
   const { config, hostConfig: host } = record;
   const hostMode = host.NetworkMode === "host" && !config.NetworkDisabled;
   const sandbox = await ctx.network.createSandbox({

@@ -60,7 +60,7 @@ test("two networks with the same addresses: refused with both names, whether the
   );
 });
 
-test("after its swarm is left a container has none of its networks, and starts", async () => {
+test("after its swarm is left a container starts without its networks, unless the host is in a swarm again", async () => {
   await using host = await testHost();
   await network(host, "overlay", "10.3.0.0/24", "u1m72i6ia16ekl0000000000a");
   const { containers } = host.engine;
@@ -68,8 +68,18 @@ test("after its swarm is left a container has none of its networks, and starts",
     request({ name: "web", host: { NetworkMode: "overlay" }, networks: { overlay: {}, bridge: {} } }),
   );
   await host.network.remove("u1m72i6ia16ekl0000000000a");
-  await assert.rejects(containers.start("web"), /network overlay not found/);
+  let local: object = { state: "inactive", nodeAddr: "" };
+  const node = {
+    local: () => local,
+    attachNetwork: ({ target }: { target: string }) => Promise.reject(new Error(`asked for ${target}`)),
+  };
+  host.engine.connectSwarm(node as never, { list: () => [], predefined: () => undefined } as never);
   await containers.leaveSwarm();
+  local = { state: "active", nodeAddr: "10.0.0.1" };
+  await assert.rejects(containers.start("web"), /asked for overlay/);
+  local = { state: "inactive", nodeAddr: "10.0.0.1" };
+  await assert.rejects(containers.start("web"), /network overlay not found/);
+  local = { state: "inactive", nodeAddr: "" };
   await containers.start("web");
   assert.deepEqual(Object.keys((await inspect(host, "web")).NetworkSettings.Networks), ["bridge"]);
 });
