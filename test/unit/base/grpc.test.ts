@@ -138,7 +138,7 @@ test("calls wait for a server that was there and is started again, as long as th
       async *listenSubscriptions() {
         yield { id: "a" };
       },
-      publishLogs: () => ({}),
+      publishLogs: async () => ({}),
     });
     await new Promise((resolve) => one.bindAsync(address, ServerCredentials.createInsecure(), resolve));
     return one;
