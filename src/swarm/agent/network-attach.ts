@@ -73,10 +73,12 @@ export class AttachmentClient {
       return { attachmentId, task };
     } catch (error) {
       void this.detach(attachmentId);
+      // The managers tell a node nothing of a task that waits for its address.
+      const hint = `Another container, a service or a node's load balancer may have ${addresses.join(" or ")}.`;
       throw new SkeinError(
         "internal",
         `attaching to network failed, make sure your network options are correct and check manager logs: ${messageOf(error)}`,
-        { cause: error },
+        { cause: error, ...(addresses.length > 0 && limit.signal.aborted && { hint }) },
       );
     }
   }

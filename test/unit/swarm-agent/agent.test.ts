@@ -353,9 +353,10 @@ describe("the agent", () => {
 
   it("does not wait for an address for ever, and does not keep one that comes late", async () => {
     const { agent, clock, manager, settle } = await start();
-    const asked = assert.rejects(agent.attachNetwork(request), {
+    const asked = assert.rejects(agent.attachNetwork({ ...request, addresses: ["10.0.1.9"] }), {
       message:
         "attaching to network failed, make sure your network options are correct and check manager logs: context deadline exceeded",
+      hint: "Another container, a service or a node's load balancer may have 10.0.1.9.",
     });
     await settle();
     await clock.advanceAsync(20_000);

@@ -450,3 +450,36 @@ test("a network is not removed under a container that waits for its address", as
   await assert.rejects(world.control.removeNetwork(id), /is in use by task waits/);
   world.close();
 });
+
+test("what a user names is not followed by what is chosen: addresses and subnets next to it stay free", async () => {
+  const world = await createWorld();
+  await world.addNode("n1");
+  const make = async (name: string, ...subnets: string[]) => {
+    const ipam = { configs: subnets.map((subnet) => ({ subnet })) };
+    const spec = create(NetworkSpecSchema, { annotations: { name }, attachable: true, ipam });
+    const { id } = await world.control.createNetwork(spec);
+    await world.run(100);
+    return { id, subnet: world.store.view.get("network", id)?.ipam?.configs[0]?.subnet };
+  };
+  const { id } = await make("named", "10.0.50.0/24");
+  assert.equal((await make("chosen")).subnet, "10.0.1.0/24");
+
+  const attach = async (name: string, ...addresses: string[]) => {
+    const task = create(TaskSchema, {
+      ...{ id: name, nodeId: "n1", desiredState: TaskState.RUNNING, status: { state: TaskState.NEW } },
+      spec: { runtime: { case: "attachment", value: {} }, networks: [{ target: id, addresses }] },
+    });
+    await world.store.update((tx) => tx.create("task", task));
+    await world.run(100);
+    return world.store.view.get("task", name)?.networks[0]?.addresses[0];
+  };
+  assert.equal(await attach("first", "10.0.50.100"), "10.0.50.100/24");
+  assert.equal(await attach("any"), "10.0.50.3/24", "after the node's load balancer");
+  assert.equal(await attach("second", "10.0.50.101"), "10.0.50.101/24");
+  await world.store.update((tx) => tx.remove("task", "second"));
+  for (const former of [undefined, world.allocator.state]) {
+    const anew = AllocatorState.of(world.store.view, world.clock, former);
+    assert.equal(anew.allocate(id, "next", world.clock.steady()), "10.0.50.4/24");
+  }
+  world.close();
+});

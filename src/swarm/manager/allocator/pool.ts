@@ -1,6 +1,6 @@
 /**
  * The addresses of one subnet of the swarm, given out one after another as "ip/prefix"; a freed one rests
- * (`base/address-pool.ts`).
+ * (`base/address-pool.ts`). One that was asked for (`isAsked`) has no part in that order: who names .100 names .101 next.
  */
 import { contains, formatIp, type Ip, lastOf, parseIp, plainIp, type Subnet } from "../../../base/address.ts";
 import { AddressPool } from "../../../base/address-pool.ts";
@@ -42,13 +42,13 @@ export class SubnetPool {
   }
 
   /** Marks "ip/prefix" as owned; true when it was free or owned so already. */
-  claim(cidr: string, owner: string): boolean {
+  claim(cidr: string, owner: string, isAsked = false): boolean {
     const address = this.#parse(cidr);
     if (address === undefined) return false;
     const current = this.#pool.ownerOf(address);
     if (current !== undefined) return current === owner;
     this.#take(address, owner);
-    this.#pass(address);
+    if (!isAsked) this.#pass(address);
     return true;
   }
 
@@ -63,20 +63,19 @@ export class SubnetPool {
   }
 
   /** An address that was given back at that time, as others remember it. Nothing where it has an owner. */
-  rest(cidr: string, freedAt: number): void {
+  rest(cidr: string, freedAt: number, isAsked = false): void {
     const address = this.#parse(cidr);
-    if (address !== undefined) this.#rest(address, freedAt);
-  }
-
-  #rest(address: bigint, freedAt: number): void {
-    if (this.#pool.ownerOf(address) !== undefined) return;
+    if (address === undefined || this.#pool.ownerOf(address) !== undefined) return;
     this.#pool.rest(address, freedAt);
-    this.#pass(address);
+    if (!isAsked) this.#pass(address);
   }
 
-  /** Takes over what another pool of the same subnet remembers of addresses that were given back. */
+  /** Takes over what another pool of the same subnet remembers: addresses that were given back, and where it would go on. */
   remember(former: SubnetPool): void {
-    for (const [address, freedAt] of former.#pool.freed()) this.#rest(address, freedAt);
+    for (const [address, freedAt] of former.#pool.freed()) {
+      if (this.#pool.ownerOf(address) === undefined) this.#pool.rest(address, freedAt);
+    }
+    this.#cursor = former.#cursor;
   }
 
   /** The next address as "ip/prefix"; undefined when none is left. */

@@ -34,6 +34,8 @@ interface Claim {
   readonly networkId: string;
   readonly address: string;
   readonly owner: string;
+  /** By `docker run --ip`. */
+  readonly isAsked?: boolean;
 }
 
 export const vipOwner = (serviceId: string) => `service ${serviceId}`;
@@ -54,7 +56,7 @@ function claimsOf(change: Pick<StoreChange, "kind" | "object">): Claim[] {
     }
     case "task": {
       const task = change.object as Task;
-      return isDead(task) ? [] : attachmentClaims(task.networks, taskOwner(task.id));
+      return isDead(task) ? [] : taskClaims(task);
     }
     case "node": {
       const node = change.object as Node;
@@ -63,6 +65,12 @@ function claimsOf(change: Pick<StoreChange, "kind" | "object">): Claim[] {
     default:
       return [];
   }
+}
+
+function taskClaims({ id, networks, spec }: Task): Claim[] {
+  const claims = attachmentClaims(networks, taskOwner(id));
+  const isAsked = spec?.runtime.case === "attachment" && spec.networks.some(({ addresses }) => addresses.length > 0);
+  return isAsked ? claims.map((claim) => ({ ...claim, isAsked })) : claims;
 }
 
 function attachmentClaims(attachments: Task["networks"], owner: string): Claim[] {
@@ -115,8 +123,8 @@ export class AllocatorState {
       if (!isDead(task)) continue;
       // By another manager's clock, or by ours before it was set.
       const freedAt = now - Math.max(0, wall - Number(task.meta?.updatedAt?.seconds ?? 0n) * 1000);
-      for (const { networkId, address } of attachmentClaims(task.networks, taskOwner(task.id))) {
-        for (const pool of state.#pools.get(networkId) ?? []) pool.rest(address, freedAt);
+      for (const { networkId, address, isAsked } of taskClaims(task)) {
+        for (const pool of state.#pools.get(networkId) ?? []) pool.rest(address, freedAt, isAsked);
       }
     }
     for (const [networkId, pools] of former ? former.#pools : []) {
@@ -136,7 +144,7 @@ export class AllocatorState {
       for (const pool of this.#pools.get(networkId) ?? []) pool.release(address, owner, now);
       freed = true;
     }
-    for (const { networkId, address, owner } of after) this.claim(networkId, address, owner);
+    for (const claim of after) this.#claim(claim);
     if (change.kind === "task" && this.#applyPlace(change.object, change.old, after)) freed = true;
     if (change.kind === "service") {
       const kept = change.action === "remove" ? [] : portsOf(change.object);
@@ -213,7 +221,8 @@ export class AllocatorState {
       pools.push(
         new SubnetPool(parsed, parseIpv4(gateway) ?? firstIn(parsed), parseIpv4Subnet(range) ?? parsed, reserved),
       );
-      this.#lastSubnet = parsed;
+      // As with addresses: who names one subnet may name the next.
+      if (!network.spec?.ipam?.configs.some((asked) => parseIpv4Subnet(asked.subnet))) this.#lastSubnet = parsed;
     }
     this.#pools.set(network.id, pools);
     for (const vni of vnisOf(network)) {
@@ -257,13 +266,13 @@ export class AllocatorState {
   }
 
   /** Takes an address for its owner; false when it is outside the network or somebody else's. */
-  claim(networkId: string, address: string, owner: string): boolean {
-    return (this.#pools.get(networkId) ?? []).some((pool) => pool.claim(address, owner));
+  #claim({ networkId, address, owner, isAsked }: Claim): boolean {
+    return (this.#pools.get(networkId) ?? []).some((pool) => pool.claim(address, owner, isAsked));
   }
 
   /** The same of an address that was asked for, in a plan. */
   claimAsked(networkId: string, address: string, owner: string, now: number): boolean {
-    const pool = this.#pools.get(networkId)?.find((candidate) => candidate.claim(address, owner));
+    const pool = this.#pools.get(networkId)?.find((candidate) => candidate.claim(address, owner, true));
     if (pool) this.#taken?.push(() => pool.release(address, owner, now));
     return pool !== undefined;
   }
