@@ -259,18 +259,23 @@ test("what cannot be is refused in Docker's words, and leaves nothing", async ()
   assert.equal(await lab.ok("manager", "network", "ls", "--quiet"), before);
 });
 
-test("a container that was stopped while its host left and joined again starts on its network", async () => {
-  await create("kept");
+test("a host leaves and joins again: a stopped container has its network, and a running one's address is free", async () => {
+  await create("kept", "--subnet", "10.25.0.0/24");
   await start("worker-1", "sleeper", "kept");
+  await start("worker-1", "runner", "kept", "--ip", "10.25.0.100");
   await lab.ok("worker-1", "kill", "sleeper");
   await lab.ok("worker-1", "swarm", "leave");
   const token = await lab.ok("manager", "swarm", "join-token", "-q", "worker");
   await lab.ok("worker-1", "swarm", "join", "--token", token, `${lab.host("manager").address}:2377`);
-  await start("manager", "caller", "kept");
+  await start("manager", "caller", "kept", "--ip", "10.25.0.100");
   await lab.ok("worker-1", "start", "sleeper");
   await reaches("manager", "caller", (await addressesOf("worker-1", "sleeper", "kept")).v4);
   await lab.ok("manager", "rm", "--force", "caller");
-  await lab.ok("worker-1", "rm", "--force", "sleeper");
+  await lab.ok("worker-1", "rm", "--force", "sleeper", "runner");
+  await eventually(
+    "the network can be removed",
+    async () => (await lab.try("manager", "network", "rm", "kept")).code === 0,
+  );
 });
 
 test("a path that takes less than 1500 bytes: found when the host appears, told, and no packet too large is made", async () => {

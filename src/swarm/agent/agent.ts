@@ -137,6 +137,11 @@ export class Agent implements AsyncDisposable {
     return this.#attachments.detach(attachmentId);
   }
 
+  /** For a node that leaves: the managers would keep its containers' addresses, and their networks, until it is removed. */
+  detachNetworks(): Promise<void> {
+    return this.#attachments.detachAll();
+  }
+
   /** Ends the session. The tasks go on, unwatched. */
   async close(): Promise<void> {
     await this.#endSession();

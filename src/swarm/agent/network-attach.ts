@@ -101,6 +101,11 @@ export class AttachmentClient {
     }
   }
 
+  async detachAll(): Promise<void> {
+    const all = this.#options.tasks().filter(({ spec }) => spec?.runtime.case === "attachment");
+    await Promise.all(all.map(({ id }) => this.detach(id)));
+  }
+
   /** A new session is there: gives back what could not be before. */
   resume(): void {
     for (const { id, spec, status: state } of this.#options.tasks()) {

@@ -169,6 +169,9 @@ class HostNode implements SwarmNode {
       if (phase.kind === "member") {
         const { manager } = phase.member;
         if (manager && !force) throw messages.leavingManager(manager.refusal() ? undefined : managerCounts(manager));
+        await limited(clock, GOODBYE_MS, phase.member.agent.detachNetworks(), () =>
+          log.warn("addresses of containers are not given back in time: they are free when this node is removed"),
+        );
         // The others go on without this one, instead of counting on it.
         await manager
           ?.resign(RESIGN_MS)
