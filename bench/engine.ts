@@ -158,27 +158,24 @@ async function names(): Promise<void> {
     pids.set(host, await docker(host, "inspect", "-f", "{{.State.Pid}}", "asker"));
   }
   let lost = 0;
-  const perf = async (host: HostSpec, ...how: string[]) => {
+  const perf = async (host: HostSpec, figure: RegExp, ...how: string[]) => {
     const command = ["dnsperf", "-s", "127.0.0.11", "-d", questions, "-l", "3", ...how];
     const { stdout, stderr } = await run(
       inside(hostOf(test.lab, host.name).state, ["nsenter", "-t", pids.get(host) ?? "", "-n", "--", ...command]),
     );
-    const rate = Number(/Queries per second:\s+([\d.]+)/.exec(stdout)?.[1]);
-    if (!Number.isFinite(rate)) throw new Error(`dnsperf: ${stderr}${stdout}`);
+    const found = Number(figure.exec(stdout)?.[1]);
+    if (!Number.isFinite(found)) throw new Error(`dnsperf: ${stderr}${stdout}`);
     if (host === ours) lost += Number(/Queries lost:\s+(\d+)/.exec(stdout)?.[1] ?? 0);
-    return rate;
+    return found;
   };
-  row(
-    "names, one client, one question at a time",
-    "1/s",
-    ...(await both(3, (host) => perf(host, "-c", "1", "-q", "1"))),
-  );
-  row("names, one client, 100 questions open", "1/s", ...(await both(3, (host) => perf(host, "-c", "1", "-q", "100"))));
-  row(
-    "names, 10 clients, 100 questions open",
-    "1/s",
-    ...(await both(3, (host) => perf(host, "-c", "10", "-q", "100"))),
-  );
+  // With one question open dnsperf itself rests for half of the time, more or less by chance: its rate says nothing then.
+  const wait = async (host: HostSpec) =>
+    1e6 * (await perf(host, /Average Latency \(s\):\s+([\d.]+)/, "-c", "1", "-q", "1"));
+  const rate = (clients: string) => (host: HostSpec) =>
+    perf(host, /Queries per second:\s+([\d.]+)/, "-c", clients, "-q", "100");
+  row("names, one question at a time, until its answer", "µs", ...(await both(5, wait)));
+  row("names, one client, 100 questions open", "1/s", ...(await both(3, rate("1"))));
+  row("names, 10 clients, 100 questions open", "1/s", ...(await both(3, rate("10"))));
   console.log(`answers of skein's that were lost: ${lost}`);
   for (const host of [ours, theirs]) {
     await docker(host, "rm", "-f", "asker", "other");
