@@ -64,7 +64,9 @@ if (dashes < 0 && files.some((file) => basename(file) === "systemd.ts")) {
   made = `export SKEIN_PACKAGE='${packageOf(version)}' SKEIN_DEBIAN='${process.env.SKEIN_DEBIAN ?? "bookworm"}'\n`;
 }
 if (dashes < 0 && files.some((file) => file.includes("newer"))) newerDocker();
-if (process.env.SKEIN_LAB_DOCKERD) made += `export SKEIN_LAB_DOCKERD='${process.env.SKEIN_LAB_DOCKERD}'\n`;
+for (const name of ["SKEIN_LAB_DOCKERD", "SKEIN_SEED", "SKEIN_ROUNDS"]) {
+  if (process.env[name]) made += `export ${name}='${process.env[name]}'\n`;
+}
 const cache = join(root, ".cache", "vm");
 const kernel = await (userMode ? userModeKernel(cache) : debianKernel(cache));
 const interrupted = new AbortController();

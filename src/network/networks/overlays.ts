@@ -221,6 +221,8 @@ export class Overlays {
     const mine = core.sandboxes.get(id)?.endpoints.some((endpoint) => endpoint.networkId === network.spec.id);
     if (mine) await this.#sandboxes.remove(id);
     this.#cluster.leave(network.spec.id);
+    // The keys go before the tunnel, and so before the table that keeps the kernel from quoting what it has decrypted.
+    if (encryptionOf(network.spec) === "esp") await core.settle(["host"]);
     await core.endOverlay(overlayKey(network.spec.id), overlayPin(network.spec.id));
     await this.#networks.remove(network);
   }

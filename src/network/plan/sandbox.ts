@@ -4,11 +4,13 @@
  * One device per network, `eth0` first, the way out last; the default route leads through a bridge
  * network, or docker_gwbridge where there are only overlays; internal networks give none.
  */
-import { parseCidr } from "../../base/address.ts";
+import { overlaps, parseCidr } from "../../base/address.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import { parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
-import { parseOverlay } from "../drivers/overlay.ts";
+import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
+import { keptInTable } from "./sealed.ts";
+import type { PlannedTable } from "./table.ts";
 import { trackingTable } from "./tracking.ts";
 import {
   type NamespacePlan,
@@ -70,8 +72,22 @@ export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: 
     neighs: extras.neighs ?? [],
     fdb: [],
     sysctls: { ...withoutOwn(usual, sandbox.request.sysctls), ...extras.sysctls, ...asked },
-    tables: translates(sandbox, extras) ? [trackingTable, ...extras.tables] : extras.tables,
+    tables: [...(translates(sandbox, extras) ? [trackingTable] : []), ...extras.tables, ...keptIn(world, sandbox)],
   };
+}
+
+function keptIn(world: NetworkWorld, sandbox: SandboxState): PlannedTable[] {
+  const sealed = sandbox.endpoints.flatMap(({ networkId }) => {
+    const spec = world.networks.get(networkId)?.spec;
+    // Clients of the routing mesh may have addresses of `ingress`.
+    if (spec?.driver !== "overlay" || spec.ingress || encryptionOf(spec) === "none") return [];
+    return spec.ipam.config.flatMap(({ subnet }) => parseCidr(subnet)?.subnet ?? []);
+  });
+  const out = sealed.length > 0 && wayOut(world, sandbox)?.endpoint;
+  if (!out) return [];
+  const beside = [out.ipv4, out.ipv6].flatMap((cidr) => parseCidr(cidr)?.subnet ?? []);
+  const subnets = sealed.filter((subnet) => !beside.some((own) => overlaps(own, subnet)));
+  return subnets.length > 0 ? [keptInTable(subnets, out.ifName)] : [];
 }
 
 /** Sysctls that the kernel changes together with another. */

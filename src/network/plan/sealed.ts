@@ -1,10 +1,12 @@
 /**
  * Table `inet skein-sealed`: what belongs to an encrypted network and is not encrypted is dropped, on arrival and, should the
  * policy of `ipsec.ts` be missing, when it leaves. It is told by the network's number in the VXLAN header, whose first
- * bytes follow the UDP header. In base chains of its own, where nobody's `accept` comes before it.
+ * bytes follow the UDP header. In base chains of its own, where nobody's `accept` comes before it. A container has a table of that
+ * name too, for what never reaches the tunnel.
  */
+import { formatSubnet, type Subnet } from "../../base/address.ts";
 import { REQID } from "./ipsec.ts";
-import { baseChain, chain, counter, filledSet, type PlannedTable, RAW, tableOf } from "./table.ts";
+import { baseChain, chain, counter, FILTER, filledSet, type PlannedTable, RAW, tableOf } from "./table.ts";
 
 export const SEALED_TABLE_NAME = "skein-sealed";
 /** How long it is remembered who sent in clear. */
@@ -36,6 +38,25 @@ export function sealedTable(
     baseChain("output", "filter", "output", RAW, [
       ...rules(esp, "rt ipsec missing counter name blocked drop"),
       ...rules(wireguard, "counter name blocked drop"),
+      ...(esp.length > 0 ? noRefusals(dataPathPort) : []),
     ]),
   ]);
+}
+
+/**
+ * Where no tunnel takes a packet, or a firewall rejects it, the kernel tells its sender so and quotes it: decrypted, and in clear.
+ * Offsets are bits behind ICMP's beginning, to the protocol and the destination port of what is quoted.
+ */
+const noRefusals = (port: number): string[] => [
+  `icmp type destination-unreachable icmp code != frag-needed @th,136,8 17 @th,240,16 ${port} drop`,
+  `icmpv6 type destination-unreachable @th,112,8 17 @th,400,16 ${port} drop`,
+];
+
+/** Should a container lose its device on an encrypted network, what it sends there would take its default route, by `wayOut`. */
+export function keptInTable(subnets: readonly Subnet[], wayOut: string): PlannedTable {
+  const rules = subnets.map(
+    (subnet) =>
+      `oifname ${JSON.stringify(wayOut)} ${subnet.family === 6 ? "ip6" : "ip"} daddr ${formatSubnet(subnet)} drop`,
+  );
+  return tableOf("inet", SEALED_TABLE_NAME, [baseChain("postrouting", "filter", "postrouting", FILTER, rules)]);
 }

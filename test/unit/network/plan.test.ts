@@ -187,6 +187,18 @@ test("a container on an overlay: the network first, the way out last, and the de
   );
 });
 
+test("what a container sends to an encrypted network never takes its default route", () => {
+  const rulesOn = (subnet: string) => {
+    const { spec } = overlay;
+    const ipam = { ...spec.ipam, config: [{ subnet }] };
+    const sealed = { ...overlay, spec: { ...spec, ipam, options: { ...spec.options, encrypted: "" } } };
+    const { tables } = planSandbox(world([gwbridge, sealed], [container]), container, { tables: [] });
+    return tables.flatMap(({ parts }) => parts.flatMap(({ members }) => members));
+  };
+  assert.deepEqual(rulesOn("10.0.1.77/24"), ['oifname "eth1" ip daddr 10.0.1.0/24 drop']);
+  assert.deepEqual(rulesOn("172.16.0.0/12"), [], "the way out has addresses among them");
+});
+
 test("connections are tracked where something translates them, and nowhere else", () => {
   const tracked = (plan: NamespacePlan) =>
     plan.tables.some(({ body, family }) => family === "inet" && / ct state /.test(body));

@@ -25,3 +25,15 @@ test("plain VXLAN of an encrypted network is dropped and counted, both ways", { 
   send(sealed, 4789);
   assert.deepEqual(seen(), { blocked: 2, refused: { total: 2, from: [{ host: "127.0.0.1", packets: 2 }] } });
 });
+
+test("nobody is told that the data path port is closed, of other ports as ever", { skip: !hasFeature("xfrm") }, () => {
+  using ns = scratchNetNs();
+  using nft = openNft(ns);
+  nft.run(replaceScript(sealedTable(4790, [4097])));
+  for (const host of hasFeature("ipv6") ? ["127.0.0.1", "::1"] : ["127.0.0.1"]) {
+    // The second datagram meets the refusal of the first.
+    const send = (port: number) => `exec 3>/dev/udp/${host}/${port}; echo a >&3; sleep 0.1; echo b >&3`;
+    const isRefused = (port: number) => ns.run(() => spawnSync("bash", ["-c", send(port)])).status !== 0;
+    assert.deepEqual([isRefused(4790), isRefused(4791)], [false, true], host);
+  }
+});

@@ -145,6 +145,13 @@ const faults: Record<string, () => Promise<void>> = {
     await h1.start();
     await join(h1, last);
   },
+  "a container's device is deleted while the daemon stands still": async () => {
+    h1.signal("SIGSTOP");
+    const line = `ip link delete eth0 && ip route get 10.0.1.11 && ping -c3 -i0.2 -W1 -p ${marker.toString("hex")} 10.0.1.11`;
+    const { out } = await h1.run(line, pin(ids.a));
+    h1.signal("SIGCONT");
+    assert.match(out, /dev eth1 .* 0 received/s);
+  },
   "all states are gone": async () => {
     await h1.run("ip xfrm state flush");
     await pause(2500);
@@ -177,12 +184,15 @@ for (const [what, happens] of Object.entries(faults)) {
 }
 
 test("plain VXLAN is dropped on arrival, counted, and its sender told", async () => {
-  const vxlan = "08000000000010010242000000010242000000020800";
+  const vxlan = "08000000001001000242000000010242000000020800";
   const before = (await h1.run("nft list counter inet skein-sealed refused")).out;
   // As a neighbour on the wire would, from a host that is known.
   const send = `const s = require("dgram").createSocket("udp4");
     s.send(Buffer.from("${vxlan}".padEnd(200, "0"), "hex"), ${port}, "${h1.address}", () => s.close());`;
-  const { code, out } = await h2.run(`${process.execPath} -e '${send}'`);
+  // Its own filter would not let it out, and its daemon would put that back.
+  h2.signal("SIGSTOP");
+  const { code, out } = await h2.run(`nft flush chain inet skein-sealed output && ${process.execPath} -e '${send}'`);
+  h2.signal("SIGCONT");
   assert.equal(code, 0, out);
   const after = await eventually(async () => {
     const now = (await h1.run("nft list table inet skein-sealed")).out;

@@ -190,6 +190,22 @@ test("hosts that reach each other by IPv6", async () => {
   closed("over IPv6", await capture.count());
 });
 
+test("a host without a tunnel, or whose firewall rejects its port, quotes nothing of what it has decrypted", async () => {
+  const reject = `add table inet theirs; add chain inet theirs in { type filter hook input priority 0; };
+    add rule inet theirs in udp dport ${port} reject with icmpx admin-prohibited`;
+  for (const hosts of [pair(["192.0.2.1", "192.0.2.2"]), pair(["fd98::1", "fd98::2"])]) {
+    await using capture = await hosts.wire.capture();
+    await both(hosts, last);
+    assert.equal((await hosts.one.ping(hosts.two)).code, 0);
+    for (const fault of [`nft '${reject}'`, "nft delete table inet theirs && ip link delete vxlan0"]) {
+      const { code, out } = await runIn(hosts.two.ns, fault);
+      assert.equal(code, 0, out);
+      assert.notEqual((await hosts.one.ping(hosts.two)).code, 0);
+    }
+    closed("refused", await capture.count());
+  }
+});
+
 test("a thousand hosts", async () => {
   const hosts = Array.from({ length: 1000 }, (_, n) => `198.51.${100 + (n >> 8)}.${n & 255}`);
   const started = performance.now();
