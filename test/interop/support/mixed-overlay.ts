@@ -49,7 +49,9 @@ async function startBox(lab: MixedLab, host: Host): Promise<void> {
     const { code, stderr } = await lab.try(host, ...command);
     if (code === 0) return true;
     // The real engine gives its managers twenty seconds, and all of its parts together, which a slow machine takes longer for.
-    assert.match(stderr, /attaching to network failed.*context deadline exceeded/);
+    // There it may also lose the network between the address and the start.
+    const isLost = lab.engineOf(host) === "dockerd" && /network [0-9a-z]{25} not found/.test(stderr);
+    if (!isLost) assert.match(stderr, /attaching to network failed.*context deadline exceeded/);
     await lab.try(host, "rm", "--force", scene.box(host));
     return false;
   });

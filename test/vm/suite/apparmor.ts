@@ -44,7 +44,7 @@ test("containers and their commands have the engine's profile, and the engine te
 });
 
 test("a container mounts nothing, whatever its capabilities", async () => {
-  const mount = "mount -t tmpfs none /mnt && echo mounted";
+  const mount = "mount -t tmpfs none /tmp && echo mounted";
   const able = ["--cap-add", "SYS_ADMIN"];
   assert.notEqual((await run(able, mount)).code, 0);
   assert.equal((await run([...able, ...unconfined], mount)).stdout.trim(), "mounted");
