@@ -179,11 +179,10 @@ function writerOf(call: Writable): (message: unknown) => Promise<void> {
   return (message) => (over ? Promise.resolve() : writeTo(call, message));
 }
 
-const GONE = "it has gone and not come back";
-
 /** A connection to one address, on which clients of several services can share. */
 export class Channel {
   readonly raw: grpc.Client;
+  readonly #address: string;
   readonly #patienceMs: number;
   /** The server has answered, and has not been waited for in vain since. */
   #isExpected = false;
@@ -197,6 +196,7 @@ export class Channel {
     options: grpc.ClientOptions = {},
     patienceMs = 0,
   ) {
+    this.#address = address;
     this.#patienceMs = patienceMs;
     this.raw = new grpc.Client(address, channelCredentials, {
       "grpc.max_receive_message_length": -1,
@@ -282,7 +282,9 @@ export class Channel {
     const call = make(toMetadata(options, back !== undefined), callOptions(options));
     cancelOn(call, options?.signal);
     // gRPC would let it wait for ever.
-    void back?.then((came) => came || call.call?.cancelWithStatus(grpc.status.UNAVAILABLE, GONE));
+    void back?.then((came) => {
+      if (!came) call.call?.cancelWithStatus(grpc.status.UNAVAILABLE, `${this.#address} has gone and not come back`);
+    });
     return call;
   }
 
