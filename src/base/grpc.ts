@@ -182,7 +182,6 @@ function writerOf(call: Writable): (message: unknown) => Promise<void> {
 /** A connection to one address, on which clients of several services can share. */
 export class Channel {
   readonly raw: grpc.Client;
-  readonly #address: string;
   readonly #patienceMs: number;
   /** The server has answered, and has not been waited for in vain since. */
   #isExpected = false;
@@ -196,7 +195,6 @@ export class Channel {
     options: grpc.ClientOptions = {},
     patienceMs = 0,
   ) {
-    this.#address = address;
     this.#patienceMs = patienceMs;
     this.raw = new grpc.Client(address, channelCredentials, {
       "grpc.max_receive_message_length": -1,
@@ -283,7 +281,9 @@ export class Channel {
     cancelOn(call, options?.signal);
     // gRPC would let it wait for ever.
     void back?.then((came) => {
-      if (!came) call.call?.cancelWithStatus(grpc.status.UNAVAILABLE, `${this.#address} has gone and not come back`);
+      if (came) return;
+      const why = `${this.raw.getChannel().getTarget()} has gone and not come back`;
+      call.call?.cancelWithStatus(grpc.status.UNAVAILABLE, why);
     });
     return call;
   }
