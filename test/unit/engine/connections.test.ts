@@ -68,6 +68,7 @@ test("after its swarm is left a container starts without its networks, unless th
     request({ name: "web", host: { NetworkMode: "overlay" }, networks: { overlay: {}, bridge: {} } }),
   );
   await host.network.remove("u1m72i6ia16ekl0000000000a");
+  await assert.rejects(containers.start("web"), /network overlay not found/);
   let local: object = { state: "inactive", nodeAddr: "" };
   const node = {
     local: () => local,

@@ -477,6 +477,14 @@ test("what a user names is not followed by what is chosen: addresses and subnets
   assert.equal(await attach("any"), "10.0.50.3/24", "after the node's load balancer");
   assert.equal(await attach("second", "10.0.50.101"), "10.0.50.101/24");
   await world.store.update((tx) => tx.remove("task", "second"));
+  // One that has ended stays in the store, and its address rests.
+  await attach("ended", "10.0.50.102");
+  await world.store.update((tx) => {
+    const task = tx.get("task", "ended");
+    assert.ok(task?.status);
+    const status = { ...task.status, state: TaskState.COMPLETE };
+    tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN, status });
+  });
   for (const former of [undefined, world.allocator.state]) {
     const anew = AllocatorState.of(world.store.view, world.clock, former);
     assert.equal(anew.allocate(id, "next", world.clock.steady()), "10.0.50.4/24");
