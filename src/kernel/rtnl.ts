@@ -95,6 +95,7 @@ class Socket implements Rtnl {
 
   neighs = () => neighs.list(this.#socket);
   setNeigh = (link: number, address: string, mac: string) => neighs.set(this.#socket, link, address, mac);
+  askNeigh = (link: number, address: string) => neighs.ask(this.#socket, link, address);
   delNeigh = (link: number, address: string) => neighs.del(this.#socket, link, address);
 
   fdb = () => fdb.list(this.#socket);

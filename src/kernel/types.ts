@@ -217,6 +217,8 @@ export interface Rtnl extends Disposable {
   routeTo(address: string): Route | undefined;
   neighs(): Neigh[];
   setNeigh(link: number, address: string, mac: string): void;
+  /** The kernel sends its question for this address at once, and keeps an entry. */
+  askNeigh(link: number, address: string): void;
   delNeigh(link: number, address: string): void;
   fdb(): FdbEntry[];
   setFdb(link: number, mac: string, dst: string): void;

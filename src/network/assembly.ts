@@ -21,6 +21,7 @@ import { Overlays } from "./networks/overlays.ts";
 import { neighbourSysctls } from "./plan/host.ts";
 import { Presence } from "./presence.ts";
 import { Propagation } from "./propagation.ts";
+import { Advertiser } from "./sandboxes/advertiser.ts";
 import { Neighbours } from "./sandboxes/neighbours.ts";
 import { Sandboxes } from "./sandboxes/sandboxes.ts";
 import { Traffic } from "./traffic/traffic.ts";
@@ -47,6 +48,7 @@ export function assemble(core: Core) {
   });
   const networks = new NetworkLifecycle(core);
   const neighbours = new Neighbours(core);
+  const advertiser = new Advertiser(core);
   const tables = new ConnectionTables({ clock: core.clock, log: core.log, read: () => tablesOf(core) });
   const cluster = new GossipCluster(
     core,
@@ -102,6 +104,7 @@ export function assemble(core: Core) {
     propagation,
     names,
     neighbours,
+    advertiser,
     proxies,
     sandbox: (id) => sandboxes.get(id),
     emptied: (networkId) => overlays.removeIfVanished(networkId),
@@ -144,6 +147,7 @@ export function assemble(core: Core) {
   core.events.on((event) => {
     if (event.kind !== "destroy") return;
     propagation.forget(event.network.id);
+    advertiser.forget(event.network.id);
     wireguard.sweep();
   });
   const sysctls = neighbourSysctls((key) => {
@@ -186,7 +190,7 @@ export function assemble(core: Core) {
   }
 
   return {
-    ...{ acknowledgements, cluster, datapath, encryption, liveness, names, networks, overlays, pathMtu },
+    ...{ acknowledgements, advertiser, cluster, datapath, encryption, liveness, names, networks, overlays, pathMtu },
     ...{ firewalld, ports, presence, proxies, sandboxes, tables, traffic, upkeep, view, wireguard },
   };
 }

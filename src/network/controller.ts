@@ -315,6 +315,7 @@ class Controller implements NetworkController {
     this.#parts.tables[Symbol.dispose]();
     this.#parts.ports.close();
     this.#parts.pathMtu.close();
+    this.#parts.advertiser.close();
     this.#parts.datapath.close();
     this.#parts.proxies.close();
     await this.#parts.cluster.close();

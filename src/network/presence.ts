@@ -9,6 +9,7 @@ import type { Proxies } from "./datapath/proxies.ts";
 import type { GossipCluster } from "./discovery/cluster.ts";
 import type { Names } from "./names/names.ts";
 import type { Propagation } from "./propagation.ts";
+import type { Advertiser } from "./sandboxes/advertiser.ts";
 import type { Neighbours } from "./sandboxes/neighbours.ts";
 import { type Activity, type EndpointState, type SandboxState, sandboxKey } from "./state.ts";
 
@@ -18,6 +19,7 @@ export interface PresenceParts {
   readonly propagation: Propagation;
   readonly names: Names;
   readonly neighbours: Neighbours;
+  readonly advertiser: Advertiser;
   readonly proxies: Proxies;
   /** Throws notFound. */
   readonly sandbox: (id: string) => SandboxState;
@@ -40,7 +42,8 @@ export class Presence {
 
   /** An endpoint is in the kernel. */
   async joined(sandbox: SandboxState, endpoint: EndpointState): Promise<void> {
-    const { core, cluster, propagation, neighbours } = this.#parts;
+    const { core, cluster, propagation, neighbours, advertiser } = this.#parts;
+    advertiser.joined(sandbox, endpoint);
     if (core.networks.get(endpoint.networkId)?.spec.driver === "overlay") {
       neighbours.follow(endpoint.networkId);
       cluster.publish(sandbox, endpoint);
@@ -52,6 +55,7 @@ export class Presence {
 
   /** An endpoint is about to go. */
   leaving(endpoint: EndpointState): void {
+    this.#parts.advertiser.note(endpoint);
     this.#parts.cluster.own.withdraw(endpoint);
   }
 

@@ -381,6 +381,52 @@ describe("networks", () => {
     await nft("delete table ip filter");
   });
 
+  test("an address that comes back with another MAC is reached at once", async () => {
+    const [v4, v6] = ["10.88.7.50", "fd88:7::50"];
+    await ok("network", "create", "--ipv6", "--subnet", "10.88.7.0/24", "--subnet", "fd88:7::/64", "back");
+    await ok("run", "-d", "--name", "asks", "--network", "back", "alpine", "sleep", "1000");
+    for (const mac of [[], ["--mac-address", "02:aa:00:00:00:01"], []]) {
+      await ok(
+        "run",
+        "-d",
+        "--name",
+        "comes",
+        "--network",
+        "back",
+        "--ip",
+        v4,
+        "--ip6",
+        v6,
+        ...mac,
+        "alpine",
+        "sleep",
+        "1000",
+      );
+      for (const address of [v4, v6]) {
+        await ok("exec", "asks", "ping", "-c1", "-W3", address);
+        assert.equal((await lab.in("host", "busybox", "ping", "-c1", "-W3", address)).code, 0, `the host, ${address}`);
+      }
+      await ok("rm", "-f", "comes");
+    }
+    await ok("rm", "-f", "asks");
+    await ok("network", "rm", "back");
+  });
+
+  test("a wire is told of an address as often as its network says", async () => {
+    const [times, pause] = ["com.docker.network.advertise_addr_nmsgs", "com.docker.network.advertise_addr_ms"];
+    for (const option of [`${times}=4`, `${times}=often`, `${pause}=99`]) {
+      const { stderr } = await attempt("network", "create", "-o", option, "told");
+      assert.match(stderr, /advertise_addr_\w+ must be in the range (0 to 3|100 to 2000)/);
+    }
+    for (const wanted of ["0", "2"]) {
+      const options = ["-o", `${times}=${wanted}`, "-o", `${pause}=100`];
+      await ok("network", "create", "--ipv6", "--subnet", "fd88:8::/64", ...options, "told");
+      const count = "sleep 0.7; awk '/Icmp6OutNeighborAdvertisements/ { print $2 }' /proc/net/snmp6";
+      assert.equal(await ok("run", "--rm", "--network", "told", "alpine", "sh", "-c", count), wanted);
+      await ok("network", "rm", "told");
+    }
+  });
+
   test("macvlan: a container on the host's own wire", { skip: !hasFeature("macvlan") }, async () => {
     const wire = ["--subnet", "10.89.0.0/24", "--ip-range", "10.89.0.128/25", "--gateway", other];
     await ok("network", "create", "-d", "macvlan", "-o", "parent=eth0", ...wire, "wire");
@@ -406,6 +452,11 @@ describe("networks", () => {
     assert.equal(await ask("host", `http://${address}/`, 1), "", "the kernel keeps parent and child apart");
     await restart("SIGKILL");
     assert.equal(await ask("outside", `http://${address}/`), other);
+    await ok("rm", "-f", "m1");
+    await ok("run", "-d", "--name", "m1", "--network", "wire", "--ip", address, "alpine", "sleep", "1000");
+    const again = await lab.in("outside", "busybox", "ping", "-c1", "-W3", address);
+    assert.equal(again.code, 0, "the wire has heard of its new MAC");
+    assert.equal(await ok("exec", "m1", "ip", "neigh", "show", "to", address), "");
     await ok("rm", "-f", "m1", "m2");
     await ok("network", "rm", "wire");
   });

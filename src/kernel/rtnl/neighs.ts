@@ -12,6 +12,7 @@ export const RTM_GETNEIGH = 30;
 export const NDA_DST = 1;
 export const NDA_LLADDR = 2;
 export const NUD_PERMANENT = 0x80;
+const NTF_USE = 1;
 
 const states: Record<number, string> = {
   0: "none",
@@ -59,15 +60,19 @@ function parse({ type, body }: NetlinkMessage): Neigh | undefined {
   };
 }
 
-function message(link: number, address: string, state: number): MessageBuilder {
+function message(link: number, address: string, state: number, flags = 0): MessageBuilder {
   const bytes = toBytes(address);
-  return new MessageBuilder(header(bytes.length === 4 ? AF_INET : AF_INET6, link, state)).attr(NDA_DST, bytes);
+  return new MessageBuilder(header(bytes.length === 4 ? AF_INET : AF_INET6, link, state, flags)).attr(NDA_DST, bytes);
 }
 
 /** Permanent; replaces what is there. */
 export function set(socket: NetlinkSocket, link: number, address: string, mac: string): void {
   const builder = message(link, address, NUD_PERMANENT).attr(NDA_LLADDR, macToBytes(mac));
   socket.request(`set neighbour ${address}`, RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, builder);
+}
+
+export function ask(socket: NetlinkSocket, link: number, address: string): void {
+  socket.request(`ask for neighbour ${address}`, RTM_NEWNEIGH, NLM_F_CREATE, message(link, address, 0, NTF_USE));
 }
 
 /** An entry that is not there is no error. */

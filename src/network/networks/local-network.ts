@@ -8,6 +8,7 @@ import { conflict, forbidden, invalid, notFound, SkeinError } from "../../base/e
 import { missingFeature } from "../../kernel/feature.ts";
 import type { Link } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
+import { checkAdvertising } from "../drivers/advertising.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import { type Parent, parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
 import { isDriver } from "../drivers/names.ts";
@@ -58,6 +59,7 @@ export function completeLocal(host: LocalWorld, asked: NetworkSpec): NetworkStat
     throw notFound(`plugin "${asked.ipam.driver}" not found`);
   }
   const spec = asked.configFrom ? configured(host, asked) : asked;
+  checkAdvertising(spec.options);
   const device = checkDriver(host, spec);
   const asks = spec.ipam.config.some((pool) => pool.subnet) ? spec.ipam.config : (device.pools ?? spec.ipam.config);
   // Networks of devices on the host's own segments have no gateway of ours, unless one was named.
