@@ -10,13 +10,14 @@ import {
   PublishLogsMessageSchema,
   type SubscriptionMessage,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { NodeSchema, SecretSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { ClusterSchema, NodeSchema, SecretSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { VirtualClock } from "../../../src/base/clock.ts";
 import { GrpcError, grpcCodeOf, status } from "../../../src/base/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments.ts";
 import { ToldBalancers } from "../../../src/swarm/manager/dispatcher/balancers.ts";
+import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
 import { Heartbeats } from "../../../src/swarm/manager/dispatcher/liveness.ts";
 import { knock } from "../../../src/swarm/manager/dispatcher/knock.ts";
 import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys.ts";
@@ -218,6 +219,32 @@ test("liveness: an engine that stands still while its host answers has three per
   liveness.beat("a", id);
   await clock.advanceAsync(5_000);
   assert.deepEqual(lost, ["6999 a"]);
+});
+
+test("a node whose session waits for a slow store is not lost for that, and is when it stays silent afterwards", async () => {
+  const [clock, backend, disk] = [new VirtualClock(), new MemoryBackend(), Promise.withResolvers<void>()];
+  const store = await ObjectStore.open(backend, clock, nullLogger);
+  await store.update((tx) => {
+    tx.create("cluster", create(ClusterSchema, { id: "c" }));
+    tx.create("node", create(NodeSchema, { id: "n" }));
+  });
+  const commit = backend.commit.bind(backend);
+  backend.commit = (writes) => disk.promise.then(() => commit(writes));
+  const authority = { require: () => ({ cn: "n" }) };
+  const names = { clusterId: "c", managerId: "m", managerHost: "" };
+  const dispatcher = new Dispatcher({ ...names, store, authority, clock, log: nullLogger } as never);
+  const context = { peer: "10.0.0.2:1", signal: new AbortController().signal };
+  const session = dispatcher.handlers().session({ sessionId: "" } as never, context as never);
+  const told = session[Symbol.asyncIterator]().next();
+  const state = () => store.view.get("node", "n")?.status?.state;
+  await clock.advanceAsync(60_000);
+  disk.resolve();
+  await told;
+  await clock.advanceAsync(1_000);
+  assert.equal(state(), NodeStatus_State.READY);
+  await clock.advanceAsync(16_000);
+  assert.equal(state(), NodeStatus_State.DOWN);
+  dispatcher.close();
 });
 
 test("a host's kernel tells whether its engine still listens", async () => {

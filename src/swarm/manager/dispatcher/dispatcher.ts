@@ -220,7 +220,8 @@ export class Dispatcher {
     using feed = this.#sessionFeeds.open(nodeId);
     const signal = AbortSignal.any([context.signal, session.ended.signal, this.#closing.signal]);
     const addr = nodeId === this.#managerId ? this.#managerHost : hostOf(context.peer);
-    await this.#statuses.node(nodeId, { state: NodeStatus_State.READY, message: "", addr, description });
+    const ready = this.#statuses.node(nodeId, { state: NodeStatus_State.READY, message: "", addr, description });
+    await this.#liveness.excuse(nodeId, ready);
     this.#log.info("a node has a session", { node: nodeId, addr });
     let last: SessionMessage | undefined;
     do {

@@ -42,6 +42,8 @@ export class Heartbeats {
   readonly #sessions = new Map<string, AgentSession>();
   readonly #timers = new Map<string, () => void>();
   readonly #registrations = new Map<string, number[]>();
+  /** How many calls of a node wait for this manager. */
+  readonly #excused = new Map<string, number>();
 
   /** `isSilent`: gossip's opinion of a node; undefined where it has none. `knock`: asks its host's kernel. */
   constructor(
@@ -99,6 +101,19 @@ export class Heartbeats {
     return period + (Math.random() * 2 - 1) * Math.min(JITTER_MS, period / 10);
   }
 
+  /** A node cannot beat before it is told its session. While that waits for a slow store, its silence does not count. */
+  async excuse(nodeId: string, until: Promise<void>): Promise<void> {
+    this.#excused.set(nodeId, (this.#excused.get(nodeId) ?? 0) + 1);
+    try {
+      await until;
+    } finally {
+      const left = (this.#excused.get(nodeId) ?? 1) - 1;
+      if (left > 0) this.#excused.set(nodeId, left);
+      else this.#excused.delete(nodeId);
+      if (this.#sessions.has(nodeId)) this.#arm(nodeId, GRACE, "heartbeat failure");
+    }
+  }
+
   /** Ends the node's session, if it has one. */
   forget(nodeId: string, reason: GrpcError): void {
     this.#timers.get(nodeId)?.();
@@ -128,6 +143,7 @@ export class Heartbeats {
       nothing: 0,
     };
     const lose = () => {
+      if (this.#excused.has(nodeId)) return;
       this.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not registered"));
       this.#onLost(nodeId, message);
     };
