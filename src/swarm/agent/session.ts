@@ -20,6 +20,8 @@ import type { Worker } from "./worker.ts";
 
 /** The first message of a session, and each heartbeat's answer, must come within this. */
 const ANSWER_MS = 5_000;
+/** A report is answered when it is on the managers' disks, which may be busy. That a manager is lost, heartbeats tell sooner. */
+const REPORT_MS = 60_000;
 
 /** A connection that can make clients; `base/grpc.ts`'s Channel is one. */
 export interface Connection {
@@ -164,7 +166,7 @@ async function sendUpdates(
   signal: AbortSignal,
 ): Promise<void> {
   try {
-    await dispatcher.updateTaskStatus({ sessionId, updates }, { signal, timeoutMs: ANSWER_MS });
+    await dispatcher.updateTaskStatus({ sessionId, updates }, { signal, timeoutMs: REPORT_MS });
   } catch (error) {
     const code = grpcCodeOf(error);
     // The task is gone on the managers.

@@ -13,7 +13,7 @@ import { EtcdBackend } from "../store/etcd/backend.ts";
 import { connectEtcd, type EtcdClient } from "../store/etcd/client.ts";
 import { EtcdSupervisor } from "../store/etcd/supervisor.ts";
 import { ObjectStore } from "../store/store.ts";
-import { StandingWatch } from "./leadership/standing.ts";
+import { ALONE_MS, StandingWatch } from "./leadership/standing.ts";
 
 /** Between two managers that start their etcd again; longer than one takes to be back: the others keep the quorum meanwhile. */
 const ROOTS_APART_MS = 5_000;
@@ -156,7 +156,8 @@ export class StoreMember {
     for (;;) {
       const { client } = this;
       try {
-        const status = await client.maintenance.status({}, { signal, timeoutMs: STATUS_MS });
+        const timeoutMs = this.#options.alone() ? ALONE_MS : STATUS_MS;
+        const status = await client.maintenance.status({}, { signal, timeoutMs });
         if (status.leader !== 0n || !etcd.settling) return status;
       } catch (error) {
         // Asked again where it was only cut short by a new certificate.

@@ -242,6 +242,10 @@ test("a node whose session waits for a slow store is not lost for that, and is w
   await told;
   await clock.advanceAsync(1_000);
   assert.equal(state(), NodeStatus_State.READY);
+  const { revision } = store;
+  const again = dispatcher.handlers().session({ sessionId: "" } as never, context as never);
+  await Promise.all([again[Symbol.asyncIterator]().next(), clock.advanceAsync(1_000)]);
+  assert.equal(store.revision, revision, "a session that says nothing new is not written");
   await clock.advanceAsync(16_000);
   assert.equal(state(), NodeStatus_State.DOWN);
   dispatcher.close();

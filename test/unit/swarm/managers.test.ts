@@ -219,27 +219,6 @@ test("who leads is what the local store says; silence is no leader", async () =>
   watch.close();
 });
 
-test("a store that answers late costs a manager the lead; the only one after half a minute, or when it is gone", async () => {
-  const leadsAfter = async (ms: number, alone: boolean, code: number) => {
-    const clock = new VirtualClock(1_000_000);
-    let isLate = false;
-    const ask = async () => {
-      if (isLate) throw new GrpcError(code, "no answer");
-      return create(StatusResponseSchema, { leader: 1n, raftTerm: 2n, header: { memberId: 1n } });
-    };
-    const watch = new StandingWatch({ status: ask, alone: () => alone, clock, onChange: () => {} });
-    await clock.advanceAsync(60_000);
-    isLate = true;
-    await clock.advanceAsync(ms);
-    watch.close();
-    return watch.leading;
-  };
-  assert.equal(await leadsAfter(25_000, true, status.DEADLINE_EXCEEDED), true);
-  assert.equal(await leadsAfter(35_000, true, status.DEADLINE_EXCEEDED), false);
-  assert.equal(await leadsAfter(2_000, true, status.UNAVAILABLE), false);
-  assert.equal(await leadsAfter(2_000, false, status.DEADLINE_EXCEEDED), false);
-});
-
 test("a write goes to the manager that leads now, though its frozen forerunner led at the last look", async () => {
   const world = await createWorld();
   const answers: PromiseWithResolvers<StatusResponse>[] = [];

@@ -87,7 +87,8 @@ export class StatusWriter {
     this.#nodes = new Reports("reports of nodes", clock, log, (reports) => {
       const write = (tx: Transaction, [id, report]: [string, NodeReport]) => {
         const node = tx.get("node", id);
-        if (node) tx.update("node", withReport(node, report));
+        const told = node && withReport(node, report);
+        if (told) tx.update("node", told);
       };
       return store.batch(reports, write, true);
     });
@@ -138,9 +139,11 @@ export function isKnown({ status }: Task, report: TaskStatus): boolean {
   return equals(TaskStatusSchema, applied, status);
 }
 
-function withReport(node: Node, { state, message, addr, description }: NodeReport): Node {
+/** Undefined where that is nothing new: a node that asks again for its session would keep a slow store busy. */
+function withReport(node: Node, { state, message, addr, description }: NodeReport): Node | undefined {
   const status = create(NodeStatusSchema, { state, message, addr: addr ?? node.status?.addr ?? "" });
   // Others compare it by reference.
   const told = description && node.description && equals(NodeDescriptionSchema, description, node.description);
+  if ((told || !description) && node.status && equals(NodeStatusSchema, status, node.status)) return undefined;
   return { ...node, status, description: told ? node.description : (description ?? node.description) };
 }

@@ -11,7 +11,7 @@ import type { ObjectStore } from "../../store/store.ts";
 import type { Reign } from "../reign.ts";
 import { noLeader } from "./errors.ts";
 import type { Members } from "./members.ts";
-import type { StandingWatch } from "./standing.ts";
+import { ALONE_MS, type StandingWatch } from "./standing.ts";
 
 const LEAD_MS = 3_000;
 
@@ -123,12 +123,12 @@ export class Lead {
   /** Takes the lead when it is this manager's. */
   async #settle({ backend, standing, store }: Open): Promise<void> {
     if (this.#current) return;
-    const { clock, closing, log, nodeId, prepare } = this.#options;
+    const { alone, clock, closing, log, nodeId, prepare } = this.#options;
     for (let wait = 100; standing.leading && !closing.aborted; wait = Math.min(2 * wait, 1_000)) {
       const { term } = standing.current;
       const isMine = () => standing.leading && standing.current.term === term;
       try {
-        const fence = await backend.takeLead(nodeId, LEAD_MS);
+        const fence = await backend.takeLead(nodeId, alone() ? ALONE_MS : LEAD_MS);
         await store.reached(fence);
         if (!isMine()) continue;
         this.#fence = fence;

@@ -5,7 +5,6 @@
  */
 import type { StatusResponse } from "#proto/etcd/rpc_pb.js";
 import { type Clock, sleep } from "../../../base/clock.ts";
-import { grpcCodeOf, status } from "../../../base/grpc.ts";
 
 export interface Standing {
   /** This host's member; 0 = etcd did not answer yet. */
@@ -21,8 +20,8 @@ export interface Standing {
 const LEADERLESS_POLL_MS = 100;
 const POLL_MS = 300;
 const ALONE_POLL_MS = 1_000;
-/** A single manager whose store is only slow, as on a busy disk, leads on for so long: nobody would do better in its place. */
-const SLOW_MS = 30_000;
+/** How long a single manager waits for an etcd that is slow, as on a busy disk: nobody would do better in its place. */
+export const ALONE_MS = 30_000;
 
 export interface StandingOptions {
   /** The local member's own view. */
@@ -38,7 +37,6 @@ export class StandingWatch {
   readonly #closing = new AbortController();
   #current: Standing = { self: 0n, leader: 0n, term: 0n, learner: false };
   #leaderlessSince: number;
-  #heardAt = 0;
   #asked = 0;
   #answered = 0;
 
@@ -69,21 +67,17 @@ export class StandingWatch {
   /** Asks now, for who cannot do with what was so a moment ago. */
   async look(): Promise<void> {
     const turn = ++this.#asked;
-    const next = await this.#options.status(this.#closing.signal).then(
-      ({ header, leader, raftTerm, isLearner }) => {
-        this.#heardAt = this.#options.clock.steady();
-        return { self: header?.memberId ?? 0n, leader, term: raftTerm, learner: isLearner };
-      },
-      (error) => (this.#isOnlySlow(error) ? this.#current : { ...this.#current, leader: 0n }),
-    );
+    const told = await this.#options.status(this.#closing.signal).catch(() => undefined);
     if (turn < this.#answered) return;
     this.#answered = turn;
-    this.#set(next);
-  }
-
-  #isOnlySlow(error: unknown): boolean {
-    const { alone, clock } = this.#options;
-    return grpcCodeOf(error) === status.DEADLINE_EXCEEDED && alone() && clock.steady() - this.#heardAt < SLOW_MS;
+    if (!told) this.#set({ ...this.#current, leader: 0n });
+    else
+      this.#set({
+        self: told.header?.memberId ?? 0n,
+        leader: told.leader,
+        term: told.raftTerm,
+        learner: told.isLearner,
+      });
   }
 
   async #run(): Promise<void> {
