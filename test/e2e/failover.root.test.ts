@@ -255,6 +255,44 @@ test("a short freeze restarts nothing", async () => {
   assert.equal(await ids(), before);
 });
 
+test("etcd and containerd stand still, as on a busy disk: the only manager leads on, and healthy tasks stay", async () => {
+  const ok = (...args: string[]) => lab.ok("manager", ...args);
+  const checked = [
+    "--health-cmd",
+    "true",
+    "--health-interval",
+    "200ms",
+    "--health-timeout",
+    "1s",
+    "--health-retries",
+    "2",
+  ];
+  const quick = ["--mode", "global", "--stop-signal", "SIGKILL", "--restart-condition", "none", ...soonStable];
+  await ok("service", "create", "--quiet", "--name", "checked", ...checked, ...quick, "skein/box", "sleep", "1000");
+  const taskOn = (host: string) => lab.ok(host, "ps", "--quiet", "--filter", "name=checked");
+  const logs = () => hosts.map((host) => readFileSync(lab.host(host).logFile, "utf8"));
+  const [before, task] = [logs(), await taskOn("manager")];
+  // The first one asks containerd for its version.
+  await ok("info");
+  await lab.in("manager", "pkill", "-STOP", "-x", "etcd|containerd");
+  const made = lab.try("manager", "secret", "create", "meanwhile", import.meta.filename);
+  try {
+    // Its report waits for the store.
+    await lab.ok("worker-1", "kill", await taskOn("worker-1"));
+    await sleep(systemClock, 8_500);
+    assert.equal(await ok("node", "ls", "--format", "{{.Status}}"), "Ready\nReady\nReady");
+    assert.equal(await ok("inspect", "--format", "{{.State.Health.Status}}", task), "healthy");
+  } finally {
+    await lab.in("manager", "pkill", "-CONT", "-x", "etcd|containerd");
+  }
+  assert.equal((await made).code, 0);
+  await eventually("the killed task is known", async () => (await ok("service", "ps", "checked")).includes("Failed"));
+  for (const [index, log] of logs().entries()) {
+    assert.doesNotMatch(log.slice(before[index]?.length), /leads the swarm no more|session with a manager ended/);
+  }
+  await ok("service", "rm", "checked");
+});
+
 test("an engine is killed and away for seconds: its tasks stay where they are and can be talked to", async () => {
   await ready();
   const { host, state } = hostOf(lab.lab, "worker-2");

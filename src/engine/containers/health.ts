@@ -10,6 +10,8 @@ type Check = NonNullable<ContainerConfig["Healthcheck"]>;
 const MS = 1e-6;
 const defaults = { interval: 30_000, timeout: 30_000, startInterval: 5_000, retries: 3 };
 const KEPT_RESULTS = 5;
+/** For a probe to begin, as with Docker. That time is the engine's, and no part of the check's timeout. */
+const BEGIN_MS = 30_000;
 
 export interface ProbeResult {
   readonly Start: string;
@@ -44,14 +46,20 @@ export function judge(health: Health, result: ProbeResult, retries: number, inSt
   return { status: failingStreak >= retries ? "unhealthy" : health.status, failingStreak, log };
 }
 
+/** What a probe tells while it runs. */
+export interface ProbeProgress {
+  /** Its process is there, for as long as `isRunning` says. */
+  began(isRunning: () => boolean): void;
+  /** All that it has said so far. */
+  heard(output: string): void;
+}
+
 export interface HealthMonitorOptions {
+  readonly containerId: string;
   readonly check: Check;
   readonly clock: Clock;
   /** Runs the probe; rejects when it could not be run or took longer than the timeout (the signal aborts then). */
-  readonly probe: (
-    signal: AbortSignal,
-    heard: (output: string) => void,
-  ) => Promise<{ exitCode: number; output: string }>;
+  readonly probe: (signal: AbortSignal, progress: ProbeProgress) => Promise<{ exitCode: number; output: string }>;
   /** How often the container was thawed; undefined while it is frozen. No probe begins then, and one that met it does not count. */
   readonly thaws: () => number | undefined;
   readonly onChange: (status: HealthStatus) => void;
@@ -92,29 +100,36 @@ export class HealthMonitor {
   }
 
   async #round(): Promise<void> {
-    const { check, clock, probe, thaws } = this.#options;
+    const { check, clock, containerId, probe, thaws } = this.#options;
     const thawed = thaws();
     if (thawed === undefined) return this.#schedule();
     const timeout = check.Timeout * MS || defaults.timeout;
     const abort = new AbortController();
     const began = clock.now();
-    const timer = clock.after(timeout, () => abort.abort());
+    let late = `timed out starting health check for container ${containerId}`;
+    let timer = clock.after(BEGIN_MS, () => abort.abort());
     this.#cancel = () => {
       timer();
       abort.abort();
     };
     let exitCode = -1;
     let output = "";
-    const heard = (soFar: string) => {
-      output = soFar;
+    const progress: ProbeProgress = {
+      began: (isRunning) => {
+        late = `Health check exceeded timeout (${timeout >= 1000 ? `${timeout / 1000}s` : `${timeout}ms`})`;
+        timer();
+        // One that has ended is not to blame for a containerd that tells of it late.
+        timer = clock.after(timeout, () => isRunning() && abort.abort());
+      },
+      heard: (soFar) => {
+        output = soFar;
+      },
     };
     try {
-      const result = await Promise.race([probe(abort.signal, heard), aborted(abort.signal)]);
+      const result = await Promise.race([probe(abort.signal, progress), aborted(abort.signal)]);
       ({ exitCode, output } = result);
     } catch (error) {
-      output = abort.signal.aborted
-        ? `Health check exceeded timeout (${timeout >= 1000 ? `${timeout / 1000}s` : `${timeout}ms`})${output && `: ${output}`}`
-        : messageOf(error);
+      output = abort.signal.aborted ? `${late}${output && `: ${output}`}` : messageOf(error);
     } finally {
       timer();
     }

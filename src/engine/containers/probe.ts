@@ -1,18 +1,20 @@
 import { hexId } from "../../base/id.ts";
+import { processRef } from "../../base/process.ts";
 import type { EngineContext } from "../context.ts";
 import type { Container } from "./container.ts";
+import type { ProbeProgress } from "./health.ts";
 import { processEnv } from "./merge.ts";
 import { hostNames } from "./network-owner.ts";
 
 const MAX_OUTPUT = 4096;
 
-/** Runs a health probe; when the signal aborts, the probe is killed. `heard`: all that it has said so far. */
+/** Runs a health probe; when the signal aborts, the probe is killed. */
 export async function runProbe(
   ctx: EngineContext,
   container: Container,
   args: readonly string[],
   signal: AbortSignal,
-  heard: (output: string) => void,
+  { began, heard }: ProbeProgress,
 ): Promise<{ exitCode: number; output: string }> {
   const { config } = container.record;
   const execId = hexId();
@@ -38,6 +40,8 @@ export async function runProbe(
   });
   const kill = () => void ctx.runtime.kill(container.id, 9, { execId }).catch(() => {});
   signal.addEventListener("abort", kill, { once: true });
+  if (signal.aborted) kill();
+  else began(() => processRef(process.pid) !== undefined);
   try {
     const { exitCode } = await process.exit;
     await process.io.drained;

@@ -181,9 +181,10 @@ function beginHealth(ctx: EngineContext, container: Container): void {
   const command = probeCommand(check, Shell);
   if (!check || !command) return;
   container.health = new HealthMonitor({
+    containerId: container.id,
     check,
     clock: ctx.clock,
-    probe: (signal, heard) => ctx.tally.probe(runProbe(ctx, container, command, signal, heard)),
+    probe: (signal, progress) => ctx.tally.probe(runProbe(ctx, container, command, signal, progress)),
     thaws: () => (container.frozen ? undefined : container.thaws),
     onChange: (status) => emitContainer(ctx, container, `health_status: ${status}`),
   });

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { sleep, VirtualClock } from "../../../src/base/clock.ts";
 import { HealthMonitor, type HealthMonitorOptions } from "../../../src/engine/containers/health.ts";
 
 const SECOND_NS = 1e9;
@@ -14,12 +14,35 @@ test("a probe during which the container was paused and went on does not count; 
     StartPeriod: 0,
   } as HealthMonitorOptions["check"];
   let thaws = 0;
-  const probe = () => new Promise<never>(() => {});
-  const monitor = new HealthMonitor({ check, clock, probe, thaws: () => thaws, onChange: () => {} });
+  const probe: HealthMonitorOptions["probe"] = (_, { began }) => new Promise(() => began(() => true));
+  const monitor = new HealthMonitor({ containerId: "c", check, clock, probe, thaws: () => thaws, onChange: () => {} });
   await clock.advanceAsync(1_500);
   thaws++;
   await clock.advanceAsync(1_000);
   assert.deepEqual(monitor.document(), { Status: "starting", FailingStreak: 0, Log: [] });
   await clock.advanceAsync(2_000);
   assert.equal(monitor.status, "unhealthy");
+});
+
+test("a probe's timeout counts while its process runs: not before it begins, nor until its end is told", async () => {
+  const outcome = async (times: { begins: number; runs: number; told: number }) => {
+    const clock = new VirtualClock();
+    const check = { Interval: 100 * SECOND_NS, Timeout: SECOND_NS, StartPeriod: 0 } as HealthMonitorOptions["check"];
+    const probe: HealthMonitorOptions["probe"] = async (_, { began }) => {
+      await sleep(clock, times.begins);
+      const end = clock.steady() + times.runs;
+      began(() => clock.steady() < end);
+      await sleep(clock, times.runs + times.told);
+      return { exitCode: 0, output: "well" };
+    };
+    const monitor = new HealthMonitor({ containerId: "c", check, clock, probe, thaws: () => 0, onChange: () => {} });
+    await clock.advanceAsync(190_000);
+    return monitor.document().Log.map(({ Output }) => Output);
+  };
+  assert.deepEqual(await outcome({ begins: 29_000, runs: 900, told: 0 }), ["well"]);
+  assert.deepEqual(await outcome({ begins: 0, runs: 900, told: 60_000 }), ["well"]);
+  assert.deepEqual(await outcome({ begins: 5_000, runs: 1_100, told: 0 }), ["Health check exceeded timeout (1s)"]);
+  assert.deepEqual(await outcome({ begins: 31_000, runs: 0, told: 0 }), [
+    "timed out starting health check for container c",
+  ]);
 });
