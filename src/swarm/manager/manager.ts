@@ -327,6 +327,7 @@ class HostManager implements Manager {
       dataKeys: this.#dataKeys,
       alone: () => this.#alone,
       fence: () => this.#lead.fence,
+      onLead: (revision) => this.#lead.taken(revision),
       onRemoved: () => {
         this.#removed = true;
         this.#link.forget("this manager was removed");

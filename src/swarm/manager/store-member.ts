@@ -40,6 +40,8 @@ export interface StoreMemberOptions {
   readonly alone: () => boolean;
   /** For commits; throws when this manager does not lead. */
   readonly fence: () => bigint;
+  /** Some manager took the lead at this revision. */
+  readonly onLead: (revision: bigint) => void;
   /** The others removed this member. */
   readonly onRemoved: () => void;
   /** This member's data is older than the others may count on. */
@@ -70,7 +72,7 @@ export class StoreMember {
 
   /** Starts or adopts etcd, waits until it votes and knows who leads, and reads everything. */
   async open(peers: readonly string[], signal: AbortSignal): Promise<OpenStore> {
-    const { alone, clock, credentials, fence, log, nodeId, onStanding } = this.#options;
+    const { alone, clock, credentials, fence, log, nodeId, onLead, onStanding } = this.#options;
     const etcd = await this.#startEtcd();
     if (this.#undo.disposed) {
       await etcd.stop();
@@ -88,7 +90,8 @@ export class StoreMember {
       signal.throwIfAborted();
       await sleep(clock, LOOK_MS / 2, signal);
     }
-    const backend = new EtcdBackend(() => this.client, nodeId, clock, log, { fence, keys: this.#options.dataKeys });
+    const keys = this.#options.dataKeys;
+    const backend = new EtcdBackend(() => this.client, nodeId, clock, log, { fence, keys, onLead });
     this.#undo.defer(() => backend.close());
     const store = await ObjectStore.open(backend, clock, log);
     this.#undo.defer(() => store.close());

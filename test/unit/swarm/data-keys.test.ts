@@ -108,7 +108,13 @@ class World {
     const store = await ObjectStore.open(backend, clock, nullLogger);
     keys.save();
     const lead = async () => {
-      fence = await backend.takeLead(id, 1000);
+      const { header } = await client.kv.range({ key: Buffer.from("any") });
+      assert.equal(
+        await backend.takeLead(id, (header?.raftTerm ?? 0n) - 1n, 1000),
+        undefined,
+        "for a term that is over",
+      );
+      fence = (await backend.takeLead(id, header?.raftTerm ?? 0n, 1000)) ?? 0n;
       await store.reached(fence);
       const list = ids.map((nodeId, at) => ({ id: BigInt(at), nodeId, learner: false }));
       return new FreshKeys({

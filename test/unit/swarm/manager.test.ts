@@ -43,6 +43,7 @@ import { certificatePaths, readCredentials, writeCredentials } from "../../../sr
 import { parseToken, rootDigest } from "../../../src/swarm/ca/token.ts";
 import { bootstrapCluster, startManager } from "../../../src/swarm/manager/manager.ts";
 import type { Manager, ManagerOptions } from "../../../src/swarm/manager/types.ts";
+import { connectEtcd } from "../../../src/swarm/store/etcd/client.ts";
 
 const encode = (text: string) => new TextEncoder().encode(text);
 const decode = (bytes: Uint8Array | undefined) => new TextDecoder().decode(bytes);
@@ -391,6 +392,24 @@ test("a manager that is killed finds everything again", { timeout: 30_000 }, asy
     await again.close();
     rmSync(dir, { recursive: true });
   }
+});
+
+test("a lead that another manager took by mistake is taken back, or nobody could write", {
+  timeout: 20_000,
+}, async () => {
+  const { clientPort } = JSON.parse(readFileSync(join(stateDir, "etcd", "running.json"), "utf8"));
+  const own = readCredentials(stateDir);
+  assert.ok(own);
+  const etcd = connectEtcd(`127.0.0.1:${clientPort}`, own);
+  const key = encode("/skein/leader");
+  try {
+    await etcd.kv.put({ key, value: encode("yesterday's") });
+    while (decode((await etcd.kv.range({ key })).kvs[0]?.value) !== manager.nodeId) await delay(20);
+  } finally {
+    etcd.close();
+  }
+  const spec = create(SecretSpecSchema, { annotations: { name: "afterwards" }, data: encode("x") });
+  await manager.control.removeSecret((await manager.control.createSecret(spec)).id);
 });
 
 test("a connection that ends its handshake late does not keep a manager from ending", { timeout: 20_000 }, async () => {

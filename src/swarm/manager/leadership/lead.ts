@@ -87,6 +87,16 @@ export class Lead {
     });
   }
 
+  /**
+   * The store tells that the lead was taken. After another's taking this manager can write nothing: where its member still leads,
+   * nobody else will either, so it takes the lead again.
+   */
+  taken(revision: bigint): void {
+    if (this.#fence === undefined || revision <= this.#fence) return;
+    this.end();
+    this.follow();
+  }
+
   /** Whether a quorum says, now, that this manager leads. */
   async confirm(): Promise<boolean> {
     const over = this.#current?.over.signal;
@@ -128,13 +138,17 @@ export class Lead {
       const { term } = standing.current;
       const isMine = () => standing.leading && standing.current.term === term;
       try {
-        const fence = await backend.takeLead(nodeId, alone() ? ALONE_MS : LEAD_MS);
+        const fence = await backend.takeLead(nodeId, term, alone() ? ALONE_MS : LEAD_MS);
+        if (fence === undefined) {
+          await standing.look();
+          continue;
+        }
         await store.reached(fence);
         if (!isMine()) continue;
         this.#fence = fence;
         await prepare(store);
         await this.#announce(store, standing.current.self);
-        if (!isMine()) continue;
+        if (!isMine() || this.#fence !== fence) continue;
         this.#begin(store, term);
         return;
       } catch (error) {

@@ -71,7 +71,7 @@ function isTooLarge(error: unknown): boolean {
 }
 
 /** Under this key the leading manager puts its name. Inside of the watched range: taking it is told like any change. */
-const LEADER_KEY = `${PREFIX}leader`;
+const leaderKey = bytes(`${PREFIX}leader`);
 /** Which data key the values are encrypted under (`../ring.ts`). Watched, too. */
 const ringKey = bytes(`${PREFIX}ring`);
 
@@ -84,12 +84,15 @@ export interface EtcdBackendOptions {
    * Throws when this manager does not lead. Without it nothing is asked (a store of one writer).
    */
   readonly fence?: () => bigint;
+  /** Somebody, this manager or another, took the leader's key at this revision. */
+  readonly onLead?: (revision: bigint) => void;
   /** Encrypt the values, so that they are not readable on disk. */
   readonly keys?: DataKeys | undefined;
 }
 
 export class EtcdBackend implements StoreBackend {
   readonly #fence: (() => bigint) | undefined;
+  readonly #onLead: EtcdBackendOptions["onLead"];
   readonly #keys: DataKeys | undefined;
   readonly #client: () => EtcdClient;
   readonly #writer: Uint8Array;
@@ -102,10 +105,11 @@ export class EtcdBackend implements StoreBackend {
     writerId: string,
     clock: Clock,
     log: Logger,
-    { fence, keys }: EtcdBackendOptions = {},
+    { fence, keys, onLead }: EtcdBackendOptions = {},
   ) {
     this.#client = client;
     this.#fence = fence;
+    this.#onLead = onLead;
     this.#keys = keys;
     this.#writer = bytes(`${WRITERS}${writerId}`);
     this.#clock = clock;
@@ -147,11 +151,22 @@ export class EtcdBackend implements StoreBackend {
     }
   }
 
-  /** Takes the lead in the name of `nodeId`; gives the revision for the fence. Linearizable: needs a quorum. */
-  async takeLead(nodeId: string, timeoutMs: number): Promise<bigint> {
-    const put = { key: bytes(LEADER_KEY), value: bytes(nodeId) };
-    const answer = await this.#client().kv.put(put, { timeoutMs, signal: this.#closing.signal });
-    return answer.header?.revision ?? 0n;
+  /**
+   * Takes the lead in the name of `nodeId`, whose member leads in `term`; gives the revision for the fence. Undefined where that term
+   * is over: a member that was cut off may not know it yet, and would pass the request on to its successor. Needs a quorum.
+   */
+  async takeLead(nodeId: string, term: bigint, timeoutMs: number): Promise<bigint | undefined> {
+    const { kv } = this.#client();
+    const options = { timeoutMs, signal: this.#closing.signal };
+    const { header, kvs } = await kv.range({ key: leaderKey }, options);
+    if (header?.raftTerm !== term) return undefined;
+    const put = { key: leaderKey, value: bytes(nodeId) };
+    const request = create(TxnRequestSchema, {
+      compare: [atRevision(leaderKey, kvs[0]?.modRevision ?? 0n)],
+      success: [create(RequestOpSchema, { request: { case: "requestPut", value: put } })],
+    });
+    const answer = await kv.txn(request, options);
+    return answer.succeeded ? answer.header?.revision : undefined;
   }
 
   /**
@@ -160,7 +175,7 @@ export class EtcdBackend implements StoreBackend {
    */
   async confirmLead(timeoutMs: number, signal: AbortSignal): Promise<boolean> {
     const fence = this.#fence?.();
-    const answer = await this.#client().kv.range({ key: bytes(LEADER_KEY) }, { timeoutMs, signal });
+    const answer = await this.#client().kv.range({ key: leaderKey }, { timeoutMs, signal });
     return answer.kvs[0]?.modRevision === fence;
   }
 
@@ -178,7 +193,7 @@ export class EtcdBackend implements StoreBackend {
   get guards(): Compare[] {
     const fence = this.#fence?.();
     return [
-      ...(fence === undefined ? [] : [atRevision(bytes(LEADER_KEY), fence)]),
+      ...(fence === undefined ? [] : [atRevision(leaderKey, fence)]),
       ...(this.#keys ? [atRevision(ringKey, this.#keys.revision)] : []),
     ];
   }
@@ -211,7 +226,7 @@ export class EtcdBackend implements StoreBackend {
         }),
         create(RequestOpSchema, { request: { case: "requestPut", value: { key: this.#writer, value: number } } }),
       ],
-      failure: [bytes(LEADER_KEY), ringKey].map((key) =>
+      failure: [leaderKey, ringKey].map((key) =>
         create(RequestOpSchema, { request: { case: "requestRange", value: { key } } }),
       ),
     });
@@ -304,8 +319,10 @@ export class EtcdBackend implements StoreBackend {
     }
   }
 
-  /** Before values are read: the ring among them is followed, and keys that it names or they need are asked for. */
+  /** Before values are read: the lead and the ring among them are followed, and keys that the ring names or they need are asked for. */
   async #learn(kvs: readonly KeyValue[], signal: AbortSignal): Promise<void> {
+    const lead = kvs.findLast(({ key }) => isKey(key, leaderKey));
+    if (lead) this.#onLead?.(lead.modRevision);
     const keys = this.#keys;
     if (!keys) return;
     for (const { key, modRevision, value } of kvs) {
