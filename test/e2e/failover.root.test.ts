@@ -255,6 +255,17 @@ test("a short freeze restarts nothing", async () => {
   assert.equal(await ids(), before);
 });
 
+test("the manager's own cable is out for seconds: no task of the others moves", async () => {
+  await ready();
+  const ids = () => lab.ok("manager", "service", "ps", "web", "--quiet", "--filter", "desired-state=running");
+  const before = await ids();
+  setCable(lab.host("manager"), false);
+  await sleep(systemClock, 4_000);
+  setCable(lab.host("manager"), true);
+  await ready();
+  assert.equal(await ids(), before);
+});
+
 test("etcd and containerd stand still, as on a busy disk: the only manager leads on, and healthy tasks stay", async () => {
   const ok = (...args: string[]) => lab.ok("manager", ...args);
   const checked = [

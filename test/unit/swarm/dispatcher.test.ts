@@ -221,6 +221,39 @@ test("liveness: an engine that stands still while its host answers has three per
   assert.deepEqual(lost, ["6999 a"]);
 });
 
+test("liveness: nodes that fall silent together have fifteen seconds if they are most, also those who are heard again last", async () => {
+  /** `away`: from 3 s on these are not heard, for so long. `cableMs`: so long knocks get no answer. */
+  const lostOf = async (nodes: string, away: Record<string, number>, cableMs = 60_000) => {
+    const clock = new VirtualClock();
+    const lost: string[] = [];
+    const onLost = (node: string) => lost.push(`${node} ${Math.floor(clock.now() / 1000)}`);
+    const liveness = new Heartbeats(
+      clock,
+      () => 1000,
+      onLost,
+      () => true,
+      async () => (clock.now() < 3_000 + cableMs ? "nothing" : "accepted"),
+      "own",
+    );
+    for (const [index, node] of ["own", ...nodes].entries()) {
+      const { id } = liveness.register(node);
+      const isAway = () => clock.now() >= 3_000 && clock.now() < 3_000 + (away[node] ?? 0);
+      clock.after(index * 150, () =>
+        clock.every(1000, () => isAway() || (liveness.find(node, id) && liveness.beat(node, id))),
+      );
+    }
+    await clock.advanceAsync(30_000);
+    return lost;
+  };
+  const ever = Number.POSITIVE_INFINITY;
+  assert.deepEqual(await lostOf("ab", { a: 3_000, b: 9_000 }), []);
+  assert.deepEqual(await lostOf("ab", { a: 4_000, b: 1_000 }, 1_300), [], "the cable was back early");
+  assert.deepEqual(await lostOf("abc", { a: ever, b: ever }), ["a 17", "b 17"]);
+  assert.deepEqual(await lostOf("ab", { a: ever }), ["a 4"]);
+  assert.deepEqual(await lostOf("a", { a: ever }), ["a 4"]);
+  assert.deepEqual(await lostOf("abcd", { a: ever, b: ever }), ["a 4", "b 4"]);
+});
+
 test("a node whose session waits for a slow store is not lost for that, and is when it stays silent afterwards", async () => {
   const [clock, backend, disk] = [new VirtualClock(), new MemoryBackend(), Promise.withResolvers<void>()];
   const store = await ObjectStore.open(backend, clock, nullLogger);

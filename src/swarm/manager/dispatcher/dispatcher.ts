@@ -102,6 +102,7 @@ export class Dispatcher {
           const addr = addrOf(nodeId);
           return addr ? await knock(addr) : "nothing";
         }),
+      managerId,
     );
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
     this.#expectNodes();

@@ -2,7 +2,8 @@
  * Which nodes have a session, and since when they were silent. A node that does not beat for three periods is lost.
  * Gossip gives a second opinion where it has one: two signals are enough after two periods; while gossip hears the
  * node, it has as long as with Docker. As long has one whose host says that only the engine is away (`knock.ts`), and
- * a little longer than two periods one whose engine stands still.
+ * a little longer than two periods one whose engine stands still. Where most nodes fall silent together, it is rather this
+ * manager that is cut off: they have as long as with Docker, too.
  */
 import type { Clock } from "../../../base/clock.ts";
 import { GrpcError, status } from "../../../base/grpc.ts";
@@ -15,6 +16,10 @@ const GRACE = 3;
 const GRACE_SUSPECTED = 2;
 /** More for an engine that stands still, as one does on a busy host. One that is frozen is to be replaced within five seconds. */
 const GRACE_STILL = 1.5;
+/** A node's next beat is due within so many periods. */
+const DUE = 1.1;
+/** By then others have beaten since its beat was due, if they can be heard. */
+const GRACE_OTHERS = 2.6;
 /** Nodes may need longer to find us after this manager started. */
 const GRACE_UNKNOWN = 6;
 /** Docker's period times three: shorter periods do not make a busy host that gossip hears a lost one. */
@@ -39,25 +44,30 @@ export class Heartbeats {
   readonly #onLost: (nodeId: string, message: string) => void;
   readonly #isSilent: (nodeId: string) => boolean | undefined;
   readonly #knock: ((nodeId: string) => Promise<KnockAnswer>) | undefined;
+  readonly #ownId: string | undefined;
+  /** When each of the other hosts' nodes was last heard. */
+  readonly #heard = new Map<string, number>();
   readonly #sessions = new Map<string, AgentSession>();
   readonly #timers = new Map<string, () => void>();
   readonly #registrations = new Map<string, number[]>();
   /** How many calls of a node wait for this manager. */
   readonly #excused = new Map<string, number>();
 
-  /** `isSilent`: gossip's opinion of a node; undefined where it has none. `knock`: asks its host's kernel. */
+  /** `isSilent`: gossip's opinion of a node; undefined where it has none. `knock`: asks its host's kernel. `ownId`: this host's node. */
   constructor(
     clock: Clock,
     periodMs: () => number,
     onLost: (nodeId: string, message: string) => void,
     isSilent: (nodeId: string) => boolean | undefined = () => undefined,
     knock?: (nodeId: string) => Promise<KnockAnswer>,
+    ownId?: string,
   ) {
     this.#clock = clock;
     this.#periodMs = periodMs;
     this.#onLost = onLost;
     this.#isSilent = isSilent;
     this.#knock = knock;
+    this.#ownId = ownId;
   }
 
   /** The node was known before this manager started: give it time to find us. */
@@ -119,6 +129,7 @@ export class Heartbeats {
     this.#timers.get(nodeId)?.();
     this.#timers.delete(nodeId);
     this.#registrations.delete(nodeId);
+    this.#heard.delete(nodeId);
     this.#sessions.get(nodeId)?.ended.abort(reason);
     this.#sessions.delete(nodeId);
   }
@@ -131,9 +142,19 @@ export class Heartbeats {
     for (const nodeId of new Set([...this.#sessions.keys(), ...this.#timers.keys()])) this.forget(nodeId, reason);
   }
 
+  /** One alone proves nothing either way. */
+  #areMostSilent(since: number): boolean {
+    let silent = 0;
+    for (const at of this.#heard.values()) if (at <= since) silent++;
+    return silent > 1 && 2 * silent > this.#heard.size;
+  }
+
   #arm(nodeId: string, periods: number, message: string): void {
     const period = this.#periodMs();
     let since = this.#clock.steady();
+    if (nodeId !== this.#ownId) this.#heard.set(nodeId, since);
+    let isWayAtFault = false;
+    let wasUnreachable = false;
     const grace = periods === GRACE ? period * periods : Math.max(period * periods, LEAST_GRACE_MS);
     const graceSuspected = period * (periods - GRACE + GRACE_SUSPECTED);
     const graceHeard = Math.max(grace, LEAST_GRACE_MS);
@@ -154,14 +175,20 @@ export class Heartbeats {
         const now = this.#clock.steady();
         if (now - due > STALL_MS) since += now - due;
         const silent = this.#isSilent(nodeId);
-        const limit = silent === true ? graceSuspected : silent === false ? graceHeard : grace;
+        const isAmongMost = this.#areMostSilent(since + period * DUE);
+        isWayAtFault ||= isAmongMost && now - since >= period * GRACE_OTHERS;
+        const limit = isWayAtFault || silent === false ? graceHeard : silent ? graceSuspected : grace;
         if (now - since < limit) return look(Math.min(since + limit - now, period / 4));
         if (!this.#knock || now - since >= graceHeard) return lose();
         void this.#knock(nodeId).then((answer) => {
           // It may have been heard, or forgotten, meanwhile.
           if (this.#timers.get(nodeId) !== cancel) return;
+          // The way is back: its beat waits for TCP's next attempt.
+          isWayAtFault ||= wasUnreachable && answer !== "nothing";
+          wasUnreachable = answer === "nothing";
           const left = since + graceAfter[answer] - this.#clock.steady();
-          if (left > 0) look(Math.min(left, period));
+          if (isAmongMost || isWayAtFault) look(period / 10);
+          else if (left > 0) look(Math.min(left, period));
           else lose();
         });
       });
