@@ -254,6 +254,23 @@ test("liveness: nodes that fall silent together have fifteen seconds if they are
   assert.deepEqual(await lostOf("abcd", { a: ever, b: ever }), ["a 4", "b 4"]);
 });
 
+test("liveness: the leader's own node beats every five seconds", () => {
+  const [clock, lost] = [new VirtualClock(), [] as string[]];
+  const liveness = new Heartbeats(
+    clock,
+    () => 1000,
+    (node) => lost.push(node),
+    undefined,
+    undefined,
+    "own",
+  );
+  const pause = (node: string) => Math.round(liveness.beat(node, liveness.register(node).id) / 1000);
+  assert.ok(pause("own") >= 5);
+  assert.equal(pause("other"), 1);
+  clock.advance(6_000);
+  assert.deepEqual(lost, ["other"]);
+});
+
 test("a node whose session waits for a slow store is not lost for that, and is when it stays silent afterwards", async () => {
   const [clock, backend, disk] = [new VirtualClock(), new MemoryBackend(), Promise.withResolvers<void>()];
   const store = await ObjectStore.open(backend, clock, nullLogger);

@@ -219,6 +219,22 @@ test("who leads is what the local store says; silence is no leader", async () =>
   watch.close();
 });
 
+test("a single manager asks who leads every five seconds, and within one when it is alone no more", async () => {
+  const clock = new VirtualClock(1_000_000);
+  let [asked, isAlone] = [0, true];
+  const ask = async () => {
+    asked++;
+    return create(StatusResponseSchema, { leader: 1n, raftTerm: 2n, header: { memberId: 1n } });
+  };
+  const watch = new StandingWatch({ status: ask, alone: () => isAlone, clock, onChange: () => {} });
+  await clock.advanceAsync(10_500);
+  assert.equal(asked, 3);
+  isAlone = false;
+  await clock.advanceAsync(600);
+  assert.equal(asked, 4);
+  watch.close();
+});
+
 test("a write goes to the manager that leads now, though its frozen forerunner led at the last look", async () => {
   const world = await createWorld();
   const answers: PromiseWithResolvers<StatusResponse>[] = [];

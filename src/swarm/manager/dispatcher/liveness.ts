@@ -26,6 +26,8 @@ const GRACE_UNKNOWN = 6;
 const LEAST_GRACE_MS = 15_000;
 /** A check that comes so late finds this process stalled, with beats that wait to be read. */
 const STALL_MS = 500;
+/** This host's node is lost with this manager or not at all, and each beat is 2 ms of an idle daemon's time. */
+const OWN_PERIOD_MS = 5_000;
 const RATE_LIMIT = 3;
 const RATE_WINDOW_MS = 8_000;
 const JITTER_MS = 500;
@@ -106,7 +108,7 @@ export class Heartbeats {
   /** A beat; returns after how many milliseconds the next one is wanted. */
   beat(nodeId: string, sessionId: string): number {
     this.check(nodeId, sessionId);
-    const period = this.#periodMs();
+    const period = this.#periodOf(nodeId);
     this.#arm(nodeId, GRACE, "heartbeat failure");
     return period + (Math.random() * 2 - 1) * Math.min(JITTER_MS, period / 10);
   }
@@ -142,6 +144,10 @@ export class Heartbeats {
     for (const nodeId of new Set([...this.#sessions.keys(), ...this.#timers.keys()])) this.forget(nodeId, reason);
   }
 
+  #periodOf(nodeId: string): number {
+    return Math.max(this.#periodMs(), nodeId === this.#ownId ? OWN_PERIOD_MS : 0);
+  }
+
   /** One alone proves nothing either way. */
   #areMostSilent(since: number): boolean {
     let silent = 0;
@@ -150,7 +156,7 @@ export class Heartbeats {
   }
 
   #arm(nodeId: string, periods: number, message: string): void {
-    const period = this.#periodMs();
+    const period = this.#periodOf(nodeId);
     let since = this.#clock.steady();
     if (nodeId !== this.#ownId) this.#heard.set(nodeId, since);
     let isWayAtFault = false;

@@ -20,6 +20,8 @@ export interface Standing {
 const LEADERLESS_POLL_MS = 100;
 const POLL_MS = 300;
 const ALONE_POLL_MS = 1_000;
+/** Of so many turns of a single manager one asks; the others see whether it is still alone. */
+const ALONE_TURNS = 5;
 /** How long a single manager waits for an etcd that is slow, as on a busy disk: nobody would do better in its place. */
 export const ALONE_MS = 30_000;
 
@@ -83,10 +85,10 @@ export class StandingWatch {
   async #run(): Promise<void> {
     const { alone, clock } = this.#options;
     const { signal } = this.#closing;
-    while (!signal.aborted) {
-      await this.look();
-      const calm = alone() && this.leading;
-      const pause = calm ? ALONE_POLL_MS : this.#current.leader === 0n ? LEADERLESS_POLL_MS : POLL_MS;
+    const isCalm = () => alone() && this.leading;
+    for (let turn = 0; !signal.aborted; turn++) {
+      if (!isCalm() || turn % ALONE_TURNS === 0) await this.look();
+      const pause = isCalm() ? ALONE_POLL_MS : this.#current.leader === 0n ? LEADERLESS_POLL_MS : POLL_MS;
       await sleep(clock, pause, signal).catch(() => {});
     }
   }
