@@ -65,21 +65,26 @@ export class AddressPool {
     if (!this.#owners.has(address)) this.#freedAt.set(address, Math.max(freedAt, this.#freedAt.get(address) ?? 0));
   }
 
-  /** The first address from `from` on, and around, that has no owner and does not rest; undefined when all have one. */
-  next(now: number, from = this.#first): bigint | undefined {
+  /**
+   * The first address from `from` on, and around, that has no owner and does not rest; undefined when all have one. `spared` ones
+   * go last of all.
+   */
+  next(now: number, from = this.#first, spared?: ReadonlySet<bigint>): bigint | undefined {
     if (this.#free <= 0n) return undefined;
     const start = this.#isChosen(from) ? from : this.#first;
     let oldest: bigint | undefined;
+    let last: bigint | undefined;
     let value = start;
     do {
-      if (!this.#owners.has(value)) {
+      if (!this.#owners.has(value) && spared?.has(value)) last = value;
+      else if (!this.#owners.has(value)) {
         const freed = this.#freedAt.get(value);
         if (freed === undefined || now - freed >= this.#restMs) return value;
         if (oldest === undefined || freed < (this.#freedAt.get(oldest) ?? 0)) oldest = value;
       }
       value = value === this.#last ? this.#first : value + 1n;
     } while (value !== start);
-    return oldest;
+    return oldest ?? last;
   }
 
   #isChosen(address: bigint): boolean {

@@ -121,6 +121,8 @@ export interface EndpointRequest {
   /** Plain or CIDR. For swarm networks the managers' choice. */
   readonly ipv4?: string;
   readonly ipv6?: string;
+  /** Plain addresses that others will ask for: this host chooses one of them only when no other is left. */
+  readonly spared?: readonly string[];
   readonly mac?: string;
   readonly driverOptions?: Record<string, string>;
   /** The way out leads by the endpoint with the highest, 0 where none is given; then by the network's name. */

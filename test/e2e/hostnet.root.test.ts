@@ -264,6 +264,31 @@ describe("networks", () => {
     assert.match(clash.stderr, /Pool overlaps with other one on this address space/);
   });
 
+  test("an address that a container names is not chosen for another while it does not run, unless it is the last", async () => {
+    await ok(
+      "network",
+      "create",
+      "--ipv6",
+      "--subnet",
+      "10.202.0.0/29",
+      "--ip-range",
+      "10.202.0.0/30",
+      "--subnet",
+      "fd20:2::/64",
+      "few",
+    );
+    const on = ["--network", "few", "alpine", "sleep", "1000"];
+    await ok("create", "--name", "named", "--ip", "10.202.0.2", "--ip6", "fd20:2::2", ...on);
+    const addresses = async (name: string) => {
+      await ok("run", "-d", "--name", name, ...on);
+      return inspect(name, "{{with .NetworkSettings.Networks.few}}{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}");
+    };
+    assert.equal(await addresses("early"), "10.202.0.3 fd20:2::3");
+    assert.equal(await addresses("last"), "10.202.0.2 fd20:2::4");
+    await ok("rm", "-f", "named", "early", "last");
+    await ok("network", "rm", "few");
+  });
+
   test("a free subnet is chosen beside networks and the host's routes", async () => {
     await ok("network", "create", "n1");
     const subnet = (name: string) => inspect(name, "{{(index .IPAM.Config 0).Subnet}}");

@@ -168,11 +168,20 @@ export async function connectUse(
     links: nameLinks(ctx, key, use.settings.Links),
     ...(ipv4 && { ipv4 }),
     ...(ipv6 && { ipv6 }),
+    spared: namedOn(ctx, network),
     ...(mac && { mac }),
     driverOptions: settings.DriverOpts,
     ...(settings.GwPriority !== 0 && { gatewayPriority: settings.GwPriority }),
   });
   use.networkId = endpoint.networkId;
+}
+
+/** Addresses that containers name for themselves, running or not: after a reboot, or in Compose, any of them may start first. */
+function namedOn(ctx: EngineContext, { name }: NetworkSpec): string[] {
+  return ctx.registry.all().flatMap(({ record }) => {
+    const named = record.networks[name]?.settings?.IPAMConfig;
+    return named ? [named.IPv4Address, named.IPv6Address].filter(Boolean) : [];
+  });
 }
 
 /** The MAC address that older clients give to a container as a whole is that on the network of its mode. */

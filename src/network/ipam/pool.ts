@@ -31,10 +31,10 @@ export class LeasePool {
     this.#reserved = this.#pool.owners().size;
   }
 
-  /** Leases an address to `owner`: the one asked for, or the lowest that is free and rested. */
-  allocate(owner: string, now: number, wanted?: Ip): Ip {
+  /** Leases an address to `owner`: the one asked for, or the lowest that is free and rested, and not `spared`. */
+  allocate(owner: string, now: number, wanted?: Ip, spared?: ReadonlySet<bigint>): Ip {
     if (wanted) return this.#take(wanted, owner);
-    const value = this.#pool.next(now);
+    const value = this.#pool.next(now, undefined, spared);
     if (value === undefined) throw new SkeinError("conflict", "no available addresses on this pool");
     this.#pool.take(value, owner);
     return { family: this.subnet.family, value };

@@ -33,15 +33,25 @@ export class Pools {
     return (this.#pools.get(networkId) ?? []).some((pool) => pool.subnet.family === family);
   }
 
-  /** An address with its prefix length, as CIDR. `wanted` is plain; pools are tried in order. */
-  allocate(network: NetworkSpec, family: Family, owner: string, now: number, wanted?: string): string {
+  /** An address with its prefix length, as CIDR. `wanted` and `spared` are plain; pools are tried in order. */
+  allocate(
+    network: NetworkSpec,
+    family: Family,
+    owner: string,
+    now: number,
+    wanted?: string,
+    spared: readonly string[] = [],
+  ): string {
     const pools = (this.#pools.get(network.id) ?? []).filter((pool) => pool.subnet.family === family);
     const ip = wanted ? parseIp(wanted) : undefined;
     if (wanted && ip?.family !== family) throw new SkeinError("invalid", `invalid IPv${family} address: ${wanted}`);
+    const others = new Set(
+      spared.map((text) => parseIp(text)).flatMap((one) => (one?.family === family ? [one.value] : [])),
+    );
     let refusal: unknown = exhausted(`${network.name} (${network.id})`);
     for (const pool of pools) {
       try {
-        return `${formatIp(pool.allocate(owner, now, ip))}/${pool.subnet.prefix}`;
+        return `${formatIp(pool.allocate(owner, now, ip, others))}/${pool.subnet.prefix}`;
       } catch (error) {
         // An address outside of this subnet may lie in the next; one in use is in use.
         if (ip) refusal = error;

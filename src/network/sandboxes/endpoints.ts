@@ -108,7 +108,7 @@ export class Endpoints {
     }
     const from = (family: 4 | 6, asked: string | undefined): string => {
       if (pools.has(spec.id, family)) {
-        return pools.allocate(spec, family, endpoint.id, clock.steady(), asked && plainIp(asked));
+        return pools.allocate(spec, family, endpoint.id, clock.steady(), asked && plainIp(asked), request.spared);
       }
       if (asked) throw invalid("Requested address is out of range");
       return "";
