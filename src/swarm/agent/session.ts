@@ -118,8 +118,10 @@ async function heartbeats(
     const answered = clock.steady();
     const tell = (words: string, ms: number) => ms > pause / 2 && log.warn(words, { lateMs: Math.round(ms) });
     tell("a heartbeat's answer came late: the manager, the way there or this daemon stood still", answered - asked);
-    await sleep(clock, pause, signal);
-    tell("this daemon stood still: managers may take its node for lost", clock.steady() - answered - pause);
+    // From beat to beat: behind a full queue of a second, the pause and the way together would be two missed ones.
+    const rest = Math.max(0, pause - (answered - asked));
+    await sleep(clock, rest, signal);
+    tell("this daemon stood still: managers may take its node for lost", clock.steady() - answered - rest);
   }
 }
 

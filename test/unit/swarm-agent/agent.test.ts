@@ -76,6 +76,14 @@ describe("the agent", () => {
     await agent.close();
   });
 
+  it("beats once a period, however long the way to the manager takes", async () => {
+    const { agent, clock, manager, settle } = await start();
+    manager.beforeAnswer = () => sleep(clock, 4_000);
+    await settle(20_000);
+    assert.equal(manager.heartbeats.length, 5);
+    await agent.close();
+  });
+
   it("comes back over the same connection when only the leader changed, over a new one when the manager is lost", async () => {
     const { agent, manager, settle } = await start();
     manager.last.messages.fail(new GrpcError(status.ABORTED, "another manager leads"));
