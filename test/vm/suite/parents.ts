@@ -54,9 +54,15 @@ for (const [at, { driver, parent, mode, shown }] of cases.entries()) {
       const modes = mode ? ["-o", `${driver}_mode=${mode}`] : [];
       const subnet = ["--subnet", `${prefix}.0/24`, ...(routed ? [] : ["--gateway", `${prefix}.1`])];
       await ok("network", "create", "-d", driver, "-o", `parent=${parent}`, ...modes, ...subnet, name);
+      if (!routed) ip(`neigh replace ${prefix}.2 dev ${device} lladdr 02:00:00:00:00:99 nud stale`);
       for (const box of ["one", "two"]) {
         await ok("run", "-d", "--name", box, "--network", name, "skein/box", "sleep", "1000000");
       }
+      const remembered = () => ip(`neigh show to ${prefix}.2 dev ${device}`);
+      if (!routed)
+        await eventually("the wire is told of the new MAC", async () =>
+          /lladdr (?!02:00:00:00:00:99)/.test(remembered()),
+        );
       const format = `{{(index .NetworkSettings.Networks "${name}").IPAddress}}`;
       const [first = "", second = ""] = (await ok("inspect", "-f", format, "one", "two")).split("\n");
       assert.ok(first.startsWith(prefix) && second.startsWith(prefix), `${first} ${second}`);
