@@ -88,8 +88,11 @@ function removeStale(): void {
   for (const name of named(cache).filter(isGone)) rmSync(join(cache, name), { recursive: true, force: true });
 }
 
-/** Every cgroup hierarchy of this machine; one where there are no older ones. */
-const trees = () => cgroupTrees().roots;
+/** Every cgroup hierarchy of this machine; one where there are no older ones. The one that can end processes comes first. */
+const trees = () => {
+  const isUnified = (tree: string) => Number(existsSync(join(tree, "cgroup.controllers")));
+  return cgroupTrees().roots.toSorted((a, b) => isUnified(b) - isUnified(a));
+};
 
 /** With all that runs in it: a machine does not end with its systemd-nspawn. */
 function removeCgroup(path: string): void {
