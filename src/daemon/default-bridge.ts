@@ -33,7 +33,7 @@ function pool(names: readonly [string, string], one: One, family: 4 | 6): IpamPo
 export function bridgeFrom(one: One): DefaultBridge {
   const ipv6 = switchOf("ipv6", one("ipv6"), false);
   for (const name of ["bip6", "fixed-cidr-v6"]) if (one(name) && !ipv6) throw invalid(`--${name} needs --ipv6`);
-  const ip = address("ip", one("ip") || "0.0.0.0", 4);
+  const ip = address("ip", one("ip") || "0.0.0.0");
   return {
     ipv6,
     pools: [...pool(["bip", "fixed-cidr"], one, 4), ...pool(["bip6", "fixed-cidr-v6"], one, 6)],

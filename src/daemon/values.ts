@@ -7,11 +7,8 @@ import { parseBool, parseSize } from "../engine/values.ts";
 export type One = (name: string) => string | undefined;
 export type Many = (name: string) => readonly string[];
 
-export function address(name: string, text: string, family?: 4 | 6): string {
-  const found = isIP(text);
-  if (found === 0 || (family !== undefined && found !== family)) {
-    throw invalid(`--${name}: ${JSON.stringify(text)} is not an ${family ? `IPv${family} ` : "IP "}address`);
-  }
+export function address(name: string, text: string): string {
+  if (isIP(text) === 0) throw invalid(`--${name}: ${JSON.stringify(text)} is not an IP address`);
   return text;
 }
 

@@ -335,6 +335,33 @@ describe("networks", () => {
     await ok("network", "rm", "opts");
   });
 
+  test("the address that ports are bound to may be one of IPv6, and addresses have any of their spellings", async () => {
+    await ok("network", "create", "-o", `${prefix}host_binding_ipv4=0::0`, "only6");
+    const ports = ["8101:80", "[0:0:0:0:0:0:0:1]:8102:80", "[::ffff:127.0.0.1]:8103:80"].flatMap((port) => [
+      "-p",
+      port,
+    ]);
+    await ok(
+      "run",
+      "-d",
+      "--name",
+      "s1",
+      "--network",
+      "only6",
+      "--mac-address",
+      "02-AB-00-00-00-01",
+      ...ports,
+      "skein/hello",
+    );
+    assert.deepEqual((await ok("port", "s1", "80")).split("\n").sort(), ["127.0.0.1:8103", "[::1]:8102", "[::]:8101"]);
+    assert.equal(await ok("exec", "s1", "cat", "/sys/class/net/eth0/address"), "02:ab:00:00:00:01");
+    await answered("the port of IPv6", "outside", `http://[${own6}]:8101/`);
+    await answered("the port of IPv4", "host", "http://127.0.0.1:8103/");
+    assert.equal(await ask("outside", `http://${own}:8101/`, 1), "");
+    await ok("rm", "-f", "s1");
+    await ok("network", "rm", "only6");
+  });
+
   test("gateway modes: routed without translation, isolated without the host, trusted devices", async () => {
     await ok("network", "create", "-o", `${prefix}gateway_mode_ipv4=routed`, "--subnet", "10.203.0.0/24", "routed");
     await ok("run", "-d", "--name", "g1", "--network", "routed", "-p", "80", "skein/hello");

@@ -3,7 +3,8 @@
  * takes it and one that has it already is found out. Most traffic never reaches that socket, it is translated before;
  * what cannot be translated, IPv6 for a container without it, is carried from there by the daemon.
  */
-import { parseIp } from "../../base/address.ts";
+import { isIPv6 } from "node:net";
+import { parseIp, usualIp } from "../../base/address.ts";
 import { errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { bindHostPort } from "../../kernel/socket.ts";
@@ -177,7 +178,7 @@ export class HostPorts {
 
   /** Where the container is reached at its own address, and at which addresses a port of the host is taken. */
   #addressesOf(owner: string, binding: PortBinding, how: Publishing, ipv6: boolean) {
-    const hostIp = binding.hostIp || how.defaultIp;
+    const hostIp = binding.hostIp ? hostAddressOf(binding) : how.defaultIp;
     const wanted = hostIp ? [hostIp] : this.#everywhere(owner, binding, ipv6);
     const isRouted = (address: string) => (address.includes(":") ? how.routed6 : how.routed4);
     return { routed: wanted.filter(isRouted), addresses: wanted.filter((address) => !isRouted(address)) };
@@ -272,6 +273,14 @@ export class HostPorts {
     });
     return { owner, port, relayed, release: () => void relay[Symbol.asyncDispose]() };
   }
+}
+
+/** Addresses are compared as text from here on. Docker takes what is no address for all of them, and opens the port to everybody. */
+function hostAddressOf({ hostIp, containerPort, protocol }: PortBinding): string {
+  // With a zone it stays as it is.
+  const address = usualIp(hostIp) ?? (isIPv6(hostIp) ? hostIp : undefined);
+  if (address) return address;
+  throw invalid(`host address ${JSON.stringify(hostIp)} of port ${containerPort}/${protocol} is not an IP address`);
 }
 
 const keyOf = ({ protocol, port }: RelayedPort): string => `${protocol} ${port}`;

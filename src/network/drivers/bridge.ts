@@ -1,5 +1,5 @@
 /** Options of bridge networks, by Docker's names. */
-import { parseIp } from "../../base/address.ts";
+import { parseIp, usualIp } from "../../base/address.ts";
 import { invalid } from "../../base/errors.ts";
 import type { NetworkSpec } from "../types.ts";
 import { booleanOption, mtuOption } from "./options.ts";
@@ -71,7 +71,10 @@ export function parseBridge(spec: Pick<NetworkSpec, "id" | "options" | "internal
     if (value && parseIp(value)?.family !== family) throw invalid(`invalid ${name}: ${value}`);
     return value || undefined;
   };
-  const hostBinding = address(bridgeOption.hostBinding) ?? "";
+  // Of either family, whatever its name says.
+  const binding = get(bridgeOption.hostBinding);
+  const hostBinding = binding ? usualIp(binding) : "";
+  if (hostBinding === undefined) throw invalid(`invalid ${bridgeOption.hostBinding}: ${binding}`);
   const ifPrefix = get(bridgeOption.ifPrefix) || "eth";
   if (!/^[\w.-]{1,12}$/.test(ifPrefix)) throw invalid(`invalid interface prefix: ${ifPrefix}`);
   return {

@@ -3,7 +3,7 @@
  * overlays the managers decided the address; elsewhere this host's pools do.
  */
 import { randomBytes } from "node:crypto";
-import { contains, isMac, macOf, parseCidr, parseIp, plainIp, randomMac } from "../../base/address.ts";
+import { contains, macOf, parseCidr, parseIp, plainIp, randomMac, usualMac } from "../../base/address.ts";
 import { toIpv6 } from "../../base/dual-stack.ts";
 import { forbidden, invalid } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
@@ -59,7 +59,8 @@ export class Endpoints {
       return endpoint;
     }
     if (!sandbox.path) throw invalid("container sharing the host's network cannot be connected to another network");
-    if (request.mac && !isMac(request.mac)) throw invalid(`invalid MAC address: ${request.mac}`);
+    const mac = request.mac && usualMac(request.mac);
+    if (request.mac && !mac) throw invalid(`invalid MAC address: ${request.mac}`);
     const { ifName, sysctls } = parseEndpoint(request.driverOptions);
     if (ifName && sandbox.endpoints.some((other) => other.ifName === ifName)) {
       throw invalid(`the container has a network device ${ifName} already`);
@@ -74,7 +75,7 @@ export class Endpoints {
       if (spec.driver === "overlay") giveDecided(endpoint, network, request, withIpv6);
       else this.#giveFromPools(endpoint, network, request, withIpv6);
       const ipv4 = parseIp(plainIp(endpoint.ipv4));
-      if (request.mac) endpoint.mac = request.mac.toLowerCase();
+      if (mac) endpoint.mac = mac;
       // On overlays addresses come back to life on other hosts: a MAC that never does cannot be confused.
       else if (spec.driver === "bridge" && ipv4) endpoint.mac = macOf(ipv4);
       else if (spec.driver !== "ipvlan") endpoint.mac = randomMac(randomBytes);

@@ -84,3 +84,17 @@ test("a range of which one port is in use leaves nothing: no socket, and no entr
   ports.release(["b"]);
   assert.deepEqual([...told], []);
 });
+
+test("a host address is one in all its spellings, and what is none opens no port", (t) => {
+  const { ns, ports } = setUp(t);
+  const take = (owner: string, hostIp: string) =>
+    ns.run(() =>
+      ports.take(owner, [{ protocol: "tcp", containerPort: 80, hostIp, hostPort: 80, hostPortEnd: 0 }], how),
+    );
+  for (const text of ["localhost", "127.000.0.1", "[::1]", "127.0.0.1/8"]) {
+    assert.throws(() => take("a", text), { message: `host address "${text}" of port 80/tcp is not an IP address` });
+  }
+  assert.equal(take("a", "::ffff:0.0.0.0")[0]?.hostIp, "0.0.0.0");
+  assert.equal(take("a", "0::0")[0]?.hostIp, "::");
+  assert.throws(() => take("b", "0:0:0:0:0:0:0:1"), /Bind for \[::1\]:80 failed: port is already allocated/);
+});
