@@ -268,9 +268,10 @@ class HostManager implements Manager {
   }
 
   async #listen(): Promise<void> {
-    const { clock, listenAddr, stateDir } = this.#options;
+    const { clock, listenAddr } = this.#options;
     this.#port = await openPort({
-      ...{ listenAddr, nodeId: this.nodeId, clusterId: this.clusterId, stateDir, credentials: this.#credentials },
+      ...{ listenAddr, nodeId: this.nodeId, clusterId: this.clusterId, credentials: this.#credentials },
+      peerPort: () => this.#member?.peerPort,
       dataKeys: this.#dataKeys,
       addr: () => this.#addr,
       view: () => this.#open?.store.view,

@@ -12,7 +12,6 @@ import type { Logger } from "../../base/log.ts";
 import { type Identity, MANAGER_OU } from "../ca/certificates.ts";
 import type { NodeCredentials } from "../ca/files.ts";
 import type { DataKeys } from "../store/data-keys.ts";
-import { etcdDir } from "../store/etcd/supervisor.ts";
 import { acceptTunnel, TUNNEL_ALPN } from "../store/etcd/tunnel.ts";
 import type { Reader } from "../store/memory.ts";
 import { type Authority, createAuthority, managersOnly, type Revocations } from "./auth.ts";
@@ -43,7 +42,8 @@ export interface PortOptions {
   readonly addr: () => string;
   readonly nodeId: string;
   readonly clusterId: string;
-  readonly stateDir: string;
+  /** Where this host's etcd lets other members in, once it runs. */
+  readonly peerPort: () => number | undefined;
   readonly credentials: NodeCredentials;
   readonly dataKeys: DataKeys;
   /** The store's objects, once it is open. */
@@ -77,14 +77,15 @@ interface Served {
 }
 
 export async function openPort(options: PortOptions): Promise<Port> {
-  const { clock, clusterId, credentials, listenAddr, log, nodeId, stateDir } = options;
+  const { clock, clusterId, credentials, listenAddr, log } = options;
   const standing = standingIn(options);
   let served: Served | undefined;
   const tunnels = {
     alpn: TUNNEL_ALPN,
     accept: (socket: Parameters<typeof acceptTunnel>[0], { cn, o, ou }: Identity) => {
       const allowed = ou === MANAGER_OU && o === clusterId && !standing.blacklisted(cn) && !standing.demoted(cn);
-      if (allowed) acceptTunnel(socket, etcdDir(stateDir), nodeId);
+      const port = options.peerPort();
+      if (allowed && port !== undefined) acceptTunnel(socket, port);
       else socket.destroy();
     },
   };

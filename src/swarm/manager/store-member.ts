@@ -133,6 +133,10 @@ export class StoreMember {
     this.#client = connectEtcd(this.#etcd?.address ?? "", credentials);
   }
 
+  get peerPort(): number | undefined {
+    return this.#etcd?.peerPort;
+  }
+
   #startEtcd(): Promise<EtcdSupervisor> {
     const {
       addrOf,

@@ -1,7 +1,9 @@
 /** An etcd that is alone leads at once; one with others is left alone. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { createServer } from "node:https";
+import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
@@ -23,14 +25,16 @@ async function told(t: TestContext, members: number): Promise<string[]> {
     const { method, url, headers } = request;
     const body = await buffer(request);
     if (method === "POST") sent.push(`${url} ${headers["x-etcd-cluster-id"]} ${body.toString("hex")}`);
-    const list = Array.from({ length: looks++ === 0 ? 0 : members }, (_, id) => ({ id }));
-    response.setHeader("X-Etcd-Cluster-ID", "c1").end(method === "GET" ? JSON.stringify(list) : "");
+    const list = Array.from({ length: looks++ === 0 ? 0 : members }, () => '{"id":18446744073709551615}');
+    response.setHeader("X-Etcd-Cluster-ID", "c1").end(method === "GET" ? `[${list}]` : "");
   });
-  const socket = "node1:2380";
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = server.address() as AddressInfo;
+  await once(server.close(), "close");
   // The port is opened while it is being looked for.
-  const opening = sleep(systemClock, 50).then(() => server.listen(join(stateDir, socket)));
+  const opening = sleep(systemClock, 50).then(() => server.listen(port, "127.0.0.1"));
   const { signal } = new AbortController();
-  await leadAlone({ dir: stateDir, socket, tls: certificatePaths(stateDir), clock: systemClock, signal });
+  await leadAlone({ port, tls: certificatePaths(stateDir), clock: systemClock, signal });
   await opening;
   server.close();
   server.closeAllConnections();
@@ -38,7 +42,7 @@ async function told(t: TestContext, members: number): Promise<string[]> {
 }
 
 test("a member that is alone is told to campaign, once it knows that it is", async (t) => {
-  assert.deepEqual(await told(t, 1), ["/raft c1 080e"]);
+  assert.deepEqual(await told(t, 1), ["/raft c1 080e10ffffffffffffffffff01"]);
 });
 
 test("a member with others is told nothing: they may have a leader", async (t) => {

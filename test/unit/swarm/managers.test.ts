@@ -2,11 +2,10 @@
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Duplex } from "node:stream";
 import { test } from "node:test";
-import type { TLSSocket } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { type Node, NodeSchema, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -14,6 +13,7 @@ import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/
 import { type StatusResponse, StatusResponseSchema } from "#proto/etcd/rpc_pb.js";
 import type { WriteRequest } from "#proto/skein/swarm/managers_pb.js";
 import { VirtualClock } from "../../../src/base/clock.ts";
+import { SocketDirectory } from "../../../src/base/file.ts";
 import { SkeinError } from "../../../src/base/errors.ts";
 import { GrpcError, Metadata, status } from "../../../src/base/grpc.ts";
 import type { CallContext } from "../../../src/base/grpc-server.ts";
@@ -34,7 +34,7 @@ import { Callers, forwardingMetadata, refuseSecondHop } from "../../../src/swarm
 import { type EtcdMember, planMembership } from "../../../src/swarm/manager/leadership/plan.ts";
 import { StandingWatch } from "../../../src/swarm/manager/leadership/standing.ts";
 import { forwardedWrites, performWrite, writeError } from "../../../src/swarm/manager/leadership/writes.ts";
-import { acceptTunnel, nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/etcd/tunnel.ts";
+import { nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/etcd/tunnel.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
 import { createWorld } from "./support/world.ts";
 
@@ -301,9 +301,8 @@ test("members reach each other's sockets however long the path of the data root 
   const peers = new PeerSockets({ dir, self: "me", addrOf, credentials, log: nullLogger });
   peers.set(["me", "other"]);
   assert.deepEqual(readdirSync(dir), ["other:2380"]);
-  // What comes through a tunnel goes to the socket in the directory: here to the other's, for want of an etcd.
-  const tunnel = new Duplex({ read() {}, write: (_chunk, _encoding, done) => done() });
-  acceptTunnel(Object.assign(tunnel, { setNoDelay() {} }) as unknown as TLSSocket, dir, "other");
+  using here = new SocketDirectory(dir);
+  connect(here.path("other:2380")).on("error", () => {});
   assert.equal(await asked.promise, "other");
   peers.close();
   assert.deepEqual(readdirSync(dir), []);

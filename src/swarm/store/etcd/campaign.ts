@@ -7,13 +7,14 @@ import { readFileSync } from "node:fs";
 import type { IncomingHttpHeaders } from "node:http";
 import { request } from "node:https";
 import { text } from "node:stream/consumers";
+import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { type Clock, sleep } from "../../../base/clock.ts";
-import { SocketDirectory } from "../../../base/file.ts";
 import { MANAGER_OU } from "../../ca/certificates.ts";
 import type { TlsFiles } from "./tls-files.ts";
 
-/** `raftpb.Message` with nothing but its type, `MsgTimeoutNow`: no term, so it holds in any. */
-const CAMPAIGN = Buffer.from([0x08, 14]);
+/** `raftpb.Message` of the type `MsgTimeoutNow`, without a term, so it holds in any. etcd 3.5 wants to see whom it is for. */
+const campaign = (member: string): Uint8Array =>
+  new BinaryWriter().tag(1, WireType.Varint).int32(14).tag(2, WireType.Varint).uint64(member).finish();
 /** Older ones are refused, newer ones are not. */
 const VERSION = "3.4.0";
 const CLUSTER = "x-etcd-cluster-id";
@@ -23,10 +24,8 @@ const PATIENCE_MS = 3_000;
 const ANSWER_MS = 1_000;
 
 export interface CampaignOptions {
-  /** etcd's working directory. */
-  readonly dir: string;
-  /** Of the peers' port in it. */
-  readonly socket: string;
+  /** etcd's for its peers, on loopback. */
+  readonly port: number;
   readonly tls: TlsFiles["paths"];
   readonly clock: Clock;
   readonly signal: AbortSignal;
@@ -45,7 +44,9 @@ export async function leadAlone(options: CampaignOptions): Promise<void> {
       const members: unknown = JSON.parse(body);
       // None as long as it reads its log.
       const count = Array.isArray(members) ? members.length : 0;
-      if (count === 1) await ask(options, "POST", "/raft", { [CLUSTER]: headers[CLUSTER] }, CAMPAIGN);
+      // From the text: it has 64 bits.
+      const id = /"id":(\d+)/.exec(body)?.[1];
+      if (count === 1 && id) await ask(options, "POST", "/raft", { [CLUSTER]: headers[CLUSTER] }, campaign(id));
       if (count > 0) return;
     } catch {
       // Its port is not open yet.
@@ -55,16 +56,15 @@ export async function leadAlone(options: CampaignOptions): Promise<void> {
 }
 
 async function ask(
-  { dir, socket, tls, signal }: CampaignOptions,
+  { port, tls, signal }: CampaignOptions,
   method: string,
   path: string,
   headers: IncomingHttpHeaders = {},
-  body?: Buffer,
+  body?: Uint8Array,
 ): Promise<{ headers: IncomingHttpHeaders; body: string }> {
-  using here = new SocketDirectory(dir);
   const { promise, resolve, reject } = Promise.withResolvers<{ headers: IncomingHttpHeaders; body: string }>();
   const asked = request({
-    ...{ method, path, socketPath: here.path(socket), agent: false, signal, timeout: ANSWER_MS },
+    ...{ method, path, host: "127.0.0.1", port, agent: false, signal, timeout: ANSWER_MS },
     headers: { "x-server-version": VERSION, "x-min-cluster-version": VERSION, ...headers },
     servername: MANAGER_OU,
     ...{ ca: readFileSync(tls.root), cert: readFileSync(tls.cert), key: readFileSync(tls.key) },

@@ -18,7 +18,7 @@ import { verifyChain } from "../../ca/certificates.ts";
 import { certificatePaths, type NodeCredentials } from "../../ca/files.ts";
 import { leadAlone } from "./campaign.ts";
 import { TlsFiles } from "./tls-files.ts";
-import { PeerSockets, type PeerSocketsOptions, peerUrl, socketName } from "./tunnel.ts";
+import { PeerSockets, type PeerSocketsOptions, peerUrl } from "./tunnel.ts";
 
 export interface EtcdOptions {
   /** The swarm's state directory. */
@@ -55,6 +55,8 @@ const Running = z.object({
   pid: z.number(),
   startTicks: z.string(),
   clientPort: z.number(),
+  /** Missing for one that an older daemon started: it listens on a socket. */
+  peerPort: z.number().optional(),
 });
 type Running = z.infer<typeof Running>;
 
@@ -124,6 +126,11 @@ export class EtcdSupervisor {
   /** "ip:port" of the client side. */
   get address(): string {
     return `127.0.0.1:${this.#running?.clientPort ?? 0}`;
+  }
+
+  /** Where other members are let in, on loopback; undefined while there is no etcd. */
+  get peerPort(): number | undefined {
+    return this.#running?.peerPort;
   }
 
   /** etcd uses these from its next connection on. */
@@ -224,7 +231,7 @@ export class EtcdSupervisor {
     if (!parsed.success) return false;
     const found = processOf(parsed.data);
     if (!isAlive(found)) return false;
-    if (this.#options.forceNewCluster) {
+    if (this.#options.forceNewCluster || parsed.data.peerPort === undefined) {
       await endSurely(found, STOP_TIMEOUT_MS, this.#options.clock);
       return false;
     }
@@ -236,6 +243,7 @@ export class EtcdSupervisor {
   /** On the port of last time: its clients go on. */
   async #launch(): Promise<void> {
     const clientPort = this.#running?.clientPort ?? (await freePort());
+    const peerPort = await freePort(clientPort);
     const { name, binary, forceNewCluster } = this.#options;
     const paths = this.#tlsPaths;
     const client = `https://127.0.0.1:${clientPort}`;
@@ -246,7 +254,7 @@ export class EtcdSupervisor {
     const args = [
       ...["--name", name, "--data-dir", join(this.#dir, "data")],
       ...["--listen-client-urls", client, "--advertise-client-urls", client],
-      ...["--listen-peer-urls", peerUrl(name), "--initial-advertise-peer-urls", peerUrl(name)],
+      ...["--listen-peer-urls", `https://127.0.0.1:${peerPort}`, "--initial-advertise-peer-urls", peerUrl(name)],
       ...["--initial-cluster", members.map((member) => `${member}=${peerUrl(member)}`).join(",")],
       ...["--initial-cluster-state", joining ? "existing" : "new"],
       // Membership is changed by the leading manager only, whose order is safe: members join as learners, so that no join
@@ -258,7 +266,7 @@ export class EtcdSupervisor {
       ...["--peer-client-cert-auth", "--peer-trusted-ca-file", paths.root],
       ...["--peer-cert-file", paths.cert, "--peer-key-file", paths.key],
       ...["--peer-cert-allowed-hostname", "swarm-manager"],
-      // Peers come through a socket: their certificate names no address.
+      // Peers come through a tunnel: their certificate names no address.
       "--experimental-peer-skip-client-san-verification",
       ...["--max-txn-ops", "20000", "--max-request-bytes", String(16 << 20)],
       // Its log holds former values until a segment of 64 MB is dropped: not for longer than etcd needs it.
@@ -274,22 +282,22 @@ export class EtcdSupervisor {
       // It collects when half as much again is garbage, and not only at twice its size.
       { logFile: join(this.#dir, "etcd.log"), cwd: this.#dir, env: { GOGC: "50", ...process.env } },
       (process) => {
-        const running = { pid: process.pid, startTicks: process.startTime, clientPort, roots: this.#roots() };
+        const running = { pid: process.pid, startTicks: process.startTime, clientPort, peerPort, roots: this.#roots() };
         writeFileAtomic(this.#stateFile, JSON.stringify(running));
         this.#running = running;
       },
     );
     if (pid === undefined) throw unavailable(`etcd (${binary}) could not be started: is it installed?`);
     this.#believed = readFileIfAny(paths.root);
-    if (existsSync(this.#aloneFile)) this.#leadAlone();
+    if (existsSync(this.#aloneFile)) this.#leadAlone(peerPort);
   }
 
-  #leadAlone(): void {
+  #leadAlone(port: number): void {
     this.#campaign.abort();
     this.#campaign = new AbortController();
-    const { clock, log, name } = this.#options;
+    const { clock, log } = this.#options;
     const { signal } = this.#campaign;
-    leadAlone({ dir: this.#dir, socket: socketName(name), tls: this.#tlsPaths, clock, signal }).catch((error) => {
+    leadAlone({ port, tls: this.#tlsPaths, clock, signal }).catch((error) => {
       if (!signal.aborted) log.debug("etcd was not told to lead", { error: messageOf(error) });
     });
   }
@@ -347,8 +355,8 @@ function answers(port: number): Promise<boolean> {
   });
 }
 
-function freePort(): Promise<number> {
-  return new Promise((resolve, reject) => {
+async function freePort(except?: number): Promise<number> {
+  const port = await new Promise<number>((resolve, reject) => {
     const server = createServer();
     server.once("error", reject);
     server.listen(0, "127.0.0.1", () => {
@@ -356,4 +364,5 @@ function freePort(): Promise<number> {
       server.close(() => resolve(address && typeof address === "object" ? address.port : 0));
     });
   });
+  return port === except ? await freePort(except) : port;
 }

@@ -1,12 +1,13 @@
 /**
  * How the etcd members of different hosts reach each other with no port open but the managers' own.
  *
- *     etcd A ──> socket "<node B>:2380" of A's skeind ══ TLS, ALPN "skein-etcd", to B's 2377 ══> skeind B ──> socket "<node B>:2380" of etcd B
+ *     etcd A ──> socket "<node B>:2380" of A's skeind ══ TLS, ALPN "skein-etcd", to B's 2377 ══> skeind B ──> loopback port of etcd B
  *
  * A member's peer URL is `unixs://<node id>:2380`: the same on every host. For etcd that is a unix socket in its working
- * directory, on the member's own host etcd's, on every other host one of ours that leads there; and it is the name that
- * the member's certificate is for, so etcd's own mutual TLS goes from member to member unbroken, inside of the tunnel.
- * (A DNS name would be looked up before a member joins, an address would have to be in the certificate.)
+ * directory, one of ours that leads to that member; and it is the name that the member's certificate is for, so etcd's own
+ * mutual TLS goes from member to member unbroken, inside of the tunnel. (A DNS name would be looked up before a member
+ * joins, an address would have to be in the certificate.) etcd itself listens on a port: from 3.5 on it dials a `unixs`
+ * socket with TLS, and answers on one without.
  */
 import { rmSync } from "node:fs";
 import { connect as connectLocal, createServer, type Server, type Socket } from "node:net";
@@ -23,7 +24,7 @@ export const TUNNEL_ALPN = "skein-etcd";
 const DIAL_TIMEOUT_MS = 3_000;
 
 /** A member's socket in etcd's directory: a host and a port, because etcd wants to see them in a URL. */
-export const socketName = (nodeId: string): string => `${nodeId}:2380`;
+const socketName = (nodeId: string): string => `${nodeId}:2380`;
 
 /** The address under which the members know each other. */
 export const peerUrl = (nodeId: string): string => `unixs://${socketName(nodeId)}`;
@@ -158,16 +159,10 @@ function refusal(socket: TLSSocket, nodeId: string, { identity, rootPem }: NodeC
   return socket.alpnProtocol === TUNNEL_ALPN ? undefined : "it takes no tunnels";
 }
 
-/** The other end: bytes of a tunnel go to the local etcd in `dir`. The caller knows that a manager sent them. */
-export function acceptTunnel(tunnel: TLSSocket, dir: string, self: string): void {
+/** The other end: bytes of a tunnel go to the local etcd's port for its peers. The caller knows that a manager sent them. */
+export function acceptTunnel(tunnel: TLSSocket, port: number): void {
   tunnel.setNoDelay(true);
-  try {
-    // The system call is made before connect returns.
-    using here = new SocketDirectory(dir);
-    splice(connectLocal(here.path(socketName(self))), tunnel);
-  } catch {
-    tunnel.destroy();
-  }
+  splice(connectLocal({ host: "127.0.0.1", port, noDelay: true }), tunnel);
 }
 
 /** What comes in on one side goes out on the other; they end together. */
