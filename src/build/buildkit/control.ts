@@ -98,8 +98,9 @@ const usageOf = (record: CacheRecord) => ({
   inUse: record.inUse,
   size: BigInt(record.size),
   parents: [...record.parents],
-  createdAt: timestampFromMs(record.createdAt),
-  lastUsedAt: timestampFromMs(record.lastUsedAt),
+  // A file's time has a fraction, of which no whole number of nanoseconds comes.
+  createdAt: timestampFromMs(Math.floor(record.createdAt)),
+  lastUsedAt: timestampFromMs(Math.floor(record.lastUsedAt)),
   usageCount: BigInt(record.usageCount),
   description: record.description,
   recordType: record.kind,
