@@ -115,10 +115,14 @@ export const TABLE_PREFIX = "skein";
 export const tableId = (table: { family: string; name: string }): string => `${table.family} ${table.name}`;
 
 /**
- * The last line of a script that changes elements of this table only; `chain` is any of its chains. For such a script libnftables
- * 1.0.6 reads the intervals of everybody's sets, a second for each 100,000 of a blocklist, unless it ends with a listing of one table.
+ * Last lines for a script that changes elements of this table only, to be tried in turn; `chain` is any of its chains. For such a script
+ * libnftables reads the intervals of everybody's sets, a second for each 100,000 of a blocklist, unless it ends with a listing of one
+ * table. In 1.0.6 only the first confines it. With that, 1.1 reads no intervals at all, and finds none to delete.
  */
-export const confinedTo = (id: string, chain: string): string => `list chain ${id} ${chain}\n`;
+export const confinedTo = (id: string, chain: string): string[] => [
+  `list chain ${id} ${chain}\n`,
+  `list limits table ${id}\n`,
+];
 
 /** A script that replaces the table, whatever was in it, in one transaction. */
 export function replaceScript(table: PlannedTable): string {

@@ -12,7 +12,8 @@ export function loadTable(open: Holder, { table, had }: Extract<RepairStep, { do
   const loaded = open.loaded.get(id)?.table;
   // One that others altered has lost its claim to be what it was loaded with.
   const step = loaded?.body === had ? loaded && stepBetween(loaded, table) : undefined;
-  const changed = step !== undefined && takes(open, open.key === "host" ? confined(step, table) : step);
+  const ways = step === undefined ? [] : open.key === "host" ? confined(step, table) : [step];
+  const changed = ways.some((way) => takes(open, way));
   if (!changed) replaceTable(open, table);
   // The host's filters are worth a listing at once; elsewhere, and of large ones, a pass takes the first look.
   const worth = open.key === "host" && table.body.length <= (changed ? SMALL_TABLE : BIG_TABLE);
@@ -36,10 +37,10 @@ function replaceTable({ key, nft }: Holder, table: PlannedTable): void {
 }
 
 /** Others have their tables on the host. */
-function confined(step: TableStep, table: PlannedTable): TableStep {
+function confined(step: TableStep, table: PlannedTable): TableStep[] {
   const chain = table.parts.find(({ kind, head }) => kind === "chain" && head.length > 0);
   const hasElements = typeof step === "string" && /^\w+ element /m.test(step);
-  return hasElements && chain ? step + confinedTo(tableId(table), chain.name) : step;
+  return hasElements && chain ? confinedTo(tableId(table), chain.name).map((end) => step + end) : [step];
 }
 
 /** False when the kernel does not take it: the whole table is right wherever a step is not, and is not tried again and again. */

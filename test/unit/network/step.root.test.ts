@@ -111,7 +111,7 @@ test("the same on the host, where no change of elements has libnftables read the
   });
   const ofElements = scripts.filter((script) => script.includes(" element "));
   assert.ok(ofElements.length > 200);
-  for (const script of ofElements) assert.match(script, /\nlist chain ip skein-t in\n$/);
+  for (const script of ofElements) assert.match(script, /\nlist (chain ip skein-t in|limits table ip skein-t)\n$/);
 });
 
 test("what replaces a table of the host stands beside it until it is done; a stranger's change is healed so", () => {
