@@ -259,6 +259,13 @@ async function outOf(image: string, ...options: string[]): Promise<string> {
   }
 }
 
+/** As `docker image inspect --platform` asks, which older command lines do not have. */
+async function architectureOf(image: string, architecture: string): Promise<string> {
+  const platform = encodeURIComponent(JSON.stringify({ os: "linux", architecture }));
+  const url = `http://skein/images/${image}/json?platform=${platform}`;
+  return JSON.parse(await ok(["curl", "-sf", "--unix-socket", host.host("host").socket, url])).Architecture;
+}
+
 test("one build makes an image for several platforms: it runs, is saved, loaded and pushed with all of them", {
   ...skipControl,
 }, async () => {
@@ -272,7 +279,7 @@ test("one build makes an image for several platforms: it runs, is saved, loaded 
     const platforms = async () => [
       await outOf(image),
       await outOf(image, "--platform", `linux/${other}`),
-      await host.docker("image", "inspect", "--platform", `linux/${other}`, "-f", "{{.Architecture}}", image),
+      await architectureOf(image, other),
       await host.docker("images", "-a", "--format", "{{.Repository}}", "--filter", "dangling=true"),
     ];
     const expected = [`for ${own}\n`, `for ${other}\n`, other, ""];

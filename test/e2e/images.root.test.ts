@@ -17,7 +17,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { zstdCompressSync } from "node:zlib";
 import { run } from "../../src/lab/process.ts";
-import { control, EngineHost, skipControl } from "../support/engine.ts";
+import { cliRelease, control, EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";
 import { startRegistry, type TestRegistry } from "../support/registry.ts";
 import { Terminal } from "../support/terminal.ts";
@@ -266,7 +266,7 @@ test("layers packed with zstd go to a registry and come back", {
 
 test(
   "an image for several platforms is pushed and saved whole, or for the one that is asked for",
-  skipControl,
+  cliRelease < 28 ? { skip: "this command line has no `save --platform`" } : skipControl,
   async () => {
     const name = `${open.address}/team/several:1`;
     await host.docker("load", "-i", await severalPlatforms(name, ["arm64", "amd64"]));

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
 import { eventually } from "../interop/support/dockerd.ts";
-import { clis, control, EngineHost } from "../support/engine.ts";
+import { cliRelease, clis, control, EngineHost } from "../support/engine.ts";
 
 const [version = "", cli = "docker"] = clis[0] ?? [];
 /** Flags by the command that they were given to. */
@@ -97,8 +97,10 @@ async function each<T>(rows: readonly T[], check: (row: T) => Promise<void>): Pr
 
 /** Skein refuses what the real engine of the control takes. */
 const ours = (rows: readonly [string, RegExp | string][]) => (control ? [] : rows);
-/** What the control's API (1.41) is too old for. */
-const young = (...args: string[]) => (control ? [] : args);
+/** What the control's API (1.41) is too old for, and a command line older than `since`. */
+const young = (since: number, ...args: string[]) => (control || cliRelease < since ? [] : args);
+/** An older command line words this itself. */
+const noNetwork = (name: string) => new RegExp(`^(network ${name} not found|Error: No such network: ${name})$`);
 
 before(async () => {
   host = await EngineHost.make("swflags", "10.96.42.0/24");
@@ -173,7 +175,11 @@ test("swarm init, join-token, update: each flag", async () => {
   // One that signs under another root than the swarm's is kept for when that is wanted.
   const elsewhere = { URL: "https://127.0.0.1:1/sign", cacert: root("elsewhere", 3650).cert };
   const external = `protocol=cfssl,url=${elsewhere.URL},cacert=${elsewhere.cacert}`;
-  const shown = { Protocol: "cfssl", URL: elsewhere.URL, CACert: readFileSync(elsewhere.cacert, "utf8") };
+  // An older command line sends no `cacert` with `init`, and the swarm's own root with `update`.
+  const shown = (sentByOlder: string) => ({
+    ...{ Protocol: "cfssl", URL: elsewhere.URL },
+    CACert: cliRelease < 28 ? sentByOlder : readFileSync(elsewhere.cacert, "utf8"),
+  });
   await ok(
     ...[
       "swarm",
@@ -203,7 +209,7 @@ test("swarm init, join-token, update: each flag", async () => {
     EncryptionConfig.AutoLockManagers,
   ];
   assert.deepEqual(numbers(made.Spec), [720, 7, 3, 2, 777, true]);
-  assert.deepEqual(made.Spec.CAConfig.ExternalCAs, [shown]);
+  assert.deepEqual(made.Spec.CAConfig.ExternalCAs, [shown("")]);
   assert.equal(await ok("node", "ls", "--format", "{{.Availability}}"), "Drain");
   const key = await ok("swarm", "unlock-key", "-q");
   assert.match(key, /^SWMKEY-1-/);
@@ -222,7 +228,8 @@ test("swarm init, join-token, update: each flag", async () => {
     "rpc error: code = InvalidArgument desc = heartbeat time period cannot be a negative duration",
   );
   await ok("swarm", "update", "--external-ca", `${external},a=b`);
-  assert.deepEqual((await cluster()).Spec.CAConfig.ExternalCAs, [{ ...shown, Options: { a: "b" } }]);
+  const own = `${await ok("swarm", "ca")}\n`;
+  assert.deepEqual((await cluster()).Spec.CAConfig.ExternalCAs, [{ ...shown(own), Options: { a: "b" } }]);
   const token = await ok("swarm", "join-token", "-q", "worker");
   assert.match(token, /^SWMTKN-1-\w{50}-\w{25}$/);
   assert.notEqual(await ok("swarm", "join-token", "-q", "--rotate", "worker"), token);
@@ -337,7 +344,8 @@ test("service create: each flag that a container shows, and each that the spec d
     ...["--ulimit", "nofile=99:100", "--update-delay", "1s", "--update-failure-action", "rollback"],
     ...["--update-max-failure-ratio", "0.3", "--update-monitor", "2s", "--update-order", "start-first"],
     ...["--update-parallelism", "2", "-u", "1234", "--with-registry-auth", "-w", "/tmp"],
-    ...young("--health-start-interval", "9s", "--oom-score-adj", "77"),
+    ...young(25, "--health-start-interval", "9s"),
+    ...young(27, "--oom-score-adj", "77"),
     ...["alpine", "-c", look],
   );
   const said = await eventually("its words", async () => {
@@ -384,7 +392,8 @@ test("service create: each flag that a container shows, and each that the spec d
     '"Isolation":"default"',
     '"EndpointSpec":{"Mode":"vip","Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":8099,"PublishMode":"ingress"}]}',
     '"Aliases":["al"]',
-    ...young('"StartInterval":9000000000', '"OomScoreAdj":77'),
+    ...young(25, '"StartInterval":9000000000'),
+    ...young(27, '"OomScoreAdj":77'),
   ]) {
     assert.ok(text.includes(part), `${part} in ${text}`);
   }
@@ -463,7 +472,7 @@ test("service create: what Docker rejects is rejected in its words", { timeout: 
     ["-p published=99999,target=80 alpine", /value out of range/],
     ["-p 8081:80/icmp alpine", /invalid proto: icmp/i],
     ["-p published=8081,target=80,protocol=icmp alpine", /invalid protocol value '?icmp/],
-    ["-p published=8081,target=80,mode=odd alpine", /invalid publish mode value \(odd\)/],
+    ["-p published=8081,target=80,mode=odd alpine", /invalid publish mode value \(?odd/],
     ["-p published=8081 alpine", /missing mandatory field '?"?target/],
     ["-p 127.0.0.1:8081:80 alpine", /hostip is not supported/i],
     ["-p 8081:80 -p 8081:81 alpine", duplicate],
@@ -498,9 +507,9 @@ test("service create: what Docker rejects is rejected in its words", { timeout: 
       "--mount type=volume,source=a,target=/x --mount type=volume,source=b,target=/x alpine",
       `${bad} ContainerSpec: duplicate mount point: /x`,
     ],
-    ["--network nosuch alpine", "network nosuch not found"],
-    ["--network none alpine", "network none not found"],
-    ["--network docker_gwbridge alpine", "network docker_gwbridge not found"],
+    ["--network nosuch alpine", noNetwork("nosuch")],
+    ["--network none alpine", noNetwork("none")],
+    ["--network docker_gwbridge alpine", noNetwork("docker_gwbridge")],
     ["--network ingress alpine", `${bad} Service cannot be explicitly attached to the ingress network "ingress"`],
     ["--secret nosuch alpine", /secret not found: nosuch/],
     ["--config nosuch alpine", /config not found: nosuch/],
@@ -542,7 +551,7 @@ test("service create: what Docker rejects is rejected in its words", { timeout: 
     ["--publish-add 8083:81", duplicate],
     ["--publish-add 8084:80 --endpoint-mode dnsrr", /port published with ingress mode can't be used with dnsrr mode/],
     ["--endpoint-mode odd", /invalid resolution mode: "odd"/],
-    ["--network-add nosuch", "network nosuch not found"],
+    ["--network-add nosuch", noNetwork("nosuch")],
     ["--network-add ingress", `${bad} Service cannot be explicitly attached to the ingress network "ingress"`],
     ["--publish-add 8085:80 --limit-memory 1", `${bad} invalid memory value 1: Must be at least 4MiB`],
   ];
@@ -644,7 +653,7 @@ test("service update: what is added is there, what is removed is gone", { timeou
       "-w",
       "/tmp",
     ],
-    ...["--isolation", "default", "--force", ...young("--oom-score-adj", "77"), "u"],
+    ...["--isolation", "default", "--force", ...young(27, "--oom-score-adj", "77"), "u"],
   );
   const text = JSON.stringify(await specOf("u"));
   for (const part of [
@@ -691,7 +700,7 @@ test("service update: what is added is there, what is removed is gone", { timeou
     ...["--placement-pref-rm", "spread=node.labels.rack", "--publish-rm", "8100:80", "--secret-rm", "sec"],
     ...["--sysctl-rm", "net.ipv4.ip_default_ttl", "--ulimit-rm", "nofile"],
     ...["--health-cmd", "true", "--health-interval", "7s", "--health-retries", "7", "--health-start-period", "2s"],
-    ...["--health-timeout", "3s", ...young("--health-start-interval", "9s"), "--replicas", "0", "u"],
+    ...["--health-timeout", "3s", ...young(25, "--health-start-interval", "9s"), "--replicas", "0", "u"],
   );
   const after = JSON.stringify(await specOf("u"));
   for (const part of [
@@ -729,7 +738,7 @@ test("service update: what is added is there, what is removed is gone", { timeou
   await ok(...quick, "--max-concurrent", "3", "job");
   if (!control) await refused([...quick, "--credential-spec", "file://x", "u"], /credential specs/);
   await refused([...quick, "--image", "UPPER", "u"], /is not a valid repository\/tag/);
-  await refused(["service", "update", "-d", "nosuch"], /service nosuch not found/);
+  await refused(["service", "update", "-d", "nosuch"], /service nosuch not found|No such service: nosuch/);
 });
 
 test("service logs, ps, ls, scale, inspect: each flag", { timeout: 60_000 }, async () => {
@@ -859,8 +868,12 @@ test("stack: each flag", { timeout: 60_000 }, async () => {
 
 test("every flag of every command was used", async () => {
   await ok("swarm", "leave", "--force");
+  // No engine hears of these.
+  const ofItsOwn = new Set(["help", "orchestrator"]);
   const left = [...known].flatMap(([command, { long }]) =>
-    [...long].filter((flag) => flag !== "help" && !used.get(command)?.has(flag)).map((flag) => `${command} --${flag}`),
+    [...long]
+      .filter((flag) => !ofItsOwn.has(flag) && !used.get(command)?.has(flag))
+      .map((flag) => `${command} --${flag}`),
   );
   // What the control is too old for, and what it takes that Skein refuses.
   const excused = control

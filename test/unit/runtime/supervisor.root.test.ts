@@ -111,7 +111,7 @@ test("a containerd that cannot start says why", async () => {
   await using b = await bench();
   // Its state directory's name is taken by a file.
   mkdirSync(`${b.dir}/bad/containerd`, { recursive: true });
-  writeFileSync(`${b.dir}/bad/containerd/io.containerd.content.v1.content`, "");
+  writeFileSync(`${b.dir}/bad/containerd/io.containerd.metadata.v1.bolt`, "");
   const options = { root: `${b.dir}/bad`, run: `${b.dir}/x` };
   await assert.rejects(startRuntime(options, nullLogger), { code: "unavailable" });
 });
