@@ -25,6 +25,12 @@ let lab: TestLab;
 
 const ok = (...args: string[]) => lab.ok("host", ...args);
 const attempt = (...args: string[]) => lab.try("host", ...args);
+/** An older command line writes addresses of IPv6 without brackets. */
+const portsOf = async (ref: string, port: string) =>
+  (await ok("port", ref, port))
+    .split("\n")
+    .map((line) => line.replace(/^([0-9a-f]*:[0-9a-f:]*):(\d+)$/, "[$1]:$2"))
+    .sort();
 const inspect = (ref: string, format: string) => ok("inspect", "-f", format, ref);
 
 /** Whom the page names as its client; "" when no answer comes. Whoever expects none gives a short time. */
@@ -103,7 +109,7 @@ describe("published ports", () => {
 
   test("they are told as Docker tells them", async () => {
     assert.deepEqual(
-      (await ok("port", "web", "80/tcp")).split("\n").sort(),
+      await portsOf("web", "80/tcp"),
       [
         "0.0.0.0:8080",
         `${own}:8083`,
@@ -114,7 +120,7 @@ describe("published ports", () => {
         `[${own6}]:8084`,
       ].sort(),
     );
-    assert.deepEqual((await ok("port", "web", "53/udp")).split("\n"), ["0.0.0.0:5353", "[::]:5353"]);
+    assert.deepEqual(await portsOf("web", "53/udp"), ["0.0.0.0:5353", "[::]:5353"]);
     assert.equal((await ok("port", "web", "8001")).split("\n")[0], "0.0.0.0:8001");
   });
 
@@ -353,7 +359,7 @@ describe("networks", () => {
       ...ports,
       "skein/hello",
     );
-    assert.deepEqual((await ok("port", "s1", "80")).split("\n").sort(), ["127.0.0.1:8103", "[::1]:8102", "[::]:8101"]);
+    assert.deepEqual(await portsOf("s1", "80"), ["127.0.0.1:8103", "[::1]:8102", "[::]:8101"]);
     assert.equal(await ok("exec", "s1", "cat", "/sys/class/net/eth0/address"), "02:ab:00:00:00:01");
     await answered("the port of IPv6", "outside", `http://[${own6}]:8101/`);
     await answered("the port of IPv4", "host", "http://127.0.0.1:8103/");

@@ -44,6 +44,8 @@ test("without root it says so", async () => {
       "--regid",
       "65534",
       "--clear-groups",
+      // The checkout may lie in root's home.
+      ...["--inh-caps", "+dac_read_search", "--ambient-caps", "+dac_read_search"],
       ...command,
     ]);
     assert.notEqual(code, 0);

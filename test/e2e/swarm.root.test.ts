@@ -189,7 +189,10 @@ test("containers on the bridge do not resolve the overlay's names", async () => 
 
 test("what is unknown has Docker's words", async () => {
   assert.match((await lab.try("manager", "service", "inspect", "nix")).stderr, /no such service: nix/i);
-  assert.match((await lab.try("manager", "network", "inspect", "nix")).stderr, /network nix not found/i);
+  assert.match(
+    (await lab.try("manager", "network", "inspect", "nix")).stderr,
+    /network nix not found|No such network: nix/i,
+  );
   assert.match((await lab.try("manager", "inspect", "nix")).stderr, /no such object: nix/i);
   assert.match(
     (await lab.try("manager", "run", "--rm", "--network", "nix", "skein/box", "true")).stderr,
