@@ -2,16 +2,18 @@
 import { existsSync, readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { invalid } from "../../base/errors.ts";
+import { readFileIfAny } from "../../base/file.ts";
+import { deviceNumber } from "../../runtime/spec/devices.ts";
 import type { HostConfig } from "../shapes.ts";
 
 const MIN_MEMORY = 6 * 1024 * 1024;
 
 /** What this kernel lacks and Docker leaves out with a warning, which the command line shows. */
-export function discardUnsupported(wanted: HostConfig): { host: HostConfig; warnings: string[] } {
+export function discardUnsupported(wanted: HostConfig, sys = "/sys"): { host: HostConfig; warnings: string[] } {
   const host = { ...wanted };
   const warnings: string[] = [];
-  const v1 = !existsSync("/sys/fs/cgroup/cgroup.controllers");
-  const has = (file: string) => existsSync(`/sys/fs/cgroup/${file}`);
+  const has = (file: string) => existsSync(`${sys}/fs/cgroup/${file}`);
+  const v1 = !has("cgroup.controllers");
   if (v1 && !has("blkio/blkio.weight") && !has("blkio/blkio.bfq.weight")) {
     if (host.BlkioWeight > 0) {
       warnings.push("Your kernel does not support Block I/O weight or the cgroup is not mounted. Weight discarded.");
@@ -24,6 +26,11 @@ export function discardUnsupported(wanted: HostConfig): { host: HostConfig; warn
       host.BlkioWeightDevice = [];
     }
   }
+  host.BlkioWeightDevice = host.BlkioWeightDevice.filter(({ Path }) => {
+    if (!knowsNoWeights(Path, sys)) return true;
+    warnings.push(`Block I/O weight_device needs the I/O scheduler bfq on ${Path}. Weight-device discarded.`);
+    return false;
+  });
   if (!v1 && host.OomKillDisable) {
     warnings.push("Your kernel does not support OomKillDisable. OomKillDisable discarded.");
     host.OomKillDisable = false;
@@ -38,6 +45,14 @@ export function discardUnsupported(wanted: HostConfig): { host: HostConfig; warn
     warnings.push("Published ports are discarded when using host network mode");
   }
   return { host, warnings };
+}
+
+/** By the scheduler of a disk. crun starts nothing with a weight for such a one. What is no disk is the start's to refuse. */
+function knowsNoWeights(path: string, sys: string): boolean {
+  if (!existsSync(path)) return false;
+  const { major, minor } = deviceNumber(path);
+  const schedulers = readFileIfAny(`${sys}/dev/block/${major}:${minor}/queue/scheduler`);
+  return schedulers !== undefined && !/\[[bc]fq\]/.test(schedulers);
 }
 
 export function verifyLimits(host: HostConfig): void {

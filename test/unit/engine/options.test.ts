@@ -1,8 +1,12 @@
 /** What `docker run` can ask for beyond a command: checked, discarded with a warning, or handed on. */
 import assert from "node:assert/strict";
+import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { discardUnsupported, verifyLimits } from "../../../src/engine/containers/limits.ts";
+import { removeTree } from "../../../src/base/remove-tree.ts";
 import { parseLink } from "../../../src/engine/containers/links.ts";
 import { mountHolding, mountsOfFormer } from "../../../src/kernel/mount-table.ts";
 import { detailsText, logAttributes, verifyLogAttributes } from "../../../src/engine/logs/attributes.ts";
@@ -31,6 +35,25 @@ test("ports published in the host's network are discarded with a warning", () =>
   const { warnings } = discardUnsupported(host({ NetworkMode: "host", PublishAllPorts: true }));
   assert.deepEqual(warnings, ["Published ports are discarded when using host network mode"]);
   assert.deepEqual(discardUnsupported(host({ NetworkMode: "bridge", PublishAllPorts: true })).warnings, []);
+});
+
+test("a weight for a disk whose scheduler knows none is discarded with a warning, and the others stay", (t) => {
+  const sys = mkdtempSync(join(tmpdir(), "skein-sys-"));
+  t.after(() => removeTree(sys));
+  for (const [file, text] of [
+    ["fs/cgroup/cgroup.controllers", "io"],
+    ["dev/block/1:3/queue/scheduler", "[mq-deadline] bfq none\n"],
+    ["dev/block/1:5/queue/scheduler", "mq-deadline [bfq] none\n"],
+  ] as const) {
+    mkdirSync(join(sys, file, ".."), { recursive: true });
+    writeFileSync(join(sys, file), text);
+  }
+  const weights = ["/dev/null", "/dev/zero", "/dev/nosuch"].map((Path) => ({ Path, Weight: 300 }));
+  const left = discardUnsupported(host({ BlkioWeightDevice: weights }), sys);
+  assert.deepEqual(left.host.BlkioWeightDevice, weights.slice(1));
+  assert.deepEqual(left.warnings, [
+    "Block I/O weight_device needs the I/O scheduler bfq on /dev/null. Weight-device discarded.",
+  ]);
 });
 
 test("links as the command line writes them and as they are stored", () => {
