@@ -28,6 +28,9 @@ interface Use {
 /** A limit's file, by the version of the machine's cgroups. */
 const cgroup = (v1: string, v2: string) => `cat /sys/fs/cgroup/${v1} 2>/dev/null || cat /sys/fs/cgroup/${v2}`;
 
+/** Version 2 has no swappiness and no switch for the OOM killer: these are discarded, as by Docker. */
+const unified = existsSync("/sys/fs/cgroup/cgroup.controllers");
+
 let host: EngineHost;
 /** A block device of this machine, which the kernel lets a cgroup throttle. */
 const block = ["/dev/vda", "/dev/sda", "/dev/nvme0n1", "/dev/loop0"].find((path) => existsSync(path)) ?? "/dev/loop0";
@@ -99,7 +102,10 @@ const table: Record<string, () => readonly Use[]> = {
   ],
   "cpu-quota": () => one(["--cpu-quota", "25000"], cgroup("cpu/cpu.cfs_quota_us", "cpu.max"), /25000/),
   // Kernels have it or not, and the parent's cgroup must hand it on.
-  "cpu-rt-period": () => one(["--cpu-rt-period", "100000"], "cat /sys/fs/cgroup/cpu/cpu.rt_period_us", "100000"),
+  "cpu-rt-period": () =>
+    existsSync("/sys/fs/cgroup/cpu/cpu.rt_period_us")
+      ? one(["--cpu-rt-period", "100000"], "cat /sys/fs/cgroup/cpu/cpu.rt_period_us", "100000")
+      : refused(["--cpu-rt-period", "100000"], /kernel does not support CPU real-time scheduler/),
   "cpu-rt-runtime": () => refused(["--cpu-rt-runtime", "10000"], /real-time|rt_runtime_us/),
   "cpu-shares": () => one(["-c", "512"], cgroup("cpu/cpu.shares", "cpu.weight"), /^(512|20)$/),
   cpus: () => [
@@ -230,7 +236,7 @@ const table: Record<string, () => readonly Use[]> = {
     ...refused(["--memory-swap", "64m"], /You should always set the Memory limit when using Memoryswap limit/),
   ],
   "memory-swappiness": () => [
-    ...shown(["--memory-swappiness", "10"], "{{.HostConfig.MemorySwappiness}}", "10"),
+    ...shown(["--memory-swappiness", "10"], "{{.HostConfig.MemorySwappiness}}", unified ? "<nil>" : "10"),
     ...refused(["--memory-swappiness", "101"], /invalid value: 101. Valid memory swappiness range is 0-100/),
   ],
   mount: () => {
@@ -315,7 +321,7 @@ const table: Record<string, () => readonly Use[]> = {
   "network-alias": () =>
     one(["--network", "flagnet", "--network-alias", "me2"], "ping -c 1 -w 3 me2", /1 packets received/),
   "no-healthcheck": () => shown(["--no-healthcheck"], "{{json .Config.Healthcheck.Test}}", '["NONE"]'),
-  "oom-kill-disable": () => shown(["-m", "32m", "--oom-kill-disable"], "{{.HostConfig.OomKillDisable}}", "true"),
+  "oom-kill-disable": () => shown(["-m", "32m", "--oom-kill-disable"], "{{.HostConfig.OomKillDisable}}", `${!unified}`),
   "oom-score-adj": () => one(["--oom-score-adj", "345"], "cat /proc/self/oom_score_adj", "345"),
   pid: () => [
     ...one(["--pid", "host"], "readlink /proc/self/ns/pid", hostNamespace("pid")),

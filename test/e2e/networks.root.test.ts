@@ -4,6 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
+import { hasFeature } from "../../src/kernel/feature.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 
 let lab: TestLab;
@@ -236,7 +237,6 @@ test("what cannot be is refused in Docker's words, and leaves nothing", async ()
     ["manager", ["-d", "overlay", "--subnet", "fd00:24::/64", "x"], "IPv6 is not enabled"],
     ["manager", ["-d", "overlay", "--ipv6", "--subnet", "fd00:21::/80", "x"], "Pool overlaps with other one"],
     ["manager", ["-d", "overlay", "--ipv6", "--subnet", "10.24.0.0/16", "--subnet", "fd00:24::/120", "x"], "is smaller than the IPv4 subnet"],
-    ["manager", ["-d", "overlay", "--opt", "encrypted=wireguard", "x"], "(--opt encrypted=wireguard)"],
     ["manager", ["-d", "overlay", "--opt", "com.docker.network.driver.mtu=lots", "x"], "failed to parse lots"],
     ["manager", ["-d", "overlay", "--opt", "com.docker.network.driver.overlay.vxlanid_list=6001", "x"], "could not assign vxlan id 6001"],
     ["manager", ["-d", "overlay", "--opt", "com.docker.network.driver.overlay.vxlanid_list=0x1", "x"], 'invalid vxlan id value "0x1" passed'],
@@ -250,6 +250,9 @@ test("what cannot be is refused in Docker's words, and leaves nothing", async ()
     ["manager", ["-d", "overlay", "host"], "pre"],
     ["worker-1", ["-d", "overlay", "x"], "cannot create a multi-host network from a worker node"],
   ]; // biome-ignore format: a table
+  if (!hasFeature("wireguard")) {
+    cases.push(["manager", ["-d", "overlay", "--opt", "encrypted=wireguard", "x"], "(--opt encrypted=wireguard)"]);
+  }
   for (const [host, args, words] of cases) {
     const { code, stderr } = await lab.try(host, "network", "create", ...args);
     assert.notEqual(code, 0, args.join(" "));

@@ -44,6 +44,9 @@ mount -t tmpfs shm /dev/shm
 mount -t cgroup2 cgroup /sys/fs/cgroup
 mount -t securityfs securityfs /sys/kernel/security
 ln -sf /proc/self/fd /dev/fd
+ln -sf fd/0 /dev/stdin
+ln -sf fd/1 /dev/stdout
+ln -sf fd/2 /dev/stderr
 # Modules load by themselves as the kernel asks for them, as on any host.
 release=$(cat /run/vm/release)
 mkdir -p "/lib/modules/$release"
