@@ -14,7 +14,7 @@ import Docker from "dockerode";
 import { WebSocket } from "ws";
 import { inside } from "../../src/lab/host.ts";
 import { run } from "../../src/lab/process.ts";
-import { cliRelease, control, EngineHost, skipControl } from "../support/engine.ts";
+import { byCli, cliRelease, control, EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";
 import { Session } from "../support/session.ts";
 import { Terminal } from "../support/terminal.ts";
@@ -129,7 +129,11 @@ test("cp: owners, directories onto files, archives from stdin, places that are n
   await host.docker("cp", "-a", dir, "c1:/ta");
   assert.deepEqual(await owners("/ta"), ["f 1234:4321 640", "sub/g 0:0 644"]);
   for (const [from, to, words] of [
-    ["f", "c1:/nodir/x", /Could not find the file \/nodir in container c1|No such container:path: c1:\/nodir/],
+    [
+      "f",
+      "c1:/nodir/x",
+      byCli(/Could not find the file \/nodir in container c1/, /No such container:path: c1:\/nodir/),
+    ],
     ["f", "c1:/nodir/", /(no such|Could not find the file).*|destination directory/],
     ["nosuch", "c1:/", /no such file or directory/],
     ["sub", "c1:/t/f", /cannot copy directory/],
@@ -141,7 +145,7 @@ test("cp: owners, directories onto files, archives from stdin, places that are n
   }
   assert.match(
     (await host.attempt("cp", "c1:/nosuch", dir)).stderr,
-    /Could not find the file \/nosuch in container c1|No such container:path: c1:\/nosuch/,
+    byCli(/Could not find the file \/nosuch in container c1/, /No such container:path: c1:\/nosuch/),
   );
   const pipe = (shell: string) => run(["sh", "-c", shell.replaceAll("docker", host.command([]).join(" "))]);
   await pipe(`tar c -C ${host.scratch} t | docker cp - c1:/tmp`);

@@ -15,6 +15,7 @@ import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { saveState } from "../../src/lab/state.ts";
 import { writeCertificates } from "../support/certificates.ts";
+import { byCli } from "../support/engine.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
 const own = "10.89.0.11";
@@ -25,12 +26,11 @@ let lab: TestLab;
 
 const ok = (...args: string[]) => lab.ok("host", ...args);
 const attempt = (...args: string[]) => lab.try("host", ...args);
-/** An older command line writes addresses of IPv6 without brackets. */
+/** The command line 20 writes addresses of IPv6 without brackets. */
 const portsOf = async (ref: string, port: string) =>
   (await ok("port", ref, port))
     .split("\n")
-    .map((line) => line.replace(/^([0-9a-f]*:[0-9a-f:]*):(\d+)$/, "[$1]:$2"))
-    .sort();
+    .map((line) => byCli(line, line.replace(/^([0-9a-f]*:[0-9a-f:]*):(\d+)$/, "[$1]:$2")));
 const inspect = (ref: string, format: string) => ok("inspect", "-f", format, ref);
 
 /** Whom the page names as its client; "" when no answer comes. Whoever expects none gives a short time. */
@@ -109,7 +109,7 @@ describe("published ports", () => {
 
   test("they are told as Docker tells them", async () => {
     assert.deepEqual(
-      await portsOf("web", "80/tcp"),
+      (await portsOf("web", "80/tcp")).sort(),
       [
         "0.0.0.0:8080",
         `${own}:8083`,
@@ -359,7 +359,7 @@ describe("networks", () => {
       ...ports,
       "skein/hello",
     );
-    assert.deepEqual(await portsOf("s1", "80"), ["127.0.0.1:8103", "[::1]:8102", "[::]:8101"]);
+    assert.deepEqual((await portsOf("s1", "80")).sort(), ["127.0.0.1:8103", "[::1]:8102", "[::]:8101"]);
     assert.equal(await ok("exec", "s1", "cat", "/sys/class/net/eth0/address"), "02:ab:00:00:00:01");
     await answered("the port of IPv6", "outside", `http://[${own6}]:8101/`);
     await answered("the port of IPv4", "host", "http://127.0.0.1:8103/");

@@ -49,7 +49,7 @@ test("without root it says so", async () => {
       ...command,
     ]);
     assert.notEqual(code, 0);
-    assert.match(stderr, /root/);
+    assert.match(stderr, / root\b/);
   }
 });
 

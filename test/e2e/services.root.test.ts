@@ -11,7 +11,7 @@ import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { createUnframer } from "../../src/api/http/stdcopy.ts";
 import { run } from "../../src/lab/process.ts";
-import { cliRelease } from "../support/engine.ts";
+import { byCli, cliRelease } from "../support/engine.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
 const hosts = ["manager", "worker-1", "worker-2"];
@@ -190,8 +190,8 @@ test("node update: labels, and what is wrong with others", async () => {
     [["node", "update", "--availability", "away", "worker-1"], /invalid Availability: "away"/],
     [["node", "update", "--role", "boss", "worker-1"], /invalid Role: "boss"/],
     [["node", "update", "--label-rm", "none", "worker-1"], /key none doesn't exist in node's labels/],
-    [["node", "inspect", "nobody"], /node nobody not found|No such node: nobody/],
-    [["node", "ps", "nobody"], /node nobody not found|No such node: nobody/],
+    [["node", "inspect", "nobody"], byCli(/node nobody not found/, /No such node: nobody/)],
+    [["node", "ps", "nobody"], byCli(/node nobody not found/, /No such node: nobody/)],
     [["node", "rm", "worker-1"], /is not down and can't be removed/],
     [["node", "rm", "manager"], /is a cluster manager and is a member of the raft cluster/],
     [["node", "demote", "manager"], /attempting to demote the last manager of the swarm/],
@@ -321,7 +321,7 @@ test("lists are filtered as Docker filters them", async () => {
     [["service", "ps", "--filter", "colour=red", "f1"], /invalid filter 'colour'/],
     [["service", "ps", "--filter", "desired-state=tired", "f1"], /Invalid desired-state filter: 'tired'/],
     [["service", "ps", "f3"], /no such service: f3/],
-    [["service", "rm", "f3"], /service f3 not found|No such service: f3/],
+    [["service", "rm", "f3"], byCli(/service f3 not found/, /No such service: f3/)],
     [["service", "inspect", "f3"], /[Nn]o such service: f3/],
     [
       ["service", "create", "-d", "-q", "--name", "f1", "skein/box"],
@@ -565,7 +565,7 @@ test("service update: what is wrong has Docker's words", async () => {
     [["--constraint-add", "node.role~x"], /constraint expected one operator from ==, !=/],
     [["--config-add", "none"], /config not found: none/],
     [["--secret-add", "none"], /secret not found: none/],
-    [["--network-add", "none"], /network none not found|No such network: none/],
+    [["--network-add", "none"], byCli(/network none not found/, /No such network: none/)],
     [["--network-add", "ingress"], /Service cannot be explicitly attached to the ingress network "ingress"/],
     [["--endpoint-mode", "odd"], /invalid resolution mode: "odd"|invalid.*odd/i],
     [["--image", "::bad"], /"::bad(:latest)?" is not a valid repository\/tag/],
@@ -738,8 +738,8 @@ test("configs and secrets: made, shown, used with templates, kept while in use",
   const wrong: [string[], RegExp][] = [
     [["secret", "rm", "key"], /secret 'key' is in use by the following service: reader/],
     [["config", "rm", "page"], /config 'page' is in use by the following service: reader/],
-    [["secret", "inspect", "none"], /secret none not found|No such secret: none/],
-    [["config", "rm", "none"], /config none not found|No such config: none/],
+    [["secret", "inspect", "none"], byCli(/secret none not found/, /No such secret: none/)],
+    [["config", "rm", "none"], byCli(/config none not found/, /No such config: none/)],
   ];
   await Promise.all(wrong.map(async ([args, words]) => assert.match(await refusal(...args), words)));
   assert.match((await stdin("manager", "x", "secret", "create", "key", "-")).stderr, /secret key already exists/);

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
 import { eventually } from "../interop/support/dockerd.ts";
-import { cliRelease, clis, control, EngineHost } from "../support/engine.ts";
+import { byCli, cliRelease, clis, control, EngineHost } from "../support/engine.ts";
 
 const [version = "", cli = "docker"] = clis[0] ?? [];
 /** Flags by the command that they were given to. */
@@ -99,8 +99,7 @@ async function each<T>(rows: readonly T[], check: (row: T) => Promise<void>): Pr
 const ours = (rows: readonly [string, RegExp | string][]) => (control ? [] : rows);
 /** What the control's API (1.41) is too old for, and a command line older than `since`. */
 const young = (since: number, ...args: string[]) => (control || cliRelease < since ? [] : args);
-/** An older command line words this itself. */
-const noNetwork = (name: string) => new RegExp(`^(network ${name} not found|Error: No such network: ${name})$`);
+const noNetwork = (name: string) => byCli(`network ${name} not found`, `Error: No such network: ${name}`);
 
 before(async () => {
   host = await EngineHost.make("swflags", "10.96.42.0/24");

@@ -8,6 +8,7 @@ import { hasFeature } from "../../src/kernel/feature.ts";
 import { findRegistry, pullImages, removeStandIns } from "../../src/lab/hub.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
+import { byCli } from "../support/engine.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { startRegistry } from "../support/registry.ts";
 
@@ -191,7 +192,7 @@ test("what is unknown has Docker's words", async () => {
   assert.match((await lab.try("manager", "service", "inspect", "nix")).stderr, /no such service: nix/i);
   assert.match(
     (await lab.try("manager", "network", "inspect", "nix")).stderr,
-    /network nix not found|No such network: nix/i,
+    byCli(/network nix not found/i, /No such network: nix/),
   );
   assert.match((await lab.try("manager", "inspect", "nix")).stderr, /no such object: nix/i);
   assert.match(

@@ -32,6 +32,8 @@ export const clis: readonly (readonly [version: string, path: string])[] = [
 assert.ok(clis.length > 0, "there is no docker command line");
 /** Of the one that tests use. Debian 12's own is 20, and older ones lack flags and have faults of their own. */
 export const cliRelease = Number(/version (\d+)/.exec(clis[0]?.[0] ?? "")?.[1]);
+/** What is expected where the command line 20 has words of its own, and later ones pass on the engine's. */
+export const byCli = <T>(later: T, of20: T): T => (cliRelease > 20 ? later : of20);
 
 export class EngineHost extends TestLab {
   readonly scratch = mkdtempSync(join(tmpdir(), "skein-e2e-"));
