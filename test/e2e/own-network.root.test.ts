@@ -154,6 +154,23 @@ test("exposed ports are listed once each, however they are written", skipControl
   assert.deepEqual(ports, ["53/udp", "80/tcp", "7000/tcp", "7001/tcp", "7002/tcp"]);
 });
 
+test("one on the host's network, on none or on another's has no ports to show", async () => {
+  await start("own", "--expose", "80");
+  await host.docker("commit", "own", "exposing");
+  await start("on-host", "--network", "host", "-p", "80:80");
+  await start("alone", "--network", "none", "-p", "80:80");
+  await host.docker("run", "-d", "--name", "guest", "--network", "container:own", "exposing", "sleep", "1000");
+  const listed = await host.docker("ps", "--format", "{{.Names}}={{.Ports}}");
+  assert.deepEqual(listed.split("\n").sort(), ["alone=", "guest=", "on-host=", "own=80/tcp"]);
+  assert.equal(await host.docker("ps", "--filter", "expose=80", "--format", "{{.Names}}"), "own");
+  const ports = (name: string) => host.inspect(name, "{{json .NetworkSettings.Ports}}");
+  assert.deepEqual(await Promise.all(["on-host", "alone", "guest"].map(ports)), ["{}", "{}", "{}"]);
+  await host.docker("network", "disconnect", "bridge", "own");
+  assert.equal(await ports("own"), "{}");
+  await host.docker("network", "connect", "front", "own");
+  assert.equal(await ports("own"), '{"80/tcp":null}');
+});
+
 test("a link on a network of one's own follows its container in and out", async () => {
   await start("early", "--network", "front", "--link", "late:sql");
   await start("late", "--network", "front");

@@ -12,7 +12,7 @@ import type { Container } from "./container.ts";
 import { endpointOf } from "./endpoint.ts";
 import { parseLink } from "./links.ts";
 import { dnsNames, mainMac } from "./networking.ts";
-import { exposedPorts, portBindings, portMap } from "./ports.ts";
+import { exposedPorts, hasPorts, portBindings, portMap } from "./ports.ts";
 import type { ContainerRecord, MountPoint, NetworkUse } from "./record.ts";
 import { securityOptions } from "./verify.ts";
 
@@ -111,7 +111,7 @@ function networkSettings(ctx: EngineContext, container: Container): Json {
     Bridge: "",
     SandboxID: sandbox?.id ?? "",
     SandboxKey: sandbox?.path ?? "",
-    Ports: container.up ? portMap([...exposed], ctx.network.publishedPorts(container.id)) : {},
+    Ports: hasPorts(container) ? portMap([...exposed], ctx.network.publishedPorts(container.id)) : {},
     HairpinMode: false,
     LinkLocalIPv6Address: "",
     LinkLocalIPv6PrefixLen: 0,

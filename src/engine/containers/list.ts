@@ -12,7 +12,7 @@ import type { Container } from "./container.ts";
 import { endpointOf } from "./endpoint.ts";
 import { endpointDocument, mountDocument, sizes, withoutEmpty } from "./inspect.ts";
 import { linkNames } from "./links.ts";
-import { exposedPorts, parsePort, portList } from "./ports.ts";
+import { exposedPorts, hasPorts, parsePort, portList } from "./ports.ts";
 import type { ContainerRecord } from "./record.ts";
 
 const known = [
@@ -206,7 +206,7 @@ function published(ctx: EngineContext, container: Container): string[] {
 }
 
 function exposed(ctx: EngineContext, container: Container): string[] {
-  if (!container.up) return [];
+  if (!hasPorts(container)) return [];
   const ports = ctx.network.publishedPorts(container.id).map((p) => `${p.containerPort}/${p.protocol}`);
   return [...exposedPorts(container.record.config), ...ports];
 }
@@ -240,7 +240,7 @@ function summary(ctx: EngineContext, container: Container, around: Around, size:
     ImageID: record.imageId,
     Command: [record.path, ...record.args.map((arg) => (/\s/.test(arg) ? `'${arg}'` : arg))].join(" "),
     Created: Math.floor(container.created / 1000),
-    Ports: container.up ? portList(exposedPorts(record.config), ctx.network.publishedPorts(record.id)) : [],
+    Ports: hasPorts(container) ? portList(exposedPorts(record.config), ctx.network.publishedPorts(record.id)) : [],
     ...size,
     Labels: record.config.Labels,
     State: record.state.status,

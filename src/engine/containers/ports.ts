@@ -2,6 +2,7 @@
 import { invalid } from "../../base/errors.ts";
 import type { PortBinding, PublishedPort } from "../../network/types.ts";
 import type { ContainerConfig, HostConfig } from "../shapes.ts";
+import type { Container } from "./container.ts";
 
 type Protocol = PortBinding["protocol"];
 
@@ -32,6 +33,10 @@ export function exposedPorts({ ExposedPorts }: Pick<ContainerConfig, "ExposedPor
   }
   return ports;
 }
+
+/** As Docker shows them: not of one that is on no network of its own, where no port is the container's and none is published. */
+export const hasPorts = ({ up, record }: Container): boolean =>
+  up && Object.keys(record.networks).some((name) => name !== "host" && name !== "none");
 
 function parseHostPort(text: string): { from: number; to: number } {
   if (text === "") return { from: 0, to: 0 };
