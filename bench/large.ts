@@ -14,6 +14,7 @@ import { row } from "./support/rows.ts";
 const TIMES = 3;
 /** Docker has two processes for each. */
 const PORTS = 300;
+const FILES = 300_000;
 const BLOCKED = 200_000;
 
 await using lab = await TestLab.up("large", "10.74.16.0/24", { names: ["skein", "docker"], dockerd: ["docker"] });
@@ -59,6 +60,11 @@ await both(
     await lab.in(host.name, "sync");
   },
 );
+
+const names = `seq ${FILES} | xargs touch`;
+for (const { name } of hosts)
+  await lab.ok(name, "run", "--rm", "-v", "spool:/v", "-w", "/v", "alpine", "sh", "-c", names);
+await both("run --rm with a volume of 300,000 files", (host) => run(host, "-v", "spool:/mnt"));
 
 /** A gigabyte that somebody has written and the disk has not got yet. */
 const unwritten = ({ name, stateDir }: HostSpec) =>

@@ -7,6 +7,7 @@ import {
   fstatSync,
   fsyncSync,
   mkdirSync,
+  opendirSync,
   openSync,
   readFileSync,
   readSync,
@@ -23,6 +24,19 @@ import { errnoOf } from "./errors.ts";
 export function makeDirectory(path: string, mode: number): void {
   mkdirSync(path, { recursive: true, mode });
   chmodSync(path, mode);
+}
+
+/** Of a directory, but for one name. Only its first names are read: users' may have millions. */
+export function isEmptyDirectory(path: string, but?: string): boolean {
+  using dir = opendirSync(path, { bufferSize: 2 });
+  try {
+    for (let entry = dir.readSync(); entry; entry = dir.readSync()) if (entry.name !== but) return false;
+    return true;
+  } catch (error) {
+    // Where the file system does not tell an entry's kind Node looks at it, and finds none whose name is not UTF-8.
+    if (errnoOf(error) === "ENOENT") return false;
+    throw error;
+  }
 }
 
 /** As `writeFileAtomic` whatever ends the process, but after power loss the new file may be empty. No disk is waited for. */

@@ -5,6 +5,7 @@ import { KeyedMutex } from "../../base/async.ts";
 import type { Clock } from "../../base/clock.ts";
 import { DurableFiles } from "../../base/durable.ts";
 import { conflict, errnoOf, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
+import { isEmptyDirectory } from "../../base/file.ts";
 import { hexId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTreeLater } from "../../base/remove-tree.ts";
@@ -195,6 +196,6 @@ export class VolumeStore {
   }
 
   isEmpty(volume: Volume): boolean {
-    return !existsSync(volume.path) || readdirSync(volume.path).length === 0;
+    return !existsSync(volume.path) || isEmptyDirectory(volume.path);
   }
 }

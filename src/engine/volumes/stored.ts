@@ -1,8 +1,8 @@
 /** What is on disk of a volume. What cannot be read stays as it is and keeps its name, so that a mended file brings it back. */
-import { readdirSync, rmdirSync, statSync } from "node:fs";
+import { readdirSync, rmdirSync, statSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
-import { readFileIfAny } from "../../base/file.ts";
+import { isEmptyDirectory, readFileIfAny } from "../../base/file.ts";
 import { parseDocument } from "../../base/format.ts";
 import { bool, dict, type ShapeOf, str, struct } from "../../base/shape.ts";
 import { rfc3339Nano } from "../time.ts";
@@ -34,7 +34,8 @@ export function readVolume(dir: string, name: string): Volume | undefined {
 
 function isFilled(path: string, dir: string): boolean {
   try {
-    if (readdirSync(path).length > 0) return true;
+    if (!isEmptyDirectory(path)) return true;
+    for (const name of readdirSync(dir)) if (/^volume\.json\.\w+\.tmp$/.test(name)) unlinkSync(join(dir, name));
     rmdirSync(path);
     rmdirSync(dir);
   } catch {

@@ -3,10 +3,9 @@
  * files of the image and what was written: minutes for nothing where the layer's own directory has the answer. So that directory
  * is archived, with overlay's marks for what was deleted put into those of archives. containerd is asked where it does not have it.
  */
-import { readdirSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { breather } from "../../base/breath.ts";
-import { readFileIfAny } from "../../base/file.ts";
+import { isEmptyDirectory, readFileIfAny } from "../../base/file.ts";
 import { hexId } from "../../base/id.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
 import { lookup, sortEntries } from "../rootfs.ts";
@@ -36,7 +35,7 @@ export async function archiveLayer(
   lease: Lease,
   refersDown = kernelRefersDown(),
 ): Promise<Descriptor | undefined> {
-  if (readdirSync(layer.upper).length === 0) return undefined;
+  if (isEmptyDirectory(layer.upper)) return undefined;
   const listing = refersDown ? undefined : await listed(layer);
   const blob = listing
     ? await writeBlob(containerd, layerTar(layer.upper, listing), { lease })

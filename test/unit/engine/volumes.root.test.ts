@@ -348,6 +348,7 @@ test("files without a description are a volume; what a cut-off creation left is 
   const { path: empty } = await make(host, "half");
   writeFileSync(join(path, "file"), "kept");
   for (const one of [path, empty]) removeTree(join(one, "../volume.json"));
+  writeFileSync(join(empty, "../volume.json.0a1b2c3d.tmp"), "{");
   await host.restart();
   assert.deepEqual(await names(host), ["data"]);
   assert.equal(read(path, "file"), "kept");
