@@ -9,7 +9,9 @@ import { doInRoot, type RootJob } from "./containers/root-jobs.ts";
 import type { Json } from "./types.ts";
 import { fillIfEmpty } from "./volumes/fill.ts";
 
-export type FilesJob = RootJob | { readonly kind: "fill"; readonly volume: string; readonly from: string };
+export type FilesJob =
+  | RootJob
+  | { readonly kind: "fill"; readonly volume: string; readonly from: string; readonly subpath: string };
 export type InRoot = (job: RootJob, streams?: JobStreams) => Promise<Json>;
 
 const program = programBeside(import.meta.url, "files-child");
@@ -24,7 +26,7 @@ export function jobsIn(root: string, isServed: boolean): InRoot {
   };
 }
 
-export async function fillVolume(volume: string, from: string): Promise<void> {
-  if (hasFileServersIn(volume)) await runApart(program, { kind: "fill", volume, from } satisfies FilesJob);
-  else await fillIfEmpty(volume, from);
+export async function fillVolume(volume: string, from: string, subpath: string): Promise<void> {
+  if (hasFileServersIn(volume)) await runApart(program, { kind: "fill", volume, from, subpath } satisfies FilesJob);
+  else await fillIfEmpty(volume, from, subpath);
 }

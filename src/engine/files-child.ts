@@ -6,6 +6,6 @@ import { fillIfEmpty } from "./volumes/fill.ts";
 
 serveApart((job: FilesJob) =>
   job.kind === "fill"
-    ? fillIfEmpty(job.volume, job.from)
+    ? fillIfEmpty(job.volume, job.from, job.subpath)
     : doInRoot(`/proc/self/fd/${HANDED}`, job, { input: process.stdin, output: process.stdout }),
 );

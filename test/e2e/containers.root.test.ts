@@ -361,6 +361,14 @@ test(
     ] as const) {
       assert.match((await run(`volume-subpath=${part}`, "true")).stderr, words, part);
     }
+    await run("volume-subpath=a", "mkdir", "/p/etc");
+    const empty = ["--mount", "type=volume,src=parts,dst=/etc,volume-subpath=a/etc"];
+    assert.equal(await host.docker("run", "--rm", ...empty, "alpine", "whoami"), "root");
+    assert.equal(
+      (await run("volume-subpath=a", "ls", "/p/etc/passwd")).code,
+      0,
+      "an empty part gets the image's files",
+    );
     const anonymous = ["--mount", "type=volume,dst=/p,volume-subpath=a"];
     assert.match(
       (await host.attempt("run", "--rm", ...anonymous, "alpine", "true")).stderr,

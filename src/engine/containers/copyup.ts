@@ -49,13 +49,13 @@ export async function copyUp(ctx: EngineContext, container: Container): Promise<
   if (fresh.length === 0) return;
   // Read-only: the end of a mount that can be written to waits until the whole disk is flushed.
   await ctx.runtime.withLayers(record.id, async (root) => {
-    const sources = fresh.flatMap(({ name, target }) => {
+    const sources = fresh.flatMap(({ name, target, subpath }) => {
       const path = resolveInRoot(root, target);
-      return lstatSync(path, { throwIfNoEntry: false })?.isDirectory() ? [{ name, path }] : [];
+      return lstatSync(path, { throwIfNoEntry: false })?.isDirectory() ? [{ name, path, subpath }] : [];
     });
     // A file server that is away is in the way of nobody who needs no copy.
     await using _ = await borrowVolumes(ctx, container, new Set(sources.map(({ name }) => name)));
-    for (const { name, path } of sources) await ctx.volumes.fill(name, path);
+    for (const { name, path, subpath } of sources) await ctx.volumes.fill(name, path, subpath);
   });
   for (const mount of fresh) mount.copyUp = false;
 }

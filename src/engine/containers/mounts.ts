@@ -76,8 +76,8 @@ function volumeMount(
     name: volume.name,
     source: volume.path,
     own: wanted.name === "",
-    // What one holds that is a mount itself shows when it is mounted.
-    copyUp: !nocopy && (volume.options.type !== undefined || host.isEmpty(volume)),
+    // What one holds that is a mount itself shows when it is mounted; what a part holds, when it is opened.
+    copyUp: !nocopy && (volume.options.type !== undefined || Boolean(part.subpath) || host.isEmpty(volume)),
     mode: "z",
     ...rest,
   });
@@ -160,9 +160,7 @@ function parseMount(host: MountHost, spec: MountSpec): MountPoint {
         ...(options?.DriverConfig && { options: options.DriverConfig.Options }),
         ...(options && { labels: options.Labels }),
       };
-      // A part of a volume is somebody's already: nothing is copied into it.
-      const nocopy = subpath !== "" || (options?.NoCopy ?? false);
-      return volumeMount(host, wanted, target, { ...common, nocopy, subpath });
+      return volumeMount(host, wanted, target, { ...common, nocopy: options?.NoCopy ?? false, subpath });
     }
     case "tmpfs": {
       if (spec.Source !== "") throw bad("field Source must not be specified");

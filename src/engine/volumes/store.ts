@@ -176,9 +176,9 @@ export class VolumeStore {
     await unmountApart(fileSystemOf(volume.options), volume.path);
   }
 
-  /** Gives a volume that has no files yet those of a directory. One at a time: of thirty equal containers one copies. */
-  fill(name: string, from: string): Promise<void> {
-    return this.#filling.run(name, () => fillVolume(this.get(name).path, from));
+  /** Gives a volume, or a part, that has no files yet those of a directory. One at a time: of thirty equal containers one copies. */
+  fill(name: string, from: string, subpath = ""): Promise<void> {
+    return this.#filling.run(name, () => fillVolume(this.get(name).path, from, subpath));
   }
 
   /** Resolves when no files are on their way into the volume: one that is not empty may have only the first of them. */

@@ -3,6 +3,8 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import {
+  chmodSync,
+  chownSync,
   existsSync,
   linkSync,
   mkdirSync,
@@ -182,6 +184,56 @@ test("a volume that shows a directory of the host gets the image's files if that
   assert.deepEqual([readdirSync(path), mounts()], [[], true], "the other container has it still");
   await host.engine.containers.remove(user, { force: true, volumes: true });
   assert.equal(mounts(), false);
+});
+
+const withPart = (host: TestHost, Source: string, Subpath: string, NoCopy = false) =>
+  host.engine.containers.create(
+    request({ host: { Mounts: [{ Type: "volume", Source, Target: "/data", VolumeOptions: { Subpath, NoCopy } }] } }),
+  );
+
+test("an empty part of a volume gets the image's files, owner and mode; nothing else in it or outside does", async () => {
+  await using host = await testHost();
+  withFiles(host, { conf: "image", "dir/file": "image" });
+  chownSync(join(host.root, "image/data"), 70, 71);
+  chmodSync(join(host.root, "image/data"), 0o750);
+  const [shown, outside] = [join(host.root, "shown"), join(host.root, "outside")];
+  for (const dir of [shown, outside]) mkdirSync(dir);
+  const { path } = await make(host, "plain");
+  await make(host, "shown", { DriverOpts: { type: "none", device: shown, o: "bind" } });
+  for (const [name, files] of Object.entries({ plain: path, shown })) {
+    for (const part of ["a/empty", "full", "spared", "linked"]) mkdirSync(join(files, part), { recursive: true });
+    for (const file of ["full/own", "file"]) writeFileSync(join(files, file), "written");
+    symlinkSync(outside, join(files, "out"));
+    symlinkSync("/linked", join(files, "link"));
+    const parts = ["a/empty", "a/empty", "a/empty", "full", "file", "out", "link", "nosuch"];
+    await Promise.all([...parts.map((part) => withPart(host, name, part)), withPart(host, name, "spared", true)]);
+    const listed = (part: string) => readdirSync(join(files, part)).sort().join(" ");
+    assert.deepEqual(
+      [".", "a/empty", "linked", "full", "spared"].map(listed),
+      ["a file full link linked out spared", "conf dir", "conf dir", "own", ""],
+      name,
+    );
+    const { uid, gid, mode } = statSync(join(files, "a/empty"));
+    assert.deepEqual([uid, gid, mode & 0o777, read(files, "a/empty/dir/file")], [70, 71, 0o750, "image"], name);
+    assert.deepEqual([statSync(files).uid, statSync(join(files, "full")).uid], [0, 0], name);
+  }
+  assert.deepEqual([readdirSync(outside), statSync(outside).uid], [[], 0]);
+  assert.deepEqual(readdirSync(join(path, "..")).sort(), ["_data", "volume.json"], "nothing is left beside it");
+});
+
+test("files that a killed daemon was moving into a part of a volume go there, or nowhere if it is gone", async () => {
+  await using host = await testHost();
+  const [{ path }, { path: other }] = [await make(host, "half"), await make(host, "other")];
+  mkdirSync(join(path, "part"));
+  for (const one of [path, other]) {
+    mkdirSync(join(one, "../new-whole"));
+    writeFileSync(join(one, "../new-whole/conf"), "image");
+    symlinkSync("part", join(one, "../new-for"));
+  }
+  await host.restart();
+  await host.engine.containers.create(request({ host: { Binds: ["half:/data:nocopy", "other:/other:nocopy"] } }));
+  assert.deepEqual([readdirSync(path), read(path, "part/conf"), readdirSync(other)], [["part"], "image", []]);
+  for (const one of [path, other]) assert.deepEqual(readdirSync(join(one, "..")).sort(), ["_data", "volume.json"]);
 });
 
 test("a copy that nobody reads or sends any further holds up no start", async () => {
