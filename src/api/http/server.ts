@@ -9,6 +9,7 @@ import { firstFailure, invalid, messageOf, notFound, SkeinError, unavailable } f
 import { grpcCodeOf, status as grpcStatus } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { rpcErrorText } from "../../base/rpc-error.ts";
+import { servesBareLines } from "./bare-lines.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
 import { drained, hijackedOver, hijackHead, noInput, takeOver } from "./hijack.ts";
 import { jsonBytes } from "./json.ts";
@@ -68,6 +69,7 @@ export function createHttpServer(options: HttpOptions): Server {
       .catch((error) => socket.end(badRequest(error)));
   });
   server.on("clientError", (error, socket) => {
+    if (!options.tls && servesBareLines(server, error, socket, MAX_URL)) return;
     if (socket.writable) socket.end(badRequest(error));
   });
   return server;

@@ -306,7 +306,56 @@ test("who ends its side after the request is answered; the whole address may be 
   assert.match(await raw("GET /late/badly HTTP/1.0\r\n\r\n", true), /^HTTP\/1\.1 409 /);
   assert.equal(await raw("GET /wait HTTP/1.0\r\n\r\n", true), "");
   assert.match(await raw("GET http://docker/v1.41/_ping?x=/ HTTP/1.0\r\n\r\n"), /"OK"\n$/);
-  assert.match(await raw("GET /_ping HTTP/1.0\n\n"), /^HTTP\/1\.1 400 .*Expected CRLF/s);
+  assert.match(await raw("GET /_ping HTTP/1.0\r\nno header\r\n\r\n"), /^HTTP\/1\.1 400 .*Invalid header token/s);
+});
+
+test("lines may end in LF alone, as `echo` writes them; the body stays as it is", async () => {
+  for (const end of [false, true]) {
+    for (const rest of [
+      "1.0\n\n",
+      "1.0\r\n\n",
+      "1.0\n\n\n",
+      "1.0\r\n\r\n\n",
+      "1.1\nHost: d\n\n",
+      "1.1\r\nHost: d\n\r\n",
+    ]) {
+      const text = await raw(`GET /late/well HTTP/${rest}`, end);
+      assert.match(text, /^HTTP\/1\.1 200 .*\r\n\r\n"late"\n$/s, JSON.stringify(rest));
+    }
+  }
+  const body = "a\n\nb\r\n";
+  const echoed = await raw(`POST /cat HTTP/1.0\nContent-Length: ${body.length}\n\n${body}`);
+  assert.ok(echoed.endsWith(`\r\n\r\n${body}`), echoed);
+  const attached = await raw(`POST /cat HTTP/1.1\nHost: d\nConnection: Upgrade\nUpgrade: tcp\n\n${body}`, true);
+  assert.ok(attached.startsWith("HTTP/1.1 101 ") && attached.endsWith(`\r\n\r\n${body}`), attached);
+
+  assert.match(await raw("GET /_ping HTTP/1.0\nno header\n\n"), /^HTTP\/1\.1 400 .*Invalid header token/s);
+  assert.match(await raw(`GET /_ping HTTP/1.0\nLong: ${"x".repeat(1_100_000)}`), /^HTTP\/1\.1 400 .*overflow/s);
+  assert.equal(await raw("GET /_ping HTTP/1.0\nHalf: a", true), "");
+});
+
+test("such a request may be typed line by line; who leaves is missed, and nothing is served twice", async () => {
+  const typed = connect(socketPath);
+  for (const line of ["GET /late/well HTTP/1.1\n", "Host: d\n", "\n"]) {
+    typed.write(line);
+    await delay(20);
+  }
+  assert.match(Buffer.concat(await typed.toArray()).toString(), /"late"\n$/);
+
+  const { promise, resolve } = Promise.withResolvers<void>();
+  abortSeen = resolve;
+  const leaving = connect(socketPath);
+  leaving.write("GET /wait HTTP/1.0\n\n");
+  await delay(20);
+  leaving.destroy();
+  await promise;
+
+  let served = 0;
+  const count = () => served++;
+  server.on("request", count);
+  await raw("POST /nothing HTTP/1.1\r\nHost: d\r\n\r\nPOST /nothing HTTP/1.1\n\n");
+  server.off("request", count);
+  assert.equal(served, 1);
 });
 
 test("a client that still sends when the output ends gets it whole, and no reset connection", async () => {
