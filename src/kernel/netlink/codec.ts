@@ -132,28 +132,61 @@ export function* messages(datagram: Buffer): Generator<NetlinkMessage> {
   }
 }
 
-/** Attributes by type; of repeated ones the last. */
-export type NetlinkAttributes = Map<number, Buffer>;
+/** Attributes by type; of repeated ones the last. A value is cut out when it is asked for: of a link's fifty a dozen are. */
+export class NetlinkAttributes {
+  readonly #bytes: Buffer;
+  readonly #places: number[];
+  readonly #types: number[];
 
-export const attributes = (bytes: Buffer, from = 0): NetlinkAttributes => new Map(attributeList(bytes, from));
+  constructor(bytes: Buffer, from: number) {
+    this.#bytes = bytes;
+    this.#places = placesIn(bytes, from);
+    this.#types = this.#places.map((at) => typeAt(bytes, at));
+  }
 
-/** All of them with their types, as they come. */
-export function attributeList(bytes: Buffer, from = 0): [number, Buffer][] {
-  const result: [number, Buffer][] = [];
-  let at = from;
-  while (at + 4 <= bytes.length) {
-    const length = bytes.readUInt16LE(at);
-    if (length < 4 || at + length > bytes.length) break;
-    result.push([bytes.readUInt16LE(at + 2) & NLA_TYPE_MASK, bytes.subarray(at + 4, at + length)]);
+  get size(): number {
+    return this.#places.length;
+  }
+
+  has(type: number): boolean {
+    return this.#types.includes(type);
+  }
+
+  get(type: number): Buffer | undefined {
+    const index = this.#types.lastIndexOf(type);
+    return index < 0 ? undefined : valueAt(this.#bytes, this.#places[index] ?? 0);
+  }
+}
+
+/** Without the checks of `readUInt16LE`, which take most of its time. */
+const u16At = (bytes: Buffer, at: number): number => (bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8);
+const typeAt = (bytes: Buffer, at: number): number => u16At(bytes, at + 2) & NLA_TYPE_MASK;
+const valueAt = (bytes: Buffer, at: number): Buffer => bytes.subarray(at + 4, at + u16At(bytes, at));
+
+/** Where each attribute begins. A length that lies ends the walk. */
+function placesIn(bytes: Buffer, from: number): number[] {
+  const places: number[] = [];
+  const end = bytes.length;
+  for (let at = from; at + 4 <= end; ) {
+    const length = u16At(bytes, at);
+    if (length < 4 || at + length > end) break;
+    places.push(at);
     at += align(length);
   }
-  return result;
+  return places;
 }
+
+export const attributes = (bytes: Buffer, from = 0): NetlinkAttributes => new NetlinkAttributes(bytes, from);
+const noAttributes = attributes(Buffer.alloc(0));
+
+/** All of them with their types, as they come. */
+export const attributeList = (bytes: Buffer, from = 0): [number, Buffer][] =>
+  placesIn(bytes, from).map((at) => [typeAt(bytes, at), valueAt(bytes, at)]);
 
 /** The attributes inside an attribute; none when it is absent. */
 export function nested(attrs: NetlinkAttributes, type: number): NetlinkAttributes {
   const value = attrs.get(type);
-  return value ? attributes(value) : new Map();
+  return value ? attributes(value) : noAttributes;
 }
 
 export function textOf(attrs: NetlinkAttributes, type: number): string | undefined {
