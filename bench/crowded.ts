@@ -2,17 +2,21 @@
  * Everyday requests on a host that has been in use for long, beside the real Docker Engine of this machine with as much on it. By
  * the API: the command line's own start would hide what grows. Root. `bin/node bench/crowded.ts`.
  */
+import { setTimeout as delay } from "node:timers/promises";
 import { inParallel } from "../src/base/async.ts";
+import { hostOf } from "../src/lab/lab.ts";
 import type { HostSpec } from "../src/lab/spec.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { ask, watched } from "./support/api.ts";
 import { inTurns, row } from "./support/rows.ts";
+import { engineMs } from "./support/usage.ts";
 
 const TIMES = 15;
 /** Of images, containers that do not run, and volumes. */
 const MANY = 500;
 const RUNNING = 30;
 const BURST = 100;
+const IDLE_MS = 60_000;
 
 type Call = readonly [method: string, path: string, body?: object];
 
@@ -60,18 +64,29 @@ for (const [name, call] of Object.entries(steps)) {
   row(name, "ms", ...(await inTurns(TIMES, once(ours), once(theirs))));
 }
 
-/** So many run, each with a published port, and are removed at once: how long that takes, and how long others wait meanwhile. */
-async function burst(host: HostSpec): Promise<{ ms: number; waited: number }> {
-  const names = Array.from({ length: BURST }, (_, n) => `burst${n}`);
+/** So many more run, each with a published port. */
+const names = Array.from({ length: BURST }, (_, n) => `burst${n}`);
+for (const host of [ours, theirs]) {
   const HostConfig = { PortBindings: { "80/tcp": [{}] } };
   await inParallel(names, 4, async (name) => {
     await ask(host, ...create(name, { ...sleeper, ExposedPorts: { "80/tcp": {} }, HostConfig }));
     await ask(host, ...start(name));
   });
-  return await watched(host, () =>
-    Promise.all(names.map((name) => ask(host, "DELETE", `/containers/${name}?force=1`))),
-  );
 }
+
+async function idle({ name }: HostSpec): Promise<number[]> {
+  const spent = () => engineMs(hostOf(lab.lab, name).state.init.pid);
+  await delay(IDLE_MS);
+  const before = spent();
+  await delay(IDLE_MS);
+  return [(100 * (spent() - before)) / IDLE_MS];
+}
+const resting = await Promise.all([idle(ours), idle(theirs)]);
+row(`processor time of the engine, idle with ${RUNNING + BURST} containers`, "%", ...resting);
+
+/** They are removed at once: how long that takes, and how long others wait meanwhile. */
+const burst = (host: HostSpec) =>
+  watched(host, () => Promise.all(names.map((name) => ask(host, "DELETE", `/containers/${name}?force=1`))));
 
 const [mine, docker] = [await burst(ours), await burst(theirs)];
 row(`rm -f of ${BURST} that run and publish a port, all at once`, "ms", [mine.ms], [docker.ms]);

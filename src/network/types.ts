@@ -306,7 +306,7 @@ export interface NetworkController extends AsyncDisposable {
   /** What people can see of all this; looking changes nothing. */
   readonly view: NetworkView;
 
-  /** One full pass of plan and reconcile over every namespace; gives what was mended. */
+  /** One pass of plan and reconcile, as every 30 s; gives what was mended. */
   reconcile(): Promise<string[]>;
   /** The plan of every namespace as a person reads it, nftables included if asked for. */
   explain(options?: { tables: boolean }): { namespace: string; text: string }[];

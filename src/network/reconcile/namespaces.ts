@@ -30,6 +30,8 @@ export class OpenNamespace implements Disposable {
   settled: NamespacePlan | undefined;
   /** What we last made of it, whoever has touched it since. */
   applied: NamespacePlan | undefined;
+  /** The plan that all of it was found to agree with, unless we have changed anything since. */
+  proven: NamespacePlan | undefined;
   /** Devices for which iptables' own tables were last seen to. */
   passages: readonly string[] | undefined;
   /** Of the host. */
@@ -76,6 +78,8 @@ export class OpenNamespace implements Disposable {
 
   /** What was touched up to now was the reconciler's doing. */
   forget(): void {
+    // Somebody else's may be among it.
+    this.proven = undefined;
     this.#watch.forget();
     this.ipsec.forget();
   }

@@ -1,4 +1,5 @@
 /** Plan in, kernel changed: dump, difference, steps; one at a time per namespace. */
+import { isDeepStrictEqual } from "node:util";
 import { KeyedMutex } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
@@ -18,6 +19,10 @@ export interface Comparison {
 }
 
 export type Drifted = (key: NamespaceKey, steps: readonly RepairStep[]) => void;
+
+/** A large table that was found altered is known no more. */
+const isProven = ({ proven, loaded }: OpenNamespace, plan: NamespacePlan): boolean =>
+  loaded.size === plan.tables.length && isDeepStrictEqual(proven, plan);
 
 export class Reconciler {
   readonly #namespaces: Namespaces;
@@ -46,10 +51,11 @@ export class Reconciler {
     return this.#busy.run(key, async () => {
       const open = this.#namespaces.find(key);
       const wanted = open && plan();
-      if (!wanted) return [];
-      const steps =
-        (depth === "change" && this.#change(open, wanted)) ||
-        this.#difference(open, wanted, depth === "change" ? "quick" : depth, drifted);
+      if (!wanted || (depth === "plan" && isProven(open, wanted))) return [];
+      const look = depth === "change" ? "quick" : depth === "plan" ? "deep" : depth;
+      const steps = (depth === "change" && this.#change(open, wanted)) || this.#difference(open, wanted, look, drifted);
+      if (steps.length > 0) open.proven = undefined;
+      else if (look === "deep") open.proven = wanted;
       const waits = steps.some((step) => step.do === "await inner");
       const before = open.settled;
       open.settled = undefined;

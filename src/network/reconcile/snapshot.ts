@@ -15,8 +15,9 @@ import { readWireguard } from "./wireguard.ts";
  * "tables": only nftables, against what was loaded last; for changes of discovery, which come in bursts.
  * "change": what the plan has and the last one had not; for a change of our own, where all else is as we left it.
  * "quick": all, with nftables as loaded last. "deep": nftables as the kernel lists them, too (`intact.ts`).
+ * "plan": nothing, where all was found right with the same plan; else "deep". For what the kernel would have told of.
  */
-export type Depth = "tables" | "change" | "quick" | "deep";
+export type Depth = "tables" | "change" | "quick" | "deep" | "plan";
 
 export interface SnapshotOptions {
   readonly depth: Depth;

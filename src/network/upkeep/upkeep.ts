@@ -1,6 +1,6 @@
 /**
  * The kernel is held to the state: every 30 s all namespaces are compared with their plans, tables of nftables included,
- * and those that somebody touched (`drift.ts`) at once. What differed is mended, counted, logged and told.
+ * many sandboxes in turns, and those that somebody touched (`drift.ts`) at once. What differed is mended, counted, logged and told.
  */
 import { Mutex } from "../../base/async.ts";
 import { breather } from "../../base/breath.ts";
@@ -19,6 +19,8 @@ import type { Repairs } from "./repairs.ts";
 const PASS_MS = 30_000;
 const MANY_LINKS = 300;
 const PASSES_AT_MANY = 20;
+/** Of so many sandboxes a pass lists all that is in them, whether or not anything has happened there. */
+const SANDBOXES_A_PASS = 20;
 
 export interface UpkeepParts {
   readonly core: Core;
@@ -43,6 +45,8 @@ export class Upkeep {
   #restored = false;
   #closed = false;
   #spared = 0;
+  /** The sandboxes, that which has waited longest first. */
+  readonly #queue = new Set<NamespaceKey>();
 
   constructor(parts: UpkeepParts) {
     this.#parts = parts;
@@ -85,11 +89,16 @@ export class Upkeep {
     const depth = reason === "drift" ? "deep" : "quick";
     // Nothing here waits by itself, and the containers' name server is on this thread.
     const breathe = breather();
-    for (const key of core.namespaces.keys()) {
+    const keys = core.namespaces.keys();
+    const waiting = reason === "drift" ? this.#waiting(keys) : undefined;
+    for (const key of keys) {
       await breathe();
       if (this.#closed) return mended;
       if (depth === "deep") await core.lookIntoLarge(key);
-      pushAll(mended, await this.#mend(key, this.#isSpared(key) ? "change" : depth, reason));
+      pushAll(
+        mended,
+        await this.#mend(key, this.#isSpared(key) ? "change" : waiting?.has(key) ? "plan" : depth, reason),
+      );
     }
     after();
     this.#restored = true;
@@ -100,6 +109,18 @@ export class Upkeep {
   #isSpared(key: NamespaceKey): boolean {
     const settled = key === "host" ? this.#parts.core.namespaces.host.settled : undefined;
     return settled !== undefined && settled.links.length > MANY_LINKS && this.#spared++ % PASSES_AT_MANY !== 0;
+  }
+
+  /** Likewise sandboxes are listed in turns, for the little that it does not tell of: sysctls, sizes of packets. */
+  #waiting(keys: readonly NamespaceKey[]): ReadonlySet<NamespaceKey> {
+    const sandboxes = new Set(keys.filter((key) => key.startsWith("sandbox/")));
+    for (const key of this.#queue) if (!sandboxes.has(key)) this.#queue.delete(key);
+    for (const key of sandboxes) this.#queue.add(key);
+    const waiting = [...this.#queue];
+    const due = waiting.splice(0, Math.max(SANDBOXES_A_PASS, Math.ceil(waiting.length / PASSES_AT_MANY)));
+    for (const key of due) this.#queue.delete(key);
+    for (const key of due) this.#queue.add(key);
+    return new Set(waiting);
   }
 
   #repin(reason: "restored" | "drift", which: "pins" | "all"): string[] {
