@@ -16,6 +16,10 @@ export class Bytes {
       if (next.done) return undefined;
       this.#held = Buffer.from(next.value.buffer, next.value.byteOffset, next.value.byteLength);
     }
+    return this.#take(most);
+  }
+
+  #take(most: number): Buffer {
     const taken = this.#held.subarray(0, most);
     this.#held = this.#held.subarray(taken.length);
     return taken;
@@ -23,6 +27,7 @@ export class Bytes {
 
   /** So many bytes; undefined when the stream is at its end already. Throws when it ends in the middle. */
   async exactly(length: number): Promise<Buffer | undefined> {
+    if (length <= this.#held.length) return this.#take(length);
     const parts: Buffer[] = [];
     for (let left = length; left > 0; ) {
       const part = await this.some(left);

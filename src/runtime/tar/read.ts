@@ -1,5 +1,6 @@
 /** A tar stream as its entries, decompressed where it is compressed; what cannot be read is the sender's fault. */
 import { pipeline, Readable } from "node:stream";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { createGunzip, createZstdDecompress } from "node:zlib";
 import { errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import { sniff } from "../images/sniff.ts";
@@ -25,6 +26,7 @@ export interface TarEntry {
 
 /** Names, and what else heads an entry, shall not fill the memory. */
 const MAX_EXTENSION = 4 * 1024 * 1024;
+const SMALL_CHUNK = 16 * 1024;
 const XATTR = "SCHILY.xattr.";
 
 /** Entries in the order they come. Each must be read, or is skipped, before the next. */
@@ -41,8 +43,16 @@ export async function* openTar(archive: Readable): AsyncGenerator<TarEntry> {
   }
 }
 
+/** Docker's command line sends each header, file and padding as a chunk of its own: a turn lets all of them in that have come. */
+async function* gathered(archive: Readable): AsyncGenerator<Uint8Array> {
+  for await (const chunk of archive) {
+    yield chunk;
+    if (chunk.length < SMALL_CHUNK) await nextTurn();
+  }
+}
+
 async function unpacked(archive: Readable): Promise<AsyncIterable<Uint8Array>> {
-  const { kind, stream } = await sniff(archive);
+  const { kind, stream } = await sniff(gathered(archive));
   if (kind === "none") return stream;
   const unpack = kind === "gzip" ? createGunzip() : kind === "zstd" ? createZstdDecompress() : undefined;
   if (!unpack) throw invalid(`the archive is compressed with ${kind}, which is not supported`);
@@ -74,25 +84,28 @@ async function* entries(bytes: Bytes): AsyncGenerator<TarEntry> {
     own = [];
     longName = undefined;
     longLink = undefined;
-    yield* entry(bytes, named, block, records);
+    const { header, data, padding } = await entry(bytes, named, block, records);
+    yield { header, stream: data };
+    while (data.left > 0) await data.next();
+    // Docker's command line ends the context of `build -f -` right after its last file's data.
+    if (padding > 0) await bytes.exactly(padding);
   }
 }
 
-async function* entry(
+async function entry(
   bytes: Bytes,
   raw: RawHeader,
   block: Buffer,
   records: readonly PaxRecord[],
-): AsyncGenerator<TarEntry> {
+): Promise<{ header: TarHeader; data: Data; padding: number }> {
   const pax = new Map(records);
   const type = typeOf(raw.flag, pax.get("path") ?? raw.name);
   const told = paxNumber(pax, "size") ?? raw.size;
   if (told < 0 || !Number.isInteger(told)) throw invalid("invalid tar header: size is out of range");
   // Only files have data, whatever a link or a directory says of itself.
   const data = type === undefined || type === "file" || type === "contiguous-file" ? told : 0;
-  const holes = type === "file" ? await holesOf(bytes, raw, block, records, pax, data) : undefined;
-  let left = data - (holes?.taken ?? 0);
-  const padding = padded(data) - data;
+  const mayHaveHoles = type === "file" && (raw.flag === "S" || records.length > 0);
+  const holes = mayHaveHoles ? await holesOf(bytes, raw, block, records, pax, data) : undefined;
   const header: TarHeader = {
     type,
     name: nonEmpty(pax.get("GNU.sparse.name")) ?? nonEmpty(pax.get("path")) ?? raw.name,
@@ -110,18 +123,35 @@ async function* entry(
     pieces: holes?.pieces,
   };
   if (header.name.includes(0) || header.linkname.includes(0)) throw invalid("invalid tar header: a name has a NUL");
-  async function* rest(): AsyncGenerator<Uint8Array> {
-    while (left > 0) {
-      const part = await bytes.some(left);
+  return { header, data: new Data(bytes, data - (holes?.taken ?? 0)), padding: padded(data) - data };
+}
+
+/** What an entry holds. No generator: to make and run one takes longer than to write a small file. */
+class Data implements AsyncIterableIterator<Uint8Array> {
+  readonly #bytes: Bytes;
+  left: number;
+
+  constructor(bytes: Bytes, length: number) {
+    this.#bytes = bytes;
+    this.left = length;
+  }
+
+  async next(): Promise<IteratorResult<Uint8Array, undefined>> {
+    if (this.left <= 0) return { done: true, value: undefined };
+    try {
+      const part = await this.#bytes.some(this.left);
       if (!part) throw invalid("invalid archive: unexpected end of data");
-      left -= part.length;
-      yield part;
+      this.left -= part.length;
+      return { done: false, value: part };
+    } catch (error) {
+      // An archive may end, or turn to garbage, in the middle of a file.
+      throw blame(error);
     }
   }
-  yield { header, stream: blamed(rest()) };
-  if (left > 0) for await (const _ of rest());
-  // Docker's command line ends the context of `build -f -` right after its last file's data.
-  if (padding > 0) await bytes.exactly(padding);
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
 }
 
 async function holesOf(
@@ -158,15 +188,6 @@ async function must(bytes: Bytes, length: number): Promise<Buffer> {
   const found = await bytes.exactly(length);
   if (!found) throw invalid("invalid archive: unexpected end of data");
   return found;
-}
-
-/** An archive may end, or turn to garbage, in the middle of a file. */
-async function* blamed(stream: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-  try {
-    yield* stream;
-  } catch (error) {
-    throw blame(error);
-  }
 }
 
 function blame(error: unknown): unknown {
