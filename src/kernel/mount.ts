@@ -96,8 +96,11 @@ export async function unmountAside(target: string): Promise<void> {
  * file server is asked, which may be the one that does not answer. What is mounted twice is there twice.
  */
 export function mountPointsIn(dir: string, table = readFileSync("/proc/self/mountinfo", "utf8")): string[] {
+  // Of the thousands of lines of a crowded host few are worth taking apart. The kernel writes blanks and backslashes otherwise.
+  const plain = dir.split(/[ \t\n\\]/).reduce((a, b) => (b.length > a.length ? b : a));
   return table
     .split("\n")
+    .filter((line) => line.includes(plain))
     .map((line) => unescaped(line.split(" ")[4]))
     .filter((at) => at === dir || at.startsWith(`${dir}/`));
 }

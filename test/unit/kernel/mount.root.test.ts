@@ -37,3 +37,21 @@ test("what is unmounted leaves the disk that is mounted below its source", () =>
     removeTree(dir);
   }
 });
+
+test("mounts are found at a directory and below it, whatever the kernel has to spell otherwise in its name", () => {
+  const top = mkdtempSync(join(tmpdir(), "mount-"));
+  try {
+    mountWith("tmpfs", "host", top, []);
+    for (const name of ["plain", "two words", "tab\tand\nline", "back\\040slash", "#ü"]) {
+      const [dir, below, beside] = [join(top, name), join(top, name, "below"), join(top, `${name}2`)];
+      for (const place of [dir, below, beside]) {
+        mkdirSync(place);
+        mountWith("tmpfs", "disk", place, []);
+      }
+      assert.deepEqual(mountPointsIn(dir), [dir, below]);
+    }
+  } finally {
+    unmount(top);
+    removeTree(top);
+  }
+});
