@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
 import { hasFeature } from "../../../src/kernel/feature.ts";
+import { patience } from "../../../src/lab/host.ts";
 import { down, up } from "../../../src/lab/lab.ts";
 import type { EngineKind } from "../../../src/lab/state.ts";
 import { makeImages } from "../../../src/lab/tour.ts";
@@ -100,7 +101,13 @@ export class MixedLab extends TestLab {
   async join(host: Host): Promise<void> {
     const token = await this.manage("swarm", "join-token", "-q", "worker");
     const address = this.host(host).address;
-    await this.ok(host, "swarm", "join", "--token", token, "--advertise-addr", address, this.host("manager").address);
+    const to = this.host("manager").address;
+    await this.ok(host, "swarm", "join", "--token", token, "--advertise-addr", address, to).catch(async (error) => {
+      // Engines wait twenty seconds, which an emulated machine takes longer for.
+      if (patience === 1 || !/will continue in the background/.test(error.message)) throw error;
+      const state = () => this.ok(host, "info", "--format", "{{.Swarm.LocalNodeState}}");
+      await eventually(`${host} has joined`, async () => (await state()) === "active");
+    });
     if (this.engineOf(host) === "dockerd") await this.hasIngress(host);
   }
 
