@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { hasFeature } from "../../src/kernel/feature.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
+import { answersOf } from "../support/spread.ts";
 
 let lab: TestLab;
 
@@ -108,12 +109,11 @@ test("dual stack: services by a virtual address in IPv6, too; an address may be 
     [[], [twin]],
     "the virtual address and its twin",
   );
-  const names = new Set<string>();
-  for (let i = 0; i < 12; i++) {
+  const names = await answersOf(2, async () => {
     const page = await lab.ok("manager", "exec", "one", "curl", "-6", "-sS", "-m", "3", "http://web/cgi-bin/index.cgi");
-    names.add(/^Hello from (.*)$/m.exec(page)?.[1] ?? page);
-  }
-  assert.equal(names.size, 2, `both tasks: ${[...names]}`);
+    return /^Hello from (.*)$/m.exec(page)?.[1] ?? page;
+  });
+  assert.equal(names.length, 2, `both tasks: ${names}`);
   await reaches("manager", "one", twin.split(" ")[1] ?? "");
   for (const task of tasks) {
     const url = `http://[${task.split(" ")[1]}]/`;

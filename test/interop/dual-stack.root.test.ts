@@ -8,6 +8,7 @@ import { after, before, test } from "node:test";
 import { down, up } from "../../src/lab/lab.ts";
 import { makeImages } from "../../src/lab/tour.ts";
 import { eventually, TestLab } from "../support/lab.ts";
+import { answersOf } from "../support/spread.ts";
 
 let lab: TestLab;
 
@@ -77,17 +78,16 @@ test("a service's address in IPv6 leads to the tasks that have one; its IPv4 add
   const [vip, ...more] = await ask("AAAA", "both");
   assert.ok(task && vip && task !== vip, `${task} ${vip}`);
   assert.deepEqual([others, more], [[], []]);
-  const pages = async (family: string) => {
-    const seen = new Set<string>();
-    for (let i = 0; i < 12; i++) {
+  const pages = async (family: string, wanted: number) => {
+    const seen = await answersOf(wanted, async () => {
       const url = "http://both/cgi-bin/index.cgi";
       const page = await lab.ok("skein", "exec", "on-skein", "curl", family, "-sS", "-m", "3", url);
-      seen.add(/^Hello from (.*)$/m.exec(page)?.[1] ?? page);
-    }
-    return seen.size;
+      return /^Hello from (.*)$/m.exec(page)?.[1] ?? page;
+    });
+    return seen.length;
   };
-  assert.equal(await pages("-6"), 1);
-  assert.equal(await pages("-4"), 2);
+  assert.equal(await pages("-6", 1), 1);
+  assert.equal(await pages("-4", 2), 2);
   await lab.ok("skein", "service", "rm", "both");
 });
 

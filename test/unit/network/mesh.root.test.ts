@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ipam, spec } from "./fixtures.ts";
 import { eventually, type TestHost, testLab } from "./lab.ts";
+import { answersOf } from "../../support/spread.ts";
 
 const keys = [1, 2, 3].map((n) => ({ key: `${n}`.repeat(32), lamportTime: String(100 + n) }));
 const overlay = (id: string, name: string, net: string, vni: string, ingress = false) =>
@@ -149,13 +150,14 @@ test("a service on three hosts", async (t) => {
       assert.match(own.out, /^[bc] 10\.0\.1\.11$/m, "a task reaches its own service");
     });
 
+    const bothAnswer = async (address: string) => {
+      const seen = await answersOf(2, async () => (await lab.client(ask(address, 8080))).out.trim());
+      assert.deepEqual(seen, ["b 10.98.0.254", "c 10.98.0.254"], address);
+    };
+
     await t.test("every host answers on the published port; tasks see the client's own address", async () => {
       await eventually(async () => (await lab.client(ask("10.98.0.1", 8080))).out.includes("10.98.0.254"));
-      for (const host of lab.hosts) {
-        const seen = new Set<string>();
-        for (let i = 0; i < 12; i++) seen.add((await lab.client(ask(host.address, 8080))).out.trim());
-        assert.deepEqual([...seen].sort(), ["b 10.98.0.254", "c 10.98.0.254"], host.name);
-      }
+      for (const host of lab.hosts) await bothAnswer(host.address);
       const local = await h1.run(ask("127.0.0.1", 8080));
       assert.match(local.out, /^[bc] /m, "on localhost");
       const other = await h1.run(ask("10.98.0.2", 8080));
@@ -167,8 +169,7 @@ test("a service on three hosts", async (t) => {
     await t.test("they are sent by the host's own leg, which a strict return path filter lets pass", async () => {
       const strict = "sysctl -qw net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1";
       await h1.run(`${strict} && ip route del default && ip neigh flush dev veth-ingress`);
-      for (let i = 0; i < 12; i++)
-        assert.match((await lab.client(ask("10.98.0.1", 8080))).out, /^[bc] 10\.98\.0\.254$/m);
+      await bothAnswer("10.98.0.1");
       const neighbours = (await h1.run("ip neigh show dev veth-ingress")).out;
       for (const address of ["10.0.0.11", "10.0.0.12"]) assert.ok(neighbours.includes(address), neighbours);
       await h1.run("sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.eth0.rp_filter=0");
