@@ -44,6 +44,9 @@ const raw = {
   syscall: lib.func("long syscall(long number, long command, void *attributes, long length)") as Call<
     [number, number, Buffer, number]
   >,
+  openat2: lib.func("long syscall(long number, long dir, str path, void *how, long length)") as Call<
+    [number, number, string, Buffer, number]
+  >,
   renameat2: lib.func("int renameat2(int fromDir, str from, int toDir, str to, uint flags)") as Call<
     [number, string, number, string, number]
   >,
@@ -132,6 +135,16 @@ export function attachMount(mount: number, target: string): void {
     [number, number, string, number, string, number]
   >;
   check(`move_mount ${target}`, () => call(SYS_MOVE_MOUNT, mount, "", AT_FDCWD, target, MOVE_MOUNT_F_EMPTY_PATH));
+}
+
+/** Whether the way to a path, as far as there is one, enters no mount. False too where the kernel cannot tell (before 5.6). */
+export function staysOnRootMount(path: string): boolean {
+  const [SYS_OPENAT2, O_PATH, O_CLOEXEC, RESOLVE_NO_XDEV, ENOENT] = [437, 0o10000000n, 0o2000000n, 1n, 2];
+  const how = Buffer.from(new BigUint64Array([O_PATH | O_CLOEXEC, 0n, RESOLVE_NO_XDEV]).buffer);
+  const fd = raw.openat2(SYS_OPENAT2, AT_FDCWD, path, how, how.length);
+  if (fd < 0) return errno() === ENOENT;
+  close(fd);
+  return true;
 }
 
 /** A new descriptor; always close-on-exec. */

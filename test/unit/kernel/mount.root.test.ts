@@ -1,11 +1,12 @@
 /** Mounts where they are shared, as on every host that systemd started. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { removeTree } from "../../../src/base/remove-tree.ts";
+import { staysOnRootMount } from "../../../src/kernel/libc.ts";
 import { bindMount, mountPointsIn, mountWith, unmount, unmountAll } from "../../../src/kernel/mount.ts";
 
 test("what is unmounted leaves the disk that is mounted below its source", () => {
@@ -52,6 +53,25 @@ test("mounts are found at a directory and below it, whatever the kernel has to s
     }
   } finally {
     unmount(top);
+    removeTree(top);
+  }
+});
+
+test("a path that enters a mount, also by a link, does not stay on the root's; one that ends before does", () => {
+  // Not below /tmp, which may be a mount itself.
+  const top = mkdtempSync("/mount-");
+  try {
+    mkdirSync(join(top, "disk"));
+    mountWith("tmpfs", "disk", join(top, "disk"), []);
+    symlinkSync(join(top, "disk"), join(top, "far"));
+    symlinkSync(top, join(top, "near"));
+    const paths = [".", "near", "nosuch/below", "disk", "disk/nosuch", "far", "far/nosuch", "disk/.."];
+    assert.deepEqual(
+      paths.filter((path) => staysOnRootMount(`${top}/${path}`)),
+      [".", "near", "nosuch/below"],
+    );
+  } finally {
+    unmount(join(top, "disk"));
     removeTree(top);
   }
 });
