@@ -8,7 +8,7 @@ import { hostOf } from "../src/lab/lab.ts";
 import type { HostSpec } from "../src/lab/spec.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { ask, watched } from "./support/api.ts";
-import { inTurns, row } from "./support/rows.ts";
+import { inTurns, row, timed } from "./support/rows.ts";
 import { engineMs } from "./support/usage.ts";
 
 const TIMES = 15;
@@ -73,6 +73,17 @@ for (const host of [ours, theirs]) {
     await ask(host, ...start(name));
   });
 }
+
+const HostConfig = { Binds: ["/usr/share:/shared:ro"] };
+const short = (host: HostSpec) => () =>
+  timed(async () => {
+    await ask(host, ...create("short", { Image: "alpine", Cmd: ["true"], HostConfig }));
+    await ask(host, ...start("short"));
+    await ask(host, "POST", "/containers/short/wait");
+    await ask(host, "DELETE", "/containers/short");
+  });
+const lives = await inTurns(TIMES, short(ours), short(theirs));
+row(`create to rm of one with a bind mount, beside ${RUNNING + BURST} on its network`, "ms", ...lives);
 
 async function idle({ name }: HostSpec): Promise<number[]> {
   const spent = () => engineMs(hostOf(lab.lab, name).state.init.pid);

@@ -99,13 +99,14 @@ export class Propagation {
     names.changed(networkId);
     datapath.changed(network);
     const serving = cluster.participants(networkId).filter(({ local, draining }) => !local && !draining);
-    await core.settle(datapath.affected(network), "tables");
+    await datapath.show(network);
     // It went meanwhile, and is forgotten.
     if (!core.networks.has(networkId)) return;
     const early = network.spec.ingress && datapath.forgetEarly();
     this.#serving.set(networkId, new Set(serving.map(({ endpointId }) => endpointId)));
     applied(networkId);
-    datapath.gone.follow(networkId);
+    // On a local network nothing is translated, and the kernel tells the peers of a process that ends.
+    if (network.spec.driver === "overlay") datapath.gone.follow(networkId);
     await early;
   }
 }

@@ -171,6 +171,27 @@ test("one on the host's network, on none or on another's has no ports to show", 
   assert.equal(await ports("own"), '{"80/tcp":null}');
 });
 
+test("who waits for a container of a local network hears of its end; a connection outlives a disconnect", async () => {
+  const fixed = ["--network", "front", "--ip", "10.148.1.200"];
+  await host.docker("run", "-d", "--name", "server", ...fixed, "alpine", "nc", "-l", "-p", "80", "-e", "cat");
+  await eventually("it listens", async () => (await sh("server", "netstat -ltn")).includes(":80"));
+  const talk = "mkfifo /in; nc server 80 <>/in >/out";
+  await host.docker("run", "-d", "--name", "client", "--network", "front", "alpine", "sh", "-c", talk);
+  const isEchoed = async (word: string) => {
+    await sh("client", `until [ -p /in ]; do sleep 0.05; done; echo ${word} >/in`);
+    await eventually(`${word} comes back`, async () => (await sh("client", "cat /out")).includes(word));
+  };
+  await isEchoed("first");
+  await host.docker("network", "disconnect", "front", "server");
+  await host.docker("network", "connect", "--ip", "10.148.1.200", "front", "server");
+  await isEchoed("second");
+  await host.docker("kill", "server");
+  await eventually("the connection has ended", async () => {
+    const { code, stdout } = await host.attempt("exec", "client", "netstat", "-tn");
+    return code !== 0 || !stdout.includes("ESTABLISHED");
+  });
+});
+
 test("a link on a network of one's own follows its container in and out", async () => {
   await start("early", "--network", "front", "--link", "late:sql");
   await start("late", "--network", "front");

@@ -38,6 +38,8 @@ export class Datapath {
   /** Where it is asked for. */
   readonly atConnect: AtConnect | undefined;
   readonly gone: GoneTasks;
+  /** Networks whose services are other than their containers' tables may have them. */
+  readonly #unshown = new Set<string>();
   #mesh: readonly MeshPort[] | undefined;
   /** UDP ports of the mesh at the last look. */
   #datagrams: ReadonlySet<number> = new Set();
@@ -58,7 +60,7 @@ export class Datapath {
   /** The participants of a network changed. */
   changed(network: NetworkState): void {
     const { id, ingress } = network.spec;
-    this.#vips.changed(id);
+    if (this.#vips.changed(id) || ingress) this.#unshown.add(id);
     if (!ingress) return;
     this.#mesh = undefined;
     this.reserve();
@@ -155,12 +157,16 @@ export class Datapath {
     return this.#mesh;
   }
 
-  /** Namespaces whose tables show who serves what on this network. */
-  affected(network: NetworkState): NamespaceKey[] {
-    const keys: NamespaceKey[] = attachedTo(this.#core.world, network.spec.id).map(({ sandbox }) =>
-      sandboxKey(sandbox.id),
-    );
-    return network.spec.ingress ? ["host", ...keys] : keys;
+  /** After `changed`: brings the tables that show who serves what on this network up to date, where they are not. */
+  async show({ spec }: NetworkState): Promise<void> {
+    if (!this.#unshown.delete(spec.id)) return;
+    const keys: NamespaceKey[] = attachedTo(this.#core.world, spec.id).map(({ sandbox }) => sandboxKey(sandbox.id));
+    try {
+      await this.#core.settle(spec.ingress ? ["host", ...keys] : keys, "tables");
+    } catch (error) {
+      this.#unshown.add(spec.id);
+      throw error;
+    }
   }
 
   /** Keeps the mesh's ports from other programs, and carries what cannot be translated. Again when addresses came or went. */
@@ -184,6 +190,7 @@ export class Datapath {
 
   forget(networkId: string): void {
     this.#vips.forget(networkId);
+    this.#unshown.delete(networkId);
     this.#core.forgetLeg();
     this.gone.forget(networkId);
     this.#mesh = undefined;

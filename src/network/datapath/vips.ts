@@ -2,6 +2,7 @@
  * Services' virtual addresses as tables, one per family and combination of networks, computed once for however many
  * containers show it.
  */
+import { isDeepStrictEqual } from "node:util";
 import { toIpv6 } from "../../base/dual-stack.ts";
 import type { VipService } from "../balancer/types.ts";
 import { vipTable } from "../balancer/vip.ts";
@@ -29,7 +30,7 @@ interface Late {
 export class VipTables {
   readonly #core: Core;
   readonly #cluster: GossipCluster;
-  /** By family and network; dropped when the network's participants change. */
+  /** By family and network; made anew when the network's participants change. */
   readonly #services = new Map<string, readonly VipService[]>();
   /** Services by family and network, then by VIP, that were there lately. */
   readonly #late = new Map<string, Map<string, Late>>();
@@ -41,10 +42,18 @@ export class VipTables {
     this.#cluster = cluster;
   }
 
-  /** The participants of a network changed. */
-  changed(networkId: string): void {
-    for (const family of [4, 6] as const) this.#services.delete(keyOf(family, networkId));
+  /** The participants of a network changed. True where that is news for a container: one that is no task changes no service. */
+  changed(networkId: string): boolean {
+    const differ = ([4, 6] as const).filter((family) => {
+      const key = keyOf(family, networkId);
+      const before = this.#services.get(key);
+      this.#services.delete(key);
+      // What nobody has asked for is in no table.
+      return before !== undefined && !isDeepStrictEqual(before, this.#servicesOf(networkId, family));
+    });
+    if (differ.length === 0) return false;
     for (const key of this.#tables.keys()) if (key.split(" ").includes(networkId)) this.#tables.delete(key);
+    return true;
   }
 
   tablesOf(sandbox: SandboxState): PlannedTable[] {

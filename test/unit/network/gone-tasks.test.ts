@@ -30,7 +30,7 @@ test("tables go on changing while containers are swept, but lead to a gone addre
   const gone = new GoneTasks(core as never, cluster);
   t.after(() => gone.close());
   const nothing = () => [];
-  const datapath = { gone, prepare: nothing, changed: nothing, affected: nothing };
+  const datapath = { gone, prepare: nothing, changed: nothing, show: core.settle };
   const propagation = new Propagation({
     core,
     cluster,

@@ -1,0 +1,82 @@
+/** Whose tables are looked at when somebody comes to a network or goes: that costs with each container on it. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { VirtualClock } from "../../../src/base/clock.ts";
+import { Datapath } from "../../../src/network/datapath/datapath.ts";
+import { Propagation } from "../../../src/network/propagation.ts";
+import { endpoint, network, sandbox, world } from "./fixtures.ts";
+
+const plain = (address: string) => ({ endpointId: address, address, address6: "", draining: false, owner: "node" });
+const task = (address: string) => ({
+  ...plain(address),
+  service: { id: "web", name: "web", vip: "10.0.0.2", ingressPorts: [] },
+});
+
+function host(driver: "overlay" | "bridge") {
+  const box = sandbox("box", [endpoint({ networkId: "n1" })]);
+  const here = world([network({ id: "n1", name: "net", driver })], [box]);
+  const state = { participants: [] as { address: string }[], loaded: "", settled: 0, swept: 0, fails: false };
+  const load = () => {
+    state.loaded = datapath
+      .sandboxExtras(box)
+      .tables.map(({ body }) => body)
+      .join();
+  };
+  const core = {
+    ...{ clock: new VirtualClock(), options: {}, world: here, networks: here.networks },
+    namespaces: { find: () => void state.swept++ },
+    locks: { run: async (_key: string, job: () => Promise<void>) => await Promise.resolve().then(job) },
+    async settle() {
+      if (state.fails) throw new Error("refused");
+      state.settled++;
+      load();
+    },
+  };
+  const cluster = {
+    participants: () => state.participants,
+    addresses: () => new Map(state.participants.map(({ address }) => [address, "node"])),
+    ...{ taken: () => [], entryNodes: () => new Map(), isMember: () => true },
+  };
+  const names = { changed() {}, resolver() {} };
+  const datapath = new Datapath(core as never, cluster as never, names as never, {} as never, {} as never);
+  const propagation = new Propagation({ core, cluster, datapath, names, applied() {} } as never);
+  load();
+  const become = (...participants: typeof state.participants) => {
+    state.participants = participants;
+    return propagation.changed("n1", "endpoints");
+  };
+  return { state, become, datapath, network: here.networks.get("n1") ?? assert.fail() };
+}
+
+test("tables follow tasks, and are left alone for containers that are none", async () => {
+  const { state, become } = host("overlay");
+  await become(plain("10.0.0.5"));
+  assert.equal(state.settled, 0);
+  await become(plain("10.0.0.5"), task("10.0.0.6"));
+  assert.match(state.loaded, /10\.0\.0\.6/);
+  await become(plain("10.0.0.5"), task("10.0.0.6"), plain("10.0.0.7"));
+  assert.equal(state.settled, 1);
+  await become(plain("10.0.0.5"), { ...task("10.0.0.6"), draining: true } as never, plain("10.0.0.7"));
+  assert.doesNotMatch(state.loaded, /10\.0\.0\.6/);
+});
+
+test("what could not be loaded, or was noticed by a pass first, is loaded with the next change", async () => {
+  const { state, become, datapath, network } = host("overlay");
+  state.fails = true;
+  await assert.rejects(become(task("10.0.0.6")), /refused/);
+  state.fails = false;
+  await become(task("10.0.0.6"), plain("10.0.0.5"));
+  assert.match(state.loaded, /10\.0\.0\.6/);
+  state.participants = [...state.participants, task("10.0.0.7")];
+  datapath.changed(network);
+  await become(...state.participants);
+  assert.match(state.loaded, /10\.0\.0\.7/);
+});
+
+test("on a local network nobody's tables or connections are looked at", async () => {
+  const { state, become } = host("bridge");
+  await become(plain("10.0.0.5"));
+  await become();
+  await become(plain("10.0.0.5"));
+  assert.deepEqual([state.settled, state.swept], [0, 0]);
+});
