@@ -7,7 +7,7 @@ import type { Server } from "node:http";
 import { Socket } from "node:net";
 import { type Duplex, duplexPair, Transform } from "node:stream";
 
-const HEAD_END = /\n\r?\n/;
+const headEnd = /\n\r?\n/;
 const taken = new WeakSet<Duplex>();
 
 /** For `clientError`. True where the connection is served from here, from now on or already. */
@@ -36,7 +36,7 @@ export function servesBareLines(server: Server, error: Error, socket: Duplex, ma
 
 /** Not a request that was understood, with nonsense behind it: that has been served. */
 function hasBareHead(text: string): boolean {
-  const end = HEAD_END.exec(text);
+  const end = headEnd.exec(text);
   const head = end ? text.slice(0, end.index + end[0].length) : text;
   return /^[A-Z]+ \S+ HTTP\/1\.[01]\r?\n/.test(head) && /(?<!\r)\n/.test(head);
 }
@@ -49,7 +49,7 @@ function mendHead(maxHead: number): Transform {
     transform(chunk: Buffer, _encoding, done) {
       if (held === undefined) return done(null, chunk);
       const text = held + chunk.toString("latin1");
-      const end = HEAD_END.exec(text.slice(searched));
+      const end = headEnd.exec(text.slice(searched));
       if (!end && text.length <= maxHead) {
         held = text;
         searched = Math.max(0, text.length - 2);
