@@ -120,8 +120,10 @@ async function heartbeats(
     tell("a heartbeat's answer came late: the manager, the way there or this daemon stood still", answered - asked);
     // From beat to beat: behind a full queue of a second, the pause and the way together would be two missed ones.
     const rest = Math.max(0, pause - (answered - asked));
-    await sleep(clock, rest, signal);
-    tell("this daemon stood still: managers may take its node for lost", clock.steady() - answered - rest);
+    // Who thaws may hear that its session has ended before the timer is looked at.
+    await sleep(clock, rest, signal).finally(() =>
+      tell("this daemon stood still: managers may take its node for lost", clock.steady() - answered - rest),
+    );
   }
 }
 

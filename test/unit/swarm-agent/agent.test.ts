@@ -76,6 +76,16 @@ describe("the agent", () => {
     await agent.close();
   });
 
+  it("says that it stood still, also when the first that it hears afterwards is the end of its session", async (t) => {
+    const { agent, clock, manager, settle, warnings } = await start();
+    const thawed = clock.steady() + 9_000;
+    t.mock.method(clock, "steady", () => thawed);
+    manager.last.messages.fail(new GrpcError(status.NOT_FOUND, "node not registered"));
+    await settle();
+    assert.match(JSON.stringify(warnings), /this daemon stood still: managers[^}]*"lateMs":4000/);
+    await agent.close();
+  });
+
   it("beats once a period, however long the way to the manager takes", async () => {
     const { agent, clock, manager, settle } = await start();
     manager.beforeAnswer = () => sleep(clock, 4_000);
