@@ -9,7 +9,7 @@ import type { HostSpec } from "../src/lab/spec.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { ask, watched } from "./support/api.ts";
 import { inTurns, row, timed } from "./support/rows.ts";
-import { engineMs } from "./support/usage.ts";
+import { engineShare } from "./support/usage.ts";
 
 const TIMES = 15;
 /** Of images, containers that do not run, and volumes. */
@@ -86,11 +86,8 @@ const lives = await inTurns(TIMES, short(ours), short(theirs));
 row(`create to rm of one with a bind mount, beside ${RUNNING + BURST} on its network`, "ms", ...lives);
 
 async function idle({ name }: HostSpec): Promise<number[]> {
-  const spent = () => engineMs(hostOf(lab.lab, name).state.init.pid);
   await delay(IDLE_MS);
-  const before = spent();
-  await delay(IDLE_MS);
-  return [(100 * (spent() - before)) / IDLE_MS];
+  return [await engineShare(hostOf(lab.lab, name).state.init.pid, IDLE_MS)];
 }
 const resting = await Promise.all([idle(ours), idle(theirs)]);
 row(`processor time of the engine, idle with ${RUNNING + BURST} containers`, "%", ...resting);

@@ -19,7 +19,7 @@ import { run } from "../src/lab/process.ts";
 import { makeImages } from "../src/lab/tour.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { type FlowEnds, overlayByHand } from "./support/by-hand.ts";
-import { engineMb, engineMs, loneEngineMb } from "./support/usage.ts";
+import { engineMb, engineShare, loneEngineMb } from "./support/usage.ts";
 import { inTurns, median, row, timed } from "./support/rows.ts";
 
 const words = process.argv.slice(2);
@@ -258,11 +258,8 @@ async function memory(): Promise<void> {
   const alone = (host: string) => [loneEngineMb(hostOf(made, host).state.init.pid)];
   row("the manager's, sharing nothing with other hosts", "MB", alone(ours.a), alone(theirs.a));
   row("the worker's, sharing nothing with other hosts", "MB", alone(ours.b), alone(theirs.b));
-  const spent = (host: string) => engineMs(hostOf(made, host).state.init.pid);
-  const before = new Map(names.map((host) => [host, spent(host)]));
-  const windowMs = 30_000;
-  await delay(windowMs);
-  const share = (host: string) => [(100 * (spent(host) - (before.get(host) ?? 0))) / windowMs];
+  const shares = await Promise.all(names.map((host) => engineShare(hostOf(made, host).state.init.pid, 30_000)));
+  const share = (host: string) => [shares[names.indexOf(host)] ?? Number.NaN];
   row("processor time of the idle manager's engine", "%", share(ours.a), share(theirs.a));
   row("processor time of the idle worker's engine", "%", share(ours.b), share(theirs.b));
 }

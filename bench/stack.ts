@@ -11,7 +11,7 @@ import { hostOf } from "../src/lab/lab.ts";
 import { eventually, TestLab } from "../test/support/lab.ts";
 import { ask } from "./support/api.ts";
 import { row, timed } from "./support/rows.ts";
-import { engineMs } from "./support/usage.ts";
+import { engineShare } from "./support/usage.ts";
 
 const [count = "60", only] = process.argv.slice(2);
 const numbers = Array.from({ length: Number(count) }, (_, n) => n);
@@ -65,11 +65,8 @@ async function measure(dockerd: readonly string[]): Promise<Map<string, number>>
     await eventually("no container is left", async () => (await left()).length === 0, PATIENCE_MS);
   };
   const idle = async () => {
-    const spent = () => engineMs(hostOf(lab.lab, "worker").state.init.pid);
     await delay(IDLE_MS);
-    const before = spent();
-    await delay(IDLE_MS);
-    return (100 * (spent() - before)) / IDLE_MS;
+    return await engineShare(hostOf(lab.lab, "worker").state.init.pid, IDLE_MS);
   };
   return new Map([
     ["stack deploy → all Running; s", (await timed(() => deploy("V=1"))) / 1000],

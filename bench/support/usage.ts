@@ -1,5 +1,6 @@
 /** What an engine takes: all processes in the PID namespace of its host's first one. Containers have namespaces of their own. */
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { setTimeout as delay } from "node:timers/promises";
 
 /** A file of /proc for each of them. */
 function filesOf(init: number, name: string): string[] {
@@ -34,4 +35,11 @@ export function engineMs(init: number): number {
       .slice(11, 13),
   );
   return 10 * ticks.reduce((sum, each) => sum + Number(each), 0);
+}
+
+/** Percent of one processor during the next `ms`. */
+export async function engineShare(init: number, ms: number): Promise<number> {
+  const before = engineMs(init);
+  await delay(ms);
+  return (100 * (engineMs(init) - before)) / ms;
 }

@@ -6,6 +6,7 @@
 import type { Server } from "node:http";
 import { Socket } from "node:net";
 import { type Duplex, duplexPair, Transform } from "node:stream";
+import { takenFromParser } from "./hijack.ts";
 
 const headEnd = /\n\r?\n/;
 const taken = new WeakSet<Duplex>();
@@ -17,12 +18,7 @@ export function servesBareLines(server: Server, error: Error, socket: Duplex, ma
   if (!rawPacket || !(socket instanceof Socket) || socket.bytesRead !== rawPacket.length) return false;
   if (!hasBareHead(rawPacket.toString("latin1"))) return false;
   taken.add(socket);
-  // Node's parser reads the connection itself until somebody listens to it, and is one of the listeners then.
-  socket
-    .on("data", () => {})
-    .pause()
-    .removeAllListeners("data")
-    .removeAllListeners("end");
+  takenFromParser(socket).removeAllListeners("end");
   const [ours, theirs] = duplexPair();
   const mended = mendHead(maxHead);
   mended.write(rawPacket);

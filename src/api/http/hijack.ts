@@ -67,11 +67,14 @@ export async function takeOver(request: IncomingMessage): Promise<Duplex | undef
     if (headers["transfer-encoding"] || (Number(headers["content-length"]) > 0 && !isJson)) return undefined;
     await finished(request.resume());
   }
-  // Node's parser reads the connection itself until somebody listens to it, and is one of the listeners then.
-  return socket
+  return takenFromParser(socket);
+}
+
+/** Node's parser reads a connection itself until somebody listens to it, and is one of the listeners then. */
+export const takenFromParser = (socket: Duplex): Duplex =>
+  socket
     .on("data", () => {})
     .pause()
     .removeAllListeners("data");
-}
 
 export const noInput = (): Readable => Readable.from([]);

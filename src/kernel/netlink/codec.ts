@@ -148,10 +148,6 @@ export class NetlinkAttributes {
     return this.#places.length;
   }
 
-  has(type: number): boolean {
-    return this.#types.includes(type);
-  }
-
   get(type: number): Buffer | undefined {
     const index = this.#types.lastIndexOf(type);
     return index < 0 ? undefined : valueAt(this.#bytes, this.#places[index] ?? 0);
