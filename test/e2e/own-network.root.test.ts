@@ -188,7 +188,8 @@ test("who waits for a container of a local network hears of its end; a connectio
   await host.docker("kill", "server");
   await eventually("the connection has ended", async () => {
     const { code, stdout } = await host.attempt("exec", "client", "netstat", "-tn");
-    return code !== 0 || !stdout.includes("ESTABLISHED");
+    if (code === 0) return !stdout.includes("ESTABLISHED");
+    return (await host.inspect("client", "{{.State.Status}}")) === "exited";
   });
 });
 
