@@ -25,3 +25,23 @@ export function commonStart<T>(from: readonly T[], to: readonly T[]): number {
 
 export const sameList = <T>(a: readonly T[], b: readonly T[]): boolean =>
   a === b || (a.length === b.length && commonStart(a, b) === a.length);
+
+export interface ListChanges<T> {
+  readonly gone: readonly T[];
+  readonly came: readonly T[];
+}
+
+/**
+ * What makes one list of another: `now` is `before` without `gone`, and then `came`. Entries count by identity. Both are short where
+ * entries go anywhere and come at the end, as those of a map do; what follows one that came in the middle is in both.
+ */
+export function changesBetween<T>(before: readonly T[], now: readonly T[]): ListChanges<T> {
+  if (before === now) return { gone: [], came: [] };
+  const gone: T[] = [];
+  let kept = 0;
+  for (const one of before) {
+    if (one === now[kept]) kept++;
+    else gone.push(one);
+  }
+  return { gone, came: now.slice(kept) };
+}

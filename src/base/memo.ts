@@ -1,3 +1,5 @@
+import { sameList } from "./list.ts";
+
 /** `work` once for each object, for objects that never change: what it gave is kept as long as the object is. */
 export function oncePer<K extends object, V>(work: (key: K) => V): (key: K) => V {
   const known = new WeakMap<K, V>();
@@ -6,6 +8,33 @@ export function oncePer<K extends object, V>(work: (key: K) => V): (key: K) => V
     if (found !== undefined) return found;
     const made = work(key);
     known.set(key, made);
+    return made;
+  };
+}
+
+/** Likewise for what depends on more than the object: the last result is kept as long as the other arguments are the same. */
+export function lastPer<K extends object, A extends readonly unknown[], V>(
+  work: (key: K, ...more: A) => V,
+): (key: K, ...more: A) => V {
+  const known = new WeakMap<K, { readonly more: A; readonly made: V }>();
+  return (key, ...more) => {
+    const found = known.get(key);
+    if (found && sameList(found.more, more)) return found.made;
+    const made = work(key, ...more);
+    known.set(key, { more, made });
+    return made;
+  };
+}
+
+/** Likewise for lists that are made anew of the same objects: kept as long as the first of them is, and begins no other list. */
+export function oncePerList<K extends object, V>(work: (list: readonly K[]) => V): (list: readonly K[]) => V {
+  const known = new WeakMap<K, { readonly list: readonly K[]; readonly made: V }>();
+  return (list) => {
+    const [first] = list;
+    const found = first && known.get(first);
+    if (found && sameList(found.list, list)) return found.made;
+    const made = work(list);
+    if (first) known.set(first, { list, made });
     return made;
   };
 }

@@ -1,0 +1,59 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Grouped } from "../../../src/base/grouped.ts";
+import { changesBetween, sameList } from "../../../src/base/list.ts";
+import { lastPer, oncePerList } from "../../../src/base/memo.ts";
+import { random } from "../../support/random.ts";
+
+interface Entry {
+  readonly keys: readonly string[];
+}
+const KEYS = ["a", "b", "c", "d", "e", "f"];
+
+test("however a list changes, its groups are as if made anew, and those that stay are the same objects", () => {
+  for (let seed = 1; seed <= 50; seed++) {
+    const below = random(seed);
+    const grouped = new Grouped<Entry>(({ keys }) => keys);
+    let list: Entry[] = [];
+    for (let turn = 0; turn < 60; turn++) {
+      const before = list;
+      const had = KEYS.map((key) => grouped.get(key));
+      list = list.filter(() => below(8) > 0);
+      for (let n = below(3); n > 0; n--) {
+        const entry = { keys: Array.from({ length: below(4) }, () => KEYS[below(KEYS.length)] ?? "") };
+        list.splice(below(2) === 0 ? list.length : below(list.length + 1), 0, entry);
+      }
+      if (below(10) === 0) list.reverse();
+      const { gone, came } = grouped.follow(list);
+      assert.ok(sameList([...before.filter((entry) => !gone.includes(entry)), ...came], list), `seed ${seed}`);
+      for (const [n, key] of KEYS.entries()) {
+        const wanted = list.filter(({ keys }) => keys.includes(key));
+        assert.ok(sameList(grouped.get(key) ?? [], wanted), `seed ${seed}, ${key}`);
+        if (wanted.length === 0) assert.equal(grouped.get(key), undefined);
+        else assert.equal(grouped.get(key) === had[n], sameList(had[n] ?? [], wanted), `seed ${seed}, ${key}`);
+      }
+    }
+  }
+});
+
+test("of entries that stay where they are no key is asked for", () => {
+  const asked: number[] = [];
+  const grouped = new Grouped<number>((n) => [String(asked.push(n) && n % 10)]);
+  const list = Array.from({ length: 1_000 }, (_, n) => n);
+  grouped.follow(list);
+  asked.length = 0;
+  grouped.follow([...list.filter((n) => n !== 3 && n !== 500), 1_000]);
+  assert.deepEqual(asked, [3, 500, 1_000]);
+  assert.deepEqual(changesBetween([1, 2, 3], [1, 9, 2, 3]), { gone: [2, 3], came: [9, 2, 3] });
+});
+
+test("a kept result is given again for the same arguments, or the same entries, and for no others", () => {
+  const [a, b] = [{}, {}];
+  const ofOne = lastPer((_: object, n: number) => [n]);
+  assert.equal(ofOne(a, 1), ofOne(a, 1));
+  assert.notEqual(ofOne(a, 1), ofOne(b, 1));
+  assert.deepEqual(ofOne(a, 2), [2]);
+  const ofList = oncePerList((list: readonly object[]) => [list.length]);
+  assert.equal(ofList([a, b]), ofList([a, b]));
+  assert.deepEqual([ofList([a]), ofList([])], [[1], [0]]);
+});
