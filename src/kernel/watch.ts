@@ -24,6 +24,8 @@ const NUD_PERMANENT = 0x80;
 const NFT_MSG_GETGEN = (10 << 8) | 16;
 /** In the answer: its type; the number of an error; the first attribute's value, NFTA_GEN_ID. */
 const [TYPE_AT, ERROR_AT, GENERATION_AT] = [4, 16, 24];
+/** In what is told of a link, an address or a neighbour. */
+const INDEX_AT = 4;
 const MSG_DONTWAIT = 0x40;
 const EINTR = 4;
 const EAGAIN = 11;
@@ -31,6 +33,7 @@ const ENOBUFS = 105;
 /** So many datagrams are read in one look; a storm is a change whatever it says. */
 const MOST_READ = 256;
 
+const noLinks: ReadonlySet<number> = new Set();
 const scratch = Buffer.alloc(1 << 15);
 /** Made once, and without an acknowledgement: each look at each namespace sends it. struct nfgenmsg: any family, version 0. */
 const askGeneration = new MessageBuilder(Buffer.alloc(4)).finish(NFT_MSG_GETGEN, NLM_F_REQUEST, 0);
@@ -42,9 +45,14 @@ export interface Touched {
   readonly tables: boolean;
 }
 
+export interface Seen extends Touched {
+  /** Indexes of the links that were touched, or whose addresses or entries were. "any": more happened than was told. */
+  readonly links: ReadonlySet<number> | "any";
+}
+
 export interface KernelWatch extends Disposable {
   /** What was touched since the last look or `forget`. Never waits. */
-  look(): Touched;
+  look(): Seen;
   /** What was touched up to now was our own doing. */
   forget(): void;
   /** How often nftables had been changed at the last look or `forget`. */
@@ -73,13 +81,14 @@ class Watcher implements KernelWatch {
     this.#generation = this.#readGeneration();
   }
 
-  look(): Touched {
-    const routing = this.#drain();
+  look(): Seen {
+    const links = this.#drain();
+    const routing = links !== undefined;
     if (routing) this.#routingChanges++;
     const generation = this.#readGeneration();
     const tables = generation !== this.#generation;
     this.#generation = generation;
-    return { routing, tables };
+    return { routing, tables, links: links ?? noLinks };
   }
 
   forget(): void {
@@ -94,8 +103,9 @@ class Watcher implements KernelWatch {
     return this.#readGeneration() + this.#routingChanges;
   }
 
-  #drain(): boolean {
-    let touched = false;
+  /** Undefined where nothing was touched. */
+  #drain(): Seen["links"] | undefined {
+    let touched: Set<number> | "any" | undefined;
     for (let i = 0; i < MOST_READ; i++) {
       const length = libc.rawStream.recv(this.#fd, scratch, scratch.length, MSG_DONTWAIT);
       if (length < 0) {
@@ -103,13 +113,17 @@ class Watcher implements KernelWatch {
         // Mostly there is nothing to read: each look at each namespace ends here, and an error would cost more than the look.
         if (errno === EAGAIN) return touched;
         // There was more than the kernel keeps.
-        if (errno === ENOBUFS) touched = true;
+        if (errno === ENOBUFS) touched = "any";
         else if (errno !== EINTR) throw new KernelError(errno, "recv");
         continue;
       }
-      for (const { type, body } of messages(scratch.subarray(0, length))) touched ||= matters(type, body);
+      for (const { type, body } of messages(scratch.subarray(0, length))) {
+        if (touched === "any" || !matters(type, body)) continue;
+        touched ??= new Set();
+        if (isOfLink(type)) touched.add(body.readInt32LE(INDEX_AT));
+      }
     }
-    return true;
+    return "any";
   }
 
   #readGeneration(): number {
@@ -126,6 +140,8 @@ class Watcher implements KernelWatch {
     closeNetfilter(this.#tables);
   }
 }
+
+const isOfLink = (type: number): boolean => type <= RTM_DELADDR || type === RTM_NEWNEIGH || type === RTM_DELNEIGH;
 
 /** Whether a notification is about something that is set, rather than learned or noticed by the kernel itself. */
 function matters(type: number, body: Buffer): boolean {

@@ -3,11 +3,13 @@
  * whoever waits for that is told. Changes that come while an earlier one is being followed are followed together.
  */
 import { messageOf } from "../base/errors.ts";
+import { changesBetween } from "../base/list.ts";
 import type { Core } from "./core.ts";
 import type { Datapath } from "./datapath/datapath.ts";
 import type { NetworkEncryption } from "./datapath/encryption.ts";
 import type { BackendState } from "./discovery/acknowledgements.ts";
 import type { GossipCluster } from "./discovery/cluster.ts";
+import type { Participant } from "./discovery/records.ts";
 import type { Changed } from "./discovery/tables.ts";
 import type { Names } from "./names/names.ts";
 import type { NamespaceKey } from "./plan/types.ts";
@@ -31,8 +33,8 @@ export class Propagation {
   readonly #parts: PropagationParts;
   /** Changes by network that wait for their turn. */
   readonly #waiting = new Map<string, { changed: Set<Changed>; done: Promise<void> }>();
-  /** Endpoints of other nodes that the kernel's tables here send connections to, by network. */
-  readonly #serving = new Map<string, ReadonlySet<string>>();
+  /** By network: the participants that the kernel's tables here were made of, and the endpoints of other nodes that they lead to. */
+  readonly #shown = new Map<string, { readonly participants: readonly Participant[]; readonly serving: Set<string> }>();
 
   constructor(parts: PropagationParts) {
     this.#parts = parts;
@@ -68,7 +70,7 @@ export class Propagation {
   /** What the kernel's tables here make of an endpoint of another node; undefined before they were first written. */
   standing(networkId: string, endpointId: string): BackendState | undefined {
     if (!this.#parts.core.networks.has(networkId)) return "withdrawn";
-    const serving = this.#serving.get(networkId);
+    const serving = this.#shown.get(networkId)?.serving;
     if (!serving) return undefined;
     return serving.has(endpointId) ? "serving" : "withdrawn";
   }
@@ -76,7 +78,7 @@ export class Propagation {
   /** The network is gone. */
   forget(networkId: string): void {
     const { datapath, names, neighbours } = this.#parts;
-    this.#serving.delete(networkId);
+    this.#shown.delete(networkId);
     names.changed(networkId);
     datapath.forget(networkId);
     neighbours.forget(networkId);
@@ -98,15 +100,23 @@ export class Propagation {
     for (let wait = datapath.gone.inTheWay(networkId); wait; wait = datapath.gone.inTheWay(networkId)) await wait;
     names.changed(networkId);
     datapath.changed(network);
-    const serving = cluster.participants(networkId).filter(({ local, draining }) => !local && !draining);
+    const participants = cluster.participants(networkId);
     await datapath.show(network);
     // It went meanwhile, and is forgotten.
     if (!core.networks.has(networkId)) return;
     const early = network.spec.ingress && datapath.forgetEarly();
-    this.#serving.set(networkId, new Set(serving.map(({ endpointId }) => endpointId)));
+    this.#noteShown(networkId, participants);
     applied(networkId);
     // On a local network nothing is translated, and the kernel tells the peers of a process that ends.
     if (network.spec.driver === "overlay") datapath.gone.follow(networkId);
     await early;
+  }
+
+  #noteShown(networkId: string, participants: readonly Participant[]): void {
+    const { participants: before = [], serving = new Set<string>() } = this.#shown.get(networkId) ?? {};
+    const { gone, came } = changesBetween(before, participants);
+    for (const { endpointId } of gone) serving.delete(endpointId);
+    for (const { endpointId, local, draining } of came) if (!local && !draining) serving.add(endpointId);
+    this.#shown.set(networkId, { participants, serving });
   }
 }

@@ -11,6 +11,7 @@
  * Cost: one look-up whatever the number of services. When a task goes, its connections are forgotten in conntrack: their
  * next packet is then dealt to another task, which resets what it does not know.
  */
+import { lastPer } from "../../base/memo.ts";
 import { baseChain, DSTNAT, namedMap, type PlannedTable, replaceScript, tableOf } from "../plan/table.ts";
 import { dealing, refusalRules, refusalRules6 } from "./text.ts";
 import type { VipService } from "./types.ts";
@@ -22,17 +23,23 @@ const words = {
 
 const chainOf = (service: VipService): string => `svc-${service.id}`;
 
+const partsOf = lastPer((service: VipService, of: 4 | 6) => ({
+  element: `${service.vip} : goto ${chainOf(service)}`,
+  chain: dealing(chainOf(service), service.backends, words[of].refusal),
+}));
+
 /** All services are of the family. */
 export function vipTable(services: readonly VipService[], of: 4 | 6 = 4): PlannedTable {
-  const { family, type, refusal } = words[of];
+  const { family, type } = words[of];
+  const parts = services.map((service) => partsOf(service, of));
   const entry = [`${family} daddr vmap @services`];
   return tableOf(family, "skein-vips", [
     namedMap(
       "services",
       `${type} : verdict`,
-      services.map((service) => `${service.vip} : goto ${chainOf(service)}`),
+      parts.map(({ element }) => element),
     ),
-    ...services.map((service) => dealing(chainOf(service), service.backends, refusal)),
+    ...parts.map(({ chain }) => chain),
     baseChain("output", "nat", "output", DSTNAT, entry),
     baseChain("prerouting", "nat", "prerouting", DSTNAT, entry),
   ]);

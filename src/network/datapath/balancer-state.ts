@@ -1,5 +1,6 @@
 /** From discovery to what the balancer is asked for, in its own words. Pure. */
 import { plainIp } from "../../base/address.ts";
+import { lastPer } from "../../base/memo.ts";
 import { subnetsOf } from "../../base/publish.ts";
 import type {
   HostState,
@@ -22,23 +23,28 @@ import { GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type NetworkState, type SandboxStat
 import type { Reach } from "./host-ports.ts";
 import { type ServiceBackends, servicesOf } from "./services.ts";
 
-/** The virtual addresses of one overlay network in one family. */
+/** The virtual addresses of one overlay network in one family; each is the same object for as long as its tasks are. */
 export function vipsOf(networkId: string, participants: readonly Participant[], family: 4 | 6 = 4): VipService[] {
   const byVip = new Map<string, VipService>();
   for (const service of servicesOf(participants)) {
-    const vip = family === 4 ? service.vip : service.vip6;
-    if (!vip) continue;
-    const backends = serving(service).flatMap(({ address, address6 }) => (family === 4 ? address : address6) || []);
-    const known = byVip.get(vip);
+    const one = vipOf[family](service, networkId);
+    if (!one.vip) continue;
+    const known = byVip.get(one.vip);
     // One service, two sets of ports: a rolling update on its way.
-    byVip.set(vip, {
-      id: `${service.id}.${networkId.slice(0, 12)}`,
-      vip,
-      backends: known ? [...known.backends, ...backends] : backends,
-    });
+    byVip.set(one.vip, known ? { ...one, backends: [...known.backends, ...one.backends] } : one);
   }
   return [...byVip.values()];
 }
+
+const vipIn = (family: 4 | 6) =>
+  lastPer(
+    (service: ServiceBackends, networkId: string): VipService => ({
+      id: `${service.id}.${networkId.slice(0, 12)}`,
+      vip: family === 4 ? service.vip : service.vip6,
+      backends: serving(service).flatMap(({ address, address6 }) => (family === 4 ? address : address6) || []),
+    }),
+  );
+const vipOf = { 4: vipIn(4), 6: vipIn(6) };
 
 /** The overlays whose virtual addresses a container can call. */
 export function callableNetworks(world: NetworkWorld, sandbox: SandboxState): string[] {
@@ -72,16 +78,16 @@ export function meshPorts(
         publishedPort,
         bound: undefined,
         local: false,
-        backends: [],
+        backends: new Map(),
       };
       ports.set(key, port);
       if (bound) port.bound = [...(port.bound ?? []), ...bound];
       if (onlyLocal) port.local = true;
       for (const { address, local, owner, headed } of serving(service)) {
-        if (port.backends.some((backend) => backend.address === address)) continue;
+        if (port.backends.has(address)) continue;
         const headedPort = headed.get(publishedPort);
         const entry = entryNodes.get(owner);
-        port.backends.push({
+        port.backends.set(address, {
           address,
           local,
           returnsToEntry: local ? returnsHere : (entry?.returns ?? false),
@@ -93,7 +99,8 @@ export function meshPorts(
   }
   return [...ports]
     .sort(([a], [b]) => (a < b ? -1 : 1))
-    .flatMap(([, { protocol, publishedPort, bound, local: onlyLocal, backends: all }]) => {
+    .flatMap(([, { protocol, publishedPort, bound, local: onlyLocal, backends: byAddress }]) => {
+      const all = [...byAddress.values()];
       const chosen = onlyLocal ? all.filter(({ local }) => local) : all;
       // Without a task here it is as if nobody listened: the host itself refuses.
       if (onlyLocal && chosen.length === 0) return [];
@@ -107,7 +114,8 @@ interface TaskedPort {
   readonly publishedPort: number;
   bound: readonly string[] | undefined;
   local: boolean;
-  readonly backends: (MeshBackend & { readonly local: boolean })[];
+  /** By address. */
+  readonly backends: Map<string, MeshBackend & { readonly local: boolean }>;
 }
 
 /** The ingress network of this host, if it has one. */
@@ -184,23 +192,28 @@ export function meshSandbox(world: NetworkWorld, ports: readonly MeshPort[]): Me
  * Every Skein node's entry into the mesh: where replies to clients of that node go back through. No address and no MAC comes twice:
  * a host that came back with nothing left is told of under its former name, too, for a while. The last word counts.
  */
-export function meshEntries(world: NetworkWorld, entryNodes: ReadonlyMap<string, EntryNode>): MeshEntry[] {
-  const own = meshSandboxOf(world);
+export function meshEntries(world: NetworkWorld, entryNodes: ReadonlyMap<string, EntryNode>): readonly MeshEntry[] {
+  const own = meshSandboxOf(world)?.ingress;
+  return entriesWith(entryNodes, own?.ipv4, own?.mac);
+}
+
+const entriesWith = lastPer((entryNodes: ReadonlyMap<string, EntryNode>, ownIpv4?: string, ownMac?: string) => {
   const told: MeshEntry[] = [...entryNodes.values()].map(({ address, mac, leg }) => ({
     address,
     mac,
     ...(leg !== undefined && { leg }),
   }));
-  if (own) {
-    const { ipv4, mac } = own.ingress;
-    told.push({ address: plainIp(ipv4), mac, leg: legMac(mac) });
+  if (ownIpv4 !== undefined && ownMac !== undefined) {
+    told.push({ address: plainIp(ownIpv4), mac: ownMac, leg: legMac(ownMac) });
   }
-  const entries: MeshEntry[] = [];
-  for (const entry of told.reverse()) {
-    if (!entries.some(({ address, mac }) => address === entry.address || mac === entry.mac)) entries.push(entry);
-  }
+  const seen = new Set<string>();
+  const entries = told.reverse().filter(({ address, mac }) => {
+    const isNew = !seen.has(address) && !seen.has(mac);
+    if (isNew) seen.add(address).add(mac);
+    return isNew;
+  });
   return entries.sort((a, b) => (a.address < b.address ? -1 : 1));
-}
+});
 
 /**
  * A task's half of the mesh; undefined for containers without published ports there. `proxyOf`: where connections to a

@@ -116,10 +116,7 @@ export class Datapath {
     const { cluster } = core;
     const overlays = [...core.networks.others()].filter(({ spec }) => spec.driver === "overlay");
     if (!cluster || overlays.length === 0) return undefined;
-    const hosts = [
-      ...overlays.flatMap(({ spec }) => this.#cluster.remotePeers(spec.id).map((peer) => peer.vtep)),
-      ...this.#cluster.members(),
-    ];
+    const hosts = [...overlays.flatMap(({ spec }) => this.#cluster.hostsOn(spec.id)), ...this.#cluster.members()];
     const end = core.tunnelEnd ?? { address: cluster.dataPathAddress, wired: true };
     return tunnelTable(cluster, hosts, end, [...bridgesOf(core).names, LEG_NAME]);
   }

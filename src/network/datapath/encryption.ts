@@ -51,7 +51,7 @@ export class NetworkEncryption {
 
   /** Data path addresses of the other hosts on encrypted networks of this one. */
   hosts(): string[] {
-    const all = this.#networks().flatMap(({ spec }) => this.#cluster.remotePeers(spec.id).map(({ vtep }) => vtep));
+    const all = this.#networks().flatMap(({ spec }) => this.#cluster.hostsOn(spec.id));
     return [...new Set(all)].sort();
   }
 

@@ -9,10 +9,13 @@ import { type Deferred, deferred, inBatches } from "../../base/async.ts";
 import { sleep } from "../../base/clock.ts";
 import { toIpv6 } from "../../base/dual-stack.ts";
 import { messageOf } from "../../base/errors.ts";
+import { Grouped } from "../../base/grouped.ts";
+import { changesBetween } from "../../base/list.ts";
 import { openConntrack } from "../../kernel/conntrack.ts";
 import { abortTcp, tcpConnectionsTo } from "../../kernel/sockdiag.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
+import type { Participant } from "../discovery/records.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import { defaultRouting, legOf } from "../plan/leg.ts";
 import { attachedTo, type NetworkWorld } from "../plan/world.ts";
@@ -30,20 +33,26 @@ interface Gone {
 }
 
 interface OfNetwork {
-  /** Addresses that took part at the last look, and their owners. */
-  known: ReadonlyMap<string, string>;
+  /** Who took part when the tables were last written. */
+  known: readonly Participant[];
+  readonly byAddress: Grouped<Participant>;
   /** Those whose connections are still to be ended. */
   readonly pending: Set<Gone>;
   readonly sweep: (gone: readonly Gone[]) => Promise<void>;
 }
 
+function takenAmong({ byAddress }: OfNetwork, everybody: readonly Participant[]): (address: string) => boolean {
+  byAddress.follow(everybody);
+  return (address) => byAddress.get(address) !== undefined;
+}
+
 export class GoneTasks {
   readonly #core: Core;
-  readonly #cluster: Pick<GossipCluster, "addresses" | "isMember">;
+  readonly #cluster: Pick<GossipCluster, "everybody" | "isMember">;
   readonly #networks = new Map<string, OfNetwork>();
   readonly #closing = new AbortController();
 
-  constructor(core: Core, cluster: Pick<GossipCluster, "addresses" | "isMember">) {
+  constructor(core: Core, cluster: Pick<GossipCluster, "everybody" | "isMember">) {
     this.#core = core;
     this.#cluster = cluster;
   }
@@ -54,8 +63,10 @@ export class GoneTasks {
    */
   follow(id: string): void {
     const network = this.#networks.get(id) ?? this.#add(id);
-    const now = this.#cluster.addresses(id);
-    const gone = [...network.known].filter(([address]) => !now.has(address));
+    const now = this.#cluster.everybody(id);
+    const isTaken = takenAmong(network, now);
+    const left = changesBetween(network.known, now).gone.filter(({ address }) => !isTaken(address));
+    const gone = [...new Map(left.map(({ address, owner }) => [address, owner]))];
     network.known = now;
     const dead = gone.filter(([, owner]) => this.#cluster.isMember(owner)).map(([address]) => address);
     const lost = gone.filter(([, owner]) => !this.#cluster.isMember(owner)).map(([address]) => address);
@@ -63,20 +74,20 @@ export class GoneTasks {
     if (lost.length === 0) return;
     void this.#after(RETURN_MS).then(() => {
       if (this.#closing.signal.aborted) return;
-      const back = this.#cluster.addresses(id);
+      const isBack = takenAmong(network, this.#cluster.everybody(id));
       this.#end(
         network,
-        lost.filter((address) => !back.has(address)),
+        lost.filter((address) => !isBack(address)),
       );
     });
   }
 
   /** What to wait for before the tables may lead to the addresses of now: another task's connections would be ended with the former one's. */
   inTheWay(id: string): Promise<void> | undefined {
-    const pending = this.#networks.get(id)?.pending;
-    if (!pending?.size) return undefined;
-    const now = this.#cluster.addresses(id);
-    return [...pending].find(({ address }) => now.has(address))?.swept.promise;
+    const network = this.#networks.get(id);
+    if (!network?.pending.size) return undefined;
+    const isTaken = takenAmong(network, this.#cluster.everybody(id));
+    return [...network.pending].find(({ address }) => isTaken(address))?.swept.promise;
   }
 
   forget(id: string): void {
@@ -103,7 +114,7 @@ export class GoneTasks {
       }
       await this.#after(Math.min(clock.steady() - began, REST_MS));
     });
-    const network = { known: new Map(), pending, sweep };
+    const network = { known: [], byAddress: new Grouped<Participant>(({ address }) => [address]), pending, sweep };
     this.#networks.set(id, network);
     return network;
   }

@@ -1,4 +1,7 @@
 /** From the participants of a network to its services and their backends, as the balancers want them. Pure. */
+import { pushAll } from "../../base/list.ts";
+import { oncePerList } from "../../base/memo.ts";
+import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { IngressPort } from "../types.ts";
 
@@ -24,29 +27,59 @@ export interface ServiceBackends {
 
 /**
  * The services on a network in order of their ids, backends in order of addresses, so that equal states give equal
- * tables. A service whose tasks carry different ports (during an update) is one entry per set of ports.
+ * tables. A service whose tasks carry different ports (during an update) is one entry per set of ports. An entry is the same
+ * object for as long as the tasks of its service are.
  */
 export function servicesOf(participants: readonly Participant[]): ServiceBackends[] {
-  const found = new Map<string, ServiceBackends & { vip6: string; backends: ServiceBackends["backends"][number][] }>();
-  for (const p of participants) {
-    if (!p.service) continue;
-    const ports = p.service.ingressPorts.map(({ name: _, headedPort: __, ...port }) => port);
-    const key = `${p.service.id} ${p.service.vip} ${JSON.stringify(ports)}`;
-    const { id, name, vip } = p.service;
-    const entry = found.get(key) ?? { id, name, vip, vip6: "", ports, backends: [] };
-    if (p.vip6) entry.vip6 = p.vip6;
-    found.set(key, entry);
-    const { address, address6, local, draining, owner } = p;
-    if (entry.backends.some((backend) => backend.address === address)) continue;
-    const headed = new Map(
-      p.service.ingressPorts.flatMap(({ publishedPort, headedPort }) =>
-        headedPort === undefined ? [] : [[publishedPort, headedPort] as const],
-      ),
-    );
-    entry.backends.push({ address, address6, local, draining, owner, headed });
-  }
-  for (const entry of found.values()) entry.backends.sort((a, b) => compare(a.address, b.address));
-  return [...found.entries()].sort(([a], [b]) => compare(a, b)).map(([, entry]) => entry);
+  const byId = Map.groupBy(participants, ({ service }) => service?.id);
+  byId.delete(undefined);
+  const services: ServiceBackends[] = [];
+  for (const id of [...byId.keys()].sort()) pushAll(services, entriesOf(byId.get(id) ?? []));
+  return services;
 }
+
+type Backend = ServiceBackends["backends"][number];
+
+/** A task as its service's entry has it, and which entry that is. */
+function taskOf({ service, address, address6, local, draining, owner }: Participant) {
+  const told = service?.ingressPorts ?? [];
+  const ports = told.map(({ name: _, headedPort: __, ...port }) => port);
+  const headed = told.flatMap(({ publishedPort, headedPort }) =>
+    headedPort === undefined ? [] : [[publishedPort, headedPort] as const],
+  );
+  const backend: Backend = {
+    address,
+    address6,
+    local,
+    draining,
+    owner,
+    headed: headed.length > 0 ? new Map(headed) : noHeaded,
+  };
+  return { key: `${service?.vip} ${JSON.stringify(ports)}`, ports, backend };
+}
+
+const noHeaded: Backend["headed"] = new Map();
+
+const entriesOf = oncePerList((tasks: readonly Participant[]): ServiceBackends[] => {
+  const found = new Map<
+    string,
+    Omit<ServiceBackends, "vip6" | "backends"> & { vip6: string; backends: Map<string, Backend> }
+  >();
+  for (const p of ownFirst(tasks)) {
+    if (!p.service) continue;
+    const { key, ports, backend } = taskOf(p);
+    const { id, name, vip } = p.service;
+    const entry = found.get(key) ?? { id, name, vip, vip6: "", ports, backends: new Map() };
+    found.set(key, entry);
+    if (p.vip6) entry.vip6 = p.vip6;
+    if (!entry.backends.has(p.address)) entry.backends.set(p.address, backend);
+  }
+  return [...found]
+    .sort(([a], [b]) => compare(a, b))
+    .map(([, entry]) => ({
+      ...entry,
+      backends: [...entry.backends.values()].sort((a, b) => compare(a.address, b.address)),
+    }));
+});
 
 const compare = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);

@@ -3,7 +3,7 @@
  * containers show it.
  */
 import { isDeepStrictEqual } from "node:util";
-import { toIpv6 } from "../../base/dual-stack.ts";
+import { toIpv4 } from "../../base/dual-stack.ts";
 import type { VipService } from "../balancer/types.ts";
 import { vipTable } from "../balancer/vip.ts";
 import type { Core } from "../core.ts";
@@ -32,8 +32,8 @@ export class VipTables {
   readonly #cluster: GossipCluster;
   /** By family and network; made anew when the network's participants change. */
   readonly #services = new Map<string, readonly VipService[]>();
-  /** Services by family and network, then by VIP, that were there lately. */
-  readonly #late = new Map<string, Map<string, Late>>();
+  /** By family and network: the services that had tasks at the last look, and by VIP those that had some lately. */
+  readonly #past = new Map<string, { readonly there: readonly VipService[]; readonly late: Map<string, Late> }>();
   /** By family and the networks of a container, joined: the table that all such containers have. */
   readonly #tables = new Map<string, PlannedTable | undefined>();
 
@@ -91,30 +91,35 @@ export class VipTables {
     const key = keyOf(family, networkId);
     const known = this.#services.get(key);
     if (known) return known;
-    const now = this.#core.clock.steady();
     const services = vipsOf(networkId, this.#cluster.participants(networkId), family);
-    const late = this.#late.get(key) ?? new Map<string, Late>();
-    for (const service of services)
-      late.set(service.vip, { service: { ...service, backends: [] }, until: now + LATE_MS });
-    // An address that somebody else has now is no late service's any more.
-    for (const address of this.#taken(networkId, family)) late.delete(address);
-    for (const [vip, { until }] of late) if (until <= now) late.delete(vip);
-    this.#late.set(key, late);
-    const here = new Set(services.map((service) => service.vip));
-    const gone = [...late.values()].flatMap(({ service }) => (here.has(service.vip) ? [] : [service]));
-    const all = apart([...services, ...gone]);
+    const all = apart([...services, ...this.#lateBeside(networkId, family, services)]);
     this.#services.set(key, all);
     return all;
   }
 
-  #taken(networkId: string, family: Family): string[] {
-    const taken = this.#cluster.taken(networkId);
+  /** The services that were there lately, and are not among these of now. */
+  #lateBeside(networkId: string, family: Family, services: readonly VipService[]): VipService[] {
+    const key = keyOf(family, networkId);
+    const now = this.#core.clock.steady();
+    const { there, late } = this.#past.get(key) ?? { there: [], late: new Map<string, Late>() };
+    this.#past.set(key, { there: services, late });
+    const here = new Set(services.map(({ vip }) => vip));
+    for (const service of there) {
+      if (!here.has(service.vip))
+        late.set(service.vip, { service: { ...service, backends: [] }, until: now + LATE_MS });
+    }
+    if (late.size === 0) return [];
     const dual = family === 6 ? this.#dual(networkId) : undefined;
-    return dual ? taken.flatMap((address) => toIpv6(dual, address) ?? []) : taken;
+    const taken = new Set(this.#cluster.taken(networkId));
+    for (const [vip, { until }] of late) {
+      // An address that somebody else has now is no late service's any more.
+      if (until <= now || here.has(vip) || taken.has((dual && toIpv4(dual, vip)) ?? vip)) late.delete(vip);
+    }
+    return [...late.values()].map(({ service }) => service);
   }
 
   forget(networkId: string): void {
-    for (const map of [this.#services, this.#late, this.#tables]) {
+    for (const map of [this.#services, this.#past, this.#tables]) {
       for (const key of map.keys()) if (key.split(" ").includes(networkId)) map.delete(key);
     }
   }
@@ -128,6 +133,6 @@ export function apart(services: readonly VipService[]): VipService[] {
   return services.map((service) => {
     const id = ids.has(service.id) ? `${service.id}.${service.vip.replaceAll(":", "-")}` : service.id;
     ids.add(id);
-    return { ...service, id };
+    return id === service.id ? service : { ...service, id };
   });
 }

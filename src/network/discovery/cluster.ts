@@ -5,6 +5,7 @@
  */
 import { plainIp } from "../../base/address.ts";
 import { messageOf } from "../../base/errors.ts";
+import { lastPer } from "../../base/memo.ts";
 import { createGossip } from "../../gossip/gossip.ts";
 import { type KeyId, keyIds } from "../../gossip/keys.ts";
 import type { Gossip, GossipKey, NodeEvent, TableEvent } from "../../gossip/types.ts";
@@ -18,13 +19,23 @@ import { EntryNodes } from "./entry-nodes.ts";
 import { type HeardRecord, KeptRecords } from "./kept-records.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";
-import { participantsOf } from "./participants.ts";
+import { localParticipants, participantsOf } from "./participants.ts";
 import { ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
 import { StaleRecords } from "./stale-records.ts";
 import { type Changed, type HeardEndpoint, NetworkTables } from "./tables.ts";
 
 /** Changes that come within this many milliseconds are taken together. */
 const SETTLE_MS = 5;
+
+const withLeg = lastPer((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
+
+const withLegs = lastPer((peers: readonly RemotePeer[], entryNodes: ReadonlyMap<string, EntryNode>) => {
+  const legs = new Map([...entryNodes.values()].map(({ mac, leg }) => [mac, leg]));
+  return peers.map((peer) => {
+    const leg = legs.get(peer.mac);
+    return leg === undefined ? peer : withLeg(peer, leg);
+  });
+});
 
 export class GossipCluster {
   readonly #core: Core;
@@ -64,7 +75,13 @@ export class GossipCluster {
       isJoined: (networkId) => this.#tables.has(networkId),
       log,
     });
-    this.#kept = new KeptRecords({ store, heard: (networkId) => this.#records(networkId), clock, log });
+    this.#kept = new KeptRecords({
+      store,
+      heard: (networkId) => this.#records(networkId),
+      count: (networkId) => this.#tables.get(networkId)?.size ?? 0,
+      clock,
+      log,
+    });
     this.#stale = new StaleRecords({
       clock,
       gossip,
@@ -170,7 +187,7 @@ export class GossipCluster {
   async close(): Promise<void> {
     this.#cancelFlush?.();
     this.#stale.close();
-    this.#kept.flush();
+    this.#kept.close();
     await this.#gossip?.[Symbol.asyncDispose]();
   }
 
@@ -292,17 +309,18 @@ export class GossipCluster {
   remotePeers(networkId: string): readonly RemotePeer[] {
     const peers = this.#tables.get(networkId)?.peers() ?? [];
     if (!this.#core.networks.get(networkId)?.spec.ingress) return peers;
-    const legs = new Map([...this.#entryNodes.byNode().values()].map(({ mac, leg }) => [mac, leg]));
-    return peers.map((peer) => {
-      const leg = legs.get(peer.mac);
-      return leg === undefined ? peer : { ...peer, leg };
-    });
+    return withLegs(peers, this.#entryNodes.byNode());
+  }
+
+  /** The data path addresses in a network's peer records, each once. */
+  hostsOn(networkId: string): readonly string[] {
+    return this.#tables.get(networkId)?.hosts() ?? [];
   }
 
   /** Data path addresses of the other hosts on any network of this one. */
   hosts(): string[] {
     const own = this.#core.cluster?.dataPathAddress;
-    const all = [...this.#tables.keys()].flatMap((id) => this.remotePeers(id).map(({ vtep }) => vtep));
+    const all = [...this.#tables.keys()].flatMap((id) => this.hostsOn(id));
     return [...new Set(all)].filter((vtep) => vtep !== own).sort();
   }
 
@@ -311,7 +329,7 @@ export class GossipCluster {
     return this.#entryNodes.byNode();
   }
 
-  /** Everybody that takes part in discovery on a network: this node's active endpoints, then the others'. */
+  /** Everybody that takes part in discovery on a network: the others' endpoints, then this node's active ones. */
   participants(networkId: string): Participant[] {
     const remote = this.#tables.get(networkId)?.participants(this.#suspended) ?? [];
     const entryNodes = this.#entryNodes.byNode();
@@ -326,16 +344,10 @@ export class GossipCluster {
     ];
   }
 
-  /** Addresses of all participants and who owns them ("" for this node), those of suspected nodes included. */
-  addresses(networkId: string): Map<string, string> {
-    const found = new Map<string, string>();
-    for (const participant of this.#tables.get(networkId)?.participants(new Set()) ?? []) {
-      found.set(participant.address, participant.owner);
-    }
-    for (const { sandbox, endpoint } of attachedTo(this.#core.world, networkId)) {
-      if (endpoint.role === "user" && sandbox.activity !== "inactive") found.set(plainIp(endpoint.ipv4), "");
-    }
-    return found;
+  /** As `participants`, with those of suspected nodes, and in IPv4 only. */
+  everybody(networkId: string): readonly Participant[] {
+    const remote = this.#tables.get(networkId)?.participants(new Set()) ?? [];
+    return remote.concat(localParticipants(this.#core.world, networkId));
   }
 
   /** Whether a node that was heard of is still there; one that is not may come back under a new name. */

@@ -9,7 +9,9 @@ import type { NetworkStore } from "../store.ts";
 
 /** What was heard is written down at most this often. */
 const KEEP_MS = 1000;
-/** Beyond this, writing it down costs more than hearing it again. */
+/** Where much was written, the pause after it is so long for each record: all of a network is written for one that changed. */
+const PAUSE_MS_A_RECORD = 0.5;
+/** Beyond this, writing it down would hold up all else: it is left to an orderly stop. */
 const MOST_KEPT = 20_000;
 
 /** A record as it was last heard. */
@@ -25,6 +27,8 @@ export interface KeptRecordsOptions {
   readonly store: Pick<NetworkStore, "records" | "saveRecords" | "deleteRecords">;
   /** All that is known of a network now. */
   readonly heard: (networkId: string) => readonly HeardRecord[];
+  /** How many those are, at less cost. */
+  readonly count: (networkId: string) => number;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -33,7 +37,10 @@ export class KeptRecords {
   readonly #options: KeptRecordsOptions;
   /** Networks that changed since they were written down. */
   readonly #due = new Set<string>();
+  /** Networks that are too large to be written down meanwhile. */
+  readonly #large = new Set<string>();
   #cancel: (() => void) | undefined;
+  #pauseEnds = 0;
 
   constructor(options: KeptRecordsOptions) {
     this.#options = options;
@@ -48,19 +55,40 @@ export class KeptRecords {
   /** Something else was heard of a network: it is written down soon. */
   changed(networkId: string): void {
     this.#due.add(networkId);
-    this.#cancel ??= this.#options.clock.after(KEEP_MS, () => this.flush());
+    const { clock } = this.#options;
+    this.#cancel ??= clock.after(Math.max(KEEP_MS, this.#pauseEnds - clock.steady()), () => this.flush());
   }
 
   /** Writes down now what waits. */
   flush(): void {
     this.#cancel?.();
     this.#cancel = undefined;
-    for (const networkId of this.#due) this.#write(networkId);
+    const { store, count, clock } = this.#options;
+    let written = 0;
+    for (const networkId of this.#due) {
+      const records = count(networkId);
+      if (records > MOST_KEPT) {
+        this.#large.add(networkId);
+        store.deleteRecords(networkId);
+        continue;
+      }
+      this.#large.delete(networkId);
+      this.#write(networkId);
+      written += records;
+    }
+    this.#pauseEnds = clock.steady() + written * PAUSE_MS_A_RECORD;
     this.#due.clear();
+  }
+
+  /** The daemon stops. */
+  close(): void {
+    this.flush();
+    for (const networkId of this.#large) this.#write(networkId);
   }
 
   /** This node is on a network no more. */
   forget(networkId: string): void {
+    this.#large.delete(networkId);
     this.#due.delete(networkId);
     this.#options.store.deleteRecords(networkId);
   }
@@ -75,10 +103,6 @@ export class KeptRecords {
   #write(networkId: string): void {
     const { store, heard, log } = this.#options;
     const records = heard(networkId);
-    if (records.length > MOST_KEPT) {
-      store.deleteRecords(networkId);
-      return;
-    }
     try {
       store.saveRecords(
         networkId,

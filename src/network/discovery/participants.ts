@@ -1,13 +1,16 @@
-/** Who takes part in discovery on a network, here and elsewhere. Pure. */
+/** Who takes part in discovery on a network, here and elsewhere. Pure; each is the same object for as long as it is the same. */
 import { plainIp } from "../../base/address.ts";
 import { toIpv6 } from "../../base/dual-stack.ts";
+import { lastPer } from "../../base/memo.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import { attachedTo, type NetworkWorld } from "../plan/world.ts";
+import type { EndpointState } from "../state.ts";
+import type { NetworkSpec, ServiceBinding } from "../types.ts";
 import type { Participant } from "./records.ts";
 
 /**
- * This node's active endpoints, then the others'. `remote`: those that were told, reachable and not suspected; `isOurs`:
- * whether a node, by its gossip name, is a Skein node.
+ * The other nodes' endpoints, then the active ones of this: they are few, so that most of the list stays where it is. `remote`: those
+ * that were told, reachable and not suspected; `isOurs`: whether a node, by its gossip name, is a Skein node.
  */
 export function participantsOf(
   world: NetworkWorld,
@@ -15,32 +18,55 @@ export function participantsOf(
   remote: readonly Participant[],
   isOurs: (node: string) => boolean,
 ): Participant[] {
-  const all = [...localParticipants(world, networkId), ...remote];
+  const all = remote.concat(localParticipants(world, networkId));
   const spec = world.networks.get(networkId)?.spec;
-  const dual = spec && dualStack(spec);
-  if (!dual) return all;
-  return all.map((p) => {
-    // Docker's nodes do not carry IPv6 over a tunnel, so that only what is here and on ours has an address to tell.
-    const address6 = p.local ? p.address6 : (isOurs(p.owner) && toIpv6(dual, p.address)) || "";
-    const vip6 = address6 && p.service?.vip ? toIpv6(dual, p.service.vip) : undefined;
-    return { ...p, address6, ...(vip6 !== undefined && { vip6 }) };
-  });
+  return spec && dualStack(spec) ? all.map((p) => inBothFamilies(p, spec, isOurs(p.owner))) : all;
 }
 
-function localParticipants(world: NetworkWorld, networkId: string): Participant[] {
+const inBothFamilies = lastPer((p: Participant, spec: NetworkSpec, isOnOurs: boolean): Participant => {
+  const dual = dualStack(spec);
+  if (!dual) return p;
+  // Docker's nodes do not carry IPv6 over a tunnel, so that only what is here and on ours has an address to tell.
+  const address6 = p.local ? p.address6 : (isOnOurs && toIpv6(dual, p.address)) || "";
+  const vip6 = address6 && p.service?.vip ? toIpv6(dual, p.service.vip) : undefined;
+  return { ...p, address6, ...(vip6 !== undefined && { vip6 }) };
+});
+
+/** Of several that claim one thing, this node's own count first. */
+export const ownFirst = (participants: readonly Participant[]): Participant[] =>
+  participants.toSorted((a, b) => Number(b.local) - Number(a.local));
+
+export function localParticipants(world: NetworkWorld, networkId: string): Participant[] {
   const hostAddress = world.cluster?.advertiseAddress ?? "";
   return attachedTo(world, networkId)
     .filter(({ sandbox, endpoint }) => endpoint.role === "user" && sandbox.activity !== "inactive")
-    .map(({ sandbox, endpoint }) => ({
-      endpointId: endpoint.id,
-      name: endpoint.name,
-      aliases: endpoint.aliases,
-      address: plainIp(endpoint.ipv4),
-      address6: plainIp(endpoint.ipv6),
-      service: endpoint.service,
-      draining: sandbox.activity === "draining",
-      hostAddress,
-      owner: "",
-      local: true,
-    }));
+    .map(({ sandbox, endpoint }) => {
+      const { name, aliases, ipv4, ipv6, service } = endpoint;
+      return localOf(endpoint, name, aliases, ipv4, ipv6, service, sandbox.activity === "draining", hostAddress);
+    });
 }
+
+/** An endpoint's state is changed in place: all that is read of it is an argument. */
+const localOf = lastPer(
+  (
+    { id }: EndpointState,
+    name: string,
+    aliases: readonly string[],
+    ipv4: string,
+    ipv6: string,
+    service: ServiceBinding | undefined,
+    draining: boolean,
+    hostAddress: string,
+  ): Participant => ({
+    endpointId: id,
+    name,
+    aliases,
+    address: plainIp(ipv4),
+    address6: plainIp(ipv6),
+    service,
+    draining,
+    hostAddress,
+    owner: "",
+    local: true,
+  }),
+);

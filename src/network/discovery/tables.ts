@@ -4,6 +4,9 @@
  *
  * A record is stale when nobody stands behind it any more but it is probably still true: this daemon or its
  * owner's was restarted. It counts until it is told anew, or until its host has told all it has without it.
+ *
+ * A record is the same object for as long as it says the same, and a list for as long as nothing changes: what is made of them is
+ * kept by that, so that one task of thousands costs little.
  */
 import type { TableEntry, TableEvent } from "../../gossip/types.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
@@ -39,9 +42,35 @@ export interface StaleRecord {
   readonly since: number;
 }
 
+/** Values by key, and as a list in the order in which they came. */
+class Listed<T> {
+  readonly #values = new Map<string, T>();
+  #list: readonly T[] | undefined;
+
+  /** Undefined takes it away. Gives the former one. */
+  put(key: string, value: T | undefined): T | undefined {
+    const former = this.#values.get(key);
+    if (former === value) return former;
+    this.#values.delete(key);
+    if (value !== undefined) this.#values.set(key, value);
+    this.#list = undefined;
+    return former;
+  }
+
+  list(): readonly T[] {
+    this.#list ??= [...this.#values.values()];
+    return this.#list;
+  }
+}
+
 export class NetworkTables {
   readonly #peers = new Map<string, Owned<RemotePeer>>();
   readonly #endpoints = new Map<string, Owned<Participant>>();
+  /** By endpoint: the peers, and those participants that have one. */
+  readonly #placed = new Listed<RemotePeer>();
+  readonly #reachable = new Listed<Participant>();
+  /** How many peers each host has. */
+  readonly #hosts = new Map<string, number>();
 
   /** Takes one event in; tells which table changed in a way that matters. Own entries do not: they are state. */
   apply(
@@ -50,9 +79,10 @@ export class NetworkTables {
   ): Changed | undefined {
     if (event.local) return undefined;
     if (event.table === PEER_TABLE)
-      return this.#take(this.#peers, event, decodePeer(event.key, event.value), "peers", staleSince);
+      return this.#take(this.#peers, event, () => decodePeer(event.key, event.value), "peers", staleSince);
     if (event.table === ENDPOINT_TABLE) {
-      const participant = decodeEndpoint(event.key, event.value, { address: event.ownerAddress, name: event.owner });
+      const participant = () =>
+        decodeEndpoint(event.key, event.value, { address: event.ownerAddress, name: event.owner });
       return this.#take(this.#endpoints, event, participant, "endpoints", staleSince);
     }
     return undefined;
@@ -61,23 +91,47 @@ export class NetworkTables {
   #take<T>(
     table: Map<string, Owned<T>>,
     event: Pick<TableEvent, "kind" | "key" | "owner" | "ownerAddress" | "value">,
-    value: T | undefined,
+    decode: () => T | undefined,
     changed: Changed,
     staleSince: number | undefined,
   ): Changed | undefined {
-    if (event.kind === "delete" || value === undefined) {
-      // A late delete of the one that had the key before must not take its successor away.
-      if (event.kind === "delete" && table.get(event.key)?.owner !== event.owner) return undefined;
-      return table.delete(event.key) ? changed : undefined;
+    const { key, owner, ownerAddress, value: bytes } = event;
+    const had = table.get(key);
+    // A late delete of the one that had the key before must not take its successor away.
+    if (event.kind === "delete") return had?.owner === owner && this.#delete(table, key) ? changed : undefined;
+    if (had?.owner === owner && had.ownerAddress === ownerAddress && Buffer.compare(had.bytes, bytes) === 0) {
+      if (had.staleSince !== staleSince) table.set(key, { ...had, staleSince });
+      return undefined;
     }
-    const had = table.get(event.key);
-    const { owner, ownerAddress, value: bytes } = event;
-    const same = had && had.owner === owner && Buffer.compare(had.bytes, bytes) === 0;
-    if (same && had.staleSince === staleSince) return undefined;
     // Deleted first, so that the newest claim to an address comes last.
-    if (!same) table.delete(event.key);
-    table.set(event.key, { owner, ownerAddress, value, bytes, staleSince });
-    return same ? undefined : changed;
+    this.#delete(table, key);
+    const value = decode();
+    if (value === undefined) return had && changed;
+    table.set(key, { owner, ownerAddress, value, bytes, staleSince });
+    this.#follow(key);
+    return changed;
+  }
+
+  #delete(table: Map<string, unknown>, key: string): boolean {
+    const was = table.delete(key);
+    if (was) this.#follow(key);
+    return was;
+  }
+
+  /** A record of this endpoint came or went. */
+  #follow(key: string): void {
+    const peer = this.#peers.get(key)?.value;
+    const former = this.#placed.put(key, peer);
+    this.#reachable.put(key, peer && this.#endpoints.get(key)?.value);
+    if (former === peer) return;
+    if (former) this.#count(former.vtep, -1);
+    if (peer) this.#count(peer.vtep, 1);
+  }
+
+  #count(host: string, more: number): void {
+    const count = (this.#hosts.get(host) ?? 0) + more;
+    if (count > 0) this.#hosts.set(host, count);
+    else this.#hosts.delete(host);
   }
 
   /** Its owner was restarted, or this node: keeps the record, stale from now on. */
@@ -105,8 +159,8 @@ export class NetworkTables {
 
   /** A stale record was not confirmed. */
   drop({ table, key }: StaleRecord): Changed | undefined {
-    if (table === PEER_TABLE) return this.#peers.delete(key) ? "peers" : undefined;
-    return this.#endpoints.delete(key) ? "endpoints" : undefined;
+    if (table === PEER_TABLE) return this.#delete(this.#peers, key) ? "peers" : undefined;
+    return this.#delete(this.#endpoints, key) ? "endpoints" : undefined;
   }
 
   /** Makes the tables equal to the database's but for stale records; gives the number of entries that differed. */
@@ -117,28 +171,30 @@ export class NetworkTables {
       [ENDPOINT_TABLE, entries.endpoints, this.#endpoints],
     ] as const) {
       const keys = new Set(list.filter((entry) => !entry.local).map((entry) => entry.key));
-      for (const [key, { staleSince }] of [...table]) {
-        if (staleSince === undefined && !keys.has(key) && table.delete(key)) differences++;
+      for (const [key, { staleSince }] of table) {
+        if (staleSince === undefined && !keys.has(key) && this.#delete(table, key)) differences++;
       }
       for (const entry of list) if (this.apply({ ...entry, kind: "create", table: name })) differences++;
     }
     return differences;
   }
 
-  peers(): RemotePeer[] {
-    return [...this.#peers.values()].map((entry) => entry.value);
+  peers(): readonly RemotePeer[] {
+    return this.#placed.list();
+  }
+
+  /** The data path addresses in them, each once. */
+  hosts(): readonly string[] {
+    return [...this.#hosts.keys()];
   }
 
   /**
    * Participants of other nodes, without those of suspended owners, and without those whose peer record is not here
    * (yet): a name or a balancer that leads to an address nobody can reach is worse than none.
    */
-  participants(suspended: ReadonlySet<string>): Participant[] {
-    const found: Participant[] = [];
-    for (const [key, { owner, value }] of this.#endpoints) {
-      if (!suspended.has(owner) && this.#peers.has(key)) found.push(value);
-    }
-    return found;
+  participants(suspended: ReadonlySet<string>): readonly Participant[] {
+    const all = this.#reachable.list();
+    return suspended.size === 0 ? all : all.filter(({ owner }) => !suspended.has(owner));
   }
 
   /** Everything, joined by endpoint, whether it is used or not. */
@@ -161,10 +217,19 @@ export class NetworkTables {
 
   /** Everything as it was heard, to be kept over a restart. */
   entries(): { table: string; key: string; value: Uint8Array; owner: string; ownerAddress: string }[] {
-    return [
-      ...[...this.#peers].map(([key, entry]) => ({ table: PEER_TABLE, key, ...entry, value: entry.bytes })),
-      ...[...this.#endpoints].map(([key, entry]) => ({ table: ENDPOINT_TABLE, key, ...entry, value: entry.bytes })),
-    ].map(({ table, key, value, owner, ownerAddress }) => ({ table, key, value, owner, ownerAddress }));
+    const of = (table: string, entries: ReadonlyMap<string, Owned<unknown>>) =>
+      Array.from(entries, ([key, { bytes, owner, ownerAddress }]) => ({
+        table,
+        key,
+        value: bytes,
+        owner,
+        ownerAddress,
+      }));
+    return of(PEER_TABLE, this.#peers).concat(of(ENDPOINT_TABLE, this.#endpoints));
+  }
+
+  get size(): number {
+    return this.#peers.size + this.#endpoints.size;
   }
 
   owns(owner: string): boolean {

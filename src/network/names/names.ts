@@ -15,7 +15,7 @@ import { A } from "../resolver/wire.ts";
 import { type SandboxState, sandboxKey } from "../state.ts";
 import { effectiveDns, hostsFile, isLoopback, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
-import { namesOf, type ServicePort } from "./service-names.ts";
+import { ServiceNames, type ServicePort } from "./service-names.ts";
 
 const sumOf = (a: ResolverStats, b: ResolverStats): ResolverStats => ({
   queries: a.queries + b.queries,
@@ -27,7 +27,11 @@ const sumOf = (a: ResolverStats, b: ResolverStats): ResolverStats => ({
 export class Names {
   readonly #core: Core;
   readonly #participants: (networkId: string) => readonly Participant[];
-  readonly #cache = new Map<string, NameNetwork>();
+  readonly #networks = new Map<string, ServiceNames>();
+  /** Networks whose names are as their participants are; the others follow when somebody asks. */
+  readonly #current = new Map<string, NameNetwork>();
+  /** By service; made anew when somebody asks. */
+  #ports: Map<string, readonly ServicePort[]> | undefined;
   readonly #resolvers = new Map<string, Resolver>();
   /** The host's name servers as they were when last looked at. */
   #host: HostDns;
@@ -42,8 +46,10 @@ export class Names {
 
   /** What is published is told on the ingress network, and is part of the answers on all others. */
   changed(networkId: string): void {
-    if (this.#core.networks.get(networkId)?.spec.ingress) this.#cache.clear();
-    else this.#cache.delete(networkId);
+    const spec = this.#core.networks.get(networkId)?.spec;
+    this.#current.delete(networkId);
+    if (!spec) this.#networks.delete(networkId);
+    if (!spec || spec.ingress) this.#ports = undefined;
   }
 
   /**
@@ -63,19 +69,22 @@ export class Names {
   network(networkId: string): NameNetwork | undefined {
     const spec = this.#core.networks.get(networkId)?.spec;
     if (!spec) return undefined;
-    const known = this.#cache.get(networkId) ?? namesOf(spec, this.#participants(networkId), (id) => this.#portsOf(id));
-    this.#cache.set(networkId, known);
-    return known;
+    const current = this.#current.get(networkId);
+    if (current) return current;
+    const names = this.#networks.get(networkId) ?? new ServiceNames(spec, (id) => this.#portsOf(id));
+    this.#networks.set(networkId, names);
+    this.#current.set(networkId, names.follow(this.#participants(networkId)));
+    return names;
   }
 
   /** What a service publishes: told on the ingress network only. */
   #portsOf(serviceId: string): readonly ServicePort[] {
-    for (const { spec } of this.#core.networks.values()) {
-      if (!spec.ingress) continue;
-      const told = this.#participants(spec.id).find(({ service }) => service?.id === serviceId);
-      if (told) return told.service?.ingressPorts ?? [];
-    }
-    return [];
+    this.#ports ??= new Map(
+      [...this.#core.networks.values()]
+        .flatMap(({ spec }) => (spec.ingress ? this.#participants(spec.id) : []))
+        .flatMap(({ service }) => (service ? [[service.id, service.ingressPorts] as const] : [])),
+    );
+    return this.#ports.get(serviceId) ?? [];
   }
 
   /** Starts the sandbox's resolver when it wants one and has none. */

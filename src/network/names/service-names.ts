@@ -1,51 +1,90 @@
-/** From the participants of a network to its names: containers, services, and SRV records of what services publish. Pure. */
+/**
+ * From the participants of a network to its names: containers, services, and SRV records of what services publish. Who bears a name
+ * is kept up as they come and go; its record is made when somebody asks.
+ */
+import { Grouped } from "../../base/grouped.ts";
+import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { NameNetwork, NameRecord, SrvTarget } from "../resolver/types.ts";
 import type { ServiceBinding } from "../types.ts";
 
-/**
- * What a network knows by name. Container names and aliases -> their address; `tasks.<service>` -> every task;
- * `<service>` -> its VIP, or every task where it has none. A draining task has no names, but its service keeps its VIP
- * while any task is known.
- */
-export function namesOf(
-  network: { name: string; ingress: boolean },
-  participants: readonly Participant[],
-  portsOf: (serviceId: string) => readonly ServicePort[] = () => [],
-): NameNetwork {
-  const forward = new Map<string, { ipv4: Set<string>; ipv6: Set<string> }>();
-  const reverse = new Map<string, string>();
-  const add = (name: string, address: string) => {
-    if (!name || !address) return;
-    const key = name.toLowerCase();
-    const entry = forward.get(key) ?? { ipv4: new Set(), ipv6: new Set() };
-    forward.set(key, entry);
-    (address.includes(":") ? entry.ipv6 : entry.ipv4).add(address);
+/** What it answers by are properties, not methods: a sandbox with names of its own has a copy. */
+export class ServiceNames implements NameNetwork {
+  readonly name: string;
+  readonly #isIngress: boolean;
+  readonly #portsOf: (serviceId: string) => readonly ServicePort[];
+  readonly #byName = new Grouped<Participant>((p) => claimsOf(p).map(({ name }) => name));
+  /** Follows when it is asked: few do. */
+  readonly #byAddress = new Grouped<Participant>((p) => (p.draining ? [] : [p.address, p.address6].filter(Boolean)));
+  #participants: readonly Participant[] = [];
+
+  constructor(
+    network: { name: string; ingress: boolean },
+    portsOf: (serviceId: string) => readonly ServicePort[] = () => [],
+  ) {
+    this.name = network.name;
+    this.#isIngress = network.ingress;
+    this.#portsOf = portsOf;
+  }
+
+  /** These take part now. */
+  follow(participants: readonly Participant[]): this {
+    // Ingress is for the mesh only: its addresses are nobody's business.
+    if (!this.#isIngress) this.#participants = participants;
+    this.#byName.follow(this.#participants);
+    return this;
+  }
+
+  readonly lookup = (name: string): NameRecord | undefined => {
+    const bearers = this.#byName.get(name);
+    return bearers && recordOf(bearers, name);
   };
-  // Ingress is for the mesh only: its addresses are nobody's business.
-  for (const p of network.ingress ? [] : participants) {
-    const serviceNames = p.service ? [p.service.name, ...p.service.aliases] : [];
-    if (p.service?.vip) for (const name of serviceNames) add(name, p.service.vip);
-    if (p.vip6) for (const name of serviceNames) add(name, p.vip6);
-    if (p.draining) continue;
-    for (const address of [p.address, p.address6]) {
-      for (const name of [p.name, ...p.aliases]) add(name, address);
-      if (address && !reverse.has(address)) reverse.set(address, `${p.name}.${network.name}`);
-      for (const name of serviceNames) {
-        add(`tasks.${name}`, address);
-        if (!p.service?.vip) add(name, address);
-      }
+
+  readonly reverse = (address: string): string | undefined => {
+    this.#byAddress.follow(this.#participants);
+    const [owner] = ownFirst(this.#byAddress.get(address) ?? []);
+    return owner && `${owner.name}.${this.name}`;
+  };
+
+  readonly srv = (name: string): SrvTarget[] | undefined => {
+    if (this.#isIngress) return undefined;
+    return srvOf(name, this.name, (service) => this.#byName.get(`tasks.${service}`) ?? [], this.#portsOf);
+  };
+}
+
+/**
+ * Container names and aliases -> their address; `tasks.<service>` -> every task; `<service>` -> its VIP, or every task where it has
+ * none. A draining task has no names, but its service keeps its VIP while any task is known.
+ */
+function claimsOf(p: Participant): { name: string; address: string }[] {
+  const claims: { name: string; address: string }[] = [];
+  const add = (name: string, address = "") => {
+    if (name && address) claims.push({ name: name.toLowerCase(), address });
+  };
+  const serviceNames = p.service ? [p.service.name, ...p.service.aliases] : [];
+  for (const vip of [p.service?.vip, p.vip6]) for (const name of serviceNames) add(name, vip);
+  for (const address of p.draining ? [] : [p.address, p.address6]) {
+    for (const name of [p.name, ...p.aliases]) add(name, address);
+    for (const name of serviceNames) {
+      add(`tasks.${name}`, address);
+      if (!p.service?.vip) add(name, address);
     }
   }
-  const records = new Map<string, NameRecord>(
-    [...forward].map(([name, { ipv4, ipv6 }]) => [name, { ipv4: [...ipv4], ipv6: [...ipv6] }]),
-  );
-  return {
-    name: network.name,
-    lookup: (name) => records.get(name),
-    reverse: (address) => reverse.get(address),
-    srv: (name) => (network.ingress ? undefined : srvOf(name, network.name, participants, portsOf)),
-  };
+  return claims;
+}
+
+const records = new WeakMap<readonly Participant[], NameRecord>();
+
+/** The bearers of one name are those of no other. */
+function recordOf(bearers: readonly Participant[], name: string): NameRecord {
+  const known = records.get(bearers);
+  if (known) return known;
+  const addresses = new Set<string>();
+  for (const p of bearers) for (const claim of claimsOf(p)) if (claim.name === name) addresses.add(claim.address);
+  const all = [...addresses];
+  const record = { ipv4: all.filter((one) => !one.includes(":")), ipv6: all.filter((one) => one.includes(":")) };
+  records.set(bearers, record);
+  return record;
 }
 
 export type ServicePort = ServiceBinding["ingressPorts"][number];
@@ -60,7 +99,7 @@ const wellKnown: Readonly<Record<number, string>> = { 53: "domain", 80: "http", 
 function srvOf(
   name: string,
   networkName: string,
-  participants: readonly Participant[],
+  tasksOf: (service: string) => readonly Participant[],
   portsOf: (serviceId: string) => readonly ServicePort[],
 ): SrvTarget[] | undefined {
   const parts = /^_([^.]+)\._(tcp|udp|sctp)\.(.+)$/.exec(name);
@@ -70,8 +109,8 @@ function srvOf(
   const wanted = asked.endsWith(suffix) ? asked.slice(0, -suffix.length) : asked;
   const isCalled = ({ service }: Participant) =>
     service !== undefined && [service.name, ...service.aliases].some((one) => one.toLowerCase() === wanted);
-  return participants
-    .filter((p) => !p.draining && isCalled(p))
+  return tasksOf(wanted)
+    .filter(isCalled)
     .flatMap((p) => {
       const fitting = portsOf(p.service?.id ?? "").filter(
         (one) =>

@@ -4,8 +4,10 @@
  */
 import { contains, parseCidr } from "../../base/address.ts";
 import { toIpv6 } from "../../base/dual-stack.ts";
-import type { OverlayOptions } from "../drivers/overlay.ts";
-import type { PlannedFdb, PlannedNeigh } from "./types.ts";
+import { Grouped } from "../../base/grouped.ts";
+import { lastPer } from "../../base/memo.ts";
+import { type OverlayOptions, type OverlaySpec, parseOverlay } from "../drivers/overlay.ts";
+import type { NamespacePlan, PlannedFdb, PlannedNeigh } from "./types.ts";
 
 /** Where an endpoint of another host is, from its PeerRecord. */
 export interface RemotePeer {
@@ -20,48 +22,114 @@ export interface RemotePeer {
   readonly leg?: string;
 }
 
+export type TunnelEntries = Pick<NamespacePlan, "fdb" | "neighs">;
+
+/** How this host reaches the others on a network. */
+export interface TunnelEnds {
+  /** This host's end of the tunnels; undefined while it is in no swarm. */
+  readonly own: string | undefined;
+  /** Where the ends are not the hosts' data path addresses: the others' by those. A host without one is not reached. */
+  readonly ends?: ReadonlyMap<string, string> | undefined;
+}
+
+export const endOf = ({ vtep }: RemotePeer, { ends }: Pick<TunnelEnds, "ends">): string | undefined =>
+  ends ? ends.get(vtep) : vtep;
+
 /**
- * Entries of the forwarding table (which host a MAC is behind) and of the neighbour table (which MAC an address has).
- * `own`: this host's data path address, undefined while it is in no swarm.
+ * Entries of the forwarding table (which host a MAC is behind) and of the neighbour table (which MAC an address has). Each is the same
+ * object for as long as its record is, and so are the lists.
  */
 export function wayToOthers(
-  options: OverlayOptions,
+  spec: OverlaySpec,
   remote: readonly RemotePeer[],
-  own: string | undefined,
-): { fdb: PlannedFdb[]; neighs: PlannedNeigh[] } {
-  const reachable = own === undefined ? [] : usable(options, remote, own);
-  return {
-    fdb: reachable.flatMap(({ peer, index }) => {
-      const macs = peer.leg === undefined ? [peer.mac] : [peer.mac, peer.leg];
-      return macs.map((mac) => ({ link: `vxlan${index}`, mac, dst: peer.vtep }));
-    }),
-    neighs: reachable.flatMap(({ peer, index }) => {
-      const twin = index === 0 && options.dual ? toIpv6(options.dual, peer.address) : undefined;
-      const addresses = twin === undefined ? [peer.address] : [peer.address, twin];
-      return addresses.map((address) => ({ link: `vxlan${index}`, address, mac: peer.mac }));
-    }),
-  };
+  { own, ends }: TunnelEnds,
+): TunnelEntries {
+  return own === undefined ? { fdb: [], neighs: [] } : peersOf(spec, own, ends).entriesOf(remote);
+}
+
+const peersOf = lastPer(
+  (spec: OverlaySpec, own: string, ends: TunnelEnds["ends"]) => new Peers(parseOverlay(spec), { own, ends }),
+);
+
+/** Works out anew only what a record that came or went has a say in. */
+class Peers {
+  readonly #options: OverlayOptions;
+  readonly #way: TunnelEnds;
+  /** Of the records that can be programmed, by what they claim. */
+  readonly #claims = new Grouped<RemotePeer>((peer) => this.#claimsOf(peer));
+  readonly #planned = new Map<RemotePeer, TunnelEntries>();
+  readonly #fdb = new Set<PlannedFdb>();
+  readonly #neighs = new Set<PlannedNeigh>();
+  #entries: TunnelEntries = { fdb: [], neighs: [] };
+
+  constructor(options: OverlayOptions, way: TunnelEnds) {
+    this.#options = options;
+    this.#way = way;
+  }
+
+  entriesOf(remote: readonly RemotePeer[]): TunnelEntries {
+    const { gone, came } = this.#claims.follow(remote);
+    if (gone.length + came.length === 0) return this.#entries;
+    const changed = [...gone, ...came];
+    // Who gains or loses an address by it does so with a MAC, which a third may claim.
+    const atAddress = [...changed, ...changed.flatMap(({ address }) => this.#claims.get(address) ?? [])];
+    for (const peer of new Set([...atAddress, ...atAddress.flatMap((peer) => this.#withMacOf(peer))])) {
+      if (this.#counts(peer)) this.#plan(peer);
+      else this.#drop(peer);
+    }
+    this.#entries = { fdb: [...this.#fdb], neighs: [...this.#neighs] };
+    return this.#entries;
+  }
+
+  /** Undefined for a record that cannot be programmed: of this host, outside of the subnets, or with another mask. */
+  #placeOf(peer: RemotePeer): { index: number; dst: string } | undefined {
+    const dst = endOf(peer, this.#way);
+    const index = subnetIndex(this.#options, peer.address);
+    const fits = this.#options.subnets[index]?.subnet.prefix === peer.prefix;
+    return fits && dst !== undefined && dst !== this.#way.own ? { index, dst } : undefined;
+  }
+
+  /** Its address, and its MAC in its subnet. */
+  #claimsOf(peer: RemotePeer): [address: string, mac: string] | [] {
+    const place = this.#placeOf(peer);
+    return place ? [peer.address, place.index === 0 ? peer.mac : `${place.index} ${peer.mac}`] : [];
+  }
+
+  #withMacOf(peer: RemotePeer): readonly RemotePeer[] {
+    const [, mac = ""] = this.#claimsOf(peer);
+    return this.#claims.get(mac) ?? [];
+  }
+
+  /** Where two claim one address, or one MAC, the later word counts: the earlier one is a leftover that its owner has not withdrawn. */
+  #counts(peer: RemotePeer): boolean {
+    return this.#withMacOf(peer).findLast((one) => this.#claims.get(one.address)?.at(-1) === one) === peer;
+  }
+
+  #plan(peer: RemotePeer): void {
+    const place = this.#planned.has(peer) ? undefined : this.#placeOf(peer);
+    if (!place) return;
+    const { index, dst } = place;
+    const { dual } = this.#options;
+    const { address, mac, leg } = peer;
+    const link = `vxlan${index}`;
+    const twin = index === 0 && dual ? toIpv6(dual, address) : undefined;
+    const fdb = (leg === undefined ? [mac] : [mac, leg]).map((mac) => ({ link, mac, dst }));
+    const neighs = (twin === undefined ? [address] : [address, twin]).map((address) => ({ link, address, mac }));
+    this.#planned.set(peer, { fdb, neighs });
+    for (const entry of fdb) this.#fdb.add(entry);
+    for (const entry of neighs) this.#neighs.add(entry);
+  }
+
+  #drop(peer: RemotePeer): void {
+    const { fdb = [], neighs = [] } = this.#planned.get(peer) ?? {};
+    this.#planned.delete(peer);
+    for (const entry of fdb) this.#fdb.delete(entry);
+    for (const entry of neighs) this.#neighs.delete(entry);
+  }
 }
 
 /** Which of the network's subnets an address (plain or CIDR) lies in; -1 for none. */
 export function subnetIndex(options: OverlayOptions, address: string): number {
   const ip = parseCidr(address.includes("/") ? address : `${address}/32`)?.ip;
   return ip ? options.subnets.findIndex(({ subnet }) => contains(subnet, ip)) : -1;
-}
-
-/**
- * The records that can be programmed: of other hosts, inside a subnet and with its mask. Where two claim one
- * address, or one MAC, the later word counts: the earlier one is a leftover that its owner has not withdrawn.
- */
-function usable(options: OverlayOptions, remote: readonly RemotePeer[], own: string) {
-  const byAddress = new Map<string, { peer: RemotePeer; index: number }>();
-  for (const peer of remote) {
-    if (peer.vtep === own) continue;
-    const index = subnetIndex(options, peer.address);
-    if (index < 0 || options.subnets[index]?.subnet.prefix !== peer.prefix) continue;
-    byAddress.delete(peer.address);
-    byAddress.set(peer.address, { peer, index });
-  }
-  const byMac = new Map([...byAddress.values()].map((entry) => [`${entry.index} ${entry.peer.mac}`, entry]));
-  return [...byAddress.values()].filter((entry) => byMac.get(`${entry.index} ${entry.peer.mac}`) === entry);
 }

@@ -9,7 +9,7 @@
 
 import { type EncryptionMode, parseOverlay } from "../drivers/overlay.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
-import { type RemotePeer, subnetIndex, wayToOthers } from "./fdb.ts";
+import { type RemotePeer, subnetIndex, type TunnelEnds, wayToOthers } from "./fdb.ts";
 import { plainSources, sealedSources } from "./ipsec.ts";
 import { legOnSwitch } from "./leg.ts";
 import { ALIAS_PREFIX, bridgedIsNotRouted, type NamespacePlan, type PlannedAddr, type PlannedLink } from "./types.ts";
@@ -24,19 +24,14 @@ function sourcesOf(world: NetworkWorld, encryption: EncryptionMode) {
   return { ...plain, ...(encryptedBy(world, "esp").length === 0 && { anySources: true }) } as const;
 }
 
-/**
- * Hosts by the addresses to which the network's packets go. Undefined for one whose key for WireGuard is not known: it is not
- * reached in any other way.
- */
+/** A host whose key for WireGuard is not known is not reached in any other way. */
 export function wayOf(
   { cluster, discovered, tunnelEnd }: Pick<NetworkWorld, "cluster" | "discovered" | "tunnelEnd">,
   encryption: EncryptionMode,
-): { own: string | undefined; to: (host: string) => string | undefined } {
-  if (encryption !== "wireguard") {
-    return { own: tunnelEnd?.address ?? cluster?.dataPathAddress, to: (host) => host };
-  }
+): TunnelEnds {
+  if (encryption !== "wireguard") return { own: tunnelEnd?.address ?? cluster?.dataPathAddress };
   const wireguard = cluster && discovered.wireguard();
-  return { own: wireguard && insideAddress(wireguard.key.public), to: (host) => wireguard?.inside.get(host) };
+  return { own: wireguard && insideAddress(wireguard.key.public), ends: wireguard?.inside ?? new Map() };
 }
 
 export function planOverlay(world: NetworkWorld, network: NetworkState, remote: readonly RemotePeer[]): NamespacePlan {
@@ -45,10 +40,6 @@ export function planOverlay(world: NetworkWorld, network: NetworkState, remote: 
   const sizes = { mtu: options.mtu, gsoMax: gsoMaxOf(world, network) };
   const way = wayOf(world, options.encryption);
   const local = way.own;
-  const peers = remote.flatMap((peer) => {
-    const vtep = way.to(peer.vtep);
-    return vtep === undefined ? [] : [{ ...peer, vtep }];
-  });
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];
   const addrs: PlannedAddr[] = [];
   options.subnets.forEach(({ subnet, gateway, vni }, index) => {
@@ -90,7 +81,7 @@ export function planOverlay(world: NetworkWorld, network: NetworkState, remote: 
     addrs,
     routes: [],
     rules: [],
-    ...wayToOthers(options, peers, local),
+    ...wayToOthers(spec, remote, way),
     sysctls: {
       "net.ipv4.ip_forward": "1",
       ...bridgedIsNotRouted,

@@ -2,6 +2,7 @@
  * An nftables table as a plan holds it: its parts, by which it is compared with what is loaded (`step.ts`), and their text.
  * Members come in the order given: equal states give equal text.
  */
+import { oncePer } from "../../base/memo.ts";
 import type { Deal } from "../../kernel/types.ts";
 
 /** What makes one table of another: a script, or chains that deal anew. */
@@ -104,10 +105,11 @@ export function tableOf(
   return { family, name, parts, body: parts.map(textOf).join("\n"), ...more };
 }
 
-export function textOf({ kind, name, head, text }: TablePart): string {
+/** A table of a thousand services is made anew for each task that comes, of the same parts but one. */
+export const textOf = oncePer(({ kind, name, head, text }: TablePart): string => {
   const members = text === "" ? [] : [kind === "chain" ? text : `elements = { ${text} }`];
   return [`  ${kind} ${name} {`, ...[...head, ...members].map((line) => `    ${line}`), "  }"].join("\n");
-}
+});
 
 /** Every table of ours is named so; others are never touched. */
 export const TABLE_PREFIX = "skein";

@@ -1,5 +1,6 @@
 /** Carries the steps of a difference out. One function per kind of step; a step without one does not compile. */
 import { randomBytes } from "node:crypto";
+import { breather } from "../../base/breath.ts";
 import { errnoOf } from "../../base/errors.ts";
 import { closeRule, passageRule, policyScript } from "../../kernel/forward-policy.ts";
 import { currentNetNs } from "../../kernel/netns.ts";
@@ -16,10 +17,17 @@ import { performWireguard } from "./wireguard.ts";
 /** Gives what went wrong with IPsec: nothing is sent in clear for it, and the rest need not wait. */
 export async function apply(open: OpenNamespace, steps: readonly RepairStep[], all: Namespaces): Promise<string[]> {
   let problems: string[] | undefined;
+  let write: ReturnType<typeof entryWriter> | undefined;
   for (const step of steps) {
     if (isIpsec(step)) {
       // They come one after another: with the first, all.
       problems ??= await performAll(open.ipsec, steps.filter(isIpsec));
+      continue;
+    }
+    if (isEntry(step)) {
+      write ??= entryWriter(open);
+      const pause = write(step);
+      if (pause) await pause;
       continue;
     }
     const pending = perform(open, step, all);
@@ -34,6 +42,38 @@ const MAIN_TABLE = 254;
 const isIpsec = (step: RepairStep): step is IpsecStep =>
   step.do.endsWith("ipsec state") || step.do.endsWith("ipsec policy");
 
+type EntryStep = Extract<RepairStep, { do: `${string} neighbour` | `${string} fdb` }>;
+
+const isEntry = (step: RepairStep): step is EntryStep => step.do.endsWith(" neighbour") || step.do.endsWith(" fdb");
+
+/** Entries come by the thousand, and after all that is done to links: others get their turn in between. */
+function entryWriter(open: OpenNamespace): (step: EntryStep) => Promise<void> | undefined {
+  const { rtnl } = open;
+  const indexes = new Map<string, number>();
+  const breathe = breather();
+  return (step) => {
+    const link = indexes.get(step.link) ?? indexOf(open, step.link);
+    indexes.set(step.link, link);
+    switch (step.do) {
+      case "set neighbour":
+        rtnl.setNeigh(link, step.address, step.mac);
+        break;
+      case "delete neighbour":
+        rtnl.delNeigh(link, step.address);
+        break;
+      case "set fdb":
+        rtnl.setFdb(link, step.mac, step.dst);
+        break;
+      case "delete fdb":
+        rtnl.delFdb(link, step.mac, "self", step.dst);
+        // What the bridge learned about the same MAC behind this port; usually nothing.
+        ignoring("ENOENT", () => rtnl.delFdb(link, step.mac, "master"));
+        break;
+    }
+    return breathe();
+  };
+}
+
 /** Index of a link that the plan says is there. */
 function indexOf(open: OpenNamespace, name: string): number {
   const link = open.rtnl.link(name);
@@ -43,7 +83,7 @@ function indexOf(open: OpenNamespace, name: string): number {
 
 function perform(
   open: OpenNamespace,
-  step: Exclude<RepairStep, IpsecStep>,
+  step: Exclude<RepairStep, IpsecStep | EntryStep>,
   all: Namespaces,
 ): Promise<void> | undefined {
   const { rtnl } = open;
@@ -102,22 +142,6 @@ function perform(
       const { do: _, ...rule } = step;
       if (step.do === "add rule") rtnl.addRule(rule);
       else rtnl.delRule(rule);
-      return undefined;
-    }
-    case "set neighbour":
-      rtnl.setNeigh(indexOf(open, step.link), step.address, step.mac);
-      return undefined;
-    case "delete neighbour":
-      rtnl.delNeigh(indexOf(open, step.link), step.address);
-      return undefined;
-    case "set fdb":
-      rtnl.setFdb(indexOf(open, step.link), step.mac, step.dst);
-      return undefined;
-    case "delete fdb": {
-      const link = indexOf(open, step.link);
-      rtnl.delFdb(link, step.mac, "self", step.dst);
-      // What the bridge learned about the same MAC behind this port; usually nothing.
-      ignoring("ENOENT", () => rtnl.delFdb(link, step.mac, "master"));
       return undefined;
     }
     case "add passage":

@@ -9,6 +9,7 @@ import { openRtnl } from "../../kernel/rtnl.ts";
 import type { NetNs, Nft, Rtnl } from "../../kernel/types.ts";
 import { openWatch, type Touched, type KernelWatch } from "../../kernel/watch.ts";
 import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
+import type { KnownEntries } from "./entries.ts";
 import { ClosedNote } from "./forwarding.ts";
 import { HostIpsec } from "./ipsec.ts";
 import { type LoadedTable, TablesNote, type ToldTables } from "./tables-note.ts";
@@ -32,6 +33,8 @@ export class OpenNamespace implements Disposable {
   applied: NamespacePlan | undefined;
   /** The plan that all of it was found to agree with, unless we have changed anything since. */
   proven: NamespacePlan | undefined;
+  /** Of a switch, unless somebody has touched its tunnels since. */
+  entries: KnownEntries | undefined;
   /** Devices for which iptables' own tables were last seen to. */
   passages: readonly string[] | undefined;
   /** Of the host. */
@@ -69,7 +72,9 @@ export class OpenNamespace implements Disposable {
 
   /** What was touched up to now was not the reconciler's doing, and will be told by the next look. */
   aboutToChange(): void {
-    const { routing, tables } = this.#watch.look();
+    const { routing, tables, links } = this.#watch.look();
+    if (routing && this.entries?.indexes.values().some((index) => links === "any" || links.has(index)))
+      this.entries = undefined;
     this.ipsec.touched();
     if (tables) this.#suspect();
     const before = this.#noticed;

@@ -6,6 +6,7 @@ import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
 import { apply } from "./apply.ts";
 import { planChange } from "./change.ts";
 import { type Actual, describe, diff, diffTables, driftAmong, type RepairStep } from "./diff.ts";
+import { entriesAfter, entriesChange } from "./entries.ts";
 import { stepsToTake } from "./handed-over.ts";
 import type { Namespaces, OpenNamespace } from "./namespaces.ts";
 import { type Depth, glance, snapshot } from "./snapshot.ts";
@@ -62,7 +63,10 @@ export class Reconciler {
       // Nothing can be put on a device that is not there: its pair comes first, then this again.
       if (steps.length > 0 && !waits) {
         open.aboutToChange();
-        const problems = await apply(open, steps, this.#namespaces);
+        const problems = await apply(open, steps, this.#namespaces).catch((error) => {
+          open.entries = undefined;
+          throw error;
+        });
         if (problems.length > 0) {
           this.#log.error("cannot encrypt all that should be", { problems: problems.length, first: problems[0] });
         }
@@ -114,15 +118,21 @@ export class Reconciler {
     }
     if (!open.surveyed) recall(open, wanted.tables);
     const brokenPairs = this.#broken.get(open.key) ?? new Set();
-    const actual = snapshot(open, wanted, { depth, brokenPairs });
+    // What was done to a switch up to now is in what is listed, or voids what is known.
+    if (open.key.startsWith("overlay/")) open.aboutToChange();
+    const entries = depth === "quick" ? open.entries && entriesChange(open.entries, wanted) : undefined;
+    const actual = snapshot(open, wanted, { depth, brokenPairs, entries: entries?.listed });
     if (actual.forwarding) open.passages = wanted.passages;
     const leaving = this.#leaving.get(open.key);
     // A name that is wanted again is no longer let go: its old link is deleted, and its new one is not hidden.
     const again = new Set(wanted.links.flatMap(({ name }) => (leaving?.delete(name) ? [name] : [])));
     const staying = leaving ? actual.links.filter((link) => !leaving.has(link.name)) : actual.links;
     const found = { ...actual, links: staying, brokenPairs: new Set([...actual.brokenPairs, ...again]) };
-    const steps = stepsToTake(diff(wanted, found), wanted, open.applied, found);
-    if (drifted && open.applied && steps.length > 0) drifted(open.key, driftAmong(steps, open.applied, found));
+    const steps = stepsToTake(diff({ ...wanted, ...entries?.came }, found), wanted, open.applied, found);
+    if (drifted && open.applied && steps.length > 0)
+      drifted(open.key, driftAmong(steps, { ...open.applied, ...entries?.gone }, found));
+    // Before the steps are taken, so that what others do meanwhile voids it.
+    open.entries = entriesAfter(wanted, actual.links, steps);
     this.#broken.delete(open.key);
     return steps;
   }

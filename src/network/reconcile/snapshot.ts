@@ -14,7 +14,8 @@ import { readWireguard } from "./wireguard.ts";
 /**
  * "tables": only nftables, against what was loaded last; for changes of discovery, which come in bursts.
  * "change": what the plan has and the last one had not; for a change of our own, where all else is as we left it.
- * "quick": all, with nftables as loaded last. "deep": nftables as the kernel lists them, too (`intact.ts`).
+ * "quick": all, with nftables as loaded last and a tunnel's entries as we left them (`entries.ts`).
+ * "deep": those as the kernel lists them, too (`intact.ts`).
  * "plan": nothing, where all was found right with the same plan; else "deep". For what the kernel would have told of.
  */
 export type Depth = "tables" | "change" | "quick" | "deep" | "plan";
@@ -22,6 +23,8 @@ export type Depth = "tables" | "change" | "quick" | "deep" | "plan";
 export interface SnapshotOptions {
   readonly depth: Depth;
   readonly brokenPairs: ReadonlySet<string>;
+  /** Stands for the listing. */
+  readonly entries?: Pick<Actual, "neighs" | "fdb"> | undefined;
 }
 
 export function snapshot(open: OpenNamespace, plan: NamespacePlan, options: SnapshotOptions): Actual {
@@ -35,8 +38,8 @@ export function snapshot(open: OpenNamespace, plan: NamespacePlan, options: Snap
     routes:
       plan.ownTable !== undefined ? rtnl.routes(plan.ownTable) : plan.routes.length > 0 || ours ? rtnl.routes() : [],
     rules: plan.rules.length > 0 || plan.ownTable !== undefined || ours ? rtnl.rules() : [],
-    neighs: plan.neighs.length > 0 || switching ? rtnl.neighs() : [],
-    fdb: plan.fdb.length > 0 || switching ? rtnl.fdb() : [],
+    neighs: options.entries?.neighs ?? (plan.neighs.length > 0 || switching ? rtnl.neighs() : []),
+    fdb: options.entries?.fdb ?? (plan.fdb.length > 0 || switching ? rtnl.fdb() : []),
     ...switches(open, plan, options.depth),
     tables: tables(open, plan, options.depth),
     brokenPairs: options.brokenPairs,

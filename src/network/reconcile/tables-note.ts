@@ -9,7 +9,7 @@ import * as z from "zod";
 import { readFileIfAny, writeFileWhole } from "../../base/file.ts";
 import { oncePer } from "../../base/memo.ts";
 import type { NetNs } from "../../kernel/types.ts";
-import { type PlannedTable, tableId } from "../plan/table.ts";
+import { type PlannedTable, type TablePart, tableId } from "../plan/table.ts";
 
 /** What was loaded into nftables here, to tell later whether it is still so. */
 export interface LoadedTable {
@@ -45,12 +45,13 @@ export type ToldTables = Told["tables"];
 const note = z.record(z.string(), told);
 
 /** Of what the table is: sets may come in another order when networks and sandboxes are read back. */
-const digestOf = oncePer((table: PlannedTable): string => {
-  const parts = table.parts.map(({ kind, name, head, members, isUnordered }) =>
-    JSON.stringify([kind, name, head, kind === "chain" && !isUnordered ? members : members.toSorted()]),
-  );
-  return createHash("sha256").update(parts.sort().join("\n")).digest("base64");
-});
+const digestOf = oncePer((table: PlannedTable): string =>
+  createHash("sha256").update(table.parts.map(lineOf).sort().join("\n")).digest("base64"),
+);
+
+const lineOf = oncePer(({ kind, name, head, members, isUnordered }: TablePart): string =>
+  JSON.stringify([kind, name, head, kind === "chain" && !isUnordered ? members : members.toSorted()]),
+);
 
 const inodeOf = ({ ns }: Holder): number => (ns ? fstatSync(ns.fd) : statSync("/proc/self/ns/net")).ino;
 

@@ -8,15 +8,25 @@
  */
 import { plainIp } from "../../base/address.ts";
 import { messageOf } from "../../base/errors.ts";
+import { Grouped } from "../../base/grouped.ts";
 import type { Neigh } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
 import { LEG_NAME, legOf } from "../plan/leg.ts";
-import type { NamespaceKey } from "../plan/types.ts";
+import type { NamespaceKey, PlannedNeigh } from "../plan/types.ts";
 import { attachedTo } from "../plan/world.ts";
 import { overlayKey, sandboxKey } from "../state.ts";
 
+type Known = Pick<ReadonlyMap<string, string>, "get">;
+type Claim = Pick<PlannedNeigh, "address" | "mac">;
+
+interface OfNetwork {
+  readonly claims: Grouped<Claim>;
+  /** The last MAC of every address that was ever known, as the sandboxes were last compared with it. */
+  readonly last: Map<string, string>;
+}
+
 /** Entries of a device that name another MAC than the known one. Of unknown addresses nothing is said. */
-export function outdated(entries: readonly Neigh[], link: number, known: ReadonlyMap<string, string>): Neigh[] {
+export function outdated(entries: readonly Neigh[], link: number, known: Known): Neigh[] {
   return entries.filter((entry) => {
     const mac = known.get(entry.address);
     return entry.link === link && !entry.permanent && entry.mac !== "" && mac !== undefined && mac !== entry.mac;
@@ -29,8 +39,7 @@ const YOUTH_MS = 120_000;
 export class Neighbours {
   readonly #core: Core;
   readonly #began: number;
-  /** By network, the last MAC of every address that was ever known, as the sandboxes were last compared with it. */
-  readonly #compared = new Map<string, Map<string, string>>();
+  readonly #compared = new Map<string, OfNetwork>();
 
   constructor(core: Core) {
     this.#core = core;
@@ -42,20 +51,22 @@ export class Neighbours {
    * compared even if nothing was said that could contradict them.
    */
   follow(networkId: string, anyway = false): void {
-    const known = this.#known(networkId);
     const core = this.#core;
     const young = core.hasInherited && core.clock.steady() - this.#began < YOUTH_MS;
     const compared = this.#compared.get(networkId);
-    const last = compared ?? new Map<string, string>();
+    const { claims, last } = compared ?? { claims: new Grouped<Claim>(({ address }) => [address]), last: new Map() };
+    const { gone, came } = claims.follow(this.#claims(networkId));
+    const known: Known = { get: (address) => claims.get(address)?.at(-1)?.mac };
     let outdates = anyway || !compared;
-    for (const [address, mac] of known) {
+    for (const { address } of [...gone, ...came]) {
+      const mac = known.get(address);
       const former = last.get(address);
-      if (former === mac) continue;
+      if (mac === undefined || former === mac) continue;
       last.set(address, mac);
       // Nobody remembers an address that has never been there before.
       if (former !== undefined || young) outdates = true;
     }
-    this.#compared.set(networkId, last);
+    this.#compared.set(networkId, { claims, last });
     if (!outdates) return;
     for (const { sandbox, endpoint } of attachedTo(core.world, networkId)) {
       if (endpoint.ifName !== "") this.#forgetOutdated(sandboxKey(sandbox.id), endpoint.ifName, known);
@@ -63,7 +74,7 @@ export class Neighbours {
     if (legOf(core.world)?.network.spec.id === networkId) this.#forgetOutdated("host", LEG_NAME, known);
   }
 
-  #forgetOutdated(key: NamespaceKey, device: string, known: ReadonlyMap<string, string>): void {
+  #forgetOutdated(key: NamespaceKey, device: string, known: Known): void {
     const { log, namespaces } = this.#core;
     const open = namespaces.find(key);
     if (!open) return;
@@ -93,13 +104,12 @@ export class Neighbours {
   }
 
   /** Addresses and their MACs as the switch answers for the other hosts, and those of this host. */
-  #known(networkId: string): Map<string, string> {
+  #claims(networkId: string): Claim[] {
     const core = this.#core;
-    const known = new Map<string, string>();
-    for (const { address, mac } of core.planOf(overlayKey(networkId))?.neighs ?? []) known.set(address, mac);
-    for (const { endpoint } of attachedTo(core.world, networkId)) {
-      for (const cidr of [endpoint.ipv4, endpoint.ipv6]) if (cidr) known.set(plainIp(cidr), endpoint.mac);
-    }
-    return known;
+    const here = attachedTo(core.world, networkId).flatMap(({ endpoint: { ipv4, ipv6, mac } }) =>
+      [ipv4, ipv6].filter(Boolean).map((cidr) => ({ address: plainIp(cidr), mac })),
+    );
+    const elsewhere: readonly Claim[] = core.planOf(overlayKey(networkId))?.neighs ?? [];
+    return elsewhere.concat(here);
   }
 }

@@ -10,6 +10,7 @@ import { MountWatch } from "../../kernel/mount-watch.ts";
 import type { Core } from "../core.ts";
 import type { NamespaceKey } from "../plan/types.ts";
 import { describe } from "../reconcile/diff.ts";
+import type { OpenNamespace } from "../reconcile/namespaces.ts";
 import type { Drifted } from "../reconcile/reconciler.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
 import { Drift, LOOK_MS } from "./drift.ts";
@@ -18,6 +19,7 @@ import type { Repairs } from "./repairs.ts";
 /** How often every namespace is compared with its plan. */
 const PASS_MS = 30_000;
 const MANY_LINKS = 300;
+const MANY_PEERS = 1_000;
 const PASSES_AT_MANY = 20;
 /** Of so many sandboxes a pass lists all that is in them, whether or not anything has happened there. */
 const SANDBOXES_A_PASS = 20;
@@ -44,7 +46,8 @@ export class Upkeep {
   /** What was there before the daemon was compared once; only from then on is a difference somebody's doing. */
   #restored = false;
   #closed = false;
-  #spared = 0;
+  /** By namespace that is large: how many passes have come by. */
+  readonly #visits = new WeakMap<OpenNamespace, number>();
   /** The sandboxes, that which has waited longest first. */
   readonly #queue = new Set<NamespaceKey>();
 
@@ -95,20 +98,22 @@ export class Upkeep {
       await breathe();
       if (this.#closed) return mended;
       if (depth === "deep") await core.lookIntoLarge(key);
-      pushAll(
-        mended,
-        await this.#mend(key, this.#isSpared(key) ? "change" : waiting?.has(key) ? "plan" : depth, reason),
-      );
+      pushAll(mended, await this.#mend(key, this.#spared(key) ?? (waiting?.has(key) ? "plan" : depth), reason));
     }
     after();
     this.#restored = true;
     return mended;
   }
 
-  /** The kernel tells who touches devices, so that thousands are listed by one pass of several only. */
-  #isSpared(key: NamespaceKey): boolean {
-    const settled = key === "host" ? this.#parts.core.namespaces.host.settled : undefined;
-    return settled !== undefined && settled.links.length > MANY_LINKS && this.#spared++ % PASSES_AT_MANY !== 0;
+  /** The kernel tells who touches devices and their entries, so that thousands are listed by one pass of several only. */
+  #spared(key: NamespaceKey): Depth | undefined {
+    const open = this.#parts.core.namespaces.find(key);
+    const hasManyLinks = key === "host" && (open?.settled?.links.length ?? 0) > MANY_LINKS;
+    if (!open || !(hasManyLinks || (open.entries?.fdb.length ?? 0) > MANY_PEERS)) return undefined;
+    const visits = this.#visits.get(open) ?? 0;
+    this.#visits.set(open, visits + 1);
+    if (visits % PASSES_AT_MANY === 0) return undefined;
+    return hasManyLinks ? "change" : "quick";
   }
 
   /** Likewise sandboxes are listed in turns, for the little that it does not tell of: sysctls, sizes of packets. */

@@ -4,7 +4,7 @@ import { toIpv6 } from "../../base/dual-stack.ts";
 import type { Link } from "../../kernel/types.ts";
 import type { HeardEndpoint } from "../discovery/tables.ts";
 import { type OverlayOptions, parseOverlay } from "../drivers/overlay.ts";
-import { subnetIndex } from "../plan/fdb.ts";
+import { endOf, subnetIndex } from "../plan/fdb.ts";
 import { wayOf } from "../plan/overlay.ts";
 import type { NamespacePlan, PlannedLink } from "../plan/types.ts";
 import { attachedTo, type NetworkWorld } from "../plan/world.ts";
@@ -49,7 +49,7 @@ export function remoteEndpoints(
   const neighs = new Map(actual?.neighs.filter((one) => one.permanent).map((one) => [one.address, one.mac]));
   const fdb = new Map(actual?.fdb.flatMap(({ owner, mac, dst }) => (owner === "self" && dst ? [[mac, dst]] : [])));
   const found = told.map(({ endpointId, owner, ownerAddress, peer, participant, stale }): RemoteEndpoint => {
-    const vtep = (peer && way.to(peer.vtep)) ?? "";
+    const vtep = (peer && endOf(peer, way)) ?? "";
     const used =
       peer !== undefined && planned.has(`${peer.mac} ${vtep}`) && answered.has(`${peer.address} ${peer.mac}`);
     const verdict = (has: string | undefined, wanted: string) => (has === wanted ? "ok" : (has ?? "missing"));

@@ -1,5 +1,6 @@
 /** Services and published ports as this node's tables have them. Pure. */
 import { plainIp } from "../../base/address.ts";
+import { portKey } from "../balancer/text.ts";
 import type { MeshLeg, MeshPort } from "../balancer/types.ts";
 import type { meshSandboxOf } from "../datapath/balancer-state.ts";
 import type { Participant } from "../discovery/records.ts";
@@ -19,11 +20,9 @@ export interface Participants {
 export function serviceLooks(networks: readonly Participants[]): ServiceLook[] {
   const found = new Map<string, Entry>();
   for (const network of networks) {
-    const all = [...network.counting, ...network.suspended];
-    const ids = new Set(all.flatMap(({ service }) => (service ? [service.id] : [])));
-    for (const id of ids) {
-      const members = (list: readonly Participant[]) => list.filter(({ service }) => service?.id === id);
-      const [first] = members(all);
+    for (const [id, members] of groupsOf(network, ({ service }) => (service ? [service.id] : []))) {
+      const all = [...members.counting, ...members.suspended];
+      const [first] = all;
       if (!first?.service) continue;
       const entry: Entry = found.get(id) ?? { name: first.service.name, networks: [], ports: new Map() };
       found.set(id, entry);
@@ -31,11 +30,11 @@ export function serviceLooks(networks: readonly Participants[]): ServiceLook[] {
         network: network.name,
         networkId: network.networkId,
         ingress: network.ingress,
-        vip6: members(all).find(({ vip6 }) => vip6)?.vip6 ?? "",
-        vip: members(all).find(({ service }) => service?.vip)?.service?.vip ?? "",
-        backends: backends(members(network.counting), members(network.suspended)),
+        vip6: all.find(({ vip6 }) => vip6)?.vip6 ?? "",
+        vip: all.find(({ service }) => service?.vip)?.service?.vip ?? "",
+        backends: backends(members.counting, members.suspended),
       });
-      for (const { service } of members(all)) {
+      for (const { service } of all) {
         for (const { protocol, publishedPort, targetPort } of service?.ingressPorts ?? []) {
           const port = { protocol, published: publishedPort, target: targetPort };
           entry.ports.set(JSON.stringify(port), port);
@@ -46,6 +45,22 @@ export function serviceLooks(networks: readonly Participants[]): ServiceLook[] {
   return [...found]
     .map(([id, { name, networks: on, ports }]) => ({ id, name, networks: on, ports: [...ports.values()] }))
     .sort((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+type Members = Record<"counting" | "suspended", Participant[]>;
+
+function groupsOf(participants: Participants, keysOf: (one: Participant) => string[]): Map<string, Members> {
+  const groups = new Map<string, Members>();
+  for (const which of ["counting", "suspended"] as const) {
+    for (const one of participants[which]) {
+      for (const key of new Set(keysOf(one))) {
+        const group = groups.get(key) ?? { counting: [], suspended: [] };
+        groups.set(key, group);
+        group[which].push(one);
+      }
+    }
+  }
+  return groups;
 }
 
 type Port = ServiceLook["ports"][number];
@@ -76,18 +91,15 @@ export function meshLooks(
   ends: ReturnType<typeof meshSandboxOf>,
   leg: MeshLeg | undefined,
 ): PortLook[] {
-  const all = [...participants.counting, ...participants.suspended];
-  const published = new Map(
-    all.flatMap(({ service }) =>
-      (service?.ingressPorts ?? []).map((port) => [`${port.protocol} ${port.publishedPort}`, port] as const),
-    ),
-  );
-  return [...published.values()].map(({ protocol, publishedPort }) => {
-    const planned = mesh.find((one) => one.protocol === protocol && one.publishedPort === publishedPort);
-    const ports = (one: Participant) =>
-      one.service?.ingressPorts.filter((p) => p.protocol === protocol && p.publishedPort === publishedPort) ?? [];
-    const publishing = (list: readonly Participant[]) => list.filter((one) => ports(one).length > 0);
-    const told = publishing(all).flatMap(ports);
+  const plannedBy = new Map(mesh.map((port) => [portKey(port), port]));
+  const byLeg = new Set(leg?.ports.map(portKey));
+  const publishers = groupsOf(participants, ({ service }) => service?.ingressPorts.map(portKey) ?? []);
+  return [...publishers].flatMap(([key, { counting, suspended }]) => {
+    const planned = plannedBy.get(key);
+    const all = [...counting, ...suspended];
+    const told = all.flatMap(({ service }) => service?.ingressPorts.filter((port) => portKey(port) === key) ?? []);
+    if (!told[0]) return [];
+    const { protocol, publishedPort } = told[0];
     // Who is asked here is what is planned: with the policy "local" only tasks of this host.
     const asked = new Map(planned?.backends.map((one) => [one.address, one.returnsToEntry]));
     const share = asked.size === 0 ? 0 : 1 / asked.size;
@@ -98,16 +110,14 @@ export function meshLooks(
       ...(planned?.bound && { addresses: planned.bound }),
       policy: told.some(({ local }) => local) ? "local" : "mesh",
       proxy: told.some(({ proxy }) => proxy === true),
-      services: [...new Set(publishing(all).map(({ service }) => service?.name ?? ""))],
+      services: [...new Set(all.map(({ service }) => service?.name ?? ""))],
       target: [...new Set(told.map(({ targetPort }) => targetPort))],
       door: {
         gateway: plainIp(ends?.gateway.ipv4 ?? ""),
         ingress: plainIp(ends?.ingress.ipv4 ?? ""),
-        leg: leg?.ports.some((one) => one.protocol === protocol && one.publishedPort === publishedPort)
-          ? leg.device
-          : "",
+        leg: leg && byLeg.has(key) ? leg.device : "",
       },
-      backends: backends(publishing(participants.counting), publishing(participants.suspended)).map((one) => ({
+      backends: backends(counting, suspended).map((one) => ({
         ...one,
         share: asked.has(one.address) ? share : 0,
         keepsClientAddress: asked.get(one.address) ?? false,

@@ -1,10 +1,11 @@
 /** What `docker network inspect --verbose` tells of a network's services. Pure. */
+import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { VerboseService } from "../types.ts";
 
 export function verboseOf(participants: readonly Participant[]): VerboseService[] {
   const services = new Map<string, { vip: string; ports: Set<string>; tasks: VerboseService["tasks"] }>();
-  for (const p of participants) {
+  for (const p of ownFirst(participants)) {
     const name = p.service?.name ?? "";
     const entry = services.get(name) ?? { vip: p.service?.vip || "<nil>", ports: new Set(), tasks: [] };
     services.set(name, entry);

@@ -16,11 +16,11 @@ test("the stamp stays while nothing happens, and grows with transactions and wit
   using nft = openNft(ns);
   using rtnl = openRtnl(ns);
   const first = watch.stamp();
-  assert.deepEqual(watch.look(), { routing: false, tables: false });
+  assert.deepEqual(watch.look(), { routing: false, tables: false, links: new Set() });
   assert.equal(watch.stamp(), first);
   nft.run("add table ip t");
   assert.equal(watch.stamp(), first + 1);
-  assert.deepEqual(watch.look(), { routing: false, tables: true });
+  assert.deepEqual(watch.look(), { routing: false, tables: true, links: new Set() });
   rtnl.addLink({ kind: "veth", name: "a", up: false, peer: { name: "b", up: false } });
   watch.forget();
   assert.equal(watch.stamp(), first + 2);

@@ -13,7 +13,7 @@ import {
   PEER_TABLE,
 } from "../../../src/network/discovery/records.ts";
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
-import { namesOf } from "../../../src/network/names/service-names.ts";
+import { ServiceNames, type ServicePort } from "../../../src/network/names/service-names.ts";
 import { verboseOf } from "../../../src/network/view/verbose.ts";
 import { endpoint } from "./fixtures.ts";
 
@@ -32,6 +32,8 @@ const participant = (n: number, partial: Partial<Participant> = {}): Participant
   ...partial,
 });
 const net = { name: "net1", ingress: false };
+const namesOf = (network: typeof net, participants: Participant[], portsOf?: (id: string) => ServicePort[]) =>
+  new ServiceNames(network, portsOf).follow(participants);
 
 test("records are those of the wire", () => {
   const peer = encodePeer(endpoint({ networkId: "n", ipv4: "10.0.1.3/24", mac: "02:42:0a:00:01:03" }), "192.168.1.10");
@@ -240,4 +242,14 @@ test("restricted ports come back as they were told, and are not among those that
     })),
     ports.map((port) => ({ ...port })),
   );
+});
+
+test("an address that another node claims, too, is this node's own task's", () => {
+  const list = [participant(3, { name: "former", draining: true }), participant(3, { local: true, owner: "" })];
+  assert.deepEqual(
+    servicesOf(list)[0]?.backends.map(({ local, draining }) => ({ local, draining })),
+    [{ local: true, draining: false }],
+  );
+  const names = namesOf(net, [participant(3, { name: "former" }), participant(3, { local: true })]);
+  assert.equal(names.reverse("10.0.1.3"), "web.3.net1");
 });

@@ -23,11 +23,11 @@ test("tables go on changing while containers are swept, but lead to a gone addre
   };
   let addresses: string[] = [];
   const cluster = {
-    addresses: () => new Map(addresses.map((address) => [address, "node"])),
+    everybody: () => addresses.map((address) => ({ address, owner: "node" })),
     isMember: () => true,
     participants: () => [],
   };
-  const gone = new GoneTasks(core as never, cluster);
+  const gone = new GoneTasks(core as never, cluster as never);
   t.after(() => gone.close());
   const nothing = () => [];
   const datapath = { gone, prepare: nothing, changed: nothing, show: core.settle };

@@ -22,6 +22,7 @@ function setUp() {
     clock,
     log: nullLogger,
     heard: (networkId) => heard.get(networkId) ?? [],
+    count: (networkId) => heard.get(networkId)?.length ?? 0,
     store: {
       records: (networkId) => [...(files.get(networkId) ?? [])],
       saveRecords: (networkId, records) => {
@@ -70,7 +71,7 @@ test("of a network that this node left nothing stays, be it due or not", () => {
   assert.equal(files.size, 0);
 });
 
-test("beyond what is worth it nothing is kept, rather than a part", () => {
+test("of a very large network nothing is kept, rather than a part, until an orderly stop", () => {
   const { files, heard, kept } = setUp();
   kept.changed("net");
   kept.flush();
@@ -78,4 +79,22 @@ test("beyond what is worth it nothing is kept, rather than a part", () => {
   kept.changed("net");
   kept.flush();
   assert.equal(files.size, 0);
+  kept.close();
+  assert.equal(kept.read("net").length, 20_001);
+  kept.forget("net");
+  kept.close();
+  assert.equal(files.size, 0);
+});
+
+test("a network that keeps changing is written down the less often the larger it is", () => {
+  const writesInAMinute = (records: number) => {
+    const { clock, heard, kept, writes } = setUp();
+    heard.set("net", new Array(records).fill(record("one")));
+    for (let ms = 0; ms < 60_000; ms += 100) {
+      kept.changed("net");
+      clock.advance(100);
+    }
+    return writes();
+  };
+  assert.deepEqual([writesInAMinute(1_000), writesInAMinute(10_000)], [60, 12]);
 });

@@ -55,5 +55,11 @@ test("sandboxes are looked into for an address that has another MAC; for a new o
     clock.advance(120_000);
     assert.equal(isLookedAfter("10.0.0.7", "c"), false);
     assert.equal(isLookedAfter("10.0.0.5", "d"), true);
+    box.endpoints = [{ networkId: "n1", ifName: "eth0", ipv4: "10.0.0.5/24", ipv6: "", mac: "e" } as never];
+    neighbours.follow("n1");
+    box.endpoints = [{ networkId: "n1", ifName: "eth0", ipv4: "", ipv6: "" }];
+    looks = 0;
+    neighbours.follow("n1");
+    assert.ok(looks > 0, "the claim from elsewhere counts again once the one here has ended");
   }
 });

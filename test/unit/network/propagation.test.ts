@@ -34,7 +34,7 @@ function host(driver: "overlay" | "bridge") {
   };
   const cluster = {
     participants: () => state.participants,
-    addresses: () => new Map(state.participants.map(({ address }) => [address, "node"])),
+    everybody: () => state.participants,
     ...{ taken: () => [], entryNodes: () => new Map(), isMember: () => true },
   };
   const names = { changed() {}, resolver() {} };
@@ -45,7 +45,7 @@ function host(driver: "overlay" | "bridge") {
     state.participants = participants;
     return propagation.changed("n1", "endpoints");
   };
-  return { state, become, datapath, network: here.networks.get("n1") ?? assert.fail() };
+  return { state, become, datapath, propagation, network: here.networks.get("n1") ?? assert.fail() };
 }
 
 test("tables follow tasks, and are left alone for containers that are none", async () => {
@@ -79,4 +79,18 @@ test("on a local network nobody's tables or connections are looked at", async ()
   await become();
   await become(plain("10.0.0.5"));
   assert.deepEqual([state.settled, state.swept], [0, 0]);
+});
+
+test("whoever asks is told of each task whether the tables lead to it", async () => {
+  const { become, propagation } = host("overlay");
+  const [a, b] = [task("10.0.0.6"), task("10.0.0.7")];
+  const standings = () => [a, b].map(({ endpointId }) => propagation.standing("n1", endpointId));
+  assert.deepEqual(standings(), [undefined, undefined]);
+  await become(b);
+  await become(a, b);
+  assert.deepEqual(standings(), ["serving", "serving"]);
+  await become(b, { ...a, draining: true } as never);
+  assert.deepEqual(standings(), ["withdrawn", "serving"]);
+  await become();
+  assert.deepEqual(standings(), ["withdrawn", "withdrawn"]);
 });
