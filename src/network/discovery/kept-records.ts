@@ -10,7 +10,7 @@ import type { NetworkStore } from "../store.ts";
 /** What was heard is written down at most this often. */
 const KEEP_MS = 1000;
 /** Where much was written, the pause after it is so long for each record: all of a network is written for one that changed. */
-const PAUSE_MS_A_RECORD = 0.5;
+const PAUSE_MS_A_RECORD = 1;
 /** Beyond this, writing it down would hold up all else: it is left to an orderly stop. */
 const MOST_KEPT = 20_000;
 

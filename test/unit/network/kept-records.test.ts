@@ -96,5 +96,5 @@ test("a network that keeps changing is written down the less often the larger it
     }
     return writes();
   };
-  assert.deepEqual([writesInAMinute(1_000), writesInAMinute(10_000)], [60, 12]);
+  assert.deepEqual([writesInAMinute(1_000), writesInAMinute(10_000)], [60, 6]);
 });
