@@ -317,6 +317,12 @@ export interface Deal {
   readonly addresses: readonly string[];
 }
 
+/**
+ * Up to so many addresses have a rule each, more are in a map. For each map that comes the kernel goes through all others of the
+ * table: a thousand services with one each take it a quarter of a second, in every container that starts.
+ */
+export const FEW_TO_DEAL = 4;
+
 /** nftables in one namespace, through libnftables. */
 export interface Nft extends Disposable {
   /** Runs a script as one atomic transaction; throws `KernelError` with nft's own message. */

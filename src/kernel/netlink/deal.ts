@@ -3,14 +3,14 @@
  * rule, allocates and clears megabytes for each script: 0.5 to 4 ms, for every container that calls a service, whenever one of its
  * tasks comes or goes.
  *
- * What is written is what libnftables writes for `dnat to numgen random mod 2 map { 0 : 10.0.0.2, 1 : 10.0.0.3 }` and
- * `dnat to 10.0.0.2`, and `nft` shows it so. The second is for a connection that is on its way while this is written: the kernel
- * empties the map of the rule that goes before it takes the rule away.
+ * What is written is what libnftables writes, and `nft` shows it so. For few addresses: `numgen random mod 2 0 dnat to 10.0.0.2` and
+ * `dnat to 10.0.0.3`. For many: `dnat to numgen random mod 5 map { 0 : 10.0.0.2, … }` and `dnat to 10.0.0.2`. The second is for a
+ * connection that is on its way while this is written: the kernel empties the map of the rule that goes before it takes the rule away.
  */
 import { oncePer } from "../../base/memo.ts";
 import { toBytes } from "../inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
-import type { Deal } from "../types.ts";
+import { type Deal, FEW_TO_DEAL } from "../types.ts";
 import { MessageBuilder, NLM_F_CREATE, u32 } from "./codec.ts";
 import type { NetlinkRequest, NetlinkSocket } from "./socket.ts";
 
@@ -54,6 +54,7 @@ const types = {
 const byteOrders = Buffer.from([0, 4, 1, 0, 0, 0, 1, 4, 2, 0, 0, 0]);
 const REGISTER = 1;
 const RANDOM = 1;
+const EQUAL = 0;
 /** What a NAT changes. */
 const DESTINATION = 1;
 /** Elements in one message: a list of them is no longer than 64 KiB. */
@@ -85,12 +86,22 @@ function messagesOf({ family, table, chain, addresses }: Deal, id: number): Netl
     });
     return { type: NEW_RULE, flags: NLM_F_CREATE | APPEND, builder };
   };
-  const first = translate((list) =>
-    expression(list, "immediate", (part) =>
-      part.attr(1, be32(REGISTER)).nest(2, (data) => void data.attr(DATA_VALUE, toBytes(addresses[0] ?? ""))),
-    ),
-  );
-  if (addresses.length <= 1) return [flush, first];
+  /** To this address, for one connection of so many. */
+  const to = (address: string, oneOf = 1) =>
+    translate((list) => {
+      if (oneOf > 1) {
+        expression(list, "numgen", (part) => numbers(part, REGISTER, oneOf, RANDOM, 0));
+        expression(list, "cmp", (part) => {
+          numbers(part, REGISTER, EQUAL);
+          part.nest(3, (data) => void data.attr(DATA_VALUE, u32(0)));
+        });
+      }
+      expression(list, "immediate", (part) =>
+        part.attr(1, be32(REGISTER)).nest(2, (data) => void data.attr(DATA_VALUE, toBytes(address))),
+      );
+    });
+  if (addresses.length <= FEW_TO_DEAL)
+    return [flush, ...addresses.map((address, index) => to(address, addresses.length - index))];
   const oneOfThem = translate((list) => {
     expression(list, "numgen", (part) => numbers(part, REGISTER, addresses.length, RANDOM, 0));
     expression(list, "lookup", (part) =>
@@ -123,7 +134,7 @@ function messagesOf({ family, table, chain, addresses }: Deal, id: number): Netl
     { type: NEW_SET, flags: NLM_F_CREATE, builder: map },
     ...members.map((builder) => ({ type: NEW_SET_ELEMENTS, flags: NLM_F_CREATE, builder })),
     oneOfThem,
-    first,
+    to(addresses[0] ?? ""),
   ];
 }
 

@@ -1,5 +1,6 @@
 /** Pieces of rules and elements that several tables have. */
 
+import { FEW_TO_DEAL } from "../../kernel/types.ts";
 import { chain, namedMap, type TablePart } from "../plan/table.ts";
 
 interface Port {
@@ -11,14 +12,19 @@ interface Port {
 export const portKey = ({ protocol, publishedPort }: Port): string => `${protocol} . ${publishedPort}`;
 
 /**
- * One of several addresses at random for each new connection, whatever its protocol. When the chain is written anew, a connection
- * that is in it right then may find the old rule's map empty already: it goes to the first.
+ * One of several addresses at random for each new connection, whatever its protocol. Of few, each takes its share of what those
+ * before it have left. Many are in a map: when the chain is written anew, a connection that is in it right then may find the old
+ * rule's map empty already, and goes to the first.
  */
 function dnatToOneOf(addresses: readonly string[]): string[] {
-  const first = `dnat to ${addresses[0]}`;
-  if (addresses.length === 1) return [first];
+  if (addresses.length <= FEW_TO_DEAL) {
+    return addresses.map((address, index) => {
+      const left = addresses.length - index;
+      return `${left > 1 ? `numgen random mod ${left} 0 ` : ""}dnat to ${address}`;
+    });
+  }
   const choices = addresses.map((address, index) => `${index} : ${address}`);
-  return [`dnat to numgen random mod ${addresses.length} map { ${choices.join(", ")} }`, first];
+  return [`dnat to numgen random mod ${addresses.length} map { ${choices.join(", ")} }`, `dnat to ${addresses[0]}`];
 }
 
 /**

@@ -78,7 +78,7 @@ test("a VIP in IPv6 is as one in IPv4", async () => {
   assert.equal(await askTcp(a, "fd00:1::2", 80), "a fd00:1::4", "a task reaches itself");
 });
 
-test("connections spread evenly over ten tasks", async () => {
+test("connections spread evenly over ten tasks, and over four", async () => {
   await using lab = new Lab();
   const switch_ = lab.namespace();
   lab.bridge(switch_, "br0");
@@ -93,18 +93,23 @@ test("connections spread evenly over ten tasks", async () => {
     "br0",
   );
   for (const address of backends) await lab.serve(tasks, 80, address, address);
-  lab.nft(caller, renderVips([{ ...web, backends }]));
-  const counts = new Map<string, number>();
   const rounds = 500;
-  for (let i = 0; i < rounds; i++) {
-    const answer = await askUdp(caller, "10.0.1.2", 80);
-    counts.set(answer, (counts.get(answer) ?? 0) + 1);
+  // What a fair run exceeds once in ten thousand, by nine and by three degrees of freedom.
+  for (const [count, most] of [
+    [10, 33.7],
+    [4, 21.1],
+  ] as const) {
+    lab.nft(caller, renderVips([{ ...web, backends: backends.slice(0, count) }]));
+    const counts = new Map<string, number>();
+    for (let i = 0; i < rounds; i++) {
+      const answer = await askUdp(caller, "10.0.1.2", 80);
+      counts.set(answer, (counts.get(answer) ?? 0) + 1);
+    }
+    assert.equal(counts.size, count);
+    const expected = rounds / count;
+    const chiSquare = [...counts.values()].reduce((sum, seen) => sum + (seen - expected) ** 2 / expected, 0);
+    assert.ok(chiSquare < most, `chi-square ${chiSquare} of ${count}`);
   }
-  assert.equal(counts.size, 10);
-  const expected = rounds / 10;
-  const chiSquare = [...counts.values()].reduce((sum, count) => sum + (count - expected) ** 2 / expected, 0);
-  // Nine degrees of freedom: beyond 33.7 once in ten thousand fair runs.
-  assert.ok(chiSquare < 33.7, `chi-square ${chiSquare}`);
 });
 
 test("a task can call its own service and reach itself", async () => {
@@ -158,7 +163,7 @@ test("a service is dealt anew as libnftables would write it; for what is not the
     const other = { id: "other", vip: name(99), backends: [name(98)] };
     const table = `${family === 4 ? "ip" : "ip6"} skein-vips`;
     const many = Array.from({ length: 3_000 }, (_, n) => n + 100);
-    for (const next of [[3], many, [4, 5, 6], [7]]) {
+    for (const next of [[3], many, [4, 5, 6, 7], [4, 5, 6, 7, 8], [5, 6], [7]]) {
       nft.run(renderVips([service(...next), other], family));
       const wanted = await nft.textAsync(`table ${table}`);
       nft.run(renderVips([service(50, 51), other], family));
