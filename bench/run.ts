@@ -24,6 +24,7 @@ const groups = [
   "encrypted",
   "tasks",
   "stack",
+  "wide",
   "build",
   "images",
 ];
