@@ -48,9 +48,10 @@ export function tcpSockets(ns: NetNs): TcpSocket[] {
 
 /** Listening sockets alone. Who waits for the first one asks often, and mostly there is no socket at all. */
 export function tcpListeners(ns: NetNs): TcpSocket[] {
-  if (tcpInUse(ns) === 0) return [];
+  const used = tcpInUse(ns);
+  if (used.length === 0) return [];
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
-  return families.flatMap((family) => listed(socket, family, LISTENING));
+  return used.flatMap(({ family }) => listed(socket, family, LISTENING));
 }
 
 /** Listening sockets and the connections that they accepted; others of the same family, too. */
@@ -83,20 +84,27 @@ function listed(socket: NetlinkSocket, family: number, states: number): TcpSocke
   });
 }
 
-/** How many sockets `ns` has, by a number that the kernel keeps: listening ones, those that call, and those that were accepted. */
-function tcpInUse(ns: NetNs): number {
-  const read = (file: string) => readFileIfAny(`/proc/thread-self/net/${file}`) ?? "";
+/**
+ * The families of which `ns` has sockets, and how many, by a number that the kernel keeps: listening ones, those that call, and those
+ * that were accepted. For each family that it lists, the kernel goes through the sockets of the whole machine.
+ */
+function tcpInUse(ns: NetNs): { family: number; sockets: number }[] {
   // The second is not there where the kernel has no IPv6.
-  const texts = ns.run(() => [read("sockstat"), read("sockstat6")]);
-  return texts.reduce((sum, text) => sum + Number(/^TCP6?: inuse (\d+)/m.exec(text)?.[1] ?? 0), 0);
+  const read = (family: number) =>
+    readFileIfAny(`/proc/thread-self/net/sockstat${family === AF_INET ? "" : "6"}`) ?? "";
+  const all = ns.run(() =>
+    families.map((family) => ({ family, sockets: Number(/^TCP6?: inuse (\d+)/m.exec(read(family))?.[1] ?? 0) })),
+  );
+  return all.filter(({ sockets }) => sockets > 0);
 }
 
 /** Connections of `ns` to any of these addresses, answered or not, each as its socket sees it. */
 export function tcpConnectionsTo(ns: NetNs, addresses: ReadonlySet<string>): TcpConnection[] {
+  const used = tcpInUse(ns);
+  if (used.length === 0) return [];
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
-  const listeners = families.flatMap((family) => listed(socket, family, LISTENING));
-  if (tcpInUse(ns) <= listeners.length) return [];
-  return families.flatMap((family) =>
+  const connected = used.filter(({ family, sockets }) => sockets > listed(socket, family, LISTENING).length);
+  return connected.flatMap(({ family }) =>
     socket
       .dump("list sockets", SOCK_DIAG_BY_FAMILY, new MessageBuilder(request(family, CONNECTED | (1 << SYN_SENT))))
       .flatMap(({ body }) => {
