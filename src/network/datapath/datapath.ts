@@ -2,12 +2,13 @@
  * What resolver and balancer contribute to plans, computed from discovery once per network and change, however many
  * sandboxes show it.
  */
+import { isDeepStrictEqual } from "node:util";
 import { hasFeature } from "../../kernel/feature.ts";
 import { meshHostSysctls, meshHostTable } from "../balancer/mesh-host.ts";
 import { meshSandboxTable } from "../balancer/mesh-sandbox.ts";
 import { planMeshTask } from "../balancer/mesh-task.ts";
 import { portsTable } from "../balancer/ports.ts";
-import type { MeshPort } from "../balancer/types.ts";
+import type { MeshPort, MeshTask } from "../balancer/types.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import type { Names } from "../names/names.ts";
@@ -41,6 +42,8 @@ export class Datapath {
   /** Networks whose services are other than their containers' tables may have them. */
   readonly #unshown = new Set<string>();
   #mesh: readonly MeshPort[] | undefined;
+  /** A task's half of the mesh has lines for each node of the swarm, and its plan is asked for whenever any task comes or goes. */
+  readonly #meshTasks = new WeakMap<SandboxState, { readonly task: MeshTask; readonly mesh: SandboxExtras }>();
   /** UDP ports of the mesh at the last look. */
   #datagrams: ReadonlySet<number> = new Set();
   readonly #reservations: MeshReservations;
@@ -86,7 +89,9 @@ export class Datapath {
     const entries = meshEntries(core.world, this.#cluster.entryNodes());
     const task = meshTask(core.world, sandbox, entries, this.returns, (port) => this.#proxies.port(sandbox.id, port));
     if (!task) return { tables };
-    const mesh = planMeshTask(task);
+    const known = this.#meshTasks.get(sandbox);
+    const mesh = known && isDeepStrictEqual(known.task, task) ? known.mesh : planMeshTask(task);
+    this.#meshTasks.set(sandbox, { task, mesh });
     return { ...mesh, tables: [...tables, ...mesh.tables] };
   }
 

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/clock.ts";
 import { changesBetween } from "../../../src/base/list.ts";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
-import { meshPorts, vipsOf } from "../../../src/network/datapath/balancer-state.ts";
+import { meshEntries, meshPorts, vipsOf } from "../../../src/network/datapath/balancer-state.ts";
 import { VipTables } from "../../../src/network/datapath/vips.ts";
 import { participantsOf } from "../../../src/network/discovery/participants.ts";
 import { ENDPOINT_TABLE, encodeEndpoint, encodePeer, PEER_TABLE } from "../../../src/network/discovery/records.ts";
@@ -162,6 +162,13 @@ test("one task of a thousand that is replaced leaves all that is made of the oth
   // This host's own comes last.
   assert.deepEqual([came("participants"), came("fdb"), came("neighs")], [2, 1, 2]);
   assert.deepEqual([fresh("records"), fresh("chains")], [1, 1]);
+});
+
+test("the mesh's entries are worked out once for all containers", () => {
+  const { here } = host();
+  const nodes = new Map([["node2", { address: "10.0.0.3", mac: "02:42:00:00:00:03", returns: true }]]);
+  assert.equal(meshEntries(here, nodes), meshEntries(here, nodes));
+  assert.deepEqual(meshEntries(here, new Map()), []);
 });
 
 test("a service refuses for ten minutes after its last task, however long that had run, unless its address is taken", () => {
