@@ -5,6 +5,8 @@
  * Much goes in parts, so that no node is busy for long or refuses them as too large. A part is a sync that names no
  * networks: what it brings is taken in, and the one that names them comes last. Docker's nodes take any sync for the
  * answer, and the others as they come.
+ *
+ * Mostly both have the same. So a node of ours may be sent digests instead, in a part, and asks for an exchange where its own differ.
  */
 import type { Clock } from "../../base/clock.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -21,8 +23,11 @@ export interface BulkSyncDeps {
   readonly time: () => bigint;
   /** Entries of the networks, all or our own, as encoded events, made as they are read. */
   readonly collect: (networks: readonly string[], ownOnly: boolean) => Iterable<Uint8Array>;
+  /** Of a network's members and entries. */
+  readonly digest: (networkId: string) => number;
   /** Takes in what a peer sent. */
   readonly apply: (sync: BulkSync) => Promise<void>;
+  readonly isKnown: (peer: string) => boolean;
   /** Sends on a stream; rejects when the peer cannot be reached. */
   readonly send: (peer: string, payload: Uint8Array) => Promise<void>;
 }
@@ -34,6 +39,8 @@ const ANSWER_TIMEOUT_MS = 30_000;
  * which in one piece keeps a node busy until the others declare it dead.
  */
 const PART_BYTES = 256 << 10;
+
+const noDigests: ReadonlyMap<string, number> = new Map();
 
 interface Exchange {
   readonly ltime: bigint;
@@ -54,6 +61,8 @@ export class BulkSyncer {
   readonly #next = new Map<string, Queued>();
   readonly #tails = new Map<string, Promise<boolean>>();
   readonly #syncedAt = new Map<string, number>();
+  /** Peers that were heard to compare digests. */
+  readonly #comparing = new Set<string>();
 
   constructor(deps: BulkSyncDeps) {
     this.#deps = deps;
@@ -86,6 +95,13 @@ export class BulkSyncer {
     return result;
   }
 
+  /** As `sync`, where there is no reason to think that they differ. A peer that compares is only told, and does the rest. */
+  async verify(peer: string, networks: readonly string[]): Promise<boolean> {
+    if (!this.#comparing.has(peer)) return this.sync(peer, networks);
+    const digests = new Map(networks.map((networkId) => [networkId, this.#deps.digest(networkId)]));
+    return this.tell(peer, [], digests);
+  }
+
   /** When this network was last exchanged with the peer. */
   syncedAt(peer: string, networkId: string): number | undefined {
     return this.#syncedAt.get(`${peer}/${networkId}`);
@@ -93,6 +109,7 @@ export class BulkSyncer {
 
   forget(peer: string): void {
     for (const key of this.#syncedAt.keys()) if (key.startsWith(`${peer}/`)) this.#syncedAt.delete(key);
+    this.#comparing.delete(peer);
     this.#running.get(peer)?.done(false);
   }
 
@@ -107,6 +124,7 @@ export class BulkSyncer {
     const running = this.#running.get(sync.node);
     running?.heard();
     await this.#deps.apply(sync);
+    if (sync.digests) this.#compare(sync.node, sync.digests);
     const isPart = sync.networks.length === 0;
     // Engines of 29 take any sync that is later than the request for the answer; so do we.
     if (running && !isPart && (!sync.unsolicited || sync.ltime > running.ltime)) {
@@ -123,14 +141,23 @@ export class BulkSyncer {
   }
 
   /** Tells a peer of some events that are too many for packets; false when that failed. */
-  async tell(peer: string, events: readonly Uint8Array[]): Promise<boolean> {
+  async tell(peer: string, events: readonly Uint8Array[], digests = noDigests): Promise<boolean> {
     try {
-      await this.#send(peer, [], { unsolicited: false, ownOnly: true }, events);
+      await this.#send(peer, [], { unsolicited: false, ownOnly: true, digests }, events);
       return true;
     } catch (error) {
       this.#failed(peer, error);
       return false;
     }
+  }
+
+  #compare(peer: string, digests: ReadonlyMap<string, number>): void {
+    const { digest, counters, isKnown } = this.#deps;
+    if (!isKnown(peer)) return;
+    this.#comparing.add(peer);
+    const differing = [...digests].flatMap(([networkId, theirs]) => (theirs === digest(networkId) ? [] : [networkId]));
+    if (digests.size > 0) counters.add(differing.length > 0 ? "digestsDiffered" : "digestsAgreed");
+    void this.sync(peer, differing);
   }
 
   async #exchange(peer: string, networks: readonly string[], ownOnly: boolean): Promise<boolean> {
@@ -159,14 +186,15 @@ export class BulkSyncer {
   async #send(
     peer: string,
     networks: readonly string[],
-    kind: Pick<BulkSync, "unsolicited" | "ownOnly">,
+    kind: Pick<BulkSync, "unsolicited" | "ownOnly" | "digests">,
     events: Iterable<Uint8Array> = this.#deps.collect(networks, kind.ownOnly),
   ): Promise<void> {
     const { self: node, time, send } = this.#deps;
     const sendOne = (messages: readonly Uint8Array[], last: boolean) => {
       const payload = encodeDb({ kind: "compound", messages });
       const asked = { networks: last ? networks : [], unsolicited: last && kind.unsolicited, ownOnly: kind.ownOnly };
-      return send(peer, encodeDb({ kind: "bulkSync", ltime: time(), node, ...asked, payload }));
+      const { digests = noDigests } = kind;
+      return send(peer, encodeDb({ kind: "bulkSync", ltime: time(), node, ...asked, digests, payload }));
     };
     let part: Uint8Array[] = [];
     let size = 0;

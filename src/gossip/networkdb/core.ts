@@ -8,6 +8,7 @@ import { retransmitLimit, TransmitQueue } from "../memberlist/queue.ts";
 import type { NodeEvent, TableEvent } from "../types.ts";
 import { BulkSyncer } from "./bulksync.ts";
 import { LamportClock } from "./clock.ts";
+import { withText } from "./digest.ts";
 import { Later } from "./later.ts";
 import { type BulkSync, encodeDb } from "./messages.ts";
 import { Peers } from "./peers.ts";
@@ -75,7 +76,9 @@ export class NetworkDbCore {
       counters,
       time: () => this.tableClock.time(),
       collect: (networks, ownOnly) => this.#collect(networks, ownOnly),
+      digest: (networkId) => this.peers.members(networkId).reduce(withText, this.tables.digest(networkId)),
       apply: applyBulk,
+      isKnown: (peer) => this.peers.get(peer)?.status === "active",
       send: async (peer, payload) => {
         const member = this.list?.live(peer);
         if (!member || !this.list) throw new Error("gossip: peer is not alive");

@@ -52,6 +52,8 @@ export interface BulkSync {
   readonly networks: readonly string[];
   /** Between nodes of ours: only what either of the two owns. Docker's nodes do not know it, and send all. */
   readonly ownOnly: boolean;
+  /** Between nodes of ours: digests of networks that are to be compared, mostly none. Absent from nodes that do not compare. */
+  readonly digests?: ReadonlyMap<string, number>;
   /** A compound. */
   readonly payload: Uint8Array;
 }
@@ -134,6 +136,7 @@ export function encodeDb(message: DbMessage): Uint8Array {
             nodeName: message.node,
             networks: [...message.networks],
             ownOnly: message.ownOnly,
+            ...(message.digests && { digests: { networks: Object.fromEntries(message.digests) } }),
             payload: message.payload,
           }),
         ),
@@ -202,6 +205,9 @@ export function decodeDb(bytes: Uint8Array): DbMessage {
         node: id(sync.nodeName),
         networks: sync.networks.map(id),
         ownOnly: sync.ownOnly,
+        ...(sync.digests && {
+          digests: new Map(Object.entries(sync.digests.networks).map(([network, digest]) => [id(network), digest])),
+        }),
         payload: sync.payload,
       };
     }

@@ -85,7 +85,8 @@ export class SyncPlan {
 
   /** Every half minute. */
   async periodic(): Promise<void> {
-    if (this.#round++ % Math.max(1, Math.ceil(this.#tables.size / STEP_ENTRIES)) === 0) await this.#exchangeAll();
+    if (this.#round++ % Math.max(1, Math.ceil(this.#tables.size / STEP_ENTRIES)) === 0)
+      await this.#exchangeAll("verify");
   }
 
   /**
@@ -96,7 +97,7 @@ export class SyncPlan {
     this.#later.run("catch up", Math.max(0, this.#restsUntil - this.#clock.now()), () => {
       this.#restsUntil = this.#clock.now() + REST_MS + this.#tables.size * REST_PER_ENTRY_MS;
       learn();
-      void this.#exchangeAll();
+      void this.#exchangeAll("sync");
       // Gossip, by which that one passes ours on, may miss somebody.
       const members = new Set([...this.#own.keys()].flatMap((networkId) => this.#peers.others(networkId)));
       for (const peer of sample([...members], this.#random, SETTLE_PEERS)) {
@@ -106,13 +107,13 @@ export class SyncPlan {
   }
 
   /** Each network with one random member; with a second if the first does not answer. */
-  async #exchangeAll(): Promise<void> {
+  async #exchangeAll(how: "sync" | "verify"): Promise<void> {
     const covered = new Set<string>();
     for (const networkId of [...this.#own.keys()]) {
       if (covered.has(networkId)) continue;
       for (const peer of sample(this.#peers.others(networkId), this.#random, 2)) {
         const common = this.#peers.common(peer);
-        if (!(await this.#bulk.sync(peer, common))) continue;
+        if (!(await this.#bulk[how](peer, common))) continue;
         for (const id of common) covered.add(id);
         break;
       }

@@ -2,6 +2,7 @@
  * The entries of all tables of all networks, pure: events go in, changes for watchers come out. Newer Lamport
  * times win; deleted entries stay as tombstones so that a late create cannot bring them back.
  */
+import { withoutText, withText } from "./digest.ts";
 import type { TableMessage } from "./wire.ts";
 
 interface Entry {
@@ -48,6 +49,7 @@ interface Placed {
 
 export class GossipTables {
   readonly #networks = new Map<string, Network>();
+  readonly #digests = new Map<string, number>();
   readonly #capacity: number;
   #size = 0;
 
@@ -69,8 +71,21 @@ export class GossipTables {
     this.#networks.set(networkId, network);
     const entries = network.get(table) ?? new Map<string, Entry>();
     network.set(table, entries);
-    if (!entries.has(key)) this.#size++;
+    const former = entries.get(key);
+    if (former) this.#tally(withoutText, networkId, { table, key, entry: former });
+    else this.#size++;
+    this.#tally(withText, networkId, { table, key, entry });
     entries.set(key, entry);
+  }
+
+  /** The same on nodes that have the same entries of a network. Tombstones do not count: each node reaps its own. */
+  digest(networkId: string): number {
+    return this.#digests.get(networkId) ?? 0;
+  }
+
+  #tally(change: typeof withText, networkId: string, { table, key, entry }: Placed): void {
+    if (entry.deleting) return;
+    this.#digests.set(networkId, change(this.digest(networkId), `${table}/${key}/${entry.owner}/${entry.ltime}`));
   }
 
   /** Everything of one network, or of one of its tables, tombstones included. May be changed while it is read. */
@@ -145,12 +160,15 @@ export class GossipTables {
           if (!which(entry)) continue;
           entries.delete(key);
           this.#size--;
+          this.#tally(withoutText, networkId, { table, key, entry });
           if (entry.deleting) continue;
           changes.push({ kind: "delete", networkId, table, key, value: entry.value, owner: entry.owner });
         }
         if (entries.size === 0) network?.delete(table);
       }
-      if (network?.size === 0) this.#networks.delete(networkId);
+      if (network?.size !== 0) continue;
+      this.#networks.delete(networkId);
+      this.#digests.delete(networkId);
     }
     return changes;
   }
