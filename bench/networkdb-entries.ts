@@ -65,12 +65,13 @@ async function until(what: string, done: () => Promise<boolean>, patienceMs = 18
 async function phase(name: string, job: () => Promise<string>): Promise<void> {
   const before = await usages();
   const began = now();
-  if (profiles) await Promise.all(nodes.map((node) => node.ask("profile", "")));
+  const profiled = profiles ? [...nodes] : [];
+  await Promise.all(profiled.map((node) => node.ask("profile", "")));
   const text = await job();
   const after = await usages();
   if (profiles) {
     const file = (index: number) => `${profiles}/${name.replaceAll(/\W+/g, "-")}-${index}.cpuprofile`;
-    await Promise.all(nodes.map((node, index) => node.ask("profile", file(index))));
+    await Promise.all(profiled.map((node, index) => node.ask("profile", file(index))));
   }
   const seconds = (now() - began) / 1000;
   const cpu = after.map(({ cpuMs }, index) => cpuMs - (before[index]?.cpuMs ?? 0));
@@ -98,6 +99,11 @@ await phase("published at once", async () => {
   await until("all entries everywhere", async () => (await states()).every(({ known }) => known === total));
   const last = Math.max(...(await states()).map(({ changedAt }) => changedAt));
   return `${total} entries on ${count} nodes known everywhere after ${((last - began) / 1000).toFixed(1)} s`;
+});
+await phase("passed on", async () => {
+  const stats = () => Promise.all(nodes.map((node) => node.ask<Record<string, number>>("stats")));
+  await until("gossip's queues are empty", async () => (await stats()).every((one) => one["queue.tables"] === 0));
+  return "nothing waits to be gossiped any more";
 });
 await phase("idle", async () => {
   await wait(idleSeconds * 1000);
