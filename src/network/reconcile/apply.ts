@@ -25,7 +25,7 @@ export async function apply(open: OpenNamespace, steps: readonly RepairStep[], a
       continue;
     }
     if (isEntry(step)) {
-      write ??= entryWriter(open);
+      write ??= entryWriter(open, all);
       const pause = write(step);
       if (pause) await pause;
       continue;
@@ -46,11 +46,11 @@ type EntryStep = Extract<RepairStep, { do: `${string} neighbour` | `${string} fd
 
 const isEntry = (step: RepairStep): step is EntryStep => step.do.endsWith(" neighbour") || step.do.endsWith(" fdb");
 
-/** Entries come by the thousand, and after all that is done to links: others get their turn in between. */
-function entryWriter(open: OpenNamespace): (step: EntryStep) => Promise<void> | undefined {
+/** Entries come after all that is done to links. A switch's come by the thousand: others get their turn in between. */
+function entryWriter(open: OpenNamespace, all: Namespaces): (step: EntryStep) => Promise<void> | undefined {
   const { rtnl } = open;
   const indexes = new Map<string, number>();
-  const breathe = breather();
+  const breathe = open.key.startsWith("overlay/") ? breather() : undefined;
   return (step) => {
     const link = indexes.get(step.link) ?? indexOf(open, step.link);
     indexes.set(step.link, link);
@@ -70,7 +70,10 @@ function entryWriter(open: OpenNamespace): (step: EntryStep) => Promise<void> | 
         ignoring("ENOENT", () => rtnl.delFdb(link, step.mac, "master"));
         break;
     }
-    return breathe();
+    return breathe?.()?.then(() => {
+      // The numbers of its sockets may be others' by now.
+      if (all.find(open.key) !== open) throw new Error(`${open.key} was closed while its entries were written`);
+    });
   };
 }
 

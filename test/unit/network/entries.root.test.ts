@@ -160,3 +160,16 @@ test("passes list the entries of a small switch each time, of a large one each t
   state.peers = Array.from({ length: 1_001 }, (_, n) => peer(n));
   assert.equal(await listingsOfForty(), 2);
 });
+
+test("others get their turn while thousands are written, and none is written once the switch is closed", async (t) => {
+  const { namespaces, open, state, run } = await withPeers(t, 5);
+  state.peers = Array.from({ length: 5_000 }, (_, n) => peer(n));
+  const written = t.mock.method(open.rtnl, "setNeigh").mock;
+  const running = run();
+  await new Promise(setImmediate);
+  const soFar = written.callCount();
+  assert.ok(soFar > 0 && soFar < 4_000, `${soFar}`);
+  namespaces.destroy(KEY, "0");
+  await assert.rejects(running, /was closed/);
+  assert.equal(written.callCount(), soFar);
+});
