@@ -29,7 +29,7 @@ export class Names {
   readonly #participants: (networkId: string) => readonly Participant[];
   readonly #networks = new Map<string, ServiceNames>();
   /** Networks whose names are as their participants are; the others follow when somebody asks. */
-  readonly #current = new Map<string, NameNetwork>();
+  readonly #current = new Set<string>();
   /** By service; made anew when somebody asks. */
   #ports: Map<string, readonly ServicePort[]> | undefined;
   readonly #resolvers = new Map<string, Resolver>();
@@ -69,11 +69,10 @@ export class Names {
   network(networkId: string): NameNetwork | undefined {
     const spec = this.#core.networks.get(networkId)?.spec;
     if (!spec) return undefined;
-    const current = this.#current.get(networkId);
-    if (current) return current;
     const names = this.#networks.get(networkId) ?? new ServiceNames(spec, (id) => this.#portsOf(id));
-    this.#networks.set(networkId, names);
-    this.#current.set(networkId, names.follow(this.#participants(networkId)));
+    if (this.#current.has(networkId)) return names;
+    this.#networks.set(networkId, names.follow(this.#participants(networkId)));
+    this.#current.add(networkId);
     return names;
   }
 

@@ -3,6 +3,7 @@
  * is kept up as they come and go; its record is made when somebody asks.
  */
 import { Grouped } from "../../base/grouped.ts";
+import { lastPer } from "../../base/memo.ts";
 import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { NameNetwork, NameRecord, SrvTarget } from "../resolver/types.ts";
@@ -73,19 +74,12 @@ function claimsOf(p: Participant): { name: string; address: string }[] {
   return claims;
 }
 
-const records = new WeakMap<readonly Participant[], NameRecord>();
-
-/** The bearers of one name are those of no other. */
-function recordOf(bearers: readonly Participant[], name: string): NameRecord {
-  const known = records.get(bearers);
-  if (known) return known;
+const recordOf = lastPer((bearers: readonly Participant[], name: string): NameRecord => {
   const addresses = new Set<string>();
   for (const p of bearers) for (const claim of claimsOf(p)) if (claim.name === name) addresses.add(claim.address);
   const all = [...addresses];
-  const record = { ipv4: all.filter((one) => !one.includes(":")), ipv6: all.filter((one) => one.includes(":")) };
-  records.set(bearers, record);
-  return record;
-}
+  return { ipv4: all.filter((one) => !one.includes(":")), ipv6: all.filter((one) => one.includes(":")) };
+});
 
 export type ServicePort = ServiceBinding["ingressPorts"][number];
 

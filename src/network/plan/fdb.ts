@@ -5,7 +5,7 @@
 import { contains, parseCidr } from "../../base/address.ts";
 import { toIpv6 } from "../../base/dual-stack.ts";
 import { Grouped } from "../../base/grouped.ts";
-import { lastPer } from "../../base/memo.ts";
+import { lastPer, oncePer } from "../../base/memo.ts";
 import { type OverlayOptions, type OverlaySpec, parseOverlay } from "../drivers/overlay.ts";
 import type { NamespacePlan, PlannedFdb, PlannedNeigh } from "./types.ts";
 
@@ -82,12 +82,12 @@ class Peers {
   }
 
   /** Undefined for a record that cannot be programmed: of this host, outside of the subnets, or with another mask. */
-  #placeOf(peer: RemotePeer): { index: number; dst: string } | undefined {
+  readonly #placeOf = oncePer((peer: RemotePeer): { index: number; dst: string } | undefined => {
     const dst = endOf(peer, this.#way);
     const index = subnetIndex(this.#options, peer.address);
     const fits = this.#options.subnets[index]?.subnet.prefix === peer.prefix;
     return fits && dst !== undefined && dst !== this.#way.own ? { index, dst } : undefined;
-  }
+  });
 
   /** Its address, and its MAC in its subnet. */
   #claimsOf(peer: RemotePeer): [address: string, mac: string] | [] {

@@ -111,8 +111,8 @@ export class View implements NetworkView {
     if (!look) return undefined;
     const keys = encryption.keysInUse(spec);
     const own = core.cluster?.dataPathAddress;
-    const hosts = new Set(cluster.hostsOn(networkId));
-    return { ...look, keys: Object.fromEntries([...hosts].filter((h) => h !== own).map((h) => [h, keys(h)])) };
+    const hosts = cluster.hostsOn(networkId);
+    return { ...look, keys: Object.fromEntries(hosts.filter((h) => h !== own).map((h) => [h, keys(h)])) };
   };
 
   readonly services = (): ServiceLook[] => serviceLooks(this.#participants());
