@@ -483,7 +483,8 @@ test(
     const saving = begin("save", name);
     await once(saving, "readable");
     await remove();
-    assert.match((await run(host.command(["load"]), { input: saving })).stdout, /^Loaded image: .*leaving:latest$/m);
+    const loaded = await run(host.command(["load"]), { input: saving });
+    assert.match(loaded.stdout + loaded.stderr, /^Loaded image: .*leaving:latest$/m);
     assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "cat /one /two | wc -c"), "16000000");
     await remove();
     await make();

@@ -14,7 +14,7 @@ import {
   openLease,
   SNAPSHOTTER,
 } from "../containerd/client.ts";
-import { ifFound, ignoreNotFound, isAlreadyExists } from "../containerd/errors.ts";
+import { ignoreNotFound, isAlreadyExists } from "../containerd/errors.ts";
 import { layersOf } from "../rootfs.ts";
 import type {
   BaseImage,
@@ -29,6 +29,7 @@ import type {
   OpenLayer,
 } from "../types.ts";
 import { type AssembledImage, keepImage, keepManifest } from "./assemble.ts";
+import { commitChain, hasChain, holdChain } from "./chains.ts";
 import { gcLabels, readBytes, sha256 } from "./content.ts";
 import { archiveLayer } from "./difference.ts";
 import { sendIndex, takeLayer } from "./elsewhere.ts";
@@ -68,12 +69,7 @@ export class ContainerdLayers implements Layers {
   }
 
   async has(chain: string): Promise<boolean> {
-    if (chain === "") return true;
-    return (
-      (await ifFound(
-        this.#containerd.snapshots.stat({ snapshotter: SNAPSHOTTER, key: chain }, this.#containerd.call()),
-      )) !== undefined
-    );
+    return chain === "" || (await hasChain(this.#containerd, chain));
   }
 
   directories(chain: string): Promise<readonly string[]> {
@@ -144,15 +140,10 @@ class Work implements LayerWork {
 
   #lease(): Promise<Lease> {
     this.#opened ??= openLease(this.#containerd).then(async (lease) => {
-      for (const chain of this.#chains) await this.#hold(lease, chain);
+      for (const chain of this.#chains) await holdChain(this.#containerd, chain, lease);
       return lease;
     });
     return this.#opened;
-  }
-
-  async #hold(lease: Lease, chain: string): Promise<void> {
-    const resource = { id: chain, type: `snapshots/${SNAPSHOTTER}` };
-    await this.#containerd.leases.addResource({ id: lease.id, resource }, this.#containerd.call());
   }
 
   async end(failed: boolean): Promise<void> {
@@ -182,7 +173,7 @@ class Work implements LayerWork {
     if (layer) this.#keep(layer.blob.digest);
     if (chain === "" || this.#chains.has(chain)) return;
     this.#chains.add(chain);
-    if (this.#opened) await this.#hold(await this.#opened, chain);
+    if (this.#opened) await holdChain(this.#containerd, chain, await this.#opened);
   }
 
   async open(parent: string, key = `build-${hexId().slice(0, 24)}`): Promise<OpenLayer> {
@@ -209,14 +200,7 @@ class Work implements LayerWork {
     }
     const layer = { diffId: blob.digest, blob };
     const chain = chainIds([...below, layer.diffId]).at(-1) ?? "";
-    try {
-      await snapshots.commit({ snapshotter: SNAPSHOTTER, name: chain, key: open.key }, call);
-    } catch (error) {
-      if (!isAlreadyExists(error)) throw error;
-      // The same files were made before.
-      await this.discard(open);
-      await this.use(chain);
-    }
+    await commitChain(this.#containerd, open.key, chain, lease);
     const usage = await snapshots.usage({ snapshotter: SNAPSHOTTER, key: chain }, call);
     return { layer, chain, size: Number(usage.size) };
   }

@@ -3,12 +3,13 @@ import type { Slots } from "../../base/async.ts";
 import { invalid, messageOf, notFound } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { formatPlatform, hostPlatform, normalPlatform, parsePlatform } from "../../base/platform.ts";
-import { type Containerd, type Lease, SNAPSHOTTER, withLease } from "../containerd/client.ts";
+import { type Containerd, type Lease, withLease } from "../containerd/client.ts";
 import { ifFound } from "../containerd/errors.ts";
 import { type FetchedManifest, RegistryClient } from "../registry/client.ts";
 import type { RegistryRules } from "../registry/rules.ts";
 import type { BlobSource, Progress, RegistryAuth } from "../types.ts";
 import { keepImage } from "./assemble.ts";
+import { hasChain } from "./chains.ts";
 import { readBytes } from "./content.ts";
 import { choose } from "./elsewhere.ts";
 import { chainIds, type ManifestDescriptor, parseConfig, parseManifest } from "./manifest.ts";
@@ -177,7 +178,7 @@ async function layersHere(
   const here = new Set<ManifestDescriptor>();
   for (const [index, key] of chainIds(diffIds).entries()) {
     const layer = layers[index];
-    if (!layer || !(await ifFound(containerd.snapshots.stat({ snapshotter: SNAPSHOTTER, key }, call)))) break;
+    if (!layer || !(await hasChain(containerd, key))) break;
     if (await ifFound(containerd.content.info({ digest: layer.digest }, call))) here.add(layer);
   }
   return here;

@@ -3,7 +3,7 @@ import { invalid, notImplemented } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc.ts";
 import { hexId } from "../../base/id.ts";
 import { type Containerd, type Lease, SNAPSHOTTER } from "../containerd/client.ts";
-import { ifFound, isAlreadyExists } from "../containerd/errors.ts";
+import { commitChain, takeChain } from "./chains.ts";
 import type { Descriptor } from "./content.ts";
 import { watched } from "./disk-space.ts";
 import { chainIds, mediaTypes } from "./manifest.ts";
@@ -63,13 +63,8 @@ async function unpackLayer(
   const { snapshots, diff } = containerd;
   const call = containerd.call({ lease });
   const parent = chainIds(below).at(-1) ?? "";
-  if (diffId !== undefined) {
-    const name = chainIds([...below, diffId]).at(-1) ?? "";
-    if (await ifFound(snapshots.stat({ snapshotter: SNAPSHOTTER, key: name }, call))) {
-      await hold(containerd, name, lease);
-      return diffId;
-    }
-  }
+  if (diffId !== undefined && (await takeChain(containerd, chainIds([...below, diffId]).at(-1) ?? "", lease)))
+    return diffId;
   const mediaType = await kindOf(containerd, layer);
   const key = `extract-${hexId().slice(0, 24)}`;
   const { mounts } = await snapshots.prepare({ snapshotter: SNAPSHOTTER, key, parent }, call);
@@ -83,26 +78,12 @@ async function unpackLayer(
     if (diffId !== undefined && actual !== diffId) {
       throw invalid(`wrong diff id calculated on extraction: ${actual} instead of ${diffId}`);
     }
-    const name = chainIds([...below, actual]).at(-1) ?? "";
-    try {
-      await snapshots.commit({ snapshotter: SNAPSHOTTER, name, key }, call);
-    } catch (error) {
-      if (!isAlreadyExists(error)) throw error;
-      // Another load of the same layer was quicker, or an import has the same files as one before.
-      await snapshots.remove({ snapshotter: SNAPSHOTTER, key }, call);
-      await hold(containerd, name, lease);
-    }
+    await commitChain(containerd, key, chainIds([...below, actual]).at(-1) ?? "", lease);
     return actual;
   } catch (error) {
     await snapshots.remove({ snapshotter: SNAPSHOTTER, key }, call).catch(() => {});
     throw error;
   }
-}
-
-/** Keeps a snapshot that is there from the garbage collector. */
-async function hold(containerd: Containerd, id: string, lease: Lease): Promise<void> {
-  const resource = { id, type: `snapshots/${SNAPSHOTTER}` };
-  await containerd.leases.addResource({ id: lease.id, resource }, containerd.call({ lease }));
 }
 
 /** What containerd unpacks, in its words. */

@@ -1,0 +1,74 @@
+/** Layers that a job finds unpacked, and that containerd collects before the job holds them: their last image has just gone. */
+import assert from "node:assert/strict";
+import { utimesSync, writeFileSync } from "node:fs";
+import { PassThrough, Readable } from "node:stream";
+import { test } from "node:test";
+import { nullLogger } from "../../../src/base/log.ts";
+import { type Containerd, connectContainerd, endLease, openLease } from "../../../src/runtime/containerd/client.ts";
+import { ownPaths } from "../../../src/runtime/containerd/config.ts";
+import { hasChain, holdChain } from "../../../src/runtime/images/chains.ts";
+import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { ContainerdImages } from "../../../src/runtime/images/store.ts";
+import type { LayerWork } from "../../../src/runtime/types.ts";
+import { bench, busyboxTar } from "./support.ts";
+
+test("layers that are collected between the look and the hold are made anew", async (t) => {
+  await using b = await bench();
+  const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
+  const containerd = connectContainerd(paths.socket, "skein", roomAt(b.dir), paths);
+  t.after(() => containerd.close());
+  let beforeHold: (() => Promise<void>) | undefined;
+  const addResource: Containerd["leases"]["addResource"] = async (request, call) => {
+    if (request.resource?.type?.startsWith("snapshots/")) await beforeHold?.();
+    return await containerd.leases.addResource(request, call);
+  };
+  const racing = { ...containerd, leases: { ...containerd.leases, addResource } };
+  const images = new ContainerdImages(racing, async () => [], nullLogger, {});
+  /** Keeps a chain until somebody else is about to hold it. */
+  const doom = async (chain: string) => {
+    const lease = await openLease(containerd);
+    await holdChain(containerd, chain, lease);
+    beforeHold = async () => {
+      beforeHold = undefined;
+      await endLease(containerd, lease, true);
+      assert.equal(await hasChain(containerd, chain), false, "collected");
+    };
+  };
+  const leaving = async (name: string) => {
+    const layer = await Array.fromAsync(busyboxTar({ name }));
+    const id = await images.importTar(Readable.from(layer), { reference: name });
+    const archive = new PassThrough();
+    const [saved] = await Promise.all([Array.fromAsync(archive), images.save([name], archive)]);
+    const chain = await images.topOf(id);
+    await doom(chain);
+    await images.remove(name, { inUse: () => undefined });
+    return { chain, layer, saved };
+  };
+  const assertMadeAnew = async (chain: string) => {
+    assert.equal(beforeHold, undefined, "the collector had its turn");
+    assert.equal(await hasChain(containerd, chain), true);
+  };
+
+  await t.test("by a load, which knows their names before it unpacks", async () => {
+    const { chain, saved } = await leaving("loaded");
+    await images.load(Readable.from(saved));
+    await assertMadeAnew(chain);
+  });
+
+  await t.test("by an import, which learns them afterwards", async () => {
+    const { chain, layer } = await leaving("imported");
+    await images.importTar(Readable.from(layer), { reference: "imported" });
+    await assertMadeAnew(chain);
+  });
+
+  await t.test("by a step of a build", async () => {
+    const step = async (work: LayerWork) => {
+      const open = await work.open("");
+      writeFileSync(`${open.upper}/file`, "made");
+      utimesSync(`${open.upper}/file`, 1, 1);
+      return (await work.commit(open, [])).chain;
+    };
+    await images.layers().work(async (work) => doom(await step(work)));
+    await images.layers().work(async (work) => assertMadeAnew(await step(work)));
+  });
+});
