@@ -1,5 +1,5 @@
 /**
- * The balancer's tables: time to load 1,000 services of 10 tasks, to change one, and what packets cost at 10 and at 1,000
+ * The balancer's tables: time to load many services or a large one, to change one, and what packets cost at 10 and at 1,000
  * services: those of open connections, and the first of new ones (on loopback, in turns). Root, wrk, nginx.
  * Usage: node bench/balancer.ts [rounds]
  */
@@ -24,42 +24,41 @@ const timed = (fn: () => void) => {
   return performance.now() - start;
 };
 
-function services(count: number): VipService[] {
+function services(count: number, tasks = 10): VipService[] {
   return Array.from({ length: count }, (_, i) => ({
     id: `service${i}`,
     vip: `10.64.${i >> 8}.${i & 255}`,
-    backends: Array.from({ length: 10 }, (_, j) => `10.65.${(i * 10 + j) >> 8}.${(i * 10 + j) & 255}`),
+    backends: Array.from({ length: tasks }, (_, j) => `10.65.${(i * tasks + j) >> 8}.${(i * tasks + j) & 255}`),
   }));
 }
 
-{
+for (const [count, tasks] of [
+  [1000, 10],
+  [3000, 5],
+  [1, 1000],
+] as const) {
   using ns = scratchNetNs();
   using nft = openNft(ns);
-  const all = services(1000);
-  const text = timed(() => renderVips(all));
-  const load = timed(() => nft.run(renderVips(all)));
+  const all = services(count, tasks);
+  const script = renderVips(all);
+  const load = timed(() => nft.run(script));
   const changes: number[] = [];
   let loaded = vipTable(all);
   for (let i = 0; i < 20; i++) {
-    const at = i * 40;
+    const at = (i * 40) % count;
     const next = vipTable(
-      all.map((service, n) => (n === at ? { ...service, backends: service.backends.slice(1) } : service)),
+      all.map((service, n) =>
+        n === at ? { ...service, backends: service.backends.toSpliced(i % tasks, 1) } : service,
+      ),
     );
-    changes.push(
-      timed(() => {
-        const step = stepBetween(loaded, next);
-        if (step === undefined || typeof step === "string") throw new Error("its tasks are dealt anew");
-        nft.deal(step);
-      }),
-    );
+    const step = stepBetween(loaded, next);
+    if (step === undefined || typeof step === "string") throw new Error("its tasks are dealt anew");
+    changes.push(timed(() => nft.deal(step)));
     loaded = next;
   }
-  const again = timed(() => nft.run(renderVips(all)));
   console.log(
-    `1,000 services x 10 tasks: rendered ${text.toFixed(1)} ms, loaded ${load.toFixed(0)} ms, again ${again.toFixed(0)} ms`,
-  );
-  console.log(
-    `one service changed: median ${median(changes).toFixed(2)} ms, worst ${Math.max(...changes).toFixed(2)} ms`,
+    `${count} services x ${tasks} tasks: loaded in ${load.toFixed(0)} ms; ` +
+      `a task comes and one goes: median ${median(changes).toFixed(2)} ms, worst ${Math.max(...changes).toFixed(2)} ms`,
   );
 }
 
@@ -98,7 +97,10 @@ function isOpen(): Promise<boolean> {
     socket.once("connect", () => resolve(true)).once("error", () => resolve(false));
   }).finally(() => socket.destroy());
 }
-while (!(await isOpen())) await new Promise((resolve) => setTimeout(resolve, 20));
+while (!(await isOpen())) {
+  if (nginx.exitCode !== null) throw new Error("nginx has ended");
+  await new Promise((resolve) => setTimeout(resolve, 20));
+}
 
 const measures = {
   "requests/s on open connections": () => wrk(),

@@ -315,13 +315,15 @@ export interface Deal {
   readonly table: string;
   readonly chain: string;
   readonly addresses: readonly string[];
+  /** Those of now. Where they are many, the map of the chain's name has each under its place in this list. */
+  readonly before: readonly string[];
 }
 
 /**
  * Up to so many addresses have a rule each, more are in a map. For each map that comes the kernel goes through all others of the
- * table: a thousand services with one each take it a quarter of a second, in every container that starts.
+ * table, and for each change through all rules: either takes a container's start a quarter of a second for 10,000 tasks.
  */
-export const FEW_TO_DEAL = 4;
+export const FEW_TO_DEAL = 8;
 
 /** nftables in one namespace, through libnftables. */
 export interface Nft extends Disposable {

@@ -1,7 +1,8 @@
 /** Pieces of rules and elements that several tables have. */
 
 import { FEW_TO_DEAL } from "../../kernel/types.ts";
-import { chain, namedMap, type TablePart } from "../plan/table.ts";
+import { chain, mapTypedAs, namedMap, type TablePart } from "../plan/table.ts";
+import { inSlots } from "./slots.ts";
 
 interface Port {
   readonly protocol: string;
@@ -10,22 +11,6 @@ interface Port {
 
 /** As sets and maps have it. */
 export const portKey = ({ protocol, publishedPort }: Port): string => `${protocol} . ${publishedPort}`;
-
-/**
- * One of several addresses at random for each new connection, whatever its protocol. Of few, each takes its share of what those
- * before it have left. Many are in a map: when the chain is written anew, a connection that is in it right then may find the old
- * rule's map empty already, and goes to the first.
- */
-function dnatToOneOf(addresses: readonly string[]): string[] {
-  if (addresses.length <= FEW_TO_DEAL) {
-    return addresses.map((address, index) => {
-      const left = addresses.length - index;
-      return `${left > 1 ? `numgen random mod ${left} 0 ` : ""}dnat to ${address}`;
-    });
-  }
-  const choices = addresses.map((address, index) => `${index} : ${address}`);
-  return [`dnat to numgen random mod ${addresses.length} map { ${choices.join(", ")} }`, `dnat to ${addresses[0]}`];
-}
 
 /**
  * Both ends of a TCP connection learn the path's real packet size from its first packets, instead of from
@@ -46,25 +31,47 @@ export const hex = (value: number): string => `0x${value.toString(16).padStart(8
 
 export const quoted = (name: string): string => JSON.stringify(name);
 
-/** A chain that deals each new connection to one of several addresses, or does something else where there is none. */
-export const dealing = (name: string, addresses: readonly string[], otherwise: readonly string[]): TablePart =>
-  addresses.length > 0 ? { ...chain(name, dnatToOneOf(addresses)), deals: addresses } : chain(name, otherwise);
+/**
+ * A chain that deals each new connection, whatever its protocol, to one of several addresses at random, or does something else where
+ * there is none. Of few, each takes its share of what those before it have left. Many are in a map of the chain's name: a connection
+ * that is in the chain while both change may draw a number that is gone, and goes to the first.
+ */
+export function dealing(name: string, addresses: readonly string[], otherwise: readonly string[]): TablePart[] {
+  const [one] = addresses;
+  if (one === undefined) return [chain(name, otherwise)];
+  if (addresses.length <= FEW_TO_DEAL) {
+    const rules = addresses.map((address, index) => {
+      const left = addresses.length - index;
+      return `${left > 1 ? `numgen random mod ${left} 0 ` : ""}dnat to ${address}`;
+    });
+    return [{ ...chain(name, rules), deals: addresses }];
+  }
+  const deals = inSlots(addresses);
+  // Only the kinds of key and value count here, not the number.
+  const types = `numgen random mod 2 : ${one.includes(":") ? "ip6" : "ip"} daddr`;
+  const elements = deals.map((address, slot) => `${slot} : ${address}`);
+  const rules = [`dnat to numgen random mod ${deals.length} map @${name}`, `dnat to ${deals[0]}`];
+  return [mapTypedAs(name, types, elements), chain(name, rules)].map((part) => ({ ...part, deals }));
+}
 
 /**
- * A verdict map from published ports to chains that deal, and those chains. Ports with the same tasks share the chain of the first:
- * each has a map of its own, and the kernel walks all of those for every new one.
+ * A verdict map from published ports to chains that deal, and those chains with their maps. Ports with the same tasks share the chain
+ * of the first: the kernel walks all maps for every new one.
  */
 export function dealingPorts(
   name: string,
   ports: readonly (Port & { readonly tasks: readonly string[] })[],
 ): { readonly map: TablePart; readonly chains: TablePart[] } {
-  const chains = new Map<string, TablePart>();
+  const chains = new Map<string, { readonly name: string; readonly parts: TablePart[] }>();
   const elements = ports.map((port) => {
     const own = `${port.protocol}-${port.publishedPort}`;
     const key = port.tasks.join() || own;
-    const shared = chains.get(key) ?? dealing(own, port.tasks, refusalRules);
+    const shared = chains.get(key) ?? { name: own, parts: dealing(own, port.tasks, refusalRules) };
     chains.set(key, shared);
     return `${portKey(port)} : goto ${shared.name}`;
   });
-  return { map: namedMap(name, "inet_proto . inet_service : verdict", elements), chains: [...chains.values()] };
+  return {
+    map: namedMap(name, "inet_proto . inet_service : verdict", elements),
+    chains: [...chains.values()].flatMap(({ parts }) => parts),
+  };
 }

@@ -25,7 +25,7 @@ const chainOf = (service: VipService): string => `svc-${service.id}`;
 
 const partsOf = lastPer((service: VipService, of: 4 | 6) => ({
   element: `${service.vip} : goto ${chainOf(service)}`,
-  chain: dealing(chainOf(service), service.backends, words[of].refusal),
+  dealt: dealing(chainOf(service), service.backends, words[of].refusal),
 }));
 
 /** All services are of the family. */
@@ -39,7 +39,7 @@ export function vipTable(services: readonly VipService[], of: 4 | 6 = 4): Planne
       `${type} : verdict`,
       parts.map(({ element }) => element),
     ),
-    ...parts.map(({ chain }) => chain),
+    ...parts.flatMap(({ dealt }) => dealt),
     baseChain("output", "nat", "output", DSTNAT, entry),
     baseChain("prerouting", "nat", "prerouting", DSTNAT, entry),
   ]);

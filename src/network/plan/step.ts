@@ -41,15 +41,17 @@ function work(from: PlannedTable, to: PlannedTable): TableStep | undefined {
     else if (was !== part && !sameList(was.members, part.members)) changed.push({ was, part });
   }
   if (added.length === 0 && gone.size === 0) {
-    const deals = changed.flatMap(({ part }) => dealOf(to, part) ?? []);
-    if (deals.length > 0 && deals.length === changed.length) return deals;
+    const deals = changed.flatMap((one) => dealOf(to, one) ?? []);
+    // A chain and its map are one.
+    if (deals.length > 0 && deals.length === changed.length)
+      return [...new Map(deals.map((deal) => [deal.chain, deal])).values()];
   }
   return scriptOf(tableId(to), added, changed, [...gone.values()]);
 }
 
-function dealOf({ family, name }: PlannedTable, { name: chain, deals }: TablePart): Deal | undefined {
+function dealOf({ family, name }: PlannedTable, { was, part: { name: chain, deals } }: Changed): Deal | undefined {
   if (!deals || (family !== "ip" && family !== "ip6")) return undefined;
-  return { family: family === "ip" ? 4 : 6, table: name, chain, addresses: deals };
+  return { family: family === "ip" ? 4 : 6, table: name, chain, addresses: deals, before: was.deals ?? [] };
 }
 
 /** What something else leads to comes before it, and goes after it. */

@@ -29,7 +29,7 @@ export interface TablePart {
   readonly text: string;
   /** Its rules may stand in any order. */
   readonly isUnordered?: true;
-  /** All that the chain does is to deal connections to one of these addresses. */
+  /** All that the chain does, with the map of its name if it has one, is to deal connections to one of these addresses. */
   readonly deals?: readonly string[];
 }
 
@@ -75,6 +75,14 @@ export const filledSet = (name: string, type: string, ...options: string[]): Tab
 
 export const namedMap = (name: string, type: string, elements: readonly string[]): TablePart =>
   holder("map", name, type, elements, []);
+
+/** For keys whose type has no name: by an expression of each type. */
+export const mapTypedAs = (name: string, expressions: string, elements: readonly string[]): TablePart => ({
+  kind: "map",
+  name,
+  head: [`typeof ${expressions}`],
+  ...listed(elements, between.elements),
+});
 
 export const counter = (name: string): TablePart => ({ kind: "counter", name, head: [], members: [], text: "" });
 

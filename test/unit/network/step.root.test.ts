@@ -69,6 +69,19 @@ test("from any set of services to any other, whoever takes whose address", () =>
   });
 });
 
+test("the same with services of many tasks and of few, in a container and on the host", () => {
+  const next = () => {
+    const services = [0, 1, 2].filter((n) => n < 2 || random() < 0.8);
+    const tasks = (n: number) => some(n === 0 ? 20 : 60).map((one) => `10.0.${n + 2}.${one}`);
+    return vipTable(services.map((n) => ({ id: `s${n}`, vip: `10.0.1.${n}`, backends: tasks(n) })));
+  };
+  walk(200, next);
+  walk(100, next, (nft, from, table) => {
+    const loaded = new Map([[tableId(from), { table: from, fingerprint: undefined, looks: 0, suspect: false }]]);
+    loadTable({ key: "host", loaded, nft }, { do: "load table", table, had: from.body });
+  });
+});
+
 function anyTable(): PlannedTable {
   const chains = some(5);
   const last = chains.at(-1);

@@ -23,7 +23,9 @@ test("where only tasks are others, their services are dealt anew, and nothing el
   const from = vipTable(before);
   const to = vipTable(after);
   const step = stepBetween(from, to);
-  assert.deepEqual(step, [{ family: 4, table: "skein-vips", chain: "svc-bb", addresses: ["10.0.1.5"] }]);
+  assert.deepEqual(step, [
+    { family: 4, table: "skein-vips", chain: "svc-bb", addresses: ["10.0.1.5"], before: ["10.0.1.4", "10.0.1.5"] },
+  ]);
   assert.equal(stepBetween(from, to), step, "worked out once for all containers that have these tables");
   const served = vipTable([service("a", "10.0.1.3"), service("bb", "10.0.1.5"), service("ccc", "10.0.1.9")]);
   assert.equal(stepBetween(to, served)?.length, 1, "a refusal is replaced as well");

@@ -67,7 +67,13 @@ test("the ports of one service share a chain, and a change of its tasks writes t
     "udp . 6000 : goto udp-6000",
   ]);
   assert.deepEqual(stepBetween(table, tableWith("10.0.0.5", "10.0.0.7")), [
-    { family: 4, table: "skein-mesh", chain: "udp-5000", addresses: ["10.0.0.5", "10.0.0.7"] },
+    {
+      family: 4,
+      table: "skein-mesh",
+      chain: "udp-5000",
+      addresses: ["10.0.0.5", "10.0.0.7"],
+      before: ["10.0.0.5", "10.0.0.6"],
+    },
   ]);
 });
 

@@ -8,10 +8,12 @@ import { scratchNetNs } from "../../../../src/kernel/netns.ts";
 import { openNft } from "../../../../src/kernel/nft.ts";
 import { abortTcp, tcpConnectionsTo } from "../../../../src/kernel/sockdiag.ts";
 import { tcpConnectIn } from "../../../../src/kernel/socket.ts";
-import { renderVips } from "../../../../src/network/balancer/vip.ts";
+import { FEW_TO_DEAL } from "../../../../src/kernel/types.ts";
+import { renderVips, vipTable } from "../../../../src/network/balancer/vip.ts";
+import { stepBetween } from "../../../../src/network/plan/step.ts";
 import { replaceScript } from "../../../../src/network/plan/table.ts";
 import { trackingTable } from "../../../../src/network/plan/tracking.ts";
-import { changeVips } from "./change.ts";
+import { change, changeVips } from "./change.ts";
 import { INIT, INIT_ACK, SctpSocket, TAG } from "./sctp.ts";
 import { askTcp, askUdp, Lab } from "./wires.ts";
 
@@ -155,28 +157,49 @@ test("a service is dealt anew as libnftables would write it; for what is not the
   using ns = scratchNetNs();
   using nft = openNft(ns);
   for (const family of [4, 6] as const) {
-    const dealOf = ({ id, backends }: { id: string; backends: readonly string[] }) => {
-      return { family, table: "skein-vips", chain: `svc-${id}`, addresses: backends };
-    };
     const name = (n: number) => (family === 4 ? `10.0.${n >> 8}.${n & 255}` : `fd00::${n}`);
-    const service = (...backends: number[]) => ({ id: "web", vip: name(2), backends: backends.map(name) });
-    const other = { id: "other", vip: name(99), backends: [name(98)] };
-    const table = `${family === 4 ? "ip" : "ip6"} skein-vips`;
-    const many = Array.from({ length: 3_000 }, (_, n) => n + 100);
-    for (const next of [[3], many, [4, 5, 6, 7], [4, 5, 6, 7, 8], [5, 6], [7]]) {
-      nft.run(renderVips([service(...next), other], family));
-      const wanted = await nft.textAsync(`table ${table}`);
-      nft.run(renderVips([service(50, 51), other], family));
-      nft.deal([dealOf(service(...next)), dealOf(other)]);
-      assert.equal(await nft.textAsync(`table ${table}`), wanted);
+    const service = (backends: number[]) => ({ id: "web", vip: name(2), backends: backends.map(name) });
+    const other = (backend: number) => ({ id: "other", vip: name(99), backends: [name(backend)] });
+    const listing = () => nft.textAsync(`table ${family === 4 ? "ip" : "ip6"} skein-vips`);
+    const row = (length: number, from = 100) => Array.from({ length }, (_, n) => n + from);
+    const few = [[50, 51], [3], row(FEW_TO_DEAL), [5, 6]];
+    const many = [row(FEW_TO_DEAL + 1), row(FEW_TO_DEAL + 1, 101), row(3_000), row(2_999, 101), row(16), row(15)];
+    const sizes = [...few, ...many, [7]];
+    /** Beside a service that comes, the step is a script. */
+    for (const extra of [[], [{ id: "new", vip: name(96), backends: [] }]]) {
+      for (const [index, next] of sizes.slice(1).entries()) {
+        const was = sizes[index] ?? [];
+        const [from, to] = [
+          vipTable([service(was), other(97)], family),
+          vipTable([service(next), other(98), ...extra], family),
+        ];
+        nft.run(replaceScript(to));
+        const wanted = await listing();
+        nft.run(replaceScript(from));
+        const isDirect = extra.length === 0 && was.length > FEW_TO_DEAL === next.length > FEW_TO_DEAL;
+        assert.equal(typeof stepBetween(from, to), isDirect ? "object" : "string");
+        change(nft, from, to);
+        // What comes later is listed later.
+        const blocks = (text = "") =>
+          text
+            .split(/^\t\}$/m)
+            .map((block) => block.replace(/^table .*/, "").trim())
+            .sort();
+        assert.deepEqual(blocks(await listing()), blocks(wanted), `${was.length} to ${next.length}`);
+      }
     }
-    const before = await nft.textAsync(`table ${table}`);
-    assert.throws(() => nft.deal([dealOf(service(8, 9)), dealOf({ id: "nosuch", backends: [name(8)] })]), {
-      code: "ENOENT",
+    const dealOf = (id: string) => ({
+      family,
+      table: "skein-vips",
+      chain: `svc-${id}`,
+      addresses: [name(8)],
+      before: [],
     });
-    assert.equal(await nft.textAsync(`table ${table}`), before, "all or nothing");
-    nft.deal([dealOf(service(8, 9))]);
-    assert.notEqual(await nft.textAsync(`table ${table}`), before, "and the next one is taken");
+    const before = await listing();
+    assert.throws(() => nft.deal([dealOf("web"), dealOf("nosuch")]), { code: "ENOENT" });
+    assert.equal(await listing(), before, "all or nothing");
+    nft.deal([dealOf("web")]);
+    assert.notEqual(await listing(), before, "and the next one is taken");
   }
 });
 
