@@ -13,7 +13,7 @@ import { readSysctl } from "../kernel/sysctl.ts";
 import { Pools } from "./ipam/pools.ts";
 import { NetworkTable } from "./networks/table.ts";
 import { legOf, LEG_NAME, LEG_ON_SWITCH_NAME } from "./plan/leg.ts";
-import { planOf } from "./plan/plan.ts";
+import { planForTables, planOf } from "./plan/plan.ts";
 import type { TunnelEnd } from "./plan/tunnels.ts";
 import { type NamespaceKey, type NamespacePlan, USUAL_GSO_MAX } from "./plan/types.ts";
 import { WIREGUARD_KEY } from "./plan/wireguard.ts";
@@ -214,8 +214,10 @@ export class Core {
   }
 
   async #run(key: NamespaceKey, depth: Depth, drifted?: Drifted): Promise<RepairStep[]> {
+    const plan = () =>
+      depth === "tables" ? planForTables(this.world, key, this.namespaces.find(key)?.applied) : this.planOf(key);
     const run = async () => {
-      const steps = await this.#reconciler.run(key, () => this.planOf(key), depth, drifted);
+      const steps = await this.#reconciler.run(key, plan, depth, drifted);
       if (steps.some((step) => step.do === "load table" || step.do === "delete table")) this.#noteLater();
       if (key.startsWith("sandbox/")) this.sandboxSettled(key.slice("sandbox/".length));
       return steps;

@@ -72,9 +72,15 @@ export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: 
     neighs: extras.neighs ?? [],
     fdb: [],
     sysctls: { ...withoutOwn(usual, sandbox.request.sysctls), ...extras.sysctls, ...asked },
-    tables: [...(translates(sandbox, extras) ? [trackingTable] : []), ...extras.tables, ...keptIn(world, sandbox)],
+    tables: sandboxTables(world, sandbox, extras),
   };
 }
+
+export const sandboxTables = (world: NetworkWorld, sandbox: SandboxState, extras: SandboxExtras): PlannedTable[] => [
+  ...(translates(sandbox, extras) ? [trackingTable] : []),
+  ...extras.tables,
+  ...keptIn(world, sandbox),
+];
 
 function keptIn(world: NetworkWorld, sandbox: SandboxState): PlannedTable[] {
   const sealed = sandbox.endpoints.flatMap(({ networkId }) => {

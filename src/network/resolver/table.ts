@@ -8,20 +8,21 @@
  *
  * Kernels without that hook translate connections.
  */
+import { oncePer } from "../../base/memo.ts";
 import { baseChain, DSTNAT, FILTER, type PlannedTable, replaceScript, SRCNAT, tableOf } from "../plan/table.ts";
 import type { ResolverPorts } from "./types.ts";
 
 export const RESOLVER_ADDRESS = "127.0.0.11";
 const NAME = "skein-dns";
 
-export function resolverTable({ udp, tcp }: ResolverPorts): PlannedTable {
+export const resolverTable = oncePer(({ udp, tcp }: ResolverPorts): PlannedTable => {
   const ports = Object.entries({ udp, tcp });
   const arriving = baseChain("arriving", "filter", 'ingress device "lo"', FILTER, [
     ...ports.map(([word, port]) => `ip daddr ${RESOLVER_ADDRESS} ${word} dport 53 ${word} dport set ${port}`),
     ...ports.map(([word, port]) => `ip saddr ${RESOLVER_ADDRESS} ${word} sport ${port} ${word} sport set 53`),
   ]);
   return tableOf("netdev", NAME, [arriving], { supersedes: `ip ${NAME}` });
-}
+});
 
 export function translatingTable({ udp, tcp }: ResolverPorts): PlannedTable {
   const to = (port: number) => `${RESOLVER_ADDRESS}:${port}`;
