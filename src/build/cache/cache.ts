@@ -50,10 +50,9 @@ export function buildCache(
       const chosen = choose(await list(), options, { now: host.now(), free: bavail * bsize });
       const removed: CacheRecord[] = [];
       for (const record of chosen) {
-        const step = records.list().find(({ id }) => id === record.id);
-        if (step) await records.remove(step);
-        else if (!(await (record.kind === "source.local" ? mirrors : directories).remove(record.id))) continue;
-        removed.push(record);
+        const { id, kind } = record;
+        const others = kind === "source.local" ? mirrors : directories;
+        if (await (kind === "regular" ? records.prune(id) : others.remove(id))) removed.push(record);
       }
       if (removed.length > 0) await host.engine.runtime.layers.collect();
       return removed;

@@ -5,6 +5,7 @@
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
+import { KeyedMutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
 import { readFileIfAny, writeFileWhole } from "../../base/file.ts";
 import { parseDocument } from "../../base/format.ts";
@@ -47,6 +48,8 @@ export class StepRecords {
   readonly #whole = new WeakSet<StepRecord>();
   /** Those of which the last use is not on the disk yet. */
   readonly #used = new Set<StepRecord>();
+  /** By id: a record that comes has its layers kept under the same name as the one that goes. */
+  readonly #keeping = new KeyedMutex();
   #saving: NodeJS.Timeout | undefined;
 
   constructor(dir: string, layers: Layers, log: Logger) {
@@ -113,16 +116,18 @@ export class StepRecords {
     about: Pick<StepRecord, "parent" | "description" | "createdAt">,
   ): Promise<void> {
     const [id = "", ...more] = keys;
-    const before = this.#byId.get(id);
-    if (before) await this.remove(before);
-    await this.#layers.keep(id, made.chain, made.layer);
     const { chain, layer: one, size } = made;
     const record: StepRecord = {
       ...{ version: 1, id, keys: more, chain, size, ...(one && { layer: one }) },
       ...{ ...about, lastUsedAt: about.createdAt, usageCount: 0 },
     };
-    this.#remember(record);
-    this.#save(record);
+    await this.#keeping.run(id, async () => {
+      const before = this.#byId.get(id);
+      if (before && this.#forget(before)) await this.#layers.release(id);
+      await this.#layers.keep(id, chain, one);
+      this.#remember(record);
+      this.#save(record);
+    });
   }
 
   /** Another way to the same result. */
@@ -156,9 +161,23 @@ export class StepRecords {
   }
 
   async remove(record: StepRecord): Promise<void> {
+    if (this.#forget(record)) await this.#keeping.run(record.id, () => this.#layers.release(record.id));
+  }
+
+  /** False where it is gone, or a build has come to use it. */
+  async prune(id: string): Promise<boolean> {
+    const record = this.#byId.get(id);
+    if (!record || this.inUse(record)) return false;
+    await this.remove(record);
+    return true;
+  }
+
+  /** False where it has gone already: another may have its id by now. */
+  #forget(record: StepRecord): boolean {
+    if (this.#byId.get(record.id) !== record) return false;
     this.#byId.delete(record.id);
     for (const key of [record.id, ...record.keys]) if (this.#byKey.get(key) === record) this.#byKey.delete(key);
     rmSync(join(this.#dir, `${record.id}.json`), { force: true });
-    await this.#layers.release(record.id);
+    return true;
   }
 }

@@ -41,3 +41,44 @@ test("a step's record is there again after a restart, with its use; its layers a
   const again = (await open()).find("other");
   assert.deepEqual([again?.id, again?.lastUsedAt, again?.usageCount], [id, 7, 1]);
 });
+
+/** With layers whose release takes a while, as it does. */
+function slowly(name: string) {
+  const kept = new Set<string>();
+  const layers = {
+    keep: async (key: string) => void kept.add(key),
+    release: async (key: string) => {
+      await new Promise(setImmediate);
+      kept.delete(key);
+    },
+  } as unknown as Layers;
+  const records = new StepRecords(join(dir, name), layers, nullLogger);
+  const add = async () => {
+    await records.add(
+      [id],
+      { chain: "sha256:1", layer: undefined, size: 5 },
+      { parent: "", description: "", createdAt: 1 },
+    );
+    const record = records.find(id);
+    assert.ok(record);
+    return record;
+  };
+  return { kept, records, add };
+}
+
+test("a step that is made anew while its former record is pruned has its layers kept", async () => {
+  const { kept, records, add } = slowly("anew");
+  const former = await add();
+  const [, fresh] = await Promise.all([records.prune(id), add()]);
+  assert.deepEqual([...kept], [id]);
+  await records.remove(former);
+  assert.deepEqual([records.find(id) === fresh, [...kept]], [true, [id]], "nor does it go for the former one");
+});
+
+test("a record that a build has come to use since a prune chose it stays", async () => {
+  const { kept, records, add } = slowly("used");
+  const release = records.hold(new Set([await add()]));
+  assert.deepEqual([await records.prune(id), kept.size], [false, 1]);
+  release();
+  assert.deepEqual([await records.prune(id), kept.size, records.find(id)], [true, 0, undefined]);
+});
