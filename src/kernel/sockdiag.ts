@@ -54,12 +54,14 @@ export function tcpListeners(ns: NetNs): TcpSocket[] {
   return used.flatMap(({ family }) => listed(socket, family, LISTENING));
 }
 
-/** Listening sockets and the connections that they accepted; others of the same family, too. */
+/** Listening sockets, and the connections of each family in which one of them can be reached from outside. */
 export function servingTcpSockets(ns: NetNs): TcpSocket[] {
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
   return families.flatMap((family) => {
     const listeners = listed(socket, family, LISTENING);
-    return listeners.length === 0 ? [] : [...listeners, ...listed(socket, family, CONNECTED)];
+    return listeners.every(({ loopback }) => loopback)
+      ? listeners
+      : [...listeners, ...listed(socket, family, CONNECTED)];
   });
 }
 

@@ -5,8 +5,9 @@
 import { clone } from "@bufbuild/protobuf";
 import type { AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import type { TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
+import { TaskState, type TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
 import { deferred, Emitter, Mutex } from "../../base/async.ts";
+import { breather } from "../../base/breath.ts";
 import { type Clock, sleep } from "../../base/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -50,6 +51,8 @@ export class Worker {
   #synced = deferred<void>();
   #mutex = new Mutex();
   #closing = new AbortController();
+  /** Tasks as their files have them. */
+  #written = new WeakSet<Task>();
 
   constructor(options: WorkerOptions) {
     this.#options = options;
@@ -86,9 +89,19 @@ export class Worker {
 
       const listed = new Set(tasks.put.map((task) => task.id));
       const gone = complete ? [...this.#entries.keys()].filter((id) => !listed.has(id)) : tasks.remove;
-      for (const id of gone) this.#remove(id, { volumes: true });
+      // Hundreds may come or go at once, each with a file.
+      const breath = breather();
+      for (const id of gone) {
+        await breath();
+        this.#remove(id, { volumes: true });
+      }
       if (complete) await this.#forgetUnread(listed);
-      await Promise.all(tasks.put.map((task) => this.#put(task)));
+      const taken: Promise<void>[] = [];
+      for (const task of tasks.put) {
+        await breath();
+        taken.push(this.#put(task));
+      }
+      await Promise.all(taken);
     });
   }
 
@@ -150,7 +163,8 @@ export class Worker {
     const entry = this.#entries.get(task.id);
     if (entry?.runner) {
       entry.runner.update(task);
-      this.#keep(entry.runner.task);
+      // Every new session tells of all tasks again.
+      if (!this.#written.has(entry.runner.task)) this.#keep(entry.runner.task);
     } else if (!entry) {
       await this.#start(task);
     }
@@ -160,6 +174,7 @@ export class Worker {
   #keep(task: Task, removing = false): void {
     try {
       this.#options.db.put(task, removing);
+      this.#written.add(task);
     } catch (error) {
       this.#options.log.warn("a task's state is not on disk", { task: task.id, error });
     }
@@ -175,6 +190,7 @@ export class Worker {
     try {
       // What this host could not find again after a crash it does not begin: another one may have room.
       if (!known) db.put(task);
+      this.#written.add(task);
       controller = await this.#controller(task);
     } catch (error) {
       log.error("no controller for a task", { task: task.id, error });
@@ -191,8 +207,11 @@ export class Worker {
       report: (changed) => {
         // A last word of a task that is being removed must not bring its record back.
         if (this.#entries.get(changed.id) !== entry) return;
-        this.#keep(changed);
-        if (changed.status) report(changed.id, changed.status, isPassing(changed.status, changed.desiredState));
+        const { status } = changed;
+        const passing = status !== undefined && isPassing(status, changed.desiredState);
+        // Up to its start a task may be taken up from its beginning: it finds what was prepared.
+        if (!passing || status.state >= TaskState.STARTING) this.#keep(changed);
+        if (status) report(changed.id, status, passing);
       },
       dependenciesKnown: (signal) => this.#dependenciesKnown(task, signal),
     });

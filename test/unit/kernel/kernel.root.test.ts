@@ -381,20 +381,25 @@ test("sockets work inside a namespace and their connections can be forgotten", a
 test("listeners are listed alone, with what they serve, or with all connections", async () => {
   using ns = scratchNetNs();
   const shown = (sockets: readonly TcpSocket[]) =>
-    sockets.map(({ state, localPort }) => `${state} ${localPort === port ? "server" : "client"}`).sort();
-  const listener = await tcpListenerIn(ns, "127.0.0.11", 0);
+    sockets.map(({ state, localPort }) => `${state} ${localPort === port ? "server" : "other"}`).sort();
+  const inner = await tcpListenerIn(ns, "127.0.0.11", 0);
+  const listener = await tcpListenerIn(ns, "0.0.0.0", 0);
   const { port } = listener.address() as AddressInfo;
   const accepted = once(listener, "connection");
   const client = tcpConnectIn(ns, "127.0.0.11", port);
   const [served] = (await accepted) as [Socket];
   try {
-    assert.deepEqual(shown(tcpListeners(ns)), ["listen server"]);
-    assert.deepEqual(shown(servingTcpSockets(ns)), ["connected client", "connected server", "listen server"]);
-    assert.deepEqual(shown(tcpSockets(ns)), ["connected client", "connected server", "listen server"]);
+    const listening = ["listen other", "listen server"];
+    assert.deepEqual(shown(tcpListeners(ns)), listening);
+    assert.deepEqual(shown(servingTcpSockets(ns)), ["connected other", "connected server", ...listening]);
+    assert.deepEqual(shown(tcpSockets(ns)), ["connected other", "connected server", ...listening]);
     listener.close();
     await new Promise(setImmediate);
+    assert.deepEqual(shown(servingTcpSockets(ns)), ["listen other"], "nobody outside can reach it");
+    inner.close();
+    await new Promise(setImmediate);
     assert.deepEqual(servingTcpSockets(ns), [], "nobody listens any more");
-    assert.deepEqual(shown(tcpSockets(ns)), ["connected client", "connected server"]);
+    assert.deepEqual(shown(tcpSockets(ns)), ["connected other", "connected server"]);
   } finally {
     client.destroy();
     served.destroy();
