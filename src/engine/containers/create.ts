@@ -4,6 +4,7 @@
  */
 import { isIP } from "node:net";
 import { deferred } from "../../base/async.ts";
+import { turnstile } from "../../base/breath.ts";
 import { conflict, invalid, messageOf, notFound } from "../../base/errors.ts";
 import { hexId, shortId } from "../../base/id.ts";
 import { formatPlatform, hostPlatform, normalPlatform, parsePlatform, runsOn } from "../../base/platform.ts";
@@ -40,6 +41,9 @@ function withTag(reference: string): string {
   return /[:@][^/]*$/.test(reference) ? reference : `${reference}:latest`;
 }
 
+/** Hundreds may be asked for at once, each a millisecond of work and a file. */
+const turn = turnstile();
+
 export async function createContainer(
   ctx: EngineContext,
   request: ContainerCreate,
@@ -48,6 +52,7 @@ export async function createContainer(
   const id = hexId();
   const wanted = request.name && checkName(request.name);
   const platform = request.platform ? parsePlatform(request.platform) : undefined;
+  await turn();
   const image = await ctx.runtime.images.find(request.config.Image, platform);
   if (!image) throw notFound(`No such image: ${withTag(request.config.Image)}`);
   requirePlatform(request.config.Image, image, platform);

@@ -500,3 +500,21 @@ test("a task whose files cannot be looked at is removed all the same", async () 
   await containers.remove(Id, { force: false, volumes: true });
   assert.throws(() => containers.state(Id), /No such container/);
 });
+
+test("containers that are asked for at once are begun in turns of their own, and the first has the name", async () => {
+  await using host = await testHost();
+  const { images } = host.runtime;
+  const find = images.find.bind(images);
+  let begun = 0;
+  images.find = (...words) => {
+    begun++;
+    return find(...words);
+  };
+  const all = Promise.allSettled(
+    Array.from({ length: 30 }, () => host.engine.containers.create(request({ name: "web" }))),
+  );
+  await new Promise(setImmediate);
+  assert.ok(begun <= 1, `${begun} before anybody else was heard`);
+  const outcomes = (await all).map(({ status }) => status);
+  assert.deepEqual(outcomes, ["fulfilled", ...Array(29).fill("rejected")]);
+});
