@@ -191,7 +191,7 @@ export function assemble(core: Core) {
 
   return {
     ...{ acknowledgements, advertiser, cluster, datapath, encryption, liveness, names, networks, overlays, pathMtu },
-    ...{ firewalld, ports, presence, proxies, sandboxes, tables, traffic, upkeep, view, wireguard },
+    ...{ firewalld, ports, presence, propagation, proxies, sandboxes, tables, traffic, upkeep, view, wireguard },
   };
 }
 

@@ -312,6 +312,7 @@ class Controller implements NetworkController {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#parts.upkeep.close();
+    this.#parts.propagation.close();
     this.#parts.tables[Symbol.dispose]();
     this.#parts.ports.close();
     this.#parts.pathMtu.close();

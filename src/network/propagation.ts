@@ -2,6 +2,7 @@
  * Names, backends or peers of a network changed, here or elsewhere: everything on this host that shows them follows, and
  * whoever waits for that is told. Changes that come while an earlier one is being followed are followed together.
  */
+import { sleep } from "../base/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import { changesBetween } from "../base/list.ts";
 import type { Core } from "./core.ts";
@@ -29,12 +30,22 @@ export interface PropagationParts {
   readonly applied: (networkId: string) => void;
 }
 
+/**
+ * Beside hundreds of containers a change takes long, and while tasks come and go the next one waits already. So after one that took
+ * more than the first of these, others have as much time, up to the second; what comes meanwhile is followed together.
+ */
+const restMs = { from: 10, most: 200 };
+
 export class Propagation {
   readonly #parts: PropagationParts;
   /** Changes by network that wait for their turn. */
   readonly #waiting = new Map<string, { changed: Set<Changed>; done: Promise<void> }>();
   /** By network: the participants that the kernel's tables here were made of, and the endpoints of other nodes that they lead to. */
   readonly #shown = new Map<string, { readonly participants: readonly Participant[]; readonly serving: Set<string> }>();
+
+  /** By network: not before then is the next change followed. */
+  readonly #restsUntil = new Map<string, number>();
+  readonly #closing = new AbortController();
 
   constructor(parts: PropagationParts) {
     this.#parts = parts;
@@ -45,9 +56,12 @@ export class Propagation {
     let next = this.#waiting.get(networkId);
     if (!next) {
       const all = new Set<Changed>();
-      const done = this.#parts.core.locks.run(`follow ${networkId}`, () => {
+      const { clock, locks } = this.#parts.core;
+      const done = locks.run(`follow ${networkId}`, async () => {
+        const rest = (this.#restsUntil.get(networkId) ?? 0) - clock.steady();
+        if (rest > 0) await sleep(clock, rest, this.#closing.signal).catch(() => {});
         this.#waiting.delete(networkId);
-        return this.#follow(networkId, all);
+        return await this.#follow(networkId, all);
       });
       next = { changed: all, done };
       this.#waiting.set(networkId, next);
@@ -75,10 +89,16 @@ export class Propagation {
     return serving.has(endpointId) ? "serving" : "withdrawn";
   }
 
+  /** Nothing rests any more. */
+  close(): void {
+    this.#closing.abort();
+  }
+
   /** The network is gone. */
   forget(networkId: string): void {
     const { datapath, names, neighbours } = this.#parts;
     this.#shown.delete(networkId);
+    this.#restsUntil.delete(networkId);
     names.changed(networkId);
     datapath.forget(networkId);
     neighbours.forget(networkId);
@@ -101,9 +121,12 @@ export class Propagation {
     names.changed(networkId);
     datapath.changed(network);
     const participants = cluster.participants(networkId);
+    const began = core.clock.steady();
     await datapath.show(network);
+    const took = core.clock.steady() - began;
     // It went meanwhile, and is forgotten.
     if (!core.networks.has(networkId)) return;
+    if (took > restMs.from) this.#restsUntil.set(networkId, began + took + Math.min(took, restMs.most));
     const early = network.spec.ingress && datapath.forgetEarly();
     this.#noteShown(networkId, participants);
     applied(networkId);

@@ -15,20 +15,22 @@ const task = (address: string) => ({
 function host(driver: "overlay" | "bridge") {
   const box = sandbox("box", [endpoint({ networkId: "n1" })]);
   const here = world([network({ id: "n1", name: "net", driver })], [box]);
-  const state = { participants: [] as { address: string }[], loaded: "", settled: 0, swept: 0, fails: false };
+  const state = { participants: [] as { address: string }[], loaded: "", settled: 0, swept: 0, fails: false, takes: 0 };
   const load = () => {
     state.loaded = datapath
       .sandboxExtras(box)
       .tables.map(({ body }) => body)
       .join();
   };
+  const clock = new VirtualClock();
   const core = {
-    ...{ clock: new VirtualClock(), options: {}, world: here, networks: here.networks },
+    ...{ clock, options: {}, world: here, networks: here.networks },
     namespaces: { find: () => void state.swept++ },
     locks: { run: async (_key: string, job: () => Promise<void>) => await Promise.resolve().then(job) },
     async settle() {
       if (state.fails) throw new Error("refused");
       state.settled++;
+      clock.advance(state.takes);
       load();
     },
   };
@@ -45,7 +47,7 @@ function host(driver: "overlay" | "bridge") {
     state.participants = participants;
     return propagation.changed("n1", "endpoints");
   };
-  return { state, become, datapath, propagation, network: here.networks.get("n1") ?? assert.fail() };
+  return { clock, state, become, datapath, propagation, network: here.networks.get("n1") ?? assert.fail() };
 }
 
 test("tables follow tasks, and are left alone for containers that are none", async () => {
@@ -71,6 +73,31 @@ test("what could not be loaded, or was noticed by a pass first, is loaded with t
   datapath.changed(network);
   await become(...state.participants);
   assert.match(state.loaded, /10\.0\.0\.7/);
+});
+
+test("after a change that took long others have as much time, and what comes meanwhile is followed together", async () => {
+  const { clock, state, become, propagation } = host("overlay");
+  const after = async (ms: number) => {
+    await new Promise(setImmediate);
+    clock.advance(ms);
+    await new Promise(setImmediate);
+    return state.settled;
+  };
+  state.takes = 5;
+  await become(task("10.0.0.5"));
+  state.takes = 50;
+  await become(task("10.0.0.6"));
+  state.takes = 5_000;
+  void become(task("10.0.0.7"));
+  assert.equal(await after(49), 2);
+  void become(task("10.0.0.8"));
+  assert.equal(await after(1), 3);
+  assert.match(state.loaded, /10\.0\.0\.8/);
+  void become(task("10.0.0.9"));
+  assert.equal(await after(200), 4, "never for long");
+  void become(task("10.0.0.10"));
+  propagation.close();
+  assert.equal(await after(0), 5, "nor when the daemon ends");
 });
 
 test("on a local network nobody's tables or connections are looked at", async () => {
