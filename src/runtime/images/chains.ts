@@ -6,9 +6,14 @@
 import { type Containerd, type Lease, SNAPSHOTTER } from "../containerd/client.ts";
 import { ifFound, ignoreNotFound, isAlreadyExists } from "../containerd/errors.ts";
 
-export async function hasChain(containerd: Containerd, key: string): Promise<boolean> {
-  return (await ifFound(containerd.snapshots.stat({ snapshotter: SNAPSHOTTER, key }, containerd.call()))) !== undefined;
+/** When it was made: one that was collected may be made anew, in another place. Undefined where it is not there. */
+export async function birthOf(containerd: Containerd, key: string): Promise<string | undefined> {
+  const found = await ifFound(containerd.snapshots.stat({ snapshotter: SNAPSHOTTER, key }, containerd.call()));
+  return found && `${found.info?.createdAt?.seconds}.${found.info?.createdAt?.nanos}`;
 }
+
+export const hasChain = async (containerd: Containerd, key: string): Promise<boolean> =>
+  (await birthOf(containerd, key)) !== undefined;
 
 export async function holdChain(containerd: Containerd, id: string, lease: Lease): Promise<void> {
   const resource = { id, type: `snapshots/${SNAPSHOTTER}` };

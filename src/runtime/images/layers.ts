@@ -29,7 +29,7 @@ import type {
   OpenLayer,
 } from "../types.ts";
 import { type AssembledImage, keepImage, keepManifest } from "./assemble.ts";
-import { commitChain, hasChain, holdChain } from "./chains.ts";
+import { birthOf, commitChain, hasChain, holdChain } from "./chains.ts";
 import { gcLabels, readBytes, sha256 } from "./content.ts";
 import { archiveLayer } from "./difference.ts";
 import { sendIndex, takeLayer } from "./elsewhere.ts";
@@ -46,7 +46,7 @@ export class ContainerdLayers implements Layers {
   readonly #containerd: Containerd;
   readonly #records: Records;
   readonly #log: Logger;
-  /** Directories of a chain never change. */
+  /** By chain and birth, for a minute: to ask for them waits for the disk four times. */
   readonly #directories = new Map<string, Promise<readonly string[]>>();
 
   constructor(containerd: Containerd, records: Records, log: Logger) {
@@ -72,16 +72,16 @@ export class ContainerdLayers implements Layers {
     return chain === "" || (await hasChain(this.#containerd, chain));
   }
 
-  directories(chain: string): Promise<readonly string[]> {
-    if (chain === "") return Promise.resolve([]);
-    const known = this.#directories.get(chain);
-    if (known) return known;
+  async directories(chain: string): Promise<readonly string[]> {
+    if (chain === "") return [];
+    const key = `${chain} ${await birthOf(this.#containerd, chain)}`;
+    const known = this.#directories.get(key);
+    if (known) return await known;
     const found = viewOf(this.#containerd, chain).then(layersOf);
-    this.#directories.set(chain, found);
-    // A layer that is gone may be made anew, in another place.
-    const forget = () => this.#directories.delete(chain);
+    this.#directories.set(key, found);
+    const forget = () => this.#directories.delete(key);
     found.then(() => setTimeout(forget, 60_000).unref(), forget);
-    return found;
+    return await found;
   }
 
   async keep(id: string, chain: string, layer: Layer | undefined): Promise<void> {
@@ -108,7 +108,6 @@ export class ContainerdLayers implements Layers {
   async collect(): Promise<void> {
     await endLostLeases(this.#containerd);
     await collectGarbage(this.#containerd);
-    this.#directories.clear();
     this.#log.debug("unused layers collected");
   }
 

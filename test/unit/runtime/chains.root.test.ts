@@ -1,6 +1,6 @@
-/** Layers that a job finds unpacked, and that containerd collects before the job holds them: their last image has just gone. */
+/** Layers that containerd collects, because their last image has gone, and that a job needs again. */
 import assert from "node:assert/strict";
-import { utimesSync, writeFileSync } from "node:fs";
+import { readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { PassThrough, Readable } from "node:stream";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
@@ -71,4 +71,16 @@ test("layers that are collected between the look and the hold are made anew", as
     await images.layers().work(async (work) => doom(await step(work)));
     await images.layers().work(async (work) => assertMadeAnew(await step(work)));
   });
+});
+
+test("the files of an image that was removed and is here again are found where they lie now", async () => {
+  await using b = await bench();
+  const { images, layers } = b.runtime;
+  const tar = await Array.fromAsync(busyboxTar({ tool: "again" }));
+  for (let times = 0; times < 2; times++) {
+    await images.importTar(Readable.from(tar), { reference: "tool" });
+    const [top] = await layers.directories((await images.find("tool"))?.layers[0] ?? "");
+    assert.equal(readFileSync(`${top}/tool`, "utf8"), "again");
+    await images.remove("tool", { inUse: () => undefined });
+  }
 });
