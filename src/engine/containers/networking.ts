@@ -67,10 +67,18 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
 function joinOther(ctx: EngineContext, ref: string): Place {
   const named = ctx.registry.get(ref);
   const other = networkOwner(ctx, named);
-  for (const { id, up } of [named, other]) {
-    if (!up) throw conflict(`cannot join network of a non running container: ${id}`);
-  }
-  return { netnsPath: ctx.network.sandbox(other.id)?.path, etc: etcFiles(ctx, other), own: false };
+  const notRunning = ({ id }: Container) => conflict(`cannot join network of a non running container: ${id}`);
+  for (const one of [named, other]) if (!one.up) throw notRunning(one);
+  // One that has ended counts as running until it has left its networks. No path would mean the host's.
+  const sandbox = ctx.network.sandbox(other.id);
+  if (!sandbox) throw notRunning(other);
+  return { netnsPath: sandbox.path, etc: etcFiles(ctx, other), own: false };
+}
+
+/** After a start that failed: throws where the container whose network it was to join has ended meanwhile. */
+export function requireShared(ctx: EngineContext, container: Container): void {
+  const other = shares(container);
+  if (other !== undefined) joinOther(ctx, other);
 }
 
 /** Removes the sandbox and gives back what the managers lent. Never rejects: what is left is swept at the next start. */

@@ -24,7 +24,7 @@ import { Flow } from "./flow.ts";
 import { HealthMonitor, probeCommand } from "./health.ts";
 import { linkEnv, linkersOf } from "./links.ts";
 import { administers, handOverNetwork, hostNames } from "./network-owner.ts";
-import { joinNetworks, leaveNetworks } from "./networking.ts";
+import { joinNetworks, leaveNetworks, requireShared } from "./networking.ts";
 import { runProbe } from "./probe.ts";
 import { checkPropagation } from "./propagation.ts";
 import { removeNow } from "./remove.ts";
@@ -88,6 +88,7 @@ export async function startNow(
       [process] = await Promise.all([ctx.runtime.start(spec), activity]);
     } catch (error) {
       await leaveNetworks(ctx, container);
+      if (!(error instanceof GivenUp)) requireShared(ctx, container);
       throw error;
     }
   } catch (error) {
