@@ -45,6 +45,8 @@ export function adoptEtc(ctx: EngineContext, container: Container): void {
 
 /** Networks or links of a running container have changed. */
 export function updateEtc(ctx: EngineContext, container: Container): void {
+  // One that has ended counts as running until it has left its networks.
+  if (!ctx.network.sandbox(container.id)) return;
   const paths = etcFiles(ctx, container);
   const now = wanted(ctx, container);
   const before = container.etc ?? { hosts: "", resolvConf: "" };

@@ -10,15 +10,13 @@ import { emitContainer } from "./attributes.ts";
 import type { Container, Exec } from "./container.ts";
 import { parseDetachKeys } from "./detach.ts";
 import { Backlog, CLIENT_HIGH, Flow } from "./flow.ts";
-import { hasEnded } from "./live.ts";
+import { END_TOLD_MS, hasEnded } from "./live.ts";
 import { processEnv } from "./merge.ts";
 import { handOverNetwork, hostNames } from "./network-owner.ts";
 import { runSession } from "./session.ts";
 
 /** How many ended execs a container remembers for `exec inspect`. */
 const REMEMBERED = 100;
-/** How long a command that could not be started waits for news of its container's end. */
-const END_TOLD_MS = 250;
 
 export function requireRunning(container: Container, doing: string): void {
   const { status } = container.record.state;
@@ -87,7 +85,7 @@ export async function launch(ctx: EngineContext, container: Container, exec: Exe
   } catch (error) {
     exec.state = "exited";
     exec.exitCode = startExitCode(messageOf(error));
-    const isOfRuntime = error instanceof SkeinError && ["internal", "unavailable"].includes(error.code);
+    const isOfRuntime = error instanceof SkeinError && ["internal", "unavailable", "notFound"].includes(error.code);
     // Of a container that has just ended the runtime says many things, but not that.
     if (isOfRuntime && (!run || (await hasEnded(ctx, run, END_TOLD_MS)))) {
       throw conflict(`container ${container.id} is not running`);

@@ -8,6 +8,8 @@ import type { Container, ContainerRun } from "./container.ts";
 
 /** So long an exit may take to be told after containerd knows of it, ms. */
 const TOLD_MS = 1_000;
+/** How long a process that could not be started waits for news of the end of a container that it needs. */
+export const END_TOLD_MS = 250;
 
 class Missed extends Error {}
 

@@ -3,7 +3,7 @@
  * to is kept in its record. On attachable swarm networks the managers are asked for an address first.
  */
 import { sleepWhile } from "../../base/clock.ts";
-import { conflict, forbidden, messageOf, notFound, SkeinError, unavailable } from "../../base/errors.ts";
+import { forbidden, messageOf, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, status as grpcStatus } from "../../base/grpc.ts";
 import { shortId } from "../../base/id.ts";
 import { rpcErrorText } from "../../base/rpc-error.ts";
@@ -16,6 +16,7 @@ import type { Container } from "./container.ts";
 import { etcFiles, updateLinked, writeEtc } from "./etc.ts";
 import { dropSwarmNetworks, isInNoSwarm } from "./left-swarm.ts";
 import { nameLinks } from "./links.ts";
+import { notRunning } from "./donors.ts";
 import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
 import { refuseOverlap } from "./overlap.ts";
 import { portBindings } from "./ports.ts";
@@ -67,18 +68,11 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
 function joinOther(ctx: EngineContext, ref: string): Place {
   const named = ctx.registry.get(ref);
   const other = networkOwner(ctx, named);
-  const notRunning = ({ id }: Container) => conflict(`cannot join network of a non running container: ${id}`);
-  for (const one of [named, other]) if (!one.up) throw notRunning(one);
+  for (const one of [named, other]) if (!one.up) throw notRunning("network", one);
   // One that has ended counts as running until it has left its networks. No path would mean the host's.
   const sandbox = ctx.network.sandbox(other.id);
-  if (!sandbox) throw notRunning(other);
+  if (!sandbox) throw notRunning("network", other);
   return { netnsPath: sandbox.path, etc: etcFiles(ctx, other), own: false };
-}
-
-/** After a start that failed: throws where the container whose network it was to join has ended meanwhile. */
-export function requireShared(ctx: EngineContext, container: Container): void {
-  const other = shares(container);
-  if (other !== undefined) joinOther(ctx, other);
 }
 
 /** Removes the sandbox and gives back what the managers lent. Never rejects: what is left is swept at the next start. */

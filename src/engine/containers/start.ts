@@ -18,13 +18,14 @@ import { openParts } from "../volumes/subpath.ts";
 import { emitContainer } from "./attributes.ts";
 import { provideSources } from "./binds.ts";
 import type { Container, ContainerRun } from "./container.ts";
+import { ipcOf, pidOf, withDonors } from "./donors.ts";
 import { updateEtc } from "./etc.ts";
 import { startExitCode } from "./exec.ts";
 import { Flow } from "./flow.ts";
 import { HealthMonitor, probeCommand } from "./health.ts";
 import { linkEnv, linkersOf } from "./links.ts";
 import { administers, handOverNetwork, hostNames } from "./network-owner.ts";
-import { joinNetworks, leaveNetworks, requireShared } from "./networking.ts";
+import { joinNetworks, leaveNetworks } from "./networking.ts";
 import { runProbe } from "./probe.ts";
 import { checkPropagation } from "./propagation.ts";
 import { removeNow } from "./remove.ts";
@@ -85,10 +86,9 @@ export async function startNow(
       });
       if (!wanted()) throw new GivenUp("it was stopped meanwhile");
       const activity = record.task || !place.own ? undefined : ctx.network.setActivity(record.id, "active");
-      [process] = await Promise.all([ctx.runtime.start(spec), activity]);
+      [process] = await Promise.all([withDonors(ctx, container, () => ctx.runtime.start(spec)), activity]);
     } catch (error) {
       await leaveNetworks(ctx, container);
-      if (!(error instanceof GivenUp)) requireShared(ctx, container);
       throw error;
     }
   } catch (error) {
@@ -108,23 +108,6 @@ export async function startNow(
   ctx.registry.note(container);
   for (const other of linkersOf(ctx, container)) updateEtc(ctx, other);
   emitContainer(ctx, container, "start");
-}
-
-function pidOf(ctx: EngineContext, ref: string): number {
-  const other = ctx.registry.get(ref);
-  if (!other.up) throw conflict(`cannot join PID namespace of a non running container: ${other.id}`);
-  return other.record.state.pid;
-}
-
-function ipcOf(ctx: EngineContext, ref: string): { containerPid: number; containerId: string } {
-  const other = ctx.registry.get(ref);
-  if (!other.up) throw conflict(`cannot join IPC of a non running container: ${other.id}`);
-  if (other.record.hostConfig.IpcMode !== "shareable") {
-    throw conflict(
-      `cannot join IPC of container ${other.id}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)`,
-    );
-  }
-  return { containerPid: other.record.state.pid, containerId: other.id };
 }
 
 async function failStart(ctx: EngineContext, container: Container, error: unknown): Promise<void> {

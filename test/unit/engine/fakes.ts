@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { deferred, Emitter } from "../../../src/base/async.ts";
 import { VirtualClock } from "../../../src/base/clock.ts";
-import { notImplemented } from "../../../src/base/errors.ts";
+import { notFound, notImplemented } from "../../../src/base/errors.ts";
 import { Histogram } from "../../../src/base/histogram.ts";
 import { hexId } from "../../../src/base/id.ts";
 import { nullLogger } from "../../../src/base/log.ts";
@@ -273,7 +273,10 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     },
     sandboxEndpoints: (id: string) => sandboxes.get(id) ?? [],
     publishedPorts: () => [],
-    files: () => ({ hosts: "127.0.0.1\tlocalhost\n", resolvConf: "nameserver 127.0.0.11\n" }),
+    files: (id: string) => {
+      if (!sandboxes.has(id)) throw notFound(`sandbox ${id} not found`);
+      return { hosts: "127.0.0.1\tlocalhost\n", resolvConf: "nameserver 127.0.0.11\n" };
+    },
     renameEndpoints: async (id: string, name: string) => {
       sandboxes.set(
         id,

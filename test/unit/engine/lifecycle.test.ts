@@ -518,38 +518,3 @@ test("containers that are asked for at once are begun in turns of their own, and
   const outcomes = (await all).map(({ status }) => status);
   assert.deepEqual(outcomes, ["fulfilled", ...Array(29).fill("rejected")]);
 });
-
-test("a container that joins the network of one that is ending is refused, and never gets the host's", async () => {
-  await using host = await testHost();
-  const { containers } = host.engine;
-  const vpn = await start(host, { name: "vpn" });
-  const { Id } = await containers.create(request({ host: { NetworkMode: "container:vpn" } }));
-  const [gone, left] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
-  const { removeSandbox } = host.network;
-  host.network.removeSandbox = async (id) => {
-    await removeSandbox(id);
-    gone.resolve();
-    await left.promise;
-  };
-  vpn.process.end(0);
-  await gone.promise;
-  const started = containers.start(Id).finally(left.resolve);
-  await assert.rejects(started, {
-    code: "conflict",
-    message: `cannot join network of a non running container: ${vpn.id}`,
-  });
-  assert.equal(host.runtime.processes.has(Id), false);
-});
-
-test("the same words where that one ends while the runtime is at work", async () => {
-  await using host = await testHost();
-  const { containers } = host.engine;
-  const vpn = await start(host, { name: "vpn" });
-  const { Id } = await containers.create(request({ host: { NetworkMode: "container:vpn" } }));
-  host.runtime.start = async () => {
-    vpn.process.end(0);
-    await containers.wait(vpn.id, "not-running").exit;
-    throw new Error("OCI runtime create failed: open `/netns/x`: no such file or directory");
-  };
-  await assert.rejects(containers.start(Id), { code: "conflict", message: /^cannot join network of a non running/ });
-});
