@@ -62,10 +62,10 @@ export async function namespaceOf(lab: TestLab, host: string, networkId: string)
   return (await lab.in(host, "sh", "-c", `ls -d ${dir}/*-${short}`)).stdout.trim();
 }
 
-/** The addresses to which what `nft` lists translates, in order; not the first one again that ends a chain of several. */
+/** The addresses to which what `nft` lists translates, in order; not the first one again that ends a chain of many. */
 export function dealtTo(listing: string, address = /\d+\.\d+\.\d+\.\d+/): string[] {
   const each = new RegExp(`\\s(?:\\d+ :|dnat to) (${address.source})`, "g");
-  return [...listing.replace(/\}\n\s*dnat to \S+$/gm, "}").matchAll(each)].map(([, found]) => found ?? "").sort();
+  return [...listing.replace(/ map @\S+\n\s*dnat to \S+$/gm, "").matchAll(each)].map(([, found]) => found ?? "").sort();
 }
 
 /** Those of a table in a namespace. */
