@@ -1,6 +1,6 @@
 /**
  * Tasks of a service on three hosts beside the real Docker Engine of this machine: two swarms of three hosts in one lab,
- * in turns. Root. `bin/node bench/tasks.ts [create] [overlay] [replace] [update] [logs] [--turns 3] [--sizes 3,30,90] [--only skein|docker]`, without
+ * in turns. Root. `bin/node bench/tasks.ts [create] [overlay] [replace] [update] [burst] [logs] [--turns 3] [--sizes 3,30,90] [--only skein|docker]`, without
  * words all of them.
  *
  * Measured from the request to the manager's API: until all tasks are Running; until no container of theirs is left on
@@ -15,6 +15,7 @@ import { run } from "../src/lab/process.ts";
 import type { HostSpec } from "../src/lab/spec.ts";
 import { makeImages } from "../src/lab/tour.ts";
 import { TestLab } from "../test/support/lab.ts";
+import { watched } from "./support/api.ts";
 import { inTurns, row } from "./support/rows.ts";
 
 const { values, positionals } = parseArgs({
@@ -32,6 +33,7 @@ const sizes = values.sizes.split(",").map(Number);
 const LOOK_MS = 5;
 const PATIENCE_MS = 300_000;
 const UPDATED = 150;
+const BURST = 200;
 /** A task that serves, and keeps a connection to its service. */
 const talking = "httpd -p 80; sleep 1; sleep 100000 | nc bench 80; exec sleep 100000";
 const name = "tsk";
@@ -106,7 +108,7 @@ async function create(
   manager: HostSpec,
   replicas: number,
   overlay: boolean,
-  Command = ["sleep", "100000"],
+  { Command = ["sleep", "100000"], Constraints = [] as string[] } = {},
 ): Promise<number> {
   const start = performance.now();
   await api(manager, "/services/create", "POST", {
@@ -115,6 +117,7 @@ async function create(
     TaskTemplate: {
       ContainerSpec: { Image: "skein/box", Command, StopSignal: "SIGKILL" },
       RestartPolicy: { Condition: "any", Delay: 0 },
+      Placement: { Constraints },
       ...(overlay ? { Networks: [{ Target: "net" }] } : {}),
     },
   });
@@ -168,7 +171,7 @@ async function replaced(hosts: readonly HostSpec[]): Promise<[number, number]> {
 async function updated(hosts: readonly HostSpec[]): Promise<[number, number]> {
   const [manager] = hosts;
   if (!manager) throw new Error("no hosts");
-  const made = await create(manager, UPDATED, true, ["sh", "-c", talking]);
+  const made = await create(manager, UPDATED, true, { Command: ["sh", "-c", talking] });
   const start = performance.now();
   const how = ["--update-parallelism", "10", "--update-monitor", "100ms"];
   await dockerOk(manager, ["service", "update", "--detach", "--no-resolve-image", "--force", ...how, "bench"]);
@@ -180,6 +183,16 @@ async function updated(hosts: readonly HostSpec[]): Promise<[number, number]> {
   const took = performance.now() - start;
   await remove(hosts);
   return [made, took];
+}
+
+/** All on one worker, whose daemon also answers names and sends heartbeats. Until they run, and its longest `/_ping` meanwhile. */
+async function burst(hosts: readonly HostSpec[]): Promise<[number, number]> {
+  const [manager, worker] = hosts;
+  if (!manager || !worker) throw new Error("no hosts");
+  const Constraints = [`node.hostname==${worker.name}`];
+  const { ms, waited } = await watched(worker, () => create(manager, BURST, true, { Constraints }));
+  await remove(hosts);
+  return [ms, waited];
 }
 
 /** By the command line, which takes a quarter of the processors' time. */
@@ -232,5 +245,8 @@ if (asked("replace")) {
 }
 if (asked("update")) {
   await sideBySide(`${UPDATED} tasks on an overlay,`, updated, [" create → all Running", " updated ten at a time"], 1);
+}
+if (asked("burst")) {
+  await sideBySide(`${BURST} tasks on one host,`, burst, [" create → all Running", " its longest /_ping meanwhile"], 1);
 }
 if (asked("logs")) await sideBySide("service logs, 300,000 lines of three tasks", logs, [""]);
