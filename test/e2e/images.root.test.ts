@@ -484,7 +484,7 @@ test(
     await once(saving, "readable");
     await remove();
     const loaded = await run(host.command(["load"]), { input: saving });
-    assert.match(loaded.stdout + loaded.stderr, /^Loaded image: .*leaving:latest$/m);
+    assert.match(loaded.stdout, /^Loaded image: .*leaving:latest$/m, `${loaded.stdout}${loaded.stderr}`);
     assert.equal(await host.docker("run", "--rm", name, "sh", "-c", "cat /one /two | wc -c"), "16000000");
     await remove();
     await make();
