@@ -321,7 +321,7 @@ export interface Deal {
 
 /**
  * Up to so many addresses have a rule each, more are in a map. For each map that comes the kernel goes through all others of the
- * table, and for each change through all rules: either takes a container's start a quarter of a second for 10,000 tasks.
+ * table, and for each change through all rules. So divided, the table of 10,000 tasks loads in about a quarter of a second.
  */
 export const FEW_TO_DEAL = 8;
 

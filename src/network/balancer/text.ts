@@ -1,5 +1,6 @@
 /** Pieces of rules and elements that several tables have. */
 
+import { familyOf } from "../../kernel/inet.ts";
 import { FEW_TO_DEAL } from "../../kernel/types.ts";
 import { chain, mapTypedAs, namedMap, type TablePart } from "../plan/table.ts";
 import { inSlots } from "./slots.ts";
@@ -48,7 +49,7 @@ export function dealing(name: string, addresses: readonly string[], otherwise: r
   }
   const deals = inSlots(addresses);
   // Only the kinds of key and value count here, not the number.
-  const types = `numgen random mod 2 : ${one.includes(":") ? "ip6" : "ip"} daddr`;
+  const types = `numgen random mod 2 : ${familyOf(one) === 6 ? "ip6" : "ip"} daddr`;
   const elements = deals.map((address, slot) => `${slot} : ${address}`);
   const rules = [`dnat to numgen random mod ${deals.length} map @${name}`, `dnat to ${deals[0]}`];
   return [mapTypedAs(name, types, elements), chain(name, rules)].map((part) => ({ ...part, deals }));

@@ -52,37 +52,27 @@ export const FILTER = 0;
 const listed = (members: readonly string[] | Listed, joint: string): Listed =>
   "text" in members ? members : { members, text: members.join(joint) };
 
-function holder(
-  kind: "set" | "map",
-  name: string,
-  type: string,
-  elements: readonly string[] | Listed,
-  flags: string[],
-) {
-  return { kind, name, head: [`type ${type}`, ...flags], ...listed(elements, between.elements) };
+function holder(kind: "set" | "map", name: string, head: string[], elements: readonly string[] | Listed): TablePart {
+  return { kind, name, head, ...listed(elements, between.elements) };
 }
 
 export const namedSet = (name: string, type: string, elements: readonly string[] | Listed): TablePart =>
-  holder("set", name, type, elements, []);
+  holder("set", name, [`type ${type}`], elements);
 
 /** A set that may contain subnets, none of which overlap. */
 export const intervalSet = (name: string, type: string, elements: readonly string[]): TablePart =>
-  holder("set", name, type, elements, ["flags interval"]);
+  holder("set", name, [`type ${type}`, "flags interval"], elements);
 
 /** A set that the kernel fills. */
 export const filledSet = (name: string, type: string, ...options: string[]): TablePart =>
-  holder("set", name, type, [], options);
+  holder("set", name, [`type ${type}`, ...options], []);
 
 export const namedMap = (name: string, type: string, elements: readonly string[]): TablePart =>
-  holder("map", name, type, elements, []);
+  holder("map", name, [`type ${type}`], elements);
 
 /** For keys whose type has no name: by an expression of each type. */
-export const mapTypedAs = (name: string, expressions: string, elements: readonly string[]): TablePart => ({
-  kind: "map",
-  name,
-  head: [`typeof ${expressions}`],
-  ...listed(elements, between.elements),
-});
+export const mapTypedAs = (name: string, expressions: string, elements: readonly string[]): TablePart =>
+  holder("map", name, [`typeof ${expressions}`], elements);
 
 export const counter = (name: string): TablePart => ({ kind: "counter", name, head: [], members: [], text: "" });
 
