@@ -1,7 +1,7 @@
 /**
  * The balancer's tables: time to load many services or a large one, to change one, and what packets cost at 10 and at 1,000
  * services: those of open connections, and the first of new ones (on loopback, in turns). Root, wrk, nginx.
- * Usage: node bench/balancer.ts [rounds]
+ * Usage: node bench/balancer.ts [rounds]; with 0 the tables alone.
  */
 import { execFile, spawn } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -14,7 +14,8 @@ import { openNft } from "../src/kernel/nft.ts";
 import { tcpConnectIn } from "../src/kernel/socket.ts";
 import type { VipService } from "../src/network/balancer/types.ts";
 import { renderVips, vipTable } from "../src/network/balancer/vip.ts";
-import { stepBetween } from "../src/network/plan/step.ts";
+import type { PlannedTable } from "../src/network/plan/table.ts";
+import { loadTable } from "../src/network/reconcile/tables.ts";
 
 const rounds = Number(process.argv[2] ?? 5);
 const median = (values: number[]) => values.sort((a, b) => a - b)[values.length >> 1] ?? 0;
@@ -32,35 +33,44 @@ function services(count: number, tasks = 10): VipService[] {
   }));
 }
 
+/** Of one host on the network: they share the plan, and each has the table. */
+const CONTAINERS = 10;
+
 for (const [count, tasks] of [
+  [1, 3],
+  [1, 30],
+  [60, 2],
   [1000, 10],
-  [3000, 5],
+  [3000, 10],
   [1, 1000],
 ] as const) {
-  using ns = scratchNetNs();
-  using nft = openNft(ns);
+  using made = new DisposableStack();
+  const containers = Array.from({ length: CONTAINERS }, () => {
+    return { key: "sandbox/bench", loaded: new Map(), nft: made.use(openNft(made.use(scratchNetNs()))) } as const;
+  });
+  let loaded: PlannedTable | undefined;
+  const show = (list: readonly VipService[], to = containers) =>
+    timed(() => {
+      const table = vipTable(list);
+      for (const container of to) loadTable(container, { do: "load table", table, had: loaded?.body });
+      loaded = table;
+    });
   const all = services(count, tasks);
-  const script = renderVips(all);
-  const load = timed(() => nft.run(script));
-  const changes: number[] = [];
-  let loaded = vipTable(all);
-  for (let i = 0; i < 20; i++) {
-    const at = (i * 40) % count;
-    const next = vipTable(
-      all.map((service, n) =>
-        n === at ? { ...service, backends: service.backends.toSpliced(i % tasks, 1) } : service,
-      ),
-    );
-    const step = stepBetween(loaded, next);
-    if (step === undefined || typeof step === "string") throw new Error("its tasks are dealt anew");
-    changes.push(timed(() => nft.deal(step)));
-    loaded = next;
-  }
+  const load = median(containers.map((container) => show(all, [container])));
+  const changed = (change: (service: VipService, turn: number) => VipService[]) => {
+    const times = Array.from({ length: 10 }, (_, turn) => {
+      const less = all.flatMap((service, n) => (n === (turn * 40) % count ? change(service, turn) : service));
+      return (show(less) + show(all)) / 2;
+    });
+    return (median(times) / CONTAINERS).toFixed(2);
+  };
+  const task = changed((service, turn) => [{ ...service, backends: service.backends.toSpliced(turn % tasks, 1) }]);
   console.log(
-    `${count} services x ${tasks} tasks: loaded in ${load.toFixed(0)} ms; ` +
-      `a task comes and one goes: median ${median(changes).toFixed(2)} ms, worst ${Math.max(...changes).toFixed(2)} ms`,
+    `${count} services x ${tasks} tasks, ms per container: loaded ${load.toFixed(1)}; ` +
+      `a task comes or goes ${task}; a service ${changed(() => [])}`,
   );
 }
+if (rounds === 0) process.exit();
 
 using ns = scratchNetNs();
 const directory = mkdtempSync(join(tmpdir(), "bench-balancer-"));

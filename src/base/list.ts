@@ -23,6 +23,13 @@ export function commonStart<T>(from: readonly T[], to: readonly T[]): number {
   return n;
 }
 
+/** How many they end with alike. */
+export function commonEnd<T>(from: readonly T[], to: readonly T[]): number {
+  let n = 0;
+  while (n < from.length && n < to.length && from[from.length - 1 - n] === to[to.length - 1 - n]) n++;
+  return n;
+}
+
 export const sameList = <T>(a: readonly T[], b: readonly T[]): boolean =>
   a === b || (a.length === b.length && commonStart(a, b) === a.length);
 

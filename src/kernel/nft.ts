@@ -7,11 +7,11 @@ import { writeSync } from "node:fs";
 import { Mutex } from "../base/async.ts";
 import { KernelError } from "./error.ts";
 import * as libc from "./libc.ts";
-import { deal } from "./netlink/deal.ts";
 import { closeNetfilter, NETLINK_NETFILTER, NetlinkSocket } from "./netlink/socket.ts";
+import { changeTables } from "./netlink/table-changes.ts";
 import { listTables } from "./netlink/tables.ts";
 import { loadNftLibrary, NftContext, nftSocket } from "./nft-context.ts";
-import type { Deal, NetNs, Nft } from "./types.ts";
+import type { NetNs, Nft, TableChange } from "./types.ts";
 
 const FLAG_STATELESS = 1 << 1;
 const FLAG_JSON = 1 << 4;
@@ -111,8 +111,8 @@ class Tables implements Nft {
     return listTables(this.#direct());
   }
 
-  deal(deals: readonly Deal[]): void {
-    deal(this.#direct(), deals);
+  change(changes: readonly TableChange[]): void {
+    changeTables(this.#direct(), changes);
   }
 
   /** For what libnftables takes too long for. */

@@ -309,10 +309,29 @@ export interface Wireguard extends Disposable {
   delPeers(name: string, publicKeys: readonly string[]): void;
 }
 
-/** A chain of nftables that sends each new connection to one of these addresses, of one family, at random. */
-export interface Deal {
+/** In a table of nftables of the family `ip` or `ip6`. */
+export interface InTable {
   readonly family: 4 | 6;
   readonly table: string;
+}
+
+export interface AddressElement {
+  readonly key: string;
+  /** In a map. */
+  readonly value: string | undefined;
+}
+
+/** Of a set of addresses, or a map from addresses to addresses. The kernel checks no rule for it, however many the table has. */
+export interface AddressesChange extends InTable {
+  readonly set: string;
+  readonly gone: readonly AddressElement[];
+  readonly came: readonly AddressElement[];
+}
+
+export type TableChange = AddressesChange | Deal;
+
+/** A chain of nftables that sends each new connection to one of these addresses, of one family, at random. */
+export interface Deal extends InTable {
   readonly chain: string;
   readonly addresses: readonly string[];
   /** Those of now. Where they are many, the map of the chain's name has each under its place in this list. */
@@ -321,7 +340,7 @@ export interface Deal {
 
 /**
  * Up to so many addresses have a rule each, more are in a map. For each map that comes the kernel goes through all others of the
- * table, and for each change through all rules. So divided, the table of 10,000 tasks loads in about a quarter of a second.
+ * table, and for each change through all rules.
  */
 export const FEW_TO_DEAL = 8;
 
@@ -329,8 +348,8 @@ export const FEW_TO_DEAL = 8;
 export interface Nft extends Disposable {
   /** Runs a script as one atomic transaction; throws `KernelError` with nft's own message. */
   run(script: string): void;
-  /** Makes chains that are there deal anew, in one transaction, for a tenth of what a script takes. */
-  deal(deals: readonly Deal[]): void;
+  /** Changes sets and chains that are there, in one transaction, for a tenth of what a script takes. */
+  change(changes: readonly TableChange[]): void;
   /**
    * As `run`, on a pool thread: for scripts of thousands of elements, which take tens of milliseconds. One
    * after another, in the order of the calls; `run` meanwhile goes ahead of those that wait.

@@ -64,7 +64,7 @@ export async function namespaceOf(lab: TestLab, host: string, networkId: string)
 
 /** The addresses to which what `nft` lists translates, in order; not the first one again that ends a chain of many. */
 export function dealtTo(listing: string, address = /\d+\.\d+\.\d+\.\d+/): string[] {
-  const each = new RegExp(`\\s(?:\\d+ :|dnat to) (${address.source})`, "g");
+  const each = new RegExp(`\\s(?:[\\d.]+ :|dnat to) (${address.source})`, "g");
   return [...listing.replace(/ map @\S+\n\s*dnat to \S+$/gm, "").matchAll(each)].map(([, found]) => found ?? "").sort();
 }
 

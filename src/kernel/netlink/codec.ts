@@ -41,7 +41,7 @@ export class MessageBuilder {
   raw(bytes: Buffer): this {
     const size = align(bytes.length);
     this.#reserve(size);
-    bytes.copy(this.#buffer, this.#length);
+    this.#buffer.set(bytes, this.#length);
     this.#length += size;
     return this;
   }
@@ -78,7 +78,9 @@ export class MessageBuilder {
 
   nest(type: number, fill: (nested: this) => void): this {
     const start = this.#length;
-    this.attr(type | NLA_F_NESTED, Buffer.alloc(0));
+    this.#reserve(4);
+    this.#buffer.writeUInt16LE(type | NLA_F_NESTED, start + 2);
+    this.#length += 4;
     fill(this);
     this.#buffer.writeUInt16LE(this.#length - start, start);
     return this;

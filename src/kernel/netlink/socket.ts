@@ -27,6 +27,7 @@ const NETLINK_CAP_ACK = 10;
 const NETLINK_EXT_ACK = 11;
 const NETLINK_GET_STRICT_CHK = 12;
 const SO_RCVTIMEO = 20;
+const SO_SNDBUFFORCE = 32;
 const SO_RCVBUFFORCE = 33;
 const NLMSGERR_ATTR_MSG = 1;
 const NLM_F_CAPPED = 0x100;
@@ -36,6 +37,8 @@ const MSG_TRUNC = 0x20;
 const ANSWER_SECONDS = 5;
 /** Room for the acknowledgements of a whole batch. */
 const RECEIVE_BUFFER = 1 << 20;
+/** A transaction is one datagram, and none may be larger than this. Nothing is set aside for it. */
+const SEND_BUFFER = 1 << 26;
 
 /** Dumps that keep being interrupted by changes are given as they came after this many attempts. */
 const DUMP_ATTEMPTS = 10;
@@ -64,6 +67,7 @@ export class NetlinkSocket implements Disposable {
     // An answer is there when the request returns. Were one lost, the whole process would wait for it for ever.
     libc.setTimeoutOption(this.#fd, libc.SOL_SOCKET, SO_RCVTIMEO, ANSWER_SECONDS);
     libc.setsockopt(this.#fd, libc.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER);
+    if (protocol === NETLINK_NETFILTER) libc.setsockopt(this.#fd, libc.SOL_SOCKET, SO_SNDBUFFORCE, SEND_BUFFER);
     // Without CAP_ACK the explanation would sit behind an echo of the whole request.
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_CAP_ACK, 1);
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_EXT_ACK, 1);
@@ -113,7 +117,8 @@ export class NetlinkSocket implements Disposable {
       builder.finish(type, NLM_F_REQUEST | flags | more, this.#next());
     const first = finish(begin, 0);
     const began = this.#seq;
-    const parts = requests.map((request) => finish(request, NLM_F_ACK));
+    // Refusals come unasked.
+    const parts = requests.map((request, index) => finish(request, index === requests.length - 1 ? NLM_F_ACK : 0));
     const last = this.#seq;
     libc.send(this.#fd, Buffer.concat([first, ...parts, finish(end, 0)]));
     let problem: KernelError | undefined;

@@ -4,9 +4,10 @@
  * to the other, and a packet that is on its way right then meets neither: a new connection to a published port is refused, and
  * a filter lets by what it should drop.
  */
-import { commonStart, sameList } from "../../base/list.ts";
-import type { Deal } from "../../kernel/types.ts";
-import { type PlannedTable, type TablePart, type TableStep, tableId, textOf } from "./table.ts";
+import { commonEnd, commonStart, sameList } from "../../base/list.ts";
+import { oncePer } from "../../base/memo.ts";
+import type { AddressElement, TableChange } from "../../kernel/types.ts";
+import { type PlannedTable, type TablePart, type TableStep, tableId, tableOf, textOf } from "./table.ts";
 
 /** Many containers have the same tables: worked out once for all. */
 const known = new WeakMap<PlannedTable, WeakMap<PlannedTable, { readonly step: TableStep | undefined }>>();
@@ -19,6 +20,16 @@ export function stepBetween(from: PlannedTable, to: PlannedTable): TableStep | u
   steps.set(to, found);
   return found.step;
 }
+
+/** The table with its sets and maps of addresses empty. */
+export const withoutAddresses = oncePer(
+  (table: PlannedTable): PlannedTable =>
+    tableOf(
+      table.family,
+      table.name,
+      table.parts.map((part) => (part.isOfAddresses ? { ...part, members: [], text: "" } : part)),
+    ),
+);
 
 /** Chains have their names to themselves; so do counters. */
 const placeOf = ({ kind, name }: TablePart): string => `${kind === "map" ? "set" : kind} ${name}`;
@@ -40,18 +51,22 @@ function work(from: PlannedTable, to: PlannedTable): TableStep | undefined {
     else if (was.kind !== part.kind || !sameList(was.head, part.head)) return undefined;
     else if (was !== part && !sameList(was.members, part.members)) changed.push({ was, part });
   }
-  if (added.length === 0 && gone.size === 0) {
-    const deals = changed.flatMap((one) => dealOf(to, one) ?? []);
-    // A chain and its map are one.
-    if (deals.length > 0 && deals.length === changed.length)
-      return [...new Map(deals.map((deal) => [deal.chain, deal])).values()];
-  }
-  return scriptOf(tableId(to), added, changed, [...gone.values()]);
+  const direct = added.length === 0 && gone.size === 0 ? changesOf(to, changed) : undefined;
+  return direct ?? scriptOf(tableId(to), added, changed, [...gone.values()]);
 }
 
-function dealOf({ family, name }: PlannedTable, { was, part: { name: chain, deals } }: Changed): Deal | undefined {
-  if (!deals || (family !== "ip" && family !== "ip6")) return undefined;
-  return { family: family === "ip" ? 4 : 6, table: name, chain, addresses: deals, before: was.deals ?? [] };
+/** Undefined where it takes a script. */
+function changesOf({ family, name }: PlannedTable, changed: readonly Changed[]): TableChange[] | undefined {
+  if ((family !== "ip" && family !== "ip6") || changed.length === 0) return undefined;
+  if (!changed.every(({ part }) => part.deals || part.isOfAddresses)) return undefined;
+  const place = { family: family === "ip" ? 4 : 6, table: name } as const;
+  const changes = changed.map(({ was, part }): [string, TableChange] => {
+    if (part.deals) return [part.name, { ...place, chain: part.name, addresses: part.deals, before: was.deals ?? [] }];
+    const { added, gone } = difference(was.members, part.members);
+    return [placeOf(part), { ...place, set: part.name, gone: gone.map(elementOf), came: added.map(elementOf) }];
+  });
+  // A chain that deals and its map are one.
+  return [...new Map(changes).values()];
 }
 
 /** What something else leads to comes before it, and goes after it. */
@@ -69,7 +84,13 @@ function scriptOf(
   const elements = (verb: string, at: string, some: readonly string[]) =>
     some.length > 0 ? [`${verb} element ${at} { ${some.join(", ")} }`] : [];
   const lines = [
-    ...lists.flatMap(({ at, gone }) => elements("delete", at, gone.map(keyOf))),
+    ...lists.flatMap(({ at, gone }) =>
+      elements(
+        "delete",
+        at,
+        gone.map((element) => elementOf(element).key),
+      ),
+    ),
     ...(added.length > 0 ? [`table ${id} {\n${added.map(textOf).join("\n")}\n}`] : []),
     ...chains.flatMap(({ name, isNew }) => (isNew ? [`flush chain ${id} ${name}`] : [])),
     ...gone.filter(isChain).map(({ name }) => `flush chain ${id} ${name}`),
@@ -91,12 +112,15 @@ function rulesBetween({ was, part }: Changed): { name: string; isNew: boolean; r
   return { name, isNew: true, rules: members };
 }
 
-/** A map's element goes by its key. */
-const keyOf = (element: string): string => element.split(" : ", 1)[0] ?? "";
+function elementOf(text: string): AddressElement {
+  const [key = "", value] = text.split(" : ");
+  return { key, value };
+}
 
 function difference(from: readonly string[], to: readonly string[]): { added: string[]; gone: string[] } {
-  const same = commonStart(from, to);
-  const had = new Set(from.slice(same));
-  const added = to.slice(same).filter((one) => !had.delete(one));
+  const start = commonStart(from, to);
+  const end = Math.min(commonEnd(from, to), from.length - start, to.length - start);
+  const had = new Set(from.slice(start, from.length - end));
+  const added = to.slice(start, to.length - end).filter((one) => !had.delete(one));
   return { added, gone: [...had] };
 }

@@ -3,10 +3,10 @@
  * Members come in the order given: equal states give equal text.
  */
 import { oncePer } from "../../base/memo.ts";
-import type { Deal } from "../../kernel/types.ts";
+import type { TableChange } from "../../kernel/types.ts";
 
-/** What makes one table of another: a script, or chains that deal anew. */
-export type TableStep = string | readonly Deal[];
+/** What makes one table of another: a script, or what the kernel is told directly. */
+export type TableStep = string | readonly TableChange[];
 
 export interface PlannedTable {
   readonly family: "inet" | "ip" | "ip6" | "netdev" | "bridge" | "arp";
@@ -31,6 +31,8 @@ export interface TablePart {
   readonly isUnordered?: true;
   /** All that the chain does, with the map of its name if it has one, is to deal connections to one of these addresses. */
   readonly deals?: readonly string[];
+  /** Its keys, and its values if it is a map, are single addresses of the table's family. */
+  readonly isOfAddresses?: true;
 }
 
 /** A list that grows, with its text. */
@@ -73,6 +75,8 @@ export const namedMap = (name: string, type: string, elements: readonly string[]
 /** For keys whose type has no name: by an expression of each type. */
 export const mapTypedAs = (name: string, expressions: string, elements: readonly string[]): TablePart =>
   holder("map", name, [`typeof ${expressions}`], elements);
+
+export const ofAddresses = (part: TablePart): TablePart => ({ ...part, isOfAddresses: true });
 
 export const counter = (name: string): TablePart => ({ kind: "counter", name, head: [], members: [], text: "" });
 

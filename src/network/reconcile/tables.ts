@@ -1,5 +1,5 @@
 /** nftables brought from what is loaded to what should be. */
-import { stepBetween } from "../plan/step.ts";
+import { stepBetween, withoutAddresses } from "../plan/step.ts";
 import { confinedTo, type PlannedTable, replaceScript, type TableStep, tableId } from "../plan/table.ts";
 import type { RepairStep } from "./diff.ts";
 import { BIG_TABLE, fingerprint } from "./intact.ts";
@@ -14,7 +14,7 @@ export function loadTable(open: Holder, { table, had }: Extract<RepairStep, { do
   const step = loaded?.body === had ? loaded && stepBetween(loaded, table) : undefined;
   const ways = step === undefined ? [] : open.key === "host" ? confined(step, table) : [step];
   const changed = ways.some((way) => takes(open, way));
-  if (!changed) replaceTable(open, table);
+  if (!changed && !fillsNew(open, table)) replaceTable(open, table);
   // The host's filters are worth a listing at once; elsewhere, and of large ones, a pass takes the first look.
   const worth = open.key === "host" && table.body.length <= (changed ? SMALL_TABLE : BIG_TABLE);
   const listed = worth ? fingerprint(open.nft.list(`table ${id}`)) : undefined;
@@ -24,16 +24,29 @@ export function loadTable(open: Holder, { table, had }: Extract<RepairStep, { do
 /** Characters of a body up to which listing it costs no more than a change of it. */
 const SMALL_TABLE = 5_000;
 
+const isThere = ({ nft }: Holder, table: PlannedTable): boolean =>
+  nft.tables().some((one) => tableId(one) === tableId(table));
+
+/** A table with many addresses comes without them, and the kernel is told them directly. Not one that packets rely on already. */
+function fillsNew(open: Holder, table: PlannedTable): boolean {
+  const hasMany = table.body.length > SMALL_TABLE && table.parts.some((part) => part.isOfAddresses);
+  if (!hasMany || table.supersedes || isThere(open, table)) return false;
+  const empty = withoutAddresses(table);
+  const step = stepBetween(empty, table);
+  return step !== undefined && takes(open, replaceScript(empty)) && takes(open, step);
+}
+
 /**
  * A packet that meets neither the old table nor the new one (`plan/step.ts`) would on the host be anybody's: there a second new
  * one stands beside them meanwhile. Should this end in between, it is a table that nobody wants, and goes.
  */
-function replaceTable({ key, nft }: Holder, table: PlannedTable): void {
-  const isThere = key === "host" && nft.tables().some((one) => tableId(one) === tableId(table));
+function replaceTable(open: Holder, table: PlannedTable): void {
+  const { key, nft } = open;
+  const isCovered = key === "host" && isThere(open, table);
   const meanwhile = { ...table, name: `${table.name}-meanwhile` };
-  if (isThere) nft.run(replaceScript(meanwhile));
+  if (isCovered) nft.run(replaceScript(meanwhile));
   nft.run(replaceScript(table));
-  if (isThere) nft.run(`delete table ${tableId(meanwhile)}`);
+  if (isCovered) nft.run(`delete table ${tableId(meanwhile)}`);
 }
 
 /** Others have their tables on the host. */
@@ -47,7 +60,7 @@ function confined(step: TableStep, table: PlannedTable): TableStep[] {
 function takes({ nft }: Holder, step: TableStep): boolean {
   try {
     if (typeof step === "string") nft.run(step);
-    else nft.deal(step);
+    else nft.change(step);
     return true;
   } catch {
     return false;

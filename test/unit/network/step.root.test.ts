@@ -1,6 +1,6 @@
 /** Steps between tables as the kernel takes them: they end where loading the whole does, and no packet meets nothing. */
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { mock, test } from "node:test";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
 import { openNft } from "../../../src/kernel/nft.ts";
 import type { Nft } from "../../../src/kernel/types.ts";
@@ -80,6 +80,36 @@ test("the same with services of many tasks and of few, in a container and on the
     const loaded = new Map([[tableId(from), { table: from, fingerprint: undefined, looks: 0, suspect: false }]]);
     loadTable({ key: "host", loaded, nft }, { do: "load table", table, had: from.body });
   });
+});
+
+test("the same in IPv6", () => {
+  const service = (n: number) => ({
+    id: `s${n}`,
+    vip: `fd00::${n}:1`,
+    backends: some(n ** 3).map((one) => `fd00::1${one}`),
+  });
+  walk(200, () => vipTable([...some(4), 4].map(service), 6));
+});
+
+test("a container gets the addresses of a wide network without a script; a table that is in use is never empty", () => {
+  const table = vipTable(
+    Array.from({ length: 2_500 }, (_, n) => {
+      const at = (net: number) => `10.${net}.${n >> 8}.${n & 255}`;
+      return { id: `s${n}`, vip: at(9), backends: some(8).map(at) };
+    }),
+  );
+  using ns = scratchNetNs();
+  using nft = openNft(ns);
+  const run = mock.method(nft, "run");
+  const load = () => {
+    run.mock.resetCalls();
+    loadTable({ key: "sandbox/x", loaded: new Map(), nft }, { do: "load table", table, had: undefined });
+    return run.mock.calls.map(({ arguments: [script] }) => script.includes("elements"));
+  };
+  assert.deepEqual(load(), [false]);
+  const filled = contentOf(nft, table);
+  assert.deepEqual(load(), [true]);
+  assert.deepEqual(filled, contentOf(nft, table));
 });
 
 function anyTable(): PlannedTable {

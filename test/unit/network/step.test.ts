@@ -16,20 +16,23 @@ import {
 
 const table = (...parts: TablePart[]) => tableOf("inet", "skein-t", parts);
 
-test("where only tasks are others, their services are dealt anew, and nothing else is touched", () => {
+test("tasks and services come and go as elements, and no rule is touched", () => {
   const service = (id: string, ...backends: string[]) => ({ id, vip: `10.0.1.${id.length}`, backends });
   const before = [service("a", "10.0.1.3"), service("bb", "10.0.1.4", "10.0.1.5"), service("ccc")];
   const after = [service("a", "10.0.1.3"), service("bb", "10.0.1.5"), service("ccc")];
   const from = vipTable(before);
   const to = vipTable(after);
   const step = stepBetween(from, to);
-  assert.deepEqual(step, [
-    { family: 4, table: "skein-vips", chain: "svc-bb", addresses: ["10.0.1.5"], before: ["10.0.1.4", "10.0.1.5"] },
-  ]);
+  const of = (set: string, change: object) => ({ family: 4, table: "skein-vips", set, gone: [], came: [], ...change });
+  const led = (value: string) => [{ key: "10.0.1.2", value }];
+  assert.deepEqual(step, [of("task-2", { gone: led("10.0.1.4") })]);
   assert.equal(stepBetween(from, to), step, "worked out once for all containers that have these tables");
-  const served = vipTable([service("a", "10.0.1.3"), service("bb", "10.0.1.5"), service("ccc", "10.0.1.9")]);
-  assert.equal(stepBetween(to, served)?.length, 1, "a refusal is replaced as well");
-  assert.equal(typeof stepBetween(served, to), "string", "and a refusal is no dealing");
+  const idle = vipTable(after.with(1, service("bb")));
+  assert.deepEqual(stepBetween(to, idle), [of("task-1", { gone: led("10.0.1.5") })]);
+  assert.deepEqual(stepBetween(vipTable(after.toSpliced(1, 1)), to), [
+    of("services", { came: [{ key: "10.0.1.2", value: undefined }] }),
+    of("task-1", { came: led("10.0.1.5") }),
+  ]);
 });
 
 test("what something else leads to comes before it, and goes after it", () => {

@@ -149,10 +149,7 @@ test("one task of a thousand that is replaced leaves all that is made of the oth
   const made = () => ({
     participants: participants(),
     records: Array.from({ length: 104 }, (_, n) => names.follow(participants()).lookup(`tasks.s${n}`)),
-    ...Object.groupBy(
-      vipTable(vipsOf("n1", participants())).parts.filter(({ deals }) => deals),
-      ({ kind }) => kind,
-    ),
+    services: vipsOf("n1", participants()),
     ...wayToOthers(spec, tables.peers(), way),
   });
   const before = made();
@@ -161,10 +158,10 @@ test("one task of a thousand that is replaced leaves all that is made of the oth
   both("create", nth(8));
   const now = made();
   const came = (part: "participants" | "fdb" | "neighs") => changesBetween<object>(before[part], now[part]).came.length;
-  const fresh = (part: "records" | "chain" | "map") => now[part]?.filter((one, n) => one !== before[part]?.[n]).length;
+  const fresh = (part: "records" | "services") => now[part].filter((one, n) => one !== before[part][n]).length;
   // This host's own comes last.
   assert.deepEqual([came("participants"), came("fdb"), came("neighs")], [2, 1, 2]);
-  assert.deepEqual([fresh("records"), fresh("chain"), fresh("map")], [1, 1, 1]);
+  assert.deepEqual([fresh("records"), fresh("services")], [1, 1]);
 });
 
 test("the mesh's entries are worked out once for all containers", () => {

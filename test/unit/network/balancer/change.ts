@@ -10,7 +10,7 @@ export function change(nft: Nft, from: PlannedTable, to: PlannedTable): void {
   const step = stepBetween(from, to);
   assert.ok(step !== undefined, "there is a step");
   if (typeof step === "string") nft.run(step);
-  else nft.deal(step);
+  else nft.change(step);
 }
 
 export const changeVips = (nft: Nft, from: readonly VipService[], to: readonly VipService[]): void =>

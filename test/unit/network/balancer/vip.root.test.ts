@@ -9,9 +9,10 @@ import { openNft } from "../../../../src/kernel/nft.ts";
 import { abortTcp, tcpConnectionsTo } from "../../../../src/kernel/sockdiag.ts";
 import { tcpConnectIn } from "../../../../src/kernel/socket.ts";
 import { FEW_TO_DEAL } from "../../../../src/kernel/types.ts";
-import { renderVips, vipTable } from "../../../../src/network/balancer/vip.ts";
+import { dealing } from "../../../../src/network/balancer/text.ts";
+import { MOST_SHARED, renderVips } from "../../../../src/network/balancer/vip.ts";
 import { stepBetween } from "../../../../src/network/plan/step.ts";
-import { replaceScript } from "../../../../src/network/plan/table.ts";
+import { replaceScript, type TablePart, tableOf } from "../../../../src/network/plan/table.ts";
 import { trackingTable } from "../../../../src/network/plan/tracking.ts";
 import { change, changeVips } from "./change.ts";
 import { INIT, INIT_ACK, SctpSocket, TAG } from "./sctp.ts";
@@ -80,13 +81,13 @@ test("a VIP in IPv6 is as one in IPv4", async () => {
   assert.equal(await askTcp(a, "fd00:1::2", 80), "a fd00:1::4", "a task reaches itself");
 });
 
-test("connections spread evenly over ten tasks, and over four", async () => {
+test("connections spread evenly over few tasks and over many, beside a service of more", async () => {
   await using lab = new Lab();
   const switch_ = lab.namespace();
   lab.bridge(switch_, "br0");
   const [caller, tasks] = [lab.namespace(), lab.namespace()];
   lab.plug(caller, "eth0", ["10.0.1.3/24"], switch_, "br0");
-  const backends = Array.from({ length: 10 }, (_, i) => `10.0.1.${10 + i}`);
+  const backends = Array.from({ length: MOST_SHARED + 1 }, (_, i) => `10.0.1.${10 + i}`);
   lab.plug(
     tasks,
     "eth0",
@@ -95,13 +96,15 @@ test("connections spread evenly over ten tasks, and over four", async () => {
     "br0",
   );
   for (const address of backends) await lab.serve(tasks, 80, address, address);
-  const rounds = 500;
-  // What a fair run exceeds once in ten thousand, by nine and by three degrees of freedom.
+  const rounds = 600;
+  // What a fair run exceeds once in ten thousand, by one degree of freedom less than there are tasks.
   for (const [count, most] of [
+    [33, 70.6],
     [10, 33.7],
     [4, 21.1],
   ] as const) {
-    lab.nft(caller, renderVips([{ ...web, backends: backends.slice(0, count) }]));
+    const beside = { id: "beside", vip: "10.0.1.9", backends: backends.slice(-20) };
+    lab.nft(caller, renderVips([{ ...web, backends: backends.slice(0, count) }, beside]));
     const counts = new Map<string, number>();
     for (let i = 0; i < rounds; i++) {
       const answer = await askUdp(caller, "10.0.1.2", 80);
@@ -153,26 +156,24 @@ test("small updates: added, moved, changed, removed; a gone task's connections a
   assert.ok(!text.includes("svc-web") && !text.includes("10.0.1"));
 });
 
-test("a service is dealt anew as libnftables would write it; for what is not there all stays as it is", async () => {
+test("a chain deals anew as libnftables would write it; for what is not there all stays as it is", async () => {
   using ns = scratchNetNs();
   using nft = openNft(ns);
   for (const family of [4, 6] as const) {
     const name = (n: number) => (family === 4 ? `10.0.${n >> 8}.${n & 255}` : `fd00::${n}`);
-    const service = (backends: number[]) => ({ id: "web", vip: name(2), backends: backends.map(name) });
-    const other = (backend: number) => ({ id: "other", vip: name(99), backends: [name(backend)] });
+    const service = (backends: number[]) => dealing("svc-web", backends.map(name), []);
+    const other = (backend: number) => dealing("svc-other", [name(backend)], []);
+    const table = (...parts: TablePart[][]) => tableOf(family === 4 ? "ip" : "ip6", "skein-vips", parts.flat());
     const listing = () => nft.textAsync(`table ${family === 4 ? "ip" : "ip6"} skein-vips`);
     const row = (length: number, from = 100) => Array.from({ length }, (_, n) => n + from);
     const few = [[50, 51], [3], row(FEW_TO_DEAL), [5, 6]];
     const many = [row(FEW_TO_DEAL + 1), row(FEW_TO_DEAL + 1, 101), row(3_000), row(2_999, 101), row(16), row(15)];
     const sizes = [...few, ...many, [7]];
     /** Beside a service that comes, the step is a script. */
-    for (const extra of [[], [{ id: "new", vip: name(96), backends: [] }]]) {
+    for (const extra of [[], dealing("svc-new", [], [])]) {
       for (const [index, next] of sizes.slice(1).entries()) {
         const was = sizes[index] ?? [];
-        const [from, to] = [
-          vipTable([service(was), other(97)], family),
-          vipTable([service(next), other(98), ...extra], family),
-        ];
+        const [from, to] = [table(service(was), other(97)), table(service(next), other(98), extra)];
         nft.run(replaceScript(to));
         const wanted = await listing();
         nft.run(replaceScript(from));
@@ -196,9 +197,10 @@ test("a service is dealt anew as libnftables would write it; for what is not the
       before: [],
     });
     const before = await listing();
-    assert.throws(() => nft.deal([dealOf("web"), dealOf("nosuch")]), { code: "ENOENT" });
+    assert.throws(() => nft.change([dealOf("web"), dealOf("nosuch")]), { code: "ENOENT" });
+    assert.throws(() => nft.change([dealOf("nosuch"), dealOf("web")]), { code: "ENOENT" });
     assert.equal(await listing(), before, "all or nothing");
-    nft.deal([dealOf("web")]);
+    nft.change([dealOf("web")]);
     assert.notEqual(await listing(), before, "and the next one is taken");
   }
 });

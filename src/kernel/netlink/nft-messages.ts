@@ -1,0 +1,57 @@
+/** What the messages that change nftables have in common, and those for the elements of sets and maps. */
+import { AF_INET, AF_INET6 } from "../libc.ts";
+import type { InTable } from "../types.ts";
+import { MessageBuilder, NLM_F_CREATE } from "./codec.ts";
+import type { NetlinkRequest } from "./socket.ts";
+
+export const NFTABLES = 10;
+const NEW_SET_ELEMENTS = (NFTABLES << 8) | 12;
+const DELETE_SET_ELEMENTS = (NFTABLES << 8) | 14;
+
+const TABLE = 1;
+export const LIST_ELEMENT = 1;
+export const DATA_VALUE = 1;
+const elements = { set: 2, list: 3, key: 1, data: 2 } as const;
+/** Elements in one message: a list of them is no longer than 64 KiB. */
+const MOST = 1_000;
+
+export const families = { 4: AF_INET, 6: AF_INET6 } as const;
+
+/** struct nfgenmsg */
+const header = (family: number, resource = 0) => Buffer.from([family, 0, resource >> 8, resource & 0xff]);
+
+const bound = (type: number): NetlinkRequest => ({ type, flags: 0, builder: new MessageBuilder(header(0, NFTABLES)) });
+export const batchBounds = { begin: bound(16), end: bound(17) } as const;
+
+export const messageAbout = ({ family, table }: InTable): MessageBuilder =>
+  new MessageBuilder(header(families[family])).text(TABLE, table);
+
+export interface RawElement {
+  readonly key: Buffer;
+  /** In a map. */
+  readonly value: Buffer | undefined;
+}
+
+/** A key that gets another value goes and comes. */
+export function elementRequests(
+  place: InTable,
+  set: string,
+  gone: readonly RawElement[],
+  came: readonly RawElement[],
+): NetlinkRequest[] {
+  const requests = (type: number, flags: number, all: readonly RawElement[]) =>
+    Array.from({ length: Math.ceil(all.length / MOST) }, (_, part) => {
+      const builder = messageAbout(place).text(elements.set, set);
+      builder.nest(elements.list, (list) => {
+        for (const { key, value } of all.slice(part * MOST, (part + 1) * MOST)) {
+          list.nest(LIST_ELEMENT, (element) => {
+            element.nest(elements.key, (data) => void data.attr(DATA_VALUE, key));
+            if (value && type === NEW_SET_ELEMENTS)
+              element.nest(elements.data, (data) => void data.attr(DATA_VALUE, value));
+          });
+        }
+      });
+      return { type, flags, builder };
+    });
+  return [...requests(DELETE_SET_ELEMENTS, 0, gone), ...requests(NEW_SET_ELEMENTS, NLM_F_CREATE, came)];
+}
