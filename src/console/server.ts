@@ -8,6 +8,7 @@ import type { Duplex } from "node:stream";
 import { WebSocketServer } from "ws";
 import type { Clock } from "../base/clock.ts";
 import { errnoOf, invalid, messageOf, SkeinError } from "../base/errors.ts";
+import { keepAlive } from "../base/keep-alive.ts";
 import type { EngineAddress } from "./client.ts";
 import { engineRoutes } from "./engine.ts";
 import { fileRoutes, indexOf } from "./files.ts";
@@ -73,6 +74,7 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
     }
   }
 
+  server.on("connection", keepAlive);
   server.on("request", (request, response) => void answer(request, response));
   const sockets = new WebSocketServer({ noServer: true, maxPayload: 64 << 10, perMessageDeflate: packing });
   server.on("upgrade", (request: IncomingMessage, socket: Duplex, head: Buffer) => {

@@ -14,6 +14,7 @@ import { createServer as createTlsServer, type ServerOptions, type Server as Tls
 import { createServer as createNetServer, type Server as NetServer, type Socket } from "node:net";
 import { createSecureContext, type TLSSocket } from "node:tls";
 import { errnoOf, invalid, messageOf, unavailable } from "../../base/errors.ts";
+import { keepAlive } from "../../base/keep-alive.ts";
 import type { Logger } from "../../base/log.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
 
@@ -57,7 +58,7 @@ export async function listenTls(
   const open = new Set<Socket>();
   // Half-open: attach and exec go on with their output after the client's input has ended.
   const front = createNetServer({ allowHalfOpen: true, noDelay: true }, (socket) => {
-    open.add(socket);
+    open.add(keepAlive(socket));
     socket.on("close", () => open.delete(socket));
     // The connection's errors are the TLS socket's to tell, once there is one.
     socket.on("error", () => socket.destroy());

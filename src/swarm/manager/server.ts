@@ -8,6 +8,7 @@ import { isIP, type Socket } from "node:net";
 import { createServer, type TLSSocket, type Server as TlsServer } from "node:tls";
 import type { Clock } from "../../base/clock.ts";
 import { type CallContext, Server, ServerCredentials } from "../../base/grpc-server.ts";
+import { keepAlive } from "../../base/keep-alive.ts";
 import type { Logger } from "../../base/log.ts";
 import { type Identity, identityOf, MANAGER_OU, splitPem, verifyChain } from "../ca/certificates.ts";
 import type { NodeCredentials } from "../ca/files.ts";
@@ -182,7 +183,7 @@ export async function listenManager(
       if (greeted.get(peer) === done) greeted.delete(peer);
     };
     greeted.set(peer, done);
-    sockets.add(socket);
+    sockets.add(keepAlive(socket));
     socket.once("close", () => {
       sockets.delete(socket);
       done();

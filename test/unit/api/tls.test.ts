@@ -1,5 +1,7 @@
 /** The API on TCP: who is let in, and that leaving HTTP works inside TLS. */
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import type { Server } from "node:http";
 import { connect as connectPlain } from "node:net";
@@ -157,5 +159,18 @@ test("settings: TCP with certificates only", () => {
   assert.equal(shownEndpoint(parseEndpoint("tcp://[::1]", tls)), "tcp://[::1]:2376");
   for (const bad of ["tcp://a:b", "tcp://[1.2.3.4]:1", "tcp://a:0", "tcp://a:70000", "tcp://a:1/x"]) {
     assert.throws(() => parseEndpoint(bad, tls), /invalid bind address/, bad);
+  }
+});
+
+test("a quiet client is asked whether it is still there", async () => {
+  const socket = connectPlain(front.port, "127.0.0.1");
+  try {
+    await once(socket, "connect");
+    // By then the first one is accepted.
+    await say("", undefined);
+    const listed = execFileSync("ss", ["-Htno", `sport = :${front.port} and dport = :${socket.localPort}`]);
+    assert.match(String(listed), /timer:\(keepalive,\d+sec/);
+  } finally {
+    socket.destroy();
   }
 });

@@ -8,6 +8,7 @@ import { setImmediate as breathe, setTimeout as sleep } from "node:timers/promis
 import tls from "node:tls";
 import { deferred } from "../../../base/async.ts";
 import { errnoOf } from "../../../base/errors.ts";
+import { keepAlive } from "../../../base/keep-alive.ts";
 import { connectUnixDatagrams } from "../../../kernel/unixgram.ts";
 import type { LogPacket, LogReceiver, TlsOptions } from "./types.ts";
 
@@ -46,7 +47,7 @@ export async function openLink(target: LogReceiver, signal: AbortSignal): Promis
 async function connected<S extends net.Socket>(socket: S, event: string, signal: AbortSignal): Promise<S> {
   try {
     await once(socket, event, { signal });
-    return socket;
+    return keepAlive(socket);
   } catch (error) {
     socket.destroy();
     throw error;
@@ -57,7 +58,7 @@ function tcpSocket(
   { host, port, tls: options }: LogReceiver & { kind: "tcp" },
   signal: AbortSignal,
 ): Promise<net.Socket> {
-  if (!options) return connected(net.connect({ host, port, keepAlive: true }), "connect", signal);
+  if (!options) return connected(net.connect({ host, port }), "connect", signal);
   return connected(tls.connect({ host, port, ...tlsSettings(options, host) }), "secureConnect", signal);
 }
 

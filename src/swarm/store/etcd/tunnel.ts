@@ -15,6 +15,7 @@ import type { Duplex } from "node:stream";
 import { connect as connectTls, createSecureContext, type SecureContext, type TLSSocket } from "node:tls";
 import { messageOf } from "../../../base/errors.ts";
 import { SocketDirectory } from "../../../base/file.ts";
+import { keepAlive } from "../../../base/keep-alive.ts";
 import type { Logger } from "../../../base/log.ts";
 import { chainOf, identityOf, MANAGER_OU, verifyChain } from "../../ca/certificates.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
@@ -140,7 +141,7 @@ function dialTunnel(
   socket.setNoDelay(true);
   socket.setTimeout(DIAL_TIMEOUT_MS, () => socket.destroy(new Error("the manager does not answer")));
   socket.once("secureConnect", () => {
-    socket.setTimeout(0);
+    keepAlive(socket).setTimeout(0);
     const reason = refusal(socket, nodeId, credentials);
     if (reason) socket.destroy(new Error(reason));
     else socket.emit("verified");
