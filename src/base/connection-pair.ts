@@ -1,5 +1,5 @@
 /** A connection within this process, for what speaks to connections only. */
-import { Duplex } from "node:stream";
+import { Duplex, finished } from "node:stream";
 
 class End extends Duplex {
   other: End | undefined;
@@ -12,7 +12,7 @@ class End extends Duplex {
   }
 
   override _write(chunk: Buffer, _encoding: BufferEncoding, done: () => void): void {
-    if (!this.other || chunk.length === 0) {
+    if (!this.other || this.other.destroyed || chunk.length === 0) {
       done();
       return;
     }
@@ -22,8 +22,16 @@ class End extends Duplex {
   }
 
   override _final(done: () => void): void {
-    this.other?.once("end", done);
-    this.other?.push(null);
+    if (!this.other) return;
+    finished(this.other, { writable: false }, () => done());
+    this.other.push(null);
+  }
+
+  /** Before all that it had to say was read, it breaks the other end off. Afterwards what that still says is dropped. */
+  override _destroy(error: Error | null, done: (error: Error | null) => void): void {
+    if (!this.other?.readableEnded) this.other?.destroy();
+    this._read();
+    done(error);
   }
 }
 

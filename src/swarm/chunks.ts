@@ -3,6 +3,7 @@
  * ends in one direction ends in both. One that ends without that was broken off.
  */
 import type { Duplex } from "node:stream";
+import { finished } from "node:stream/promises";
 import type { BidiStream } from "../base/grpc.ts";
 import { writeTo } from "../base/grpc.ts";
 
@@ -14,27 +15,22 @@ export interface SnapshotPiece {
 /** Far below what a manager takes as one message of a worker. */
 const PIECE = 64 << 10;
 
-/** Writes what comes to the connection, as fast as it takes it. `said`: the other side has said all, or is gone; `over`: the call is. */
+/** Writes what comes to the connection, as fast as it takes it. `said`: it has taken all, or is broken off; `over`: the call is. */
 export function intoConnection(
   from: AsyncIterable<SnapshotPiece>,
   to: Duplex,
 ): { said: Promise<void>; over: Promise<void> } {
-  const said = Promise.withResolvers<void>();
+  const said = finished(to, { readable: false }).catch(() => {});
   const read = async () => {
     for await (const { data, end } of from) {
       if (to.destroyed) return;
       if (data.length > 0) await writeTo(to, data);
-      if (!end) continue;
-      to.end();
       // What may still come is the end of the call.
-      said.resolve();
+      if (end) to.end();
     }
     if (!to.writableEnded) to.destroy();
   };
-  const over = read()
-    .catch(() => void to.destroy())
-    .finally(said.resolve);
-  return { said: said.promise, over };
+  return { said, over: read().catch(() => void to.destroy()) };
 }
 
 /** What the other end of the connection writes, in pieces. */

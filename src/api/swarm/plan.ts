@@ -63,7 +63,8 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       return upgrade("tcp", (here) => {
         here.on("error", () => there.destroy());
         here.once("close", () => there.destroy());
-        there.once("close", () => here.destroy());
+        // What has ended well is still on its way to the client.
+        there.once("close", () => there.readableEnded || here.destroy());
         here.pipe(there).pipe(here);
       });
     }),
