@@ -4,6 +4,8 @@
  *
  * Nothing piles up here: a node's next lines are read when the subscriber has taken its last ones. So a slow reader holds the nodes
  * back, and what it has not read stays in their files.
+ *
+ * A host that is lost closes no connection. That it is away is told by the store, and that it is back by its listening anew.
  */
 import { create } from "@bufbuild/protobuf";
 import {
@@ -20,12 +22,16 @@ import {
 } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { AsyncQueue, type Deferred, deferred } from "../../base/async.ts";
+import type { Clock } from "../../base/clock.ts";
 import { GrpcError, grpcMessageOf, status } from "../../base/grpc.ts";
 import type { CallContext, Handlers } from "../../base/grpc-server.ts";
 import { swarmId } from "../../base/id.ts";
 import { searchOf } from "../log-search.ts";
+import type { Reader } from "../store/memory.ts";
 import type { StoreChange, ObjectStore } from "../store/store.ts";
 import { type Authority, managersOnly, anyNode } from "./auth.ts";
+import { FollowedLogs, type LogSieve } from "./followed-logs.ts";
+import { isLost, lostBy } from "./tasks.ts";
 
 export interface Selector {
   readonly serviceIds: string[];
@@ -56,19 +62,24 @@ interface Subscription {
   readonly troubles: Map<string, string>;
   /** Nodes that were asked and are not done. */
   readonly pending: Set<string>;
-  readonly asked: Set<string>;
+  /** How often each node was. */
+  readonly asked: Map<string, number>;
+  /** With `follow`. */
+  readonly followed: FollowedLogs | undefined;
 }
 
 export class LogBroker {
   readonly #store: ObjectStore;
   readonly #authority: Authority;
+  readonly #clock: Clock;
   readonly #subscriptions = new Map<string, Subscription>();
-  readonly #listeners = new Map<string, Set<AsyncQueue<SubscriptionMessage>>>();
+  readonly #listeners = new Map<string, AsyncQueue<SubscriptionMessage>>();
   readonly #stopWatching: () => void;
 
-  constructor(store: ObjectStore, authority: Authority) {
+  constructor(store: ObjectStore, authority: Authority, clock: Clock) {
     this.#store = store;
     this.#authority = authority;
+    this.#clock = clock;
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
   }
 
@@ -78,7 +89,7 @@ export class LogBroker {
       for (const nodeId of subscription.pending) this.#done(subscription, nodeId, "lost its manager");
       this.#end(subscription);
     }
-    for (const listeners of this.#listeners.values()) for (const queue of listeners) queue.end();
+    for (const queue of this.#listeners.values()) queue.end();
   }
 
   async *subscribe(
@@ -89,6 +100,7 @@ export class LogBroker {
     if (selector.serviceIds.length + selector.nodeIds.length + selector.taskIds.length === 0) {
       throw new GrpcError(status.INVALID_ARGUMENT, "log selector must not be empty");
     }
+    const tasks = selectedTasks(this.#store.view, selector);
     const subscription: Subscription = {
       id: swarmId(),
       selector: create(LogSelectorSchema, selector),
@@ -98,7 +110,8 @@ export class LogBroker {
       streams: new Map(),
       troubles: new Map(),
       pending: new Set(),
-      asked: new Set(),
+      asked: new Map(),
+      followed: options.follow ? new FollowedLogs(options, tasks, this.#clock.now()) : undefined,
     };
     this.#subscriptions.set(subscription.id, subscription);
     const { queue, troubles, waiting } = subscription;
@@ -106,10 +119,11 @@ export class LogBroker {
     signal.addEventListener("abort", stop, { once: true });
     try {
       if (signal.aborted) return;
-      const nodes = new Set(selector.nodeIds);
-      for (const task of this.#store.view.all("task")) if (selects(selector, task)) nodes.add(task.nodeId);
-      for (const nodeId of nodes)
-        if (nodeId && !this.#ask(subscription, nodeId)) troubles.set(nodeId, "is not available");
+      for (const nodeId of new Set([...selector.nodeIds, ...tasks.map((task) => task.nodeId)])) {
+        const node = this.#store.view.get("node", nodeId);
+        const isAway = node !== undefined && isLost(node);
+        if (nodeId && (isAway || !this.#ask(subscription, nodeId))) troubles.set(nodeId, "is not available");
+      }
       this.#endIfDone(subscription);
       // Docker's nodes tell everything.
       const fits = searchOf(options.search);
@@ -137,7 +151,9 @@ export class LogBroker {
     if (!this.#subscriptions.delete(subscription.id)) return;
     subscription.queue.end();
     for (const { taken } of subscription.waiting) taken.resolve();
-    for (const nodeId of subscription.pending) this.#tell(nodeId, this.#message(subscription, true));
+    // The end of a stream from before a node came back says nothing of the one that it has now.
+    const busy = subscription.followed ? subscription.asked.keys() : subscription.pending;
+    for (const nodeId of busy) this.#listeners.get(nodeId)?.push(this.#message(subscription, true));
   }
 
   /** Handlers of the `LogBroker` service, which nodes call. */
@@ -153,6 +169,7 @@ export class LogBroker {
 
   async #receive(requests: AsyncIterable<PublishLogsMessage>, nodeId: string, signal: AbortSignal): Promise<void> {
     let subscription: Subscription | undefined;
+    let sieve: LogSieve | undefined;
     let trouble: string | undefined;
     try {
       for await (const { subscriptionId, messages, close } of requests) {
@@ -161,7 +178,9 @@ export class LogBroker {
         if (messages.some((message) => message.context?.nodeId !== nodeId)) {
           throw new GrpcError(status.PERMISSION_DENIED, "nodes may only publish messages that they own");
         }
-        if (messages.length > 0 && this.#subscriptions.has(subscriptionId)) await handOver(subscription, messages);
+        sieve ??= subscription.followed?.sieve((subscription.asked.get(nodeId) ?? 0) > 1);
+        const news = sieve?.(messages) ?? messages;
+        if (news.length > 0 && this.#subscriptions.has(subscriptionId)) await handOver(subscription, news);
         if (close) return;
       }
       if (signal.aborted) trouble = DISCONNECTED;
@@ -212,9 +231,9 @@ export class LogBroker {
   async *#listen(context: CallContext): AsyncIterable<SubscriptionMessage> {
     const nodeId = this.#authority.require(context, anyNode).cn;
     const queue = new AsyncQueue<SubscriptionMessage>();
-    const listeners = this.#listeners.get(nodeId) ?? new Set();
-    listeners.add(queue);
-    this.#listeners.set(nodeId, listeners);
+    this.#listeners.get(nodeId)?.end();
+    this.#disconnected(nodeId);
+    this.#listeners.set(nodeId, queue);
     const stop = () => queue.end();
     context.signal.addEventListener("abort", stop, { once: true });
     try {
@@ -223,35 +242,32 @@ export class LogBroker {
       }
       yield* queue;
     } finally {
-      listeners.delete(queue);
-      if (listeners.size === 0) {
+      if (this.#listeners.get(nodeId) === queue) {
         this.#listeners.delete(nodeId);
-        for (const subscription of this.#subscriptions.values()) {
-          subscription.asked.delete(nodeId);
-          this.#done(subscription, nodeId, DISCONNECTED);
-        }
+        this.#disconnected(nodeId);
       }
     }
   }
 
-  #concerns({ selector }: Subscription, nodeId: string): boolean {
-    if (selector.nodeIds.includes(nodeId)) return true;
+  #disconnected(nodeId: string): void {
+    for (const subscription of this.#subscriptions.values()) this.#done(subscription, nodeId, DISCONNECTED);
+  }
+
+  #concerns({ asked, selector }: Subscription, nodeId: string): boolean {
+    if (asked.has(nodeId) || selector.nodeIds.includes(nodeId)) return true;
     return this.#store.view.tasksOfNode(nodeId).some((task) => selects(selector, task));
   }
 
-  /** Asks a node once; false when it does not listen. */
+  /** False when the node does not listen. */
   #ask(subscription: Subscription, nodeId: string): boolean {
-    if (subscription.asked.has(nodeId)) return true;
-    if (!this.#tell(nodeId, this.#message(subscription, false))) return false;
-    subscription.asked.add(nodeId);
-    subscription.pending.add(nodeId);
+    const listener = this.#listeners.get(nodeId);
+    if (!listener) return false;
+    const { asked, followed, options, pending } = subscription;
+    const times = asked.get(nodeId) ?? 0;
+    listener.push(this.#message({ ...subscription, options: followed && times > 0 ? followed.again : options }, false));
+    asked.set(nodeId, times + 1);
+    pending.add(nodeId);
     return true;
-  }
-
-  #tell(nodeId: string, message: SubscriptionMessage): boolean {
-    const listeners = this.#listeners.get(nodeId);
-    for (const queue of listeners ?? []) queue.push(message);
-    return listeners !== undefined;
   }
 
   #message({ id, selector, options }: Subscription, close: boolean): SubscriptionMessage {
@@ -265,9 +281,12 @@ export class LogBroker {
   #onCommit(changes: StoreChange[]): void {
     if (this.#subscriptions.size === 0) return;
     for (const change of changes) {
+      const lost = lostBy(change);
+      if (lost !== undefined) this.#disconnected(lost);
       if (change.kind !== "task" || change.action === "remove" || !change.object.nodeId) continue;
       for (const subscription of this.#subscriptions.values()) {
-        if (subscription.options.follow && selects(subscription.selector, change.object)) {
+        const { asked, options, selector } = subscription;
+        if (options.follow && !asked.has(change.object.nodeId) && selects(selector, change.object)) {
           this.#ask(subscription, change.object.nodeId);
         }
       }
@@ -284,6 +303,9 @@ function handOver({ queue, waiting }: Subscription, messages: LogMessage[]): Pro
   queue.push(parcel);
   return parcel.taken.promise;
 }
+
+export const selectedTasks = (view: Reader, selector: Selector): Task[] =>
+  view.all("task").filter((task) => selects(selector, task));
 
 function selects(selector: Selector, task: Task): boolean {
   return (

@@ -40,6 +40,7 @@ import { Scheduler } from "./scheduler/scheduler.ts";
 import { splitAddress } from "./server.ts";
 import { Signing } from "./signing.ts";
 import { Switchboard } from "./switchboard.ts";
+import { lostBy } from "./tasks.ts";
 
 /** The services that the leader answers. */
 export const services = {
@@ -94,8 +95,11 @@ export function startReign(options: ReignOptions): Reign {
     isSilent: options.isSilent,
     knock,
   });
-  const broker = new LogBroker(store, authority);
+  const broker = new LogBroker(store, authority, clock);
   const switchboard = new Switchboard(authority, clock);
+  const stopWatching = store.onCommit((changes) => {
+    for (const lost of changes.map(lostBy)) if (lost !== undefined) switchboard.hangUp(lost);
+  });
   // In the order of a task's way: what is due at once is done in this order.
   const orchestrator = new Orchestrator(store, clusterId, clock, log);
   const allocator = new Allocator(store, clusterId, clock, log);
@@ -137,6 +141,7 @@ export function startReign(options: ReignOptions): Reign {
       for (const loop of loops) loop.close();
       dispatcher.close();
       broker.close();
+      stopWatching();
       switchboard.close();
       ca.close();
     },

@@ -28,7 +28,7 @@ export class Switchboard {
   readonly #clock: Clock;
   readonly #listeners = new Map<string, AsyncQueue<Ring>>();
   readonly #waiting = new Map<string, Waiting>();
-  readonly #open = new Map<string, number>();
+  readonly #open = new Map<string, Set<Duplex>>();
 
   constructor(authority: Authority, clock: Clock) {
     this.#authority = authority;
@@ -45,16 +45,15 @@ export class Switchboard {
     const listener = this.#listeners.get(nodeId);
     if (!listener)
       return Promise.reject(unavailable(`node ${nodeId} cannot be asked: it is away, or runs another engine`));
-    const open = this.#open.get(nodeId) ?? 0;
-    if (open >= MAX_PER_HOST)
-      return Promise.reject(unavailable(`node ${nodeId} is being asked ${open} things already`));
-    this.#open.set(nodeId, open + 1);
+    const open = this.#open.get(nodeId) ?? new Set();
+    if (open.size >= MAX_PER_HOST)
+      return Promise.reject(unavailable(`node ${nodeId} is being asked ${open.size} things already`));
     const [mine, theirs] = connectionPair();
+    this.#open.set(nodeId, open.add(mine));
     mine.once("close", () => {
       theirs.destroy();
-      const left = (this.#open.get(nodeId) ?? 1) - 1;
-      if (left > 0) this.#open.set(nodeId, left);
-      else this.#open.delete(nodeId);
+      open.delete(mine);
+      if (open.size === 0) this.#open.delete(nodeId);
     });
     const id = swarmId();
     return new Promise((resolve, reject) => {
@@ -73,6 +72,11 @@ export class Switchboard {
     });
   }
 
+  /** Ends the connections to a host that is lost, which closes none. */
+  hangUp(nodeId: string): void {
+    for (const connection of this.#open.get(nodeId) ?? []) connection.destroy();
+  }
+
   handlers(): Handlers<typeof Hosts> {
     return {
       listen: (_request, context) => this.#listen(context),
@@ -86,6 +90,7 @@ export class Switchboard {
     const queue = new AsyncQueue<Ring>();
     // A host that comes back before its former connection is known to be dead.
     this.#listeners.get(nodeId)?.end();
+    this.hangUp(nodeId);
     this.#listeners.set(nodeId, queue);
     context.signal.addEventListener("abort", () => queue.end(), { once: true });
     try {
@@ -99,7 +104,7 @@ export class Switchboard {
     const nodeId = this.#authority.require(context, anyNode).cn;
     const { first, rest } = await headOf(chunks);
     const waiting = this.#waiting.get(first?.id ?? "");
-    if (!waiting || waiting.nodeId !== nodeId)
+    if (!waiting || waiting.nodeId !== nodeId || waiting.connection.destroyed)
       throw new GrpcError(status.NOT_FOUND, "nobody has rung, or waits any more");
     waiting.answered();
     yield* join(waiting.connection, rest, context);

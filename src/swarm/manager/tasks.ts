@@ -2,6 +2,7 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import type { StoreChange } from "../store/store.ts";
 
 export const stateOf = (task: Task): TaskState => task.status?.state ?? TaskState.NEW;
 
@@ -21,6 +22,11 @@ export function isInvalid(node: Node | undefined): boolean {
 
 export function isLost(node: Node | undefined): boolean {
   return node === undefined || node.status?.state === NodeStatus_State.DOWN;
+}
+
+/** The id of the node that is lost or removed by this change. */
+export function lostBy({ action, kind, object, old }: StoreChange): string | undefined {
+  return kind === "node" && (action === "remove" || (isLost(object) && !isLost(old))) ? object.id : undefined;
 }
 
 /** The place a task fills in its service: its slot, or its node in global mode. */

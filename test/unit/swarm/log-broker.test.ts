@@ -10,10 +10,14 @@ import { LogBroker } from "../../../src/swarm/manager/log-broker.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 
 /** Somebody has asked for the logs of node n1, which listens. */
-async function asked() {
+async function asked(follow = false) {
   const identity = () => ({ cn: "n1", ou: "swarm-worker", o: "c" });
   const store = await ObjectStore.open(new MemoryBackend(), new VirtualClock(), nullLogger);
-  const broker = new LogBroker(store, { caller: identity, require: identity, isDemoted: () => false });
+  const broker = new LogBroker(
+    store,
+    { caller: identity, require: identity, isDemoted: () => false },
+    new VirtualClock(),
+  );
   const handlers = broker.broker();
   const [link, reader] = [new AbortController(), new AbortController()];
   const context = { signal: link.signal } as never;
@@ -21,7 +25,7 @@ async function asked() {
   const wish = told.next();
   const selector = { serviceIds: [], nodeIds: ["n1"], taskIds: [] };
   const parcels = broker
-    .subscribe(selector, create(LogSubscriptionOptionsSchema), reader.signal)
+    .subscribe(selector, create(LogSubscriptionOptionsSchema, { follow }), reader.signal)
     [Symbol.asyncIterator]();
   const first = parcels.next();
   const subscriptionId = (await wish).value.id;
@@ -38,7 +42,8 @@ async function asked() {
     return Promise.resolve(handlers.publishLogs(all(), context));
   };
   const rest = () => Array.fromAsync({ [Symbol.asyncIterator]: () => parcels });
-  return { broker, first, link, publish, reader, rest, sent, told };
+  const listen = () => handlers.listenSubscriptions(undefined as never, context)[Symbol.asyncIterator]();
+  return { broker, first, link, listen, publish, reader, rest, sent, told };
 }
 
 test("a reader that waits holds the node back, and gets all afterwards", async () => {
@@ -86,4 +91,19 @@ test("a node holds no more than four streams of one subscription", async () => {
   await assert.rejects(publish(100), /too many streams/);
   reader.abort();
   await Promise.all(four);
+});
+
+test("a node comes back while its former connection seems alive: it is asked again, or not waited for", async () => {
+  const { listen, publish, reader, told } = await asked(true);
+  const anew = listen();
+  assert.equal((await anew.next()).value.options.follow, true);
+  assert.equal((await told.next()).done, true);
+  // Its former stream is heard to end.
+  await publish(1);
+  reader.abort();
+  assert.equal((await anew.next()).value.close, true);
+
+  const once = await asked();
+  void once.listen().next();
+  await assert.rejects(once.first, /: node n1 disconnected unexpectedly$/);
 });

@@ -72,6 +72,28 @@ test("bytes go both ways, in any amount, and each end sees the other's", async (
   await closed;
 });
 
+test("who has said all and reads late gets all", async () => {
+  const connection = await listened();
+  // More than the reader's end holds, and not so much that the writer is held back.
+  for (const piece of Array(9).fill("x".repeat(10_000))) {
+    connection.write(piece);
+    await new Promise((resolve) => setTimeout(resolve, 20));
+  }
+  connection.end();
+  await new Promise((resolve) => setTimeout(resolve, 300));
+  assert.equal((await text(connection)).length, 90_000);
+});
+
+test("a connection ends when its host breaks it off, and when that host listens anew", async () => {
+  const stale = text(await listened());
+  const answer = (connection: Duplex) => void connection.once("data", () => connection.destroy());
+  answerManagers({ hosts: channel.client(Hosts), answer, log: nullLogger, signal: stop.signal }).catch(() => {});
+  await assert.rejects(stale, { code: "ERR_STREAM_PREMATURE_CLOSE" });
+  const connection = await listened();
+  connection.write("?");
+  await assert.rejects(text(connection), { code: "ERR_STREAM_PREMATURE_CLOSE" });
+});
+
 test("who reads in the middle of what is written gets what comes after", async () => {
   const [here, there] = connectionPair();
   // As Node's HTTP server does when a request leaves HTTP.

@@ -3,19 +3,20 @@
  * does, wherever it is.
  */
 import type { Duplex } from "node:stream";
-import { Logs } from "#proto/docker/swarmkit/logbroker_pb.js";
+import { type LogMessage, Logs } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { Managers, type WriteRequest } from "#proto/skein/swarm/managers_pb.js";
 import { orAbort } from "../../../base/async.ts";
 import { type Clock, timeLimit } from "../../../base/clock.ts";
 import { connectionPair } from "../../../base/connection-pair.ts";
 import { unavailable } from "../../../base/errors.ts";
-import { grpcCodeOf, status } from "../../../base/grpc.ts";
+import { GrpcError, grpcCodeOf, status } from "../../../base/grpc.ts";
 import { joinCall } from "../../chunks.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { ControlApi } from "../../types.ts";
 import { createControl } from "../control/control.ts";
-import { LogBroker } from "../log-broker.ts";
+import { FollowedLogs } from "../followed-logs.ts";
+import { LogBroker, selectedTasks } from "../log-broker.ts";
 import type { StoreUpkeep } from "../store-upkeep.ts";
 import { type CatchUpOptions, catchUp } from "./catch-up.ts";
 import { noLeader } from "./errors.ts";
@@ -65,7 +66,7 @@ export function createAnyControl(options: AnyControlOptions): ControlApi {
 
 function createReads({ clock, clusterId, store }: AnyControlOptions): ControlApi {
   const nobody = { caller: () => undefined, require: () => ({ cn: "", ou: "", o: "" }), isDemoted: () => false };
-  const unused = new LogBroker(store, nobody);
+  const unused = new LogBroker(store, nobody, clock);
   unused.close();
   return createControl({
     ...{ store, clusterId, clock },
@@ -112,10 +113,13 @@ async function sendWrite(options: AnyControlOptions, request: WriteRequest): Pro
     await seen(options, answer.revision);
     return answer.id;
   } catch (error) {
-    const code = grpcCodeOf(error);
-    const lost = code === status.UNAVAILABLE || code === status.CANCELLED || code === status.DEADLINE_EXCEEDED;
-    throw lost ? noLeader() : error;
+    throw isLeaderLost(error) ? noLeader() : error;
   }
+}
+
+function isLeaderLost(error: unknown): boolean {
+  const code = grpcCodeOf(error);
+  return code === status.UNAVAILABLE || code === status.CANCELLED || code === status.DEADLINE_EXCEEDED;
 }
 
 /** A manager that is demoted or cut off just then never hears of what the leader has done for it. */
@@ -128,20 +132,47 @@ async function seen({ clock, store }: AnyControlOptions, revision: bigint): Prom
   }
 }
 
-async function* logs(
+type LogsWish = Parameters<ControlApi["logs"]>;
+
+/** What is followed goes on with the next leader. */
+async function* logs(all: AnyControlOptions, ...[selector, options, signal]: LogsWish): ReturnType<ControlApi["logs"]> {
+  if (!options.follow) {
+    if (yield* logsOfLeader(all, selector, options, signal)) return;
+    throw new GrpcError(status.UNKNOWN, "warning: incomplete log stream. the leading manager was lost");
+  }
+  const followed = new FollowedLogs(options, selectedTasks(all.store.view, selector), all.clock.now());
+  for (let isAgain = false; !signal.aborted; isAgain = true) {
+    if (isAgain) await all.looks.next();
+    const sieve = followed.sieve(isAgain);
+    for await (const messages of logsOfLeader(all, selector, isAgain ? followed.again : options, signal)) {
+      const news = sieve(messages);
+      if (news.length > 0) yield news;
+    }
+  }
+}
+
+/** Ends with false where the way to the leader broke. */
+async function* logsOfLeader(
   all: AnyControlOptions,
-  ...[selector, options, signal]: Parameters<ControlApi["logs"]>
-): ReturnType<ControlApi["logs"]> {
+  ...[selector, options, signal]: LogsWish
+): AsyncGenerator<LogMessage[], boolean> {
   await awaitLeader(all);
   const here = all.lead.reign?.control;
   if (here) {
     yield* here.logs(selector, options, signal);
-    return;
+    return true;
   }
   const leader = all.link.get();
-  if (!leader) throw noLeader();
-  for await (const { messages } of leader.channel.client(Logs).subscribeLogs({ selector, options }, { signal })) {
-    yield messages;
+  if (!leader) return false;
+  const given = { signal: AbortSignal.any([signal, leader.gone]) };
+  try {
+    for await (const { messages } of leader.channel.client(Logs).subscribeLogs({ selector, options }, given))
+      yield messages;
+    return true;
+  } catch (error) {
+    // ABORTED: from one that led no more, and had passed the call on.
+    if (!signal.aborted && (isLeaderLost(error) || grpcCodeOf(error) === status.ABORTED)) return false;
+    throw error;
   }
 }
 

@@ -76,11 +76,15 @@ export async function createWorld(commitMs: () => number = () => 0): Promise<Wor
     new Reaper(store, CLUSTER, clock, nullLogger),
     new Enforcer(store, clock, nullLogger),
   ];
-  const logs = new LogBroker(store, {
-    caller: () => undefined,
-    require: () => ({ cn: "", ou: "", o: "" }),
-    isDemoted: () => false,
-  });
+  const logs = new LogBroker(
+    store,
+    {
+      caller: () => undefined,
+      require: () => ({ cn: "", ou: "", o: "" }),
+      isDemoted: () => false,
+    },
+    clock,
+  );
   const control = createControl({
     store,
     clusterId: CLUSTER,

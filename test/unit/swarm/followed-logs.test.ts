@@ -1,0 +1,60 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create } from "@bufbuild/protobuf";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import {
+  type LogMessage,
+  LogMessageSchema,
+  LogSubscriptionOptionsSchema,
+} from "#proto/docker/swarmkit/logbroker_pb.js";
+import { FollowedLogs } from "../../../src/swarm/manager/followed-logs.ts";
+import { seeded } from "../../support/faults.ts";
+
+const line = (ms: number, text: string, taskId = "old") =>
+  create(LogMessageSchema, { context: { taskId }, timestamp: timestampFromMs(ms), data: Buffer.from(text) });
+const texts = (lines: LogMessage[]) => lines.map(({ data }) => String(data)).join("");
+const following = (tail = 0n) =>
+  new FollowedLogs(create(LogSubscriptionOptionsSchema, { follow: true, tail }), [{ id: "old" }], 100);
+
+test("wherever tellings break off, each line comes once: also equal ones of one time", () => {
+  const random = seeded(3);
+  const pick = (n: number) => Math.floor(random() * n);
+  for (let round = 0; round < 300; round++) {
+    let now = 0;
+    const log = Array.from({ length: 40 }, () => {
+      now += pick(4) === 0 ? 1 : 0;
+      return line(now, String(pick(2)), `task${pick(2)}`);
+    });
+    const followed = following();
+    const got = [pick(40), pick(40), pick(40), 40].flatMap((end, n) => followed.sieve(n > 0)(log.slice(0, end)));
+    assert.deepEqual(got, log);
+  }
+});
+
+test("a tail that began among lines of one time goes on after its last", () => {
+  const log = [line(1, "a"), line(2, "b"), line(2, "c"), line(2, "d"), line(2, "e"), line(200, "f")];
+  const followed = following(-2n);
+  assert.equal(texts(followed.sieve(false)(log.slice(3, 4))), "d");
+  assert.equal(texts(followed.sieve(true)(log)), "ef");
+  assert.equal(followed.again.tail, -10_002n);
+  assert.equal(following().again.tail, 0n);
+});
+
+test("who wanted no past gets none later; a task that is new has none, whatever its clock says", () => {
+  assert.equal(texts(following(-1n).sieve(true)([line(99, "a"), line(100, "b"), line(5, "c", "new")])), "bc");
+});
+
+test("a clock that is set back hides no line", () => {
+  const log = [line(200, "a"), line(150, "b"), line(151, "c")];
+  assert.equal(texts(following().sieve(false)(log)), "abc");
+  const followed = following();
+  assert.equal(texts([...followed.sieve(false)(log.slice(0, 1)), ...followed.sieve(true)(log)]), "abc");
+});
+
+test("what a former connection still brings is not told twice", () => {
+  const log = [line(1, "a"), line(2, "b"), line(3, "c"), line(4, "d")];
+  const followed = following();
+  const [former, present] = [followed.sieve(false), followed.sieve(true)];
+  const got = [former(log.slice(0, 1)), present(log.slice(0, 3)), former(log.slice(1, 3)), present(log.slice(3))];
+  assert.equal(texts(got.flat()), "abcd");
+});
