@@ -212,6 +212,8 @@ export interface Containers {
 
   /** The full id. */
   resolve(ref: string): string;
+  /** Where `--network container:X` leads; no path is the host's network. Throws unless it runs. */
+  networkToJoin(ref: string): { readonly owner: { readonly id: string }; readonly path: string | undefined };
   /** Docker's inspect document. */
   inspect(ref: string, options?: { size?: boolean; version?: string }): Promise<Json>;
   list(options: ContainerList): Promise<Json[]>;

@@ -1,7 +1,7 @@
 /** The network of a RUN step: a sandbox of its own, on the network that the build asks for. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { invalid, notFound, notImplemented } from "../../base/errors.ts";
+import { notFound, notImplemented } from "../../base/errors.ts";
 import type { ContainerSpec } from "../../runtime/types.ts";
 import { builtinArgs } from "../builtin-args.ts";
 import type { RunWork } from "../plan/types.ts";
@@ -23,10 +23,11 @@ export async function joinNetwork(
   const hostname = hostnameOf(request);
   const mode = network === "default" ? request.network || "default" : network;
   if (mode.startsWith("container:")) {
-    const other = engine.containers.resolve(mode.slice("container:".length));
-    const path = engine.network.sandbox(other)?.path;
-    if (path === undefined) throw invalid(`cannot join network of a non running container: ${other}`);
-    return { netnsPath: path, etc: writeEtc(engine.network.files(other), hostname, dir) };
+    const { owner, path } = engine.containers.networkToJoin(mode.slice("container:".length));
+    return {
+      ...(path !== undefined && { netnsPath: path }),
+      etc: writeEtc(engine.network.files(owner.id), hostname, dir),
+    };
   }
   const shared = mode === "host";
   const sandbox = await engine.network.createSandbox({

@@ -17,6 +17,7 @@ import { inspectContainer } from "./inspect.ts";
 import { linked, removeLink } from "./links.ts";
 import { listContainers, writeContainers } from "./list.ts";
 import { askProcess, hasEnded, reach } from "./live.ts";
+import { networkToJoin } from "./networking.ts";
 import { claim, remove } from "./remove.ts";
 import { streamStats, top } from "./stats.ts";
 import { kill, pause, stop, unpause } from "./stop.ts";
@@ -76,6 +77,7 @@ export function createContainers(ctx: EngineContext): Containers {
     },
 
     resolve: (ref) => get(ref).id,
+    networkToJoin: (ref) => networkToJoin(ctx, ref),
     async inspect(ref, options = {}) {
       const container = get(ref);
       const document = await inspectContainer(ctx, container, options.size ?? false);

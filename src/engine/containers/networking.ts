@@ -65,14 +65,20 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
   }
 }
 
-function joinOther(ctx: EngineContext, ref: string): Place {
+/** Where `--network container:X` leads: whose namespace that is, and its path unless it is the host's. */
+export function networkToJoin(ctx: EngineContext, ref: string): { owner: Container; path: string | undefined } {
   const named = ctx.registry.get(ref);
   const other = networkOwner(ctx, named);
   for (const one of [named, other]) if (!one.up) throw notRunning("network", one);
   // One that has ended counts as running until it has left its networks. No path would mean the host's.
   const sandbox = ctx.network.sandbox(other.id);
   if (!sandbox) throw notRunning("network", other);
-  return { netnsPath: sandbox.path, etc: etcFiles(ctx, other), own: false };
+  return { owner: other, path: sandbox.path };
+}
+
+function joinOther(ctx: EngineContext, ref: string): Place {
+  const { owner, path } = networkToJoin(ctx, ref);
+  return { netnsPath: path, etc: etcFiles(ctx, owner), own: false };
 }
 
 /** Removes the sandbox and gives back what the managers lent. Never rejects: what is left is swept at the next start. */
