@@ -9,7 +9,8 @@ import type { DoneStep, LentRecord } from "./cache/inline.ts";
 import { hasFiles, isUncached, keyOf } from "./cache/keys.ts";
 import { Recipes, type Taker, takersIn } from "./cache/recipes.ts";
 import type { StepRecord, StepRecords } from "./cache/records.ts";
-import type { BuildPlan, CopyWork, Origin, StagePlan, StepPlan, Work } from "./plan/types.ts";
+import { literally } from "./files/patterns.ts";
+import type { BuildPlan, CopyWork, Origin, PlannedMount, StagePlan, StepPlan, Work } from "./plan/types.ts";
 import { copyStep, directoryStep, type Gathered, gather, localSources } from "./run/copy.ts";
 import type { BuildJob } from "./run/host.ts";
 import { type Ground, runStep } from "./run/run.ts";
@@ -202,18 +203,23 @@ export class Execution {
       const keys = [first];
       const found = fresh ? undefined : ((await this.#take(records.find(first))) ?? (await this.#borrow(first)));
       if (found) return { record: found, cached: true };
-      let files: Gathered | undefined;
-      if (work.kind === "copy") {
-        files = await this.#gather(work);
-        const second = keyOf(below.chain, work, [files.digest], request);
+      const files = work.kind === "copy" ? await this.#gather(work) : undefined;
+      const second = keyOf(
+        below.chain,
+        work,
+        files ? [files.digest] : await this.#inputs(work, isWorthReading),
+        request,
+      );
+      if (second !== first) {
+        const isNameless = work.kind === "copy" && hasFiles(work);
         const same = fresh ? undefined : await this.#take(records.find(second));
         if (same) {
-          if (!hasFiles(work)) records.alias(same, first);
+          if (!isNameless) records.alias(same, first);
           return { record: same, cached: true };
         }
         const lent = fresh ? undefined : await this.#borrow(second);
         if (lent) return { record: lent, cached: true };
-        if (hasFiles(work)) keys.shift();
+        if (isNameless) keys.shift();
         keys.push(second);
       }
       const made = await this.#perform(stage, step, work, files, below);
@@ -260,8 +266,11 @@ export class Execution {
     return copyStep(this.#job, work, files, below);
   }
 
-  /** What a step takes from elsewhere, by the names of whole trees: that is known without reading a file. */
-  async #inputs(work: Work): Promise<string[]> {
+  /**
+   * What a step takes from elsewhere, by the names of whole trees: that is known without reading a file. Mounts of a context, which
+   * has no name, and those that are to be `read` count by their files.
+   */
+  async #inputs(work: Work, read?: (mount: PlannedMount) => boolean): Promise<string[]> {
     if (work.kind === "copy") {
       if (hasFiles(work) && localSources(work).length > 0) await this.#job.source(work.origin);
       return [await this.#identity(work.origin)];
@@ -270,7 +279,7 @@ export class Execution {
     const ids: string[] = [];
     for (const mount of work.mounts) {
       if (mount.type !== "bind") continue;
-      if (mount.origin.kind !== "context") ids.push(await this.#identity(mount.origin));
+      if (mount.origin.kind !== "context" && !read?.(mount)) ids.push(await this.#identity(mount.origin));
       else ids.push((await this.#gather(mount)).digest);
     }
     return ids;
@@ -290,8 +299,21 @@ export class Execution {
   }
 }
 
+/** A stage may change and leave what is mounted of it as it is. Not where that is a whole image: reading it would cost more than it saves. */
+const isWorthReading = ({ origin, source }: PlannedMount): boolean =>
+  origin.kind === "stage" && (origin.stage.base.kind === "nothing" || /[^./]/.test(source));
+
 const wholeOf = (origin: Origin, source: string): CopyWork => ({
-  ...{ kind: "copy", add: false, origin, sources: [source || "/"], documents: [], dest: "/", chown: "", chmod: "" },
+  ...{
+    kind: "copy",
+    add: false,
+    origin,
+    sources: [literally(source || "/")],
+    documents: [],
+    dest: "/",
+    chown: "",
+    chmod: "",
+  },
   ...{ link: false, parents: false, exclude: [], checksum: "", keepGitDir: false, unpack: undefined },
 });
 

@@ -22,14 +22,18 @@ function check(result: number, what: string): void {
   throw Object.assign(new Error(`${code}: ${what}`), { code, errno });
 }
 
+/** Bytes where a name is no UTF-8. */
+type Path = string | Buffer;
+const ended = (path: Path): Path => (typeof path === "string" ? path : Buffer.concat([path], path.length + 1));
+
 export function mkfifo(path: string, mode = 0o600): void {
   check(c.mkfifo(path, mode), `mkfifo ${path}`);
 }
 
 /** The value of an extended attribute, one character per byte, or undefined where there is none. */
-export function extendedAttribute(path: string, name: string): string | undefined {
+export function extendedAttribute(path: Path, name: string): string | undefined {
   const value = Buffer.alloc(256);
-  const size = Number(c.lgetxattr(path, name, value, value.length));
+  const size = Number(c.lgetxattr(ended(path), name, value, value.length));
   return size < 0 ? undefined : value.toString("latin1", 0, size);
 }
 
@@ -38,23 +42,30 @@ export function setExtendedAttribute(fd: number, name: string, value: Buffer): v
   check(c.fsetxattr(fd, name, value, value.length, 0), `setxattr ${name}`);
 }
 
-const nameList = Buffer.alloc(64 * 1024);
+/** As much as the names of a file's attributes take at most, and one value. */
+const room = Buffer.alloc(64 * 1024);
 
-/** Gives a file the capabilities and the users' own attributes of another. */
-export function copyAttributes(from: string, to: string): void {
-  const size = Number(c.llistxattr(from, nameList, nameList.length));
-  if (size <= 0) return;
-  for (const name of nameList.toString("utf8", 0, size).split("\0")) {
-    if (name !== "security.capability" && !name.startsWith("user.")) continue;
-    const value = Buffer.alloc(64 * 1024);
-    const length = Number(c.lgetxattr(from, name, value, value.length));
-    if (length >= 0) check(c.lsetxattr(to, name, value, length, 0), `setxattr ${name}`);
+/** Those that are copied with a file, by name: its capabilities, and the users' own. */
+export function copiedAttributes(path: Path): { name: string; value: Buffer }[] {
+  const size = Number(c.llistxattr(ended(path), room, room.length));
+  if (size <= 0) return [];
+  const names = room.toString("utf8", 0, size).split("\0").sort();
+  return names.flatMap((name) => {
+    if (name !== "security.capability" && !name.startsWith("user.")) return [];
+    const length = Number(c.lgetxattr(ended(path), name, room, room.length));
+    return length < 0 ? [] : { name, value: Buffer.from(room.subarray(0, length)) };
+  });
+}
+
+export function copyAttributes(from: Path, to: Path): void {
+  for (const { name, value } of copiedAttributes(from)) {
+    check(c.lsetxattr(ended(to), name, value, value.length, 0), `setxattr ${name}`);
   }
 }
 
 /** A device, or a FIFO. */
-export function makeNode(path: string | Buffer, mode: number, device: number): void {
-  check(c.mknod(path.toString(), mode, device), `mknod ${path}`);
+export function makeNode(path: Path, mode: number, device: number): void {
+  check(c.mknod(ended(path), mode, device), `mknod ${path}`);
 }
 
 export interface FileSize {

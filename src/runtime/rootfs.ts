@@ -129,4 +129,4 @@ export function statOf(path: string) {
   }
 }
 
-export const isOpaque = (dir: string): boolean => extendedAttribute(dir, "trusted.overlay.opaque") === "y";
+export const isOpaque = (dir: string | Buffer): boolean => extendedAttribute(dir, "trusted.overlay.opaque") === "y";

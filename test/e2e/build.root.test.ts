@@ -119,6 +119,38 @@ test("a touched file is the same one; other contents are not, nor is another mod
   assert.notEqual(await sh("when", "cat /when"), second);
 });
 
+test("a step that mounts runs again when the mounted files are others, and only then", skipControl, async () => {
+  const dir = context({
+    Dockerfile: `FROM alpine AS tools
+ARG TOOL BESIDE
+RUN mkdir /out && echo $TOOL > /out/tool && echo $BESIDE > /beside
+FROM alpine
+RUN --mount=from=tools,source=/out,target=/out --mount=source=[id],target=/page cat /out/tool /page/text /proc/sys/kernel/random/uuid > /made`,
+    "[id]/text": "one ",
+  });
+  const made = async (tool: string, beside: string) => {
+    await build(dir, "-t", "mounts", "--build-arg", `TOOL=${tool}`, "--build-arg", `BESIDE=${beside}`);
+    return await sh("mounts", "cat /made");
+  };
+  const first = await made("a", "1");
+  assert.equal(await made("a", "2"), first);
+  assert.match(await made("b", "2"), /^b\none /);
+  writeFileSync(join(dir, "[id]/text"), "two ");
+  assert.match(await made("b", "2"), /^b\ntwo /);
+});
+
+test("steps join the network of a container that has another's, or the host's", skipControl, async () => {
+  const dir = context({ Dockerfile: "FROM alpine\nRUN readlink /proc/self/ns/net" });
+  for (const [name, network] of Object.entries({ own: "bridge", guest: "container:own", bare: "host" })) {
+    await host.docker("run", "-d", "--name", name, "--network", network, "alpine", "sleep", "1000");
+    const namespace = await host.docker("exec", name, "readlink", "/proc/self/ns/net");
+    assert.ok((await build(dir, "--network", `container:${name}`)).includes(namespace), name);
+  }
+  await host.docker("kill", "own");
+  assert.match((await attempt(dir, "--no-cache", "--network", "container:guest")).stderr, /non running container/);
+  await host.docker("rm", "-f", "own", "guest", "bare");
+});
+
 test("here-documents, shells and mounts of all kinds", skipControl, async () => {
   const dir = context({
     Dockerfile: `# syntax=docker/dockerfile:1

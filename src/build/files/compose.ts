@@ -203,7 +203,7 @@ export class Composer {
     lchownSync(path, owner.uid, owner.gid);
     if (!from.stat.isSymbolicLink()) {
       chmodSync(path, mode & 0o7777);
-      copyAttributes(shown(from.at), `${this.#layer.upper}/${shown(at)}`);
+      copyAttributes(place(from.at), path);
     }
     lutimesSync(path, from.stat.atimeMs / 1000, from.stat.mtimeMs / 1000);
   }

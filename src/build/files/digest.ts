@@ -1,9 +1,10 @@
-/** Digests of what a COPY takes: by names, modes, owners and contents. Times do not count: a touched file is the same one. */
+/** Digests of what a COPY takes: by names, modes, owners, attributes and contents. Times do not count: a touched file is the same one. */
 import { createHash, type Hash, hash } from "node:crypto";
 import { createReadStream, readFileSync, readlinkSync, type Stats } from "node:fs";
+import { copiedAttributes } from "../../runtime/libc.ts";
 import { breather } from "./breath.ts";
 import type { Patterns } from "./patterns.ts";
-import { place, type Raw } from "./raw.ts";
+import { place, type Raw, rawOf } from "./raw.ts";
 import type { Selected } from "./select.ts";
 import type { Node, Tree } from "./tree.ts";
 
@@ -23,7 +24,7 @@ export async function digestOf(tree: Tree, selected: readonly Selected[], option
   const add = async (target: Raw, path: Raw, node: Node, above?: readonly boolean[]): Promise<void> => {
     await breath();
     const { stat } = node;
-    total.update(`${JSON.stringify([target, kindOf(stat), stat.mode & 0o7777, stat.uid, stat.gid])}\n`, "latin1");
+    total.update(headOf(target, node), "latin1");
     if (stat.isFile()) total.update(options.known(path) ?? (await contentOf(node, options.signal)));
     else if (stat.isSymbolicLink()) total.update(readlinkSync(place(node.at), { encoding: "latin1" }), "latin1");
     else if (!stat.isDirectory()) total.update(String(stat.rdev));
@@ -42,10 +43,15 @@ export async function digestOf(tree: Tree, selected: readonly Selected[], option
     }
   };
   for (const { target, path, node, parents } of selected) {
-    for (const parent of parents) total.update(JSON.stringify([parent.target, parent.node.stat.mode]), "latin1");
+    for (const parent of parents) total.update(headOf(parent.target, parent.node), "latin1");
     await add(target, path, node);
   }
   return total.digest("hex");
+}
+
+function headOf(target: Raw, { at, stat }: Node): string {
+  const attributes = copiedAttributes(place(at)).map(({ name, value }) => [rawOf(name), value.toString("base64")]);
+  return `${JSON.stringify([target, kindOf(stat), stat.mode & 0o7777, stat.uid, stat.gid, ...attributes])}\n`;
 }
 
 const kindOf = (stat: Stats): number => stat.mode & 0o170000;

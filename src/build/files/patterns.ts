@@ -116,3 +116,6 @@ export const hasWildcards = (path: string): boolean => /[*?[]/.test(path.replace
 
 /** One part of a path, between slashes. */
 export const partMatcher = (part: Raw): ((name: Raw) => boolean) => matcher(part);
+
+/** The pattern that fits this path alone. */
+export const literally = (path: string): string => path.replace(/[*?[\\]/g, "\\$&");

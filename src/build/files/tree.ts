@@ -47,7 +47,7 @@ export class Tree {
       }
       first ??= stat;
       layers.push(at);
-      if (dir.layers.length === 1 || isOpaque(shown(at))) break;
+      if (dir.layers.length === 1 || isOpaque(place(at))) break;
     }
     return first && { stat: first, at: layers[0] ?? "", layers };
   }

@@ -1,7 +1,7 @@
 /** A client's directory as it lies here: files of many pieces, and transfers that were broken off. */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
-import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -65,3 +65,14 @@ for (const [what, end] of [
     assert.ok(readFileSync(join(next.files, "large")).equals(large));
   });
 }
+
+test("names that are no UTF-8 come, and go when the client has them no more", () => {
+  using made = scratch();
+  const first = new Mirror(made.dir, () => {});
+  first.told({ ...file("\xe9", 0), kind: "directory", mode: 0o755 }, 0);
+  first.told({ ...file("\xff", 0), kind: "fifo" }, 1);
+  first.finish();
+  assert.deepEqual(readdirSync(first.files, "latin1").sort(), ["\xe9", "\xff"]);
+  new Mirror(made.dir, () => {}).finish();
+  assert.deepEqual(readdirSync(first.files), []);
+});

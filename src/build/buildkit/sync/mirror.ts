@@ -265,7 +265,7 @@ export class Mirror implements Receiver {
 
   #remove(path: Raw, { directory }: Entry): void {
     const at = this.#at(path);
-    if (directory) removeTree(at.toString());
+    if (directory) removeTree(at);
     else unlinkSync(at);
   }
 }

@@ -1,0 +1,28 @@
+/** All that a COPY carries over is in its digest: else the cache answers with other files. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { mkdtempDisposableSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { test } from "node:test";
+import { digestOf } from "../../../src/build/files/digest.ts";
+import { Patterns } from "../../../src/build/files/patterns.ts";
+import { select } from "../../../src/build/files/select.ts";
+import { Tree } from "../../../src/build/files/tree.ts";
+
+test("capabilities count, whatever the file's name, and the owners of directories that come with --parents", async ({
+  signal,
+}) => {
+  using dir = mkdtempDisposableSync(`${tmpdir()}/skein-digest-`);
+  const after = (script: string) => {
+    execFileSync("sh", ["-ec", script], { cwd: dir.path });
+    const tree = new Tree([dir.path], false);
+    const selected = select(tree, ["app/bin"], { parents: true, exclude: [] });
+    return digestOf(tree, selected, { known: () => undefined, exclude: new Patterns([]), signal });
+  };
+  const plain = await after(String.raw`mkdir -p app/bin; echo x > "app/bin/$(printf '\351')"`);
+  const able = await after("setcap cap_net_raw+ep app/bin/*");
+  assert.notEqual(able, plain);
+  assert.notEqual(await after("setcap cap_net_bind_service+ep app/bin/*"), able);
+  assert.equal(await after("setcap -r app/bin/*"), plain);
+  assert.notEqual(await after("chown 7 app"), plain);
+});
