@@ -2,6 +2,7 @@
 
 import { messageOf, notFound } from "../base/errors.ts";
 import { ignoreLines } from "./files/patterns.ts";
+import { shown } from "./files/raw.ts";
 import { Tree } from "./files/tree.ts";
 import { stepId } from "./plan/stage.ts";
 import type { BuildPlan } from "./plan/types.ts";
@@ -40,7 +41,7 @@ export async function filesOf(context: Context, job: ContextJob, keepGitDir = fa
 export function treeFiles(tree: Tree): Files {
   return {
     read: async (path, { limit }) => tree.read(path, limit),
-    open: async () => ({ dir: tree.root.at, [Symbol.asyncDispose]: async () => {} }),
+    open: async () => ({ dir: shown(tree.root.at), [Symbol.asyncDispose]: async () => {} }),
   };
 }
 

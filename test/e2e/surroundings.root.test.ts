@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync, statSync } from "node:fs";
+import { mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { end } from "../../src/base/process.ts";
 import { answers, daemonCommand, inside } from "../../src/lab/host.ts";
@@ -83,4 +83,27 @@ test("on a hardened host, with umask 077 and its data on a disk that runs no pro
   const modes = ["stat", "-c", "%a", "/", "/etc/hosts", "/etc/resolv.conf", "/data"];
   const seen = await lab.ok("host", "run", "--rm", "--user", "1000", "-v", "/data", "alpine", ...modes);
   assert.deepEqual(seen.split("\n"), ["755", "644", "644", "755"]);
+});
+
+test("a data root whose name is no ASCII holds builds, images and volumes", async () => {
+  const { stateDir } = lab.host("host");
+  const [archive, context] = [`${stateDir}/alpine.tar`, `${stateDir}/context`];
+  {
+    await using _ = await daemonBy(`exec "$@"`);
+    await lab.ok("host", "save", "-o", archive, "alpine");
+  }
+  await using _ = await daemonBy(`exec "$@" --data-root '${stateDir}/données 盘'`);
+  await lab.ok("host", "load", "-i", archive);
+  mkdirSync(context);
+  writeFileSync(`${context}/é`, "text");
+  const steps = ["FROM alpine AS a", "COPY é /etc/", "FROM a", "COPY --from=a /etc/é /data/"];
+  writeFileSync(
+    `${context}/Dockerfile`,
+    [...steps, "RUN --mount=from=a,source=/etc,target=/usr/a cp /usr/a/é /data/b"].join("\n"),
+  );
+  await lab.ok("host", "build", "-t", "made", context);
+  assert.equal(
+    await lab.ok("host", "run", "--rm", "-v", "/data", "made", "sh", "-c", "cat /data/*; test ! -e /usr/a"),
+    "texttext",
+  );
 });

@@ -49,7 +49,8 @@ export interface PutOptions {
 }
 
 export class Composer {
-  readonly #layer: OpenLayer;
+  readonly #upper: Raw;
+  readonly #lower: readonly Raw[];
   readonly #image: Tree;
   /** Directories that are in the layer itself. */
   readonly #made = new Set<Raw>([""]);
@@ -64,8 +65,9 @@ export class Composer {
 
   /** `link: false` where somebody will write into the files. */
   constructor(layer: OpenLayer, { link = true } = {}) {
-    this.#layer = layer;
     this.#link = link;
+    this.#upper = rawOf(layer.upper);
+    this.#lower = layer.lower.map(rawOf);
     this.#image = new Tree([layer.upper, ...layer.lower], true);
   }
 
@@ -166,7 +168,7 @@ export class Composer {
   }
 
   #path(at: Raw): string | Buffer {
-    return place(`${this.#layer.upper}/${at}`);
+    return place(`${this.#upper}/${at}`);
   }
 
   /** Where something goes: the directory, which is made, and the name in it. `itself`: a directory keeps its name. */
@@ -190,7 +192,7 @@ export class Composer {
     this.#enter(parentOf(dir));
     const below = this.#image.find(dir, false)?.node;
     if (!below?.stat.isDirectory()) throw invalid(`cannot copy to non-directory: /${shown(dir)}`);
-    if (below.at !== `${this.#layer.upper}/${dir}`) {
+    if (below.at !== `${this.#upper}/${dir}`) {
       mkdirSync(this.#path(dir), { mode: 0o700 });
       this.#dress(dir, below, below.stat, below.stat.mode);
     }
@@ -259,7 +261,7 @@ export class Composer {
   }
 
   async #look(breath: () => Promise<void> | undefined): Promise<void> {
-    this.#shared ??= await Promise.all(this.#layer.lower.map((layer) => sharedFiles(rawOf(layer), breath)));
+    this.#shared ??= await Promise.all(this.#lower.map((layer) => sharedFiles(layer, breath)));
   }
 
   /**
@@ -267,7 +269,7 @@ export class Composer {
    * the same file. So a file is linked once, and none that the image has already.
    */
   #linked({ at }: Node, path: string | Buffer): boolean {
-    if (this.#layer.lower.some((layer) => at.startsWith(`${layer}/`))) return false;
+    if (this.#lower.some((layer) => at.startsWith(`${layer}/`))) return false;
     // Asked now: another stage may have linked it a moment ago.
     const { ino, nlink } = lstatSync(place(at));
     const elsewhere = nlink > 1 && (this.#shared?.some((files) => files.has(ino)) ?? true);

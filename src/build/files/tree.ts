@@ -25,8 +25,9 @@ export class Tree {
   /** Of an image: whiteouts mean something. */
   readonly #merged: boolean;
 
-  /** `layers`: topmost first. */
-  constructor(layers: readonly string[], merged: boolean) {
+  /** `directories`: topmost first, as text. */
+  constructor(directories: readonly string[], merged: boolean) {
+    const layers = directories.map(rawOf);
     this.#merged = merged;
     const at = layers[0] ?? "/var/empty";
     const stat = statOf(at) ?? lstatSync("/");

@@ -13,6 +13,7 @@ import { proxyEnvironment } from "../../runtime/registry/agents.ts";
 import { type Response, send } from "../../runtime/registry/http.ts";
 import { digestOf } from "../files/digest.ts";
 import { Patterns } from "../files/patterns.ts";
+import { rawOf, shown } from "../files/raw.ts";
 import { Tree } from "../files/tree.ts";
 import type { BuildJob } from "./host.ts";
 
@@ -148,9 +149,9 @@ async function clone(
   }
   if (!keepGitDir) removeTree(join(dir, ".git"));
   const whole = new Tree([dir], false);
-  const found = subdir === "" ? undefined : whole.find(subdir, true);
+  const found = subdir === "" ? undefined : whole.find(rawOf(subdir), true);
   if (subdir !== "" && !found?.node.stat.isDirectory()) throw invalid(redacted(`subdir ${subdir} not found in ${url}`));
-  const tree = found ? new Tree([found.node.at], false) : whole;
+  const tree = found ? new Tree([shown(found.node.at)], false) : whole;
   const all = [{ target: "", node: tree.root, path: "", parents: [] }];
   const digest = await digestOf(tree, all, { known: () => undefined, exclude: new Patterns([]), signal: job.signal });
   return { name: posix.basename(url, ".git"), digest, tree };

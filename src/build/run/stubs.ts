@@ -43,12 +43,12 @@ function remove(path: Raw, directory: boolean, size: number): void {
 /** A directory that was only taken up for the sake of a stub goes, too. */
 function unchanged(upper: string, lower: readonly string[], path: Raw): void {
   if (path === "." || path === "") return;
-  const here = lstatSync(place(`${upper}/${path}`), { throwIfNoEntry: false });
+  const here = lstatSync(place(`${rawOf(upper)}/${path}`), { throwIfNoEntry: false });
   const below = new Tree(lower, true).find(path, false)?.node.stat;
   if (!here?.isDirectory() || !below?.isDirectory()) return;
   if (here.mode !== below.mode || here.uid !== below.uid || here.gid !== below.gid) return;
   try {
-    rmdirSync(place(`${upper}/${path}`));
+    rmdirSync(place(`${rawOf(upper)}/${path}`));
   } catch (error) {
     if (errnoOf(error) !== "ENOTEMPTY") throw error;
     return;
