@@ -1,27 +1,36 @@
 /** Mounts of a container's layers for this daemon's own reading. */
 import { closeSync, openSync } from "node:fs";
-import { dirname } from "node:path";
+import { invalid } from "../base/errors.ts";
 import { mountWith } from "../kernel/mount.ts";
 import type { SnapshotMount } from "./rootfs.ts";
 
 /** The kernel takes one page of options, less than the paths of fifty layers need. */
 const MAX_OPTIONS = 4000;
 
-/** As containerd says; layers that all lie in one directory may be many. */
+const LOWER = "lowerdir=";
+
+/** Of some two hundred directories at most, the first on top, whatever their names. */
+export function mountOverlay(lower: readonly string[], options: readonly string[], target: string): void {
+  const words = (paths: readonly string[]) => [...options, `${LOWER}${paths.join(":")}`];
+  const isPlain = Buffer.byteLength(words(lower).join()) < MAX_OPTIONS && !lower.some((path) => /[:,\\]/.test(path));
+  using open = new DisposableStack();
+  const paths = isPlain ? lower : lower.map((path) => `/proc/self/fd/${open.adopt(openSync(path, "r"), closeSync)}`);
+  // The kernel would cut them off, and might mount what is left.
+  if (Buffer.byteLength(words(paths).join()) >= MAX_OPTIONS)
+    throw invalid(`max depth exceeded: ${lower.length} layers`);
+  mountWith("overlay", "overlay", target, words(paths));
+}
+
+/** As containerd says. */
 export function mountSnapshot({ type, source, options }: SnapshotMount, target: string): void {
-  const first = /(?:^|,)lowerdir=([^:,]+)/.exec(options.join(","))?.[1];
-  if (first === undefined || options.join(",").length < MAX_OPTIONS) {
-    mountWith(type, source, target, options);
-    return;
-  }
-  const snapshots = dirname(dirname(first));
-  const fd = openSync(snapshots, "r");
-  try {
-    const short = options.map((option) => option.replaceAll(`${snapshots}/`, `/proc/self/fd/${fd}/`));
-    mountWith(type, source, target, short);
-  } finally {
-    closeSync(fd);
-  }
+  const lower = options.find((option) => option.startsWith(LOWER));
+  if (lower === undefined) mountWith(type, source, target, options);
+  else
+    mountOverlay(
+      lower.slice(LOWER.length).split(":"),
+      options.filter((option) => option !== lower),
+      target,
+    );
 }
 
 /**
@@ -31,5 +40,5 @@ export function mountSnapshot({ type, source, options }: SnapshotMount, target: 
 export function mountReadOnly(layers: readonly string[], target: string): void {
   const [only = ""] = layers;
   if (layers.length === 1) mountWith("", only, target, ["bind"]);
-  else mountSnapshot({ type: "overlay", source: "overlay", options: ["ro", `lowerdir=${layers.join(":")}`] }, target);
+  else mountOverlay(layers, ["ro"], target);
 }

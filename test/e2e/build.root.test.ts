@@ -139,6 +139,22 @@ RUN --mount=from=tools,source=/out,target=/out --mount=source=[id],target=/page 
   assert.match(await made("b", "2"), /^b\ntwo /);
 });
 
+test("a stage of sixty layers is mounted whole and in part, and takes an archive", skipControl, async () => {
+  const dir = context({
+    Dockerfile: [
+      "FROM alpine AS deep",
+      ...Array.from({ length: 60 }, (_, n) => `COPY file /a:b/${n}`),
+      "FROM deep",
+      "ADD files.tar /added/",
+      "RUN --mount=from=deep,target=/all --mount=from=deep,source=/a:b,target=/part,rw ls /all/a:b/* /part/* /added/* | wc -l > /n",
+    ].join("\n"),
+    file: "",
+  });
+  await run(["tar", "-C", dir, "-cf", join(dir, "files.tar"), "file"]);
+  await build(dir, "-t", "deep");
+  assert.equal(await sh("deep", "cat /n"), "121");
+});
+
 test("steps join the network of a container that has another's, or the host's", skipControl, async () => {
   const dir = context({ Dockerfile: "FROM alpine\nRUN readlink /proc/self/ns/net" });
   for (const [name, network] of Object.entries({ own: "bridge", guest: "container:own", bare: "host" })) {

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import { mountWith, unmount, unmountAside } from "../../kernel/mount.ts";
+import { mountOverlay } from "../../runtime/layer-mount.ts";
 
 export interface Mounted extends Disposable {
   readonly path: string;
@@ -20,7 +21,7 @@ export function mountLayers(
   path = join(run, "mounts", hexId().slice(0, 16)),
 ): Mounted & AsyncDisposable {
   mkdirSync(path, { recursive: true, mode: 0o700 });
-  const options = [`lowerdir=${(layers.length > 0 ? layers : [path]).join(":")}`];
+  const options: string[] = [];
   if (writable !== undefined) {
     for (const dir of [writable.upper, writable.work]) mkdirSync(dir, { recursive: true, mode: 0o755 });
     options.push(`upperdir=${writable.upper}`, `workdir=${writable.work}`);
@@ -28,7 +29,7 @@ export function mountLayers(
   // Overlay wants two directories at least where nothing can be written.
   if (writable === undefined && layers.length === 1) mountWith("", layers[0] ?? "", path, ["bind"]);
   else if (writable === undefined && layers.length === 0) mountWith("tmpfs", "tmpfs", path, ["ro", "mode=755"]);
-  else mountWith("overlay", "overlay", path, options);
+  else mountOverlay(layers.length > 0 ? layers : [path], options, path);
   return {
     path,
     [Symbol.dispose]: () => {
