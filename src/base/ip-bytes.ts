@@ -1,8 +1,17 @@
 /** IP addresses between text and bytes in network order. Text is canonical (RFC 5952 for IPv6). */
 
+const ZERO = 0x30;
+
 /** Of an address that is known to be one. */
 export function ipv4Bytes(address: string): Buffer {
-  return Buffer.from(address.split(".").map(Number));
+  // Without lists in between: a container on a wide network is told ten thousands.
+  const bytes = Buffer.allocUnsafe(4);
+  for (let index = 0, at = 0; index < 4; index++, at++) {
+    let value = 0;
+    for (; at < address.length && address[at] !== "."; at++) value = value * 10 + address.charCodeAt(at) - ZERO;
+    bytes[index] = value;
+  }
+  return bytes;
 }
 
 /** The same; a zone is left out. */

@@ -113,8 +113,8 @@ function rulesBetween({ was, part }: Changed): { name: string; isNew: boolean; r
 }
 
 function elementOf(text: string): AddressElement {
-  const [key = "", value] = text.split(" : ");
-  return { key, value };
+  const at = text.indexOf(" : ");
+  return at < 0 ? { key: text, value: undefined } : { key: text.slice(0, at), value: text.slice(at + 3) };
 }
 
 function difference(from: readonly string[], to: readonly string[]): { added: string[]; gone: string[] } {

@@ -1,8 +1,10 @@
 /** Virtual addresses with real packets: a caller and two tasks on one switch. */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { openConntrack } from "../../../../src/kernel/conntrack.ts";
 import { scratchNetNs } from "../../../../src/kernel/netns.ts";
 import { openNft } from "../../../../src/kernel/nft.ts";
@@ -10,7 +12,7 @@ import { abortTcp, tcpConnectionsTo } from "../../../../src/kernel/sockdiag.ts";
 import { tcpConnectIn } from "../../../../src/kernel/socket.ts";
 import { FEW_TO_DEAL } from "../../../../src/kernel/types.ts";
 import { dealing } from "../../../../src/network/balancer/text.ts";
-import { MOST_SHARED, renderVips } from "../../../../src/network/balancer/vip.ts";
+import { MOST_SHARED, renderVips, vipTable } from "../../../../src/network/balancer/vip.ts";
 import { stepBetween } from "../../../../src/network/plan/step.ts";
 import { replaceScript, type TablePart, tableOf } from "../../../../src/network/plan/table.ts";
 import { trackingTable } from "../../../../src/network/plan/tracking.ts";
@@ -304,4 +306,41 @@ test("a VIP leads to every task over SCTP, and answers come from the VIP", async
   atA.send("10.0.1.3", 9_000, port, INIT_ACK, TAG);
   await until(() => asking.received().length > 0);
   assert.deepEqual(asking.received(), [{ from: "10.0.1.2", srcPort: 9_000, dstPort: port, chunk: INIT_ACK }]);
+});
+
+test("while tasks take each other's places, and their service grows and shrinks, each new connection gets one", async () => {
+  using ns = scratchNetNs();
+  using nft = openNft(ns);
+  // A datagram that is dropped leaves no connection: each is a first one.
+  nft.run(`table ip watch {
+    counter sent {}
+    counter dealt {}
+    chain before { type filter hook output priority -300; udp dport 9 counter name sent; }
+    chain after { type filter hook output priority 0; ip daddr 127.1.0.0/16 counter name dealt; drop; }
+  }`);
+  const count = (name: string) =>
+    Number(/"packets":(\d+)/.exec(JSON.stringify(nft.list(`counter ip watch ${name}`)))?.[1]);
+  const sizes = [...Array(40).fill(1), 2, 5, MOST_SHARED, MOST_SHARED + 1, MOST_SHARED + 2];
+  const tables = sizes.map((length, turn) =>
+    vipTable([{ id: "web", vip: "127.9.9.9", backends: Array.from({ length }, (_, n) => `127.1.${turn}.${n + 1}`) }]),
+  );
+  let loaded = tables.at(-1) ?? assert.fail();
+  nft.run(replaceScript(loaded));
+  const script = `const out = dgram.createSocket("udp4"), send = () => out.send("x", send); out.connect(9, "127.9.9.9", send)`;
+  const sender = ns.run(() => spawn(process.execPath, ["-e", script], { stdio: "inherit" }));
+  const ended = once(sender, "exit");
+  try {
+    while (count("sent") < 100_000) {
+      for (const table of tables) {
+        change(nft, loaded, table);
+        loaded = table;
+      }
+      await setImmediate();
+      assert.equal(sender.exitCode, null);
+    }
+  } finally {
+    sender.kill();
+    await ended;
+  }
+  assert.equal(count("dealt"), count("sent"));
 });
