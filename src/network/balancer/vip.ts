@@ -49,7 +49,8 @@ const mapOf = (slot: number): string => `task-${slot + 1}`;
 const partsOf = oncePer(({ id, vip, backends }: VipService) => {
   const isLarge = backends.length > MOST_SHARED;
   return {
-    shared: (isLarge ? backends.slice(0, 1) : inSlots(backends)).map((task) => `${vip} : ${task}`),
+    // Joined, each is one string: V8 keeps what a template makes in parts, which are slow to sort.
+    shared: (isLarge ? backends.slice(0, 1) : inSlots(backends)).map((task) => [vip, task].join(" : ")),
     own: isLarge ? { way: `${vip} : jump svc-${id}`, parts: dealing(`svc-${id}`, backends, []) } : undefined,
   };
 });
