@@ -264,6 +264,8 @@ export class LogBroker {
     if (!listener) return false;
     const { asked, followed, options, pending } = subscription;
     const times = asked.get(nodeId) ?? 0;
+    // Docker's nodes remember a subscription beyond their session, and would take this one for a duplicate.
+    if (times > 0) listener.push(this.#message(subscription, true));
     listener.push(this.#message({ ...subscription, options: followed && times > 0 ? followed.again : options }, false));
     asked.set(nodeId, times + 1);
     pending.add(nodeId);

@@ -96,7 +96,7 @@ test("a node holds no more than four streams of one subscription", async () => {
 test("a node comes back while its former connection seems alive: it is asked again, or not waited for", async () => {
   const { listen, publish, reader, told } = await asked(true);
   const anew = listen();
-  assert.equal((await anew.next()).value.options.follow, true);
+  assert.deepEqual([(await anew.next()).value.close, (await anew.next()).value.close], [true, false]);
   assert.equal((await told.next()).done, true);
   // Its former stream is heard to end.
   await publish(1);
