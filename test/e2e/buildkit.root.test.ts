@@ -541,3 +541,21 @@ test("ADD --unpack unpacks what it fetches, and an error tells no password", ski
   );
   assert.equal(await host.docker("run", "--rm", "unpacked", "cat", "/opt/tool/run"), "packed");
 });
+
+/** Builds with each client: the steps fail where they find something wrong. */
+async function passes(dockerfile: readonly string[], dir = context({})): Promise<void> {
+  writeFileSync(join(dir, "Dockerfile"), dockerfile.join("\n"));
+  for (const [, build] of clients) await ok(build(["--no-cache", "--network=none", dir]));
+}
+
+test("names that are no ASCII are ignored and copied as others, and so are those beside them", async () => {
+  const dir = context({
+    ".dockerignore": "Entwürfe\nconf/secret\n",
+    Entwürfe: "",
+    "conf/secret": "",
+    "conf/a b": "",
+    voilà: "",
+  });
+  await passes(["FROM alpine", "COPY . /c", "RUN test ! -e /c/conf/secret -a ! -e /c/Entwürfe"], dir);
+  await passes(["FROM alpine", 'COPY ["voilà", "conf/a b", "/c/"]'], dir);
+});

@@ -54,9 +54,9 @@ export function sessionFiles(session: BuildSession, name: string, mirrors: Conte
   };
 }
 
-/** Metadata is ASCII: other text is encoded as in URLs, and says so. */
+/** As bytes, which every client takes. What no header may hold is encoded as in URLs: only newer clients read that. */
 function listed(key: string, values: readonly string[]): Record<string, readonly string[]> {
-  if (values.every((value) => /^[\x20-\x7e]*$/.test(value))) return { [key]: values };
+  if (!values.some((value) => /\p{Cc}/u.test(value))) return { [key]: values.map(rawOf) };
   return { [key]: values.map((value) => encodeURIComponent(value).replaceAll("%20", "+")), [`${key}-encoded`]: ["1"] };
 }
 
