@@ -64,13 +64,15 @@ function unpacked(file: Readable, kind: "gzip" | "bzip2" | "xz" | "zstd"): Reada
     return pipeline(file, unpack, () => {});
   }
   const child = spawn(kind, ["-dc"], { stdio: ["pipe", "pipe", "ignore"] });
-  // One that could not be started may have no pipes.
-  const out = child.pid === undefined ? new PassThrough() : child.stdout;
+  // Node throws away the output of a child that ends before anybody reads it.
+  const out = new PassThrough();
   child.on("error", (error) => {
     file.destroy();
     out.destroy(errnoOf(error) === "ENOENT" ? notImplemented(`${kind} archives without ${kind} installed`) : error);
   });
+  // One that could not be started may have no pipes.
   if (child.pid === undefined) return out;
+  pipeline(child.stdout, out, () => {});
   pipeline(file, child.stdin, () => {});
   return out.on("close", () => child.kill());
 }

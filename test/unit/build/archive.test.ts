@@ -1,0 +1,23 @@
+import assert from "node:assert/strict";
+import { execFileSync, spawnSync } from "node:child_process";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import { test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { Tree } from "../../../src/build/files/tree.ts";
+import { openArchive } from "../../../src/build/run/archive.ts";
+
+const skip = spawnSync("xz", ["--version"]).status !== 0 && "xz is not installed";
+
+test("an archive is whole that waits for its turn until xz has ended", { skip }, async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), "skein-archive-"));
+  t.after(() => rmSync(dir, { recursive: true }));
+  writeFileSync(join(dir, "file"), "content");
+  execFileSync("tar", ["-cJf", "packed", "file"], { cwd: dir });
+  const { node } = new Tree([dir], false).find("packed", true) ?? assert.fail();
+  const archive = (await openArchive(node, new AbortController().signal)) ?? assert.fail();
+  await delay(100);
+  assert.match(await text(archive), /content/);
+});
