@@ -559,3 +559,12 @@ test("names that are no ASCII are ignored and copied as others, and so are those
   await passes(["FROM alpine", "COPY . /c", "RUN test ! -e /c/conf/secret -a ! -e /c/Entwürfe"], dir);
   await passes(["FROM alpine", 'COPY ["voilà", "conf/a b", "/c/"]'], dir);
 });
+
+test("a mount leaves nothing at a target that lies behind a link", async () => {
+  await passes([
+    "FROM alpine",
+    "RUN mkdir /real && ln -s real /link",
+    "RUN --mount=source=Dockerfile,target=/link/tool --mount=type=tmpfs,target=/link/a/b true",
+    "RUN rmdir /real",
+  ]);
+});

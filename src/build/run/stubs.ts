@@ -16,7 +16,7 @@ export function noteStubs({ upper, lower }: OpenLayer, targets: readonly string[
   const before = new Tree([upper, ...lower], true);
   const missing = new Set<Raw>();
   for (const target of [...always, ...targets]) {
-    for (let path = rawOf(target).replace(/^\/+|\/+$/g, ""); path !== "" && path !== "."; path = posix.dirname(path)) {
+    for (let path = before.resolve(rawOf(target)).path; path !== "" && path !== "."; path = posix.dirname(path)) {
       if (!before.find(path, true)) missing.add(path);
     }
   }
