@@ -568,3 +568,15 @@ test("a mount leaves nothing at a target that lies behind a link", async () => {
     "RUN rmdir /real",
   ]);
 });
+
+test("a step may lock one cache twice, and stages may lock two in any order", skipControl, async () => {
+  const locked = (...ids: string[]) =>
+    ids.map((id, at) => `--mount=type=cache,id=${id},target=/${at},sharing=locked`).join(" ");
+  await passes(["FROM alpine", `RUN ${locked("a", "a")} touch /0/file && rm /1/file`]);
+  await passes([
+    ...["FROM alpine AS one", `RUN ${locked("a", "b")} touch /one`],
+    ...["FROM alpine AS two", `RUN ${locked("a", "b")} touch /two`],
+    ...["FROM alpine AS three", `RUN ${locked("b", "a")} touch /three`],
+    ...["FROM scratch", "COPY --from=one /one /", "COPY --from=two /two /", "COPY --from=three /three /"],
+  ]);
+});

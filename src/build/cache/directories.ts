@@ -25,6 +25,8 @@ export interface CacheDirectory extends KeptDirectory {
 interface Use {
   readonly sharing: RunMount["sharing"];
   readonly over: Promise<void>;
+  /** That of its step, which must not wait for itself. */
+  readonly undo: AsyncDisposableStack;
 }
 
 export class CacheDirectories {
@@ -51,6 +53,7 @@ export class CacheDirectories {
     const first = createHash("sha256").update(name).digest("hex").slice(0, 32);
     let id = first;
     for (let others = this.#uses.get(id) ?? []; others.length > 0; others = this.#uses.get(id) ?? []) {
+      if (others.some((other) => other.undo === undo)) break;
       if (sharing === "private") {
         const place = Number(id.split("-")[1] ?? "0") + 1;
         id = `${first}-${place}`;
@@ -61,7 +64,7 @@ export class CacheDirectories {
       await Promise.race([Promise.all(exclusive.map(({ over }) => over)), aborted(signal)]);
     }
     const { promise: over, resolve } = deferred<void>();
-    const use = { sharing, over };
+    const use = { sharing, over, undo };
     this.#uses.set(id, [...(this.#uses.get(id) ?? []), use]);
     undo.defer(() => {
       const left = (this.#uses.get(id) ?? []).filter((one) => one !== use);

@@ -27,7 +27,10 @@ export async function prepareMounts(
   undo: AsyncDisposableStack,
 ): Promise<ReadyMounts> {
   const ready: ReadyMounts = { mounts: [], env: [] };
-  for (const mount of planned) await makers[mount.type](job, mount, ready, undo, caches);
+  // All steps take caches in one order: else two would each wait for what the other has locked.
+  const turn = (mount: PlannedMount) => Buffer.from(mount.type === "cache" ? cacheMountName(job.request, mount) : "");
+  const ordered = planned.toSorted((a, b) => turn(a).compare(turn(b)));
+  for (const mount of ordered) await makers[mount.type](job, mount, ready, undo, caches);
   return ready;
 }
 
