@@ -160,7 +160,8 @@ class Build {
 
   readonly #directory = (): string => {
     const path = join(this.#dir, hexId().slice(0, 12));
-    mkdirSync(path, { recursive: true, mode: 0o700 });
+    // Steps of any user may mount it. What lies above keeps those of the host out.
+    mkdirSync(path, { recursive: true, mode: 0o755 });
     return path;
   };
 

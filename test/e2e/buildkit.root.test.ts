@@ -580,3 +580,14 @@ test("a step may lock one cache twice, and stages may lock two in any order", sk
     ...["FROM scratch", "COPY --from=one /one /", "COPY --from=two /two /", "COPY --from=three /three /"],
   ]);
 });
+
+test("who is not root reads a mounted context, and writes into a mount of a directory of their own", async () => {
+  const reads = ["FROM alpine", "USER 1000", "RUN --mount=target=/m cat /m/Dockerfile"];
+  const dir = context({});
+  await passes(reads, dir);
+  if (!control) await ok(["env", "DOCKER_BUILDKIT=0", ...host.command(["build", "--no-cache", dir])]);
+  await passes([
+    ...["FROM alpine AS own", "RUN mkdir -m 750 /d && chown 1000:7 /d", "FROM alpine", "USER 1000"],
+    "RUN --mount=from=own,source=/d,target=/m,rw touch /m/file && test $(stat -c %a:%u:%g /m) = 750:1000:7",
+  ]);
+});

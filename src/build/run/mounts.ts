@@ -61,6 +61,11 @@ async function bind(
     const dir = mount.readonly ? "" : job.directory();
     const writable = dir === "" ? undefined : { upper: join(dir, "upper"), work: join(dir, "work") };
     source = undo.use(mountLayers(run, layers, writable)).path;
+    if (writable) {
+      // Overlay shows owner and mode of the directory that is written to.
+      chownSync(source, node.stat.uid, node.stat.gid);
+      chmodSync(source, node.stat.mode & 0o7777);
+    }
   } else if (!mount.readonly) {
     // Written into a copy: the step may, and nobody else sees it.
     const dir = job.directory();

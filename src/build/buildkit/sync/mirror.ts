@@ -85,6 +85,8 @@ export class Mirror implements Receiver {
     mkdirSync(this.#temporary, { recursive: true, mode: 0o700 });
     if (this.#before.size === 0) removeTree(this.files);
     mkdirSync(this.files, { recursive: true, mode: 0o700 });
+    // Steps of any user may mount it.
+    chmodSync(this.files, 0o755);
     try {
       unlinkSync(this.#index);
     } catch (error) {
