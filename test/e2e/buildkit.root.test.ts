@@ -591,3 +591,10 @@ test("who is not root reads a mounted context, and writes into a mount of a dire
     "RUN --mount=from=own,source=/d,target=/m,rw touch /m/file && test $(stat -c %a:%u:%g /m) = 750:1000:7",
   ]);
 });
+
+test("a cache mount has the owner that it names, also where root had one of that name", async () => {
+  await passes([
+    ...["FROM alpine", "RUN --mount=type=cache,target=/owned touch /owned/file"],
+    ...["USER 1000", "RUN --mount=type=cache,target=/owned,uid=1000 touch /owned/file"],
+  ]);
+});

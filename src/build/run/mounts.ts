@@ -85,9 +85,12 @@ async function copyInto(job: BuildJob, dir: string, mount: PlannedMount): Promis
   await composer.put(tree, [{ target, ...found, parents: [] }], "/", options);
 }
 
-export function cacheMountName(request: BuildJob["request"], { id, target }: PlannedMount): string {
+/** One with another owner or mode is another cache, as in BuildKit. */
+export function cacheMountName(request: BuildJob["request"], mount: PlannedMount): string {
+  const { id, target, uid = 0, gid = 0, mode = 0o755 } = mount;
+  const owned = uid === 0 && gid === 0 && mode === 0o755 ? "" : `,uid=${uid},gid=${gid},mode=${mode.toString(8)}`;
   const { cacheNamespace } = builtinArgs(request);
-  return `${cacheNamespace && `${cacheNamespace}/`}${id || posix.normalize(target)}`;
+  return `${cacheNamespace && `${cacheNamespace}/`}${id || posix.normalize(target)}${owned}`;
 }
 
 async function cache(
