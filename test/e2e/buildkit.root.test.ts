@@ -598,3 +598,9 @@ test("a cache mount has the owner that it names, also where root had one of that
     ...["USER 1000", "RUN --mount=type=cache,target=/owned,uid=1000 touch /owned/file"],
   ]);
 });
+
+test("several sources go into a directory that is named without a slash", async () => {
+  const dir = context({ a: "", b: "" });
+  await passes(["FROM alpine", "WORKDIR /app", "COPY a b /app", "RUN cat a b"], dir);
+  if (!control) await assert.rejects(passes(["FROM alpine", "COPY a b /new"], dir), /must be a directory/);
+});

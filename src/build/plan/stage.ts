@@ -286,14 +286,8 @@ export class StagePlanner {
     const sources = copy.sources.map(word);
     const written = word(copy.dest);
     const dest = posix.resolve("/", this.#draft.config.WorkingDir ?? "", written);
-    const several = sources.length + copy.documents.length > 1;
     const directory = /(?:^|\/)\.{0,2}$/.test(written);
     const command = copy.kind.toUpperCase();
-    if (several && !directory) {
-      throw invalid(
-        `When using ${command} with more than one source file, the destination must be a directory and end with a /`,
-      );
-    }
     const origin = this.#ctx.origin(copy.from);
     for (const source of sources) if (!isRemote(source)) this.#ctx.uses(origin, source);
     if (copy.kind === "copy" && sources.some(isRemote)) throw invalid("source can't be a URL for COPY");

@@ -1,6 +1,7 @@
 /** COPY, ADD and the directory of a WORKDIR: files put into an open layer. */
 import { posix } from "node:path";
 import type { Readable } from "node:stream";
+import { invalid } from "../../base/errors.ts";
 import { extract } from "../../engine/containers/extract.ts";
 import type { CommittedLayer, OpenLayer } from "../../runtime/types.ts";
 import { Composer, type Owner, type PutOptions } from "../files/compose.ts";
@@ -84,12 +85,23 @@ export async function copyStep(
       }
     }
     for (const { name, content } of work.documents) composer.write(work.dest, name, content, options);
+    checkDestination(work, layer);
     if (archives.length > 0) await unpackInto(job, layer, composer, work, archives, options.owner);
     return await job.work.commit(layer, ground.diffIds);
   } catch (error) {
     await job.work.discard(layer);
     throw error;
   }
+}
+
+/** Where it has become a file, each source took the place of the one before. */
+function checkDestination({ add, sources, documents, dest }: CopyWork, { upper, lower }: OpenLayer): void {
+  if (sources.length + documents.length < 2) return;
+  const found = new Tree([upper, ...lower], true).find(rawOf(dest), true);
+  if (!found || found.node.stat.isDirectory()) return;
+  throw invalid(
+    `When using ${add ? "ADD" : "COPY"} with more than one source file, the destination must be a directory and end with a /`,
+  );
 }
 
 /** What comes from the client is root's; what comes from an image keeps its owner. */
