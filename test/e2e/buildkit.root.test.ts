@@ -604,3 +604,13 @@ test("several sources go into a directory that is named without a slash", async 
   await passes(["FROM alpine", "WORKDIR /app", "COPY a b /app", "RUN cat a b"], dir);
   if (!control) await assert.rejects(passes(["FROM alpine", "COPY a b /new"], dir), /must be a directory/);
 });
+
+test(
+  "the client is asked for sources that begin above the context, and for mounts with brackets",
+  skipControl,
+  async () => {
+    const dir = context({ file: "", "app/[id]/page": "" });
+    await passes(["FROM alpine", "COPY ../file /"], dir);
+    await passes(["FROM alpine", "RUN --mount=source=app/[id],target=/m cat /m/page"], dir);
+  },
+);

@@ -2,6 +2,7 @@
  * From a Dockerfile to what its build will do: which stages are needed, what they stand on, and every step of them. What
  * cannot be done is refused here, before the first step runs.
  */
+import { posix } from "node:path";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { parseReference } from "../../runtime/images/reference.ts";
 import type { DockerfileCommand, ParsedDockerfile, Stage, Written } from "../dockerfile/commands.ts";
@@ -295,6 +296,6 @@ class Planner {
   #uses(origin: Origin, path: string): void {
     if (origin.kind !== "context") return;
     const paths = this.#used.get(origin.name) ?? new Set();
-    this.#used.set(origin.name, paths.add(/^[./]*$/.test(path) ? "/" : path));
+    this.#used.set(origin.name, paths.add(posix.resolve("/", path).slice(1) || "/"));
   }
 }

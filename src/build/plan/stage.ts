@@ -9,6 +9,7 @@ import type { DockerfileCommand, Copy, Run, Written } from "../dockerfile/comman
 import { expandWord, expandWords } from "../dockerfile/expand.ts";
 import { chomped, hereDocument, DockerfileError } from "../dockerfile/lines.ts";
 import { DEFAULT_PATH, type Draft, exposedPorts, setEnv } from "./draft.ts";
+import { literally } from "../files/patterns.ts";
 import { parseMount } from "./mounts.ts";
 import type { CopyWork, Origin, PlannedMount, RunWork, StepPlan, Work } from "./types.ts";
 
@@ -274,7 +275,7 @@ export class StagePlanner {
     const mount = parseMount(text, this.#word);
     const files = mount.type === "bind" || (mount.type === "cache" && mount.from !== "");
     const origin: Origin = files ? this.#ctx.origin(mount.from) : { kind: "nothing" };
-    if (files) this.#ctx.uses(origin, mount.source || "/");
+    if (files) this.#ctx.uses(origin, literally(mount.source || "/"));
     if (mount.target === "" && (mount.type === "secret" || mount.type === "ssh")) return { ...mount, origin };
     const target = posix.resolve("/", this.#draft.config.WorkingDir ?? "", mount.target);
     if (target === "/") throw invalid(`invalid mount target ${JSON.stringify(mount.target)}`);
