@@ -121,7 +121,7 @@ export class Composer {
       this.#file(at, node, options, names);
       return;
     }
-    await contents(node, at, "", undefined, () => {});
+    await contents(node, at, target, selected.above, () => {});
     if (at !== "" && this.#made.has(at)) directories.set(at, node.stat);
     for (const [path, { atimeMs, mtimeMs }] of directories)
       lutimesSync(this.#path(path), atimeMs / 1000, mtimeMs / 1000);

@@ -42,9 +42,9 @@ export async function digestOf(tree: Tree, selected: readonly Selected[], option
       );
     }
   };
-  for (const { target, path, node, parents } of selected) {
+  for (const { target, path, node, parents, above } of selected) {
     for (const parent of parents) total.update(headOf(parent.target, parent.node), "latin1");
-    await add(target, path, node);
+    await add(target, path, node, above);
   }
   return total.digest("hex");
 }

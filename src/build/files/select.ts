@@ -1,7 +1,7 @@
 /** The files that the sources of one COPY or ADD name, and the names that they get below its destination. */
 import { posix } from "node:path";
 import { notFound } from "../../base/errors.ts";
-import { hasWildcards, Patterns, partMatcher } from "./patterns.ts";
+import { type Above, hasWildcards, Patterns, partMatcher } from "./patterns.ts";
 import { type Raw, rawOf, shown } from "./raw.ts";
 import type { Node, Tree } from "./tree.ts";
 
@@ -15,6 +15,8 @@ export interface Selected {
   readonly parents: readonly { readonly target: Raw; readonly node: Node }[];
   /** Of a directory: it comes itself, and not only what is in it. */
   readonly itself?: boolean;
+  /** What `--exclude` says of its target, where that has directories of its own. */
+  readonly above?: Above;
 }
 
 export function select(
@@ -23,7 +25,7 @@ export function select(
   options: { readonly parents: boolean; readonly exclude: readonly string[] },
 ): Selected[] {
   return sources.flatMap((source) =>
-    options.parents ? withParents(tree, source) : plain(tree, source, options.exclude),
+    options.parents ? without(withParents(tree, source), options.exclude) : plain(tree, source, options.exclude),
   );
 }
 
@@ -90,6 +92,16 @@ function withParents(tree: Tree, source: string): Selected[] {
   if (selected.length === 0 && !hasWildcards(source))
     throw notFound(`${JSON.stringify(posix.resolve("/", source))}: not found`);
   return selected;
+}
+
+/** With `--parents` patterns speak of the paths that files keep. */
+function without(selected: readonly Selected[], exclude: readonly string[]): Selected[] {
+  const excluded = new Patterns(exclude);
+  return selected.flatMap((one) => {
+    const outer = one.parents.reduce<Above>((said, { target }) => excluded.match(target, said).above, []);
+    const { matched, above } = excluded.match(one.target, outer);
+    return matched && !(one.node.stat.isDirectory() && excluded.hasExceptions) ? [] : [{ ...one, above }];
+  });
 }
 
 function belowTop(tree: Tree, top: Raw, path: Raw): Selected[] {

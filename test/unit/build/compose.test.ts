@@ -1,9 +1,20 @@
 import assert from "node:assert/strict";
-import { linkSync, lstatSync, mkdirSync, mkdtempSync, readFileSync, rmSync, utimesSync, writeFileSync } from "node:fs";
+import {
+  linkSync,
+  lstatSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { Composer } from "../../../src/build/files/compose.ts";
+import { digestOf } from "../../../src/build/files/digest.ts";
 import { Patterns } from "../../../src/build/files/patterns.ts";
 import { select } from "../../../src/build/files/select.ts";
 import { Tree } from "../../../src/build/files/tree.ts";
@@ -64,4 +75,27 @@ test("directories keep their times, also where they were there before", async ()
   const first = await copied(context, "/new", []);
   assert.deepEqual(times(join(first, "new")), [1000, 2000, 3000]);
   assert.deepEqual(times(join(await copied(context, "/new/", [first]), "new")), [1000, 2000, 3000]);
+});
+
+test("with --parents, copy and digest leave out the same files, by the paths that they keep", async () => {
+  const context = join(scratch, "excluding");
+  mkdirSync(join(context, "a/b"), { recursive: true });
+  const files = ["a/b/x", "a/b/y", "a/x"];
+  for (const file of files) writeFileSync(join(context, file), "");
+  const tree = new Tree([context], false);
+  const check = async (source: string, exclude: string[], wanted: string[]) => {
+    const upper = mkdtempSync(join(scratch, "layer-"));
+    const selected = select(tree, [source], { parents: true, exclude });
+    const options = { exclude: new Patterns(exclude), signal: new AbortController().signal };
+    const composer = new Composer({ key: upper, parent: "", upper, lower: [] });
+    await composer.put(tree, selected, "/", { ...options, owner: undefined, mode: undefined });
+    const there = readdirSync(upper, { recursive: true, encoding: "utf8" });
+    const read: string[] = [];
+    await digestOf(tree, selected, { ...options, known: (path) => void read.push(path) });
+    assert.deepEqual([files.filter((file) => there.includes(file)), read], [wanted, wanted]);
+  };
+  await check("a", ["a/b/x"], ["a/b/y", "a/x"]);
+  await check("a", ["a/x"], ["a/b/x", "a/b/y"]);
+  await check("**/x", ["**/b"], ["a/x"]);
+  await check("a/b", ["a", "!a/b/y"], ["a/b/y"]);
 });
