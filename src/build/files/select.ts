@@ -37,7 +37,9 @@ function plain(tree: Tree, source: string, exclude: readonly string[]): Selected
     return [{ target: nameFor(found.node, unescaped(path)), ...found, parents: [] }];
   }
   const excluded = new Patterns(exclude);
-  return matches(tree, path.split("/")).flatMap((found) => {
+  // Docker goes to any depth only with `--parents`.
+  const parts = path.split("/").map((part) => (part === "**" ? "*" : part));
+  return matches(tree, parts).flatMap((found) => {
     const node = tree.find(found, true);
     if (!node) return [];
     const name = posix.basename(found);

@@ -99,3 +99,13 @@ test("with --parents, copy and digest leave out the same files, by the paths tha
   await check("**/x", ["**/b"], ["a/x"]);
   await check("a/b", ["a", "!a/b/y"], ["a/b/y"]);
 });
+
+test("two stars are any number of directories only with --parents", () => {
+  const context = join(scratch, "stars");
+  mkdirSync(join(context, "a/b"), { recursive: true });
+  for (const file of ["x", "a/x", "a/b/x"]) writeFileSync(join(context, file), "");
+  const found = (parents: boolean) =>
+    select(new Tree([context], false), ["**/x"], { parents, exclude: [] }).map(({ path }) => path);
+  assert.deepEqual(found(false), ["a/x"]);
+  assert.deepEqual(found(true), ["a/b/x", "a/x", "x"]);
+});
