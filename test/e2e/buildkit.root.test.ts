@@ -614,3 +614,13 @@ test(
     await passes(["FROM alpine", "RUN --mount=source=app/[id],target=/m cat /m/page"], dir);
   },
 );
+
+test(
+  "two stars reach any depth with every client; a file of any name is mounted to be written to",
+  skipControl,
+  async () => {
+    const dir = context({ "a/b/c/x": "", é: "" });
+    await passes(["FROM alpine", "COPY --parents **/x /m/", "RUN cat /m/a/b/c/x"], dir);
+    await passes(["FROM alpine", "RUN --mount=source=é,target=/m,rw echo more >> /m"], dir);
+  },
+);

@@ -87,6 +87,7 @@ function withParents(tree: Tree, source: string): Selected[] {
   const pivot = source.indexOf("/./");
   const top = pivot < 0 ? "" : rawOf(posix.resolve("/", source.slice(0, pivot))).slice(1);
   const rest = rawOf(posix.resolve("/", pivot < 0 ? source : source.slice(pivot + 3))).slice(1);
+  if (top === "" && rest === "") return withParents(tree, "*");
   const tops = top === "" ? [""] : matches(tree, top.split("/"));
   const selected = tops.flatMap((one) =>
     matches(tree, rest.split("/").filter(Boolean), one).flatMap((path) => belowTop(tree, one, path)),

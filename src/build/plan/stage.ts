@@ -290,7 +290,9 @@ export class StagePlanner {
     const directory = /(?:^|\/)\.{0,2}$/.test(written);
     const command = copy.kind.toUpperCase();
     const origin = this.#ctx.origin(copy.from);
-    for (const source of sources) if (!isRemote(source)) this.#ctx.uses(origin, source);
+    // For `**` older clients send one level of directories, and do not tell their age.
+    const sent = (source: string) => (copy.parents ? source.replace(/(?:^|\/)\*\*\/.*/, "") : source);
+    for (const source of sources) if (!isRemote(source)) this.#ctx.uses(origin, sent(source));
     if (copy.kind === "copy" && sources.some(isRemote)) throw invalid("source can't be a URL for COPY");
     const checksum = word(copy.checksum);
     if (checksum !== "" && sources.length !== 1) throw invalid("checksum can't be specified for multiple sources");

@@ -132,15 +132,19 @@ async function clone(
   await git("init", "--quiet");
   await git("remote", "add", "origin", url);
   const wanted = ref || "HEAD";
+  let fetched = "FETCH_HEAD";
   try {
-    await git("fetch", "--quiet", "--depth=1", "--", "origin", wanted);
+    await git("fetch", "--quiet", "--depth=1", "--", "origin", wanted).catch((error) => {
+      if (!/shallow/.test(messageOf(error))) throw error;
+      return git("fetch", "--quiet", "--", "origin", wanted);
+    });
   } catch (error) {
-    if (/shallow/.test(messageOf(error))) await git("fetch", "--quiet", "--", "origin", wanted);
-    else if (!/^[0-9a-f]{7,40}$/.test(wanted)) throw error;
+    if (!/^[0-9a-f]{7,40}$/.test(wanted)) throw error;
     // Not every server gives a commit by its name.
-    else await git("fetch", "--quiet", "--tags", "origin");
+    await git("fetch", "--quiet", "--tags", "origin");
+    fetched = wanted;
   }
-  const commit = await git("rev-parse", /^[0-9a-f]{7,40}$/.test(wanted) ? wanted : "FETCH_HEAD^{commit}");
+  const commit = await git("rev-parse", `${fetched}^{commit}`);
   if (checksum !== "" && !commit.startsWith(checksum))
     throw invalid(`expected checksum to match ${checksum}, got ${commit}`);
   await git("checkout", "--quiet", "--force", commit);

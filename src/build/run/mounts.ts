@@ -70,7 +70,7 @@ async function bind(
     // Written into a copy: the step may, and nobody else sees it.
     const dir = job.directory();
     await copyInto(job, dir, mount);
-    source = join(dir, posix.basename(found.path));
+    source = join(dir, shown(posix.basename(found.path)));
   }
   mounts.push({ type: "bind", source, target: mount.target, readonly: mount.readonly, options: [] });
 }

@@ -95,6 +95,7 @@ test("with --parents, copy and digest leave out the same files, by the paths tha
     assert.deepEqual([files.filter((file) => there.includes(file)), read], [wanted, wanted]);
   };
   await check("a", ["a/b/x"], ["a/b/y", "a/x"]);
+  await check(".", ["a/x"], ["a/b/x", "a/b/y"]);
   await check("a", ["a/x"], ["a/b/x", "a/b/y"]);
   await check("**/x", ["**/b"], ["a/x"]);
   await check("a/b", ["a", "!a/b/y"], ["a/b/y"]);

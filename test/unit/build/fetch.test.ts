@@ -18,6 +18,7 @@ const server = createServer((request, response) => {
   else response.end(readFileSync(path));
 });
 let url = "";
+let first = "";
 let made = 0;
 
 const job = {
@@ -40,6 +41,8 @@ before(async () => {
   git("add", ".");
   git("commit", "--quiet", "-m", "one");
   git("tag", "v1");
+  git("tag", "20240101");
+  first = String(git("rev-parse", "HEAD")).trim();
   writeFileSync(join(work, "file"), "second");
   writeFileSync(join(work, "sub/below"), "below");
   // What git would do if it took this file for its user's own.
@@ -63,7 +66,8 @@ test("a repository is taken at its head, a tag, or in a directory of it; its fil
     (await fetchRemote(job, `${url}/repository.git${fragment}`, options)).tree;
   assert.equal((await at(""))?.read("file", 100)?.toString(), "second");
   assert.equal(existsSync(join(root, "run")), false);
-  assert.equal((await at("#v1"))?.read("file", 100)?.toString(), "first");
+  for (const ref of ["v1", "20240101", first, first.slice(0, 8)])
+    assert.equal((await at(`#${ref}`))?.read("file", 100)?.toString(), "first", ref);
   assert.equal((await at("#main:sub"))?.read("below", 100)?.toString(), "below");
   assert.equal((await at(""))?.read(".git/HEAD", 100), undefined);
   assert.ok((await at("", { ...plain, keepGitDir: true }))?.read(".git/HEAD", 100));
