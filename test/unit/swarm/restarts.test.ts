@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import {
+  NodeStatus_State,
   RestartPolicy_RestartCondition,
   TaskState,
   UpdateConfig_FailureAction,
@@ -160,5 +161,23 @@ test("what keeps failing keeps a bounded history, also as a job; without any his
   assert.equal(seen.size, 4, "each began once");
   assert.equal(world.store.view.tasksOfService(once.id).length, 2);
   assert.equal(world.store.view.tasksOfService(onceJob.id).length, 2);
+  world.close();
+});
+
+test("what is done is not done again when its node is lost or removed", async () => {
+  const world = await withNodes(2);
+  fates(world);
+  const { id } = await world.control.createService(service(2, { task: work("once", ON_FAILURE) }));
+  await world.run(2000);
+  await world.setNode("n1", { state: NodeStatus_State.DOWN });
+  await world.run(10_000);
+  assert.equal(world.store.view.tasksOfService(id).length, 2);
+  await world.control.removeNode("n1", false);
+  world.elect();
+  await world.run(10_000);
+  assert.equal(world.store.view.tasksOfService(id).length, 2);
+  await change(world, id, (spec) => (spec.task = task("good")));
+  await world.run(10_000);
+  assert.equal(world.running(id).length, 2);
   world.close();
 });

@@ -78,7 +78,6 @@ export function isOverForGood(service: Service, task: Task, world: SwarmWorld): 
     task.desiredState < TaskState.REMOVE &&
     stateOf(task) !== TaskState.ORPHANED &&
     stateOf(task) !== TaskState.SHUTDOWN &&
-    !isLost(world.node(task.nodeId)) &&
     !shouldRestart(service, task, world.history, world.now)
   );
 }
