@@ -216,3 +216,10 @@ test("a node where the service keeps failing comes last", () => {
   const later = place(tasks(3), nodes, 400_000);
   assert.ok(later.placements.every(({ nodeId }) => nodeId === "a"));
 });
+
+test("a task that fills its node counts for its zone", () => {
+  const nodes = ["a1", "a2", "b1", "b2"].map((id) => node(id, { zone: id.slice(0, 1) }));
+  const preferences = [{ preference: { case: "spread", value: { spreadDescriptor: "node.labels.zone" } } } as const];
+  const { placements } = run(tasks(2, { spec: { placement: { preferences, maxReplicas: 1n } } }), nodes);
+  assert.deepEqual(placements.map(({ nodeId }) => nodeId[0]).sort(), ["a", "b"]);
+});

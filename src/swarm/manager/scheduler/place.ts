@@ -80,20 +80,20 @@ class Placer {
     return { kind: "branch", children };
   }
 
-  /** The best node, taken out of the tree; `give` puts it back after it was booked. */
-  take(tree: Tree): { node: NodeInfo; give: (booked: boolean) => void } | undefined {
+  /** The best node, taken out of the tree; `give` counts its booking, and puts it back if it has room for more. */
+  take(tree: Tree): { node: NodeInfo; give: (hasRoom: boolean) => void } | undefined {
     if (tree.kind === "leaf") {
       const node = this.#pop(tree.heap);
-      return node && { node, give: () => this.#push(tree.heap, node) };
+      return node && { node, give: (hasRoom) => hasRoom && this.#push(tree.heap, node) };
     }
     for (const child of [...tree.children].sort((a, b) => a.tasks - b.tasks)) {
       const taken = this.take(child.tree);
       if (!taken) continue;
       return {
         node: taken.node,
-        give: (booked) => {
-          if (booked) child.tasks++;
-          taken.give(booked);
+        give: (hasRoom) => {
+          child.tasks++;
+          taken.give(hasRoom);
         },
       };
     }
@@ -172,7 +172,7 @@ export function place(tasks: readonly Task[], all: NodeInfo[], now: number): Pla
     const { node, give } = taken;
     placements.push(book(task, node));
     // A node that is full now leaves the tree, and is counted in the explanation.
-    if (pipeline.check(node)) give(true);
+    give(pipeline.check(node));
   }
   return { placements, unplaced, explanation: unplaced.length > 0 ? pipeline.explain() : "" };
 }
