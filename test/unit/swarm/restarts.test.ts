@@ -181,3 +181,19 @@ test("what is done is not done again when its node is lost or removed", async ()
   assert.equal(world.running(id).length, 2);
   world.close();
 });
+
+test("the restart delay is kept however short the history is", async () => {
+  for (const limit of [0n, 1n]) {
+    const world = await withNodes(1);
+    world.fate = () => "fail";
+    await setHistory(world, limit);
+    const { id } = await world.control.createService(service(1));
+    await world.run(1000);
+    world.fate = () => "run";
+    await world.run(3000);
+    assert.equal(world.running(id).length, 0);
+    await world.run(3000);
+    assert.deepEqual(world.store.view.tasksOfService(id).map(stateOf), [TaskState.RUNNING]);
+    world.close();
+  }
+});

@@ -16,6 +16,8 @@ const DEBOUNCE_MS = 100;
 /** Nobody has it any more: it ended, or was never handed to a node. */
 const isAtRest = (task: Task) => stateOf(task) >= TaskState.COMPLETE || stateOf(task) < TaskState.ASSIGNED;
 
+const isWaiting = (task: Task | undefined) => task?.desiredState === TaskState.READY;
+
 /** True when the task is to be deleted without regard to its fellows. */
 function isReapable(task: Task): boolean {
   if (stateOf(task) === TaskState.ORPHANED) return true;
@@ -28,6 +30,8 @@ function isReapable(task: Task): boolean {
 function surplusHistory(slot: readonly Task[], limit: number): Task[] {
   if (limit < 0 || slot.length <= limit) return [];
   const past = [...slot].sort(byAge).filter((task) => task.desiredState > TaskState.COMPLETE && isAtRest(task));
+  // How the last one ended tells how long its replacement has to wait.
+  if (slot.some(isWaiting)) past.pop();
   return past.slice(0, slot.length - limit);
 }
 
@@ -59,12 +63,14 @@ export class Reaper {
   }
 
   #onCommit(changes: StoreChange[]): void {
-    for (const change of changes) if (change.kind === "task" && change.action !== "remove") this.#look(change.object);
+    for (const { kind, action, object, old } of changes) {
+      if (kind === "task" && action !== "remove") this.#look(object, isWaiting(old) && !isWaiting(object));
+    }
   }
 
-  #look(task: Task): void {
+  #look(task: Task, hasWaited = false): void {
     if (isReapable(task)) this.#reapable.add(task.id);
-    else if (task.desiredState > TaskState.COMPLETE && task.serviceId)
+    else if ((hasWaited || task.desiredState > TaskState.COMPLETE) && task.serviceId)
       this.#slots.add(`${task.serviceId} ${slotOf(task)}`);
     else return;
     this.#loop.mark();
