@@ -197,3 +197,17 @@ test("the restart delay is kept however short the history is", async () => {
     world.close();
   }
 });
+
+test("the restart delay is kept after a change that replaced no task", async () => {
+  const world = await withNodes(1);
+  fates(world);
+  world.startMs = 1000;
+  const { id } = await world.control.createService(service(1, { task: work("once") }));
+  await world.run(500);
+  await change(world, id, () => {});
+  await world.run(1000);
+  assert.equal(world.wanted(id)[0]?.desiredState, TaskState.READY);
+  await world.run(1000);
+  assert.equal(world.wanted(id)[0]?.desiredState, TaskState.RUNNING);
+  world.close();
+});

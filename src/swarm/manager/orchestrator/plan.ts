@@ -13,7 +13,7 @@ import { type Constraint, constraintsOf, meets } from "../scheduler/constraints.
 import { isGlobal, isInvalid, isLost, isOnNode, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 import { type RestartHistory, restartDelayMs, shouldRestart } from "./restarts.ts";
-import { byAge, createdAt, newTask } from "./task.ts";
+import { byAge, createdAt, isDirty, newTask } from "./task.ts";
 
 export interface SwarmWorld {
   readonly cluster: Cluster | undefined;
@@ -186,7 +186,7 @@ function startsAt(service: Service, task: Task, before: readonly Task[], world: 
   const endedByItself =
     last !== undefined &&
     [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(last)) &&
-    last.specVersion?.index === task.specVersion?.index &&
+    (last.specVersion?.index === task.specVersion?.index || !isDirty(service, last, world.node(last.nodeId))) &&
     !isInvalid(world.node(last.nodeId));
   return endedByItself ? since + restartDelayMs(service) : since;
 }
