@@ -211,3 +211,20 @@ test("the restart delay is kept after a change that replaced no task", async () 
   assert.equal(world.wanted(id)[0]?.desiredState, TaskState.RUNNING);
   world.close();
 });
+
+test("attempts that were used up within their window stay used up after it", async () => {
+  const world = await withNodes(1);
+  fates(world);
+  const { runtime, restart } = work("bad", ON_FAILURE, 2n);
+  const failing = { runtime, restart: { ...restart, window: { seconds: 20n } } };
+  await world.control.createService(service(1, { task: failing }));
+  await world.control.createService(service(0, { task: failing, mode: { case: "globalJob", value: {} } }));
+  await world.run(60_000);
+  assert.equal(world.store.view.all("task").length, 6);
+  await world.setNode("n1", { labels: { any: "change" } });
+  await world.run(60_000);
+  world.elect();
+  await world.run(60_000);
+  assert.equal(world.store.view.all("task").length, 6);
+  world.close();
+});

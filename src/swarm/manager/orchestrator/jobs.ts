@@ -10,7 +10,7 @@ import { TASK_HISTORY } from "../defaults.ts";
 import { type Constraint, parseConstraints } from "../scheduler/constraints.ts";
 import { isInvalid, isOver, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
-import { isEligible, type SwarmWorld } from "./plan.ts";
+import { isEligible, type SwarmWorld, stateSince } from "./plan.ts";
 import { restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, createdAt, newTask } from "./task.ts";
 
@@ -92,9 +92,9 @@ function replace(
   const failed = before.filter((task) => stateOf(task) === TaskState.FAILED || stateOf(task) === TaskState.REJECTED);
   const last = failed.reduce<Task | undefined>((a, b) => (a && createdAt(a) >= createdAt(b) ? a : b), undefined);
   if (last) {
-    if (!shouldRestart(service, last, world.history, now)) return;
-    const endedAt = Number(last.meta?.updatedAt?.seconds ?? 0n) * 1000;
-    const at = world.since(last.id, endedAt) + restartDelayMs(service);
+    const endedAt = stateSince(last, world);
+    if (!shouldRestart(service, last, world.history, endedAt)) return;
+    const at = endedAt + restartDelayMs(service);
     if (at > now) {
       actions.wake(at);
       return;

@@ -8,7 +8,7 @@
 import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { STOP_PATIENCE_MS } from "../defaults.ts";
+import { STOP_PATIENCE_MS, timestampMs } from "../defaults.ts";
 import { type Constraint, constraintsOf, meets } from "../scheduler/constraints.ts";
 import { isGlobal, isInvalid, isLost, isOnNode, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
@@ -29,6 +29,10 @@ export interface SwarmWorld {
   /** A wall stamp of the store in steady time: the same each time it is asked, whatever is done to the clocks meanwhile. */
   readonly since: (what: string, stamp: number) => number;
 }
+
+/** When the managers heard of a task's present state, steady milliseconds. */
+export const stateSince = (task: Task, world: SwarmWorld): number =>
+  world.since(`${task.id} ${stateOf(task)}`, timestampMs(task.status?.appliedAt ?? task.meta?.updatedAt));
 
 /** Tasks of a service by the place they fill, oldest first. */
 export function slotsOf(tasks: readonly Task[]): Map<string, Task[]> {
@@ -78,7 +82,7 @@ export function isOverForGood(service: Service, task: Task, world: SwarmWorld): 
     task.desiredState < TaskState.REMOVE &&
     stateOf(task) !== TaskState.ORPHANED &&
     stateOf(task) !== TaskState.SHUTDOWN &&
-    !shouldRestart(service, task, world.history, world.now)
+    !shouldRestart(service, task, world.history, stateSince(task, world))
   );
 }
 
