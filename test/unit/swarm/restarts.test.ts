@@ -228,3 +228,19 @@ test("attempts that were used up within their window stay used up after it", asy
   assert.equal(world.store.view.all("task").length, 6);
   world.close();
 });
+
+test("a job's last attempt is made elsewhere when its node is lost", async () => {
+  const world = await withNodes(2);
+  world.fate = () => "fail";
+  const mode = { case: "replicatedJob", value: { totalCompletions: 1n, maxConcurrent: 1n } } as const;
+  const { id } = await world.control.createService(service(0, { mode, task: work("long", ON_FAILURE, 1n) }));
+  await world.run(500);
+  world.fate = () => "run";
+  await world.run(5000);
+  const { nodeId } = world.running(id)[0] ?? assert.fail();
+  world.frozen.add(nodeId);
+  await world.setNode(nodeId, { state: NodeStatus_State.DOWN });
+  await world.run(5000);
+  assert.equal(world.running(id).length, 1);
+  world.close();
+});

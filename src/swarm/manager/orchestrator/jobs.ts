@@ -12,7 +12,7 @@ import { isInvalid, isOver, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 import { isEligible, type SwarmWorld, stateSince } from "./plan.ts";
 import { restartDelayMs, shouldRestart } from "./restarts.ts";
-import { byAge, createdAt, newTask } from "./task.ts";
+import { byAge, newTask } from "./task.ts";
 
 const iterationOf = (object: { jobIteration?: { index: bigint } | undefined } | undefined) =>
   object?.jobIteration?.index ?? 0n;
@@ -79,7 +79,7 @@ function surplus(service: Service, over: readonly Task[], { cluster }: SwarmWorl
   return [...places.values()].flatMap((tasks) => tasks.sort(byAge).slice(0, Math.max(0, tasks.length - limit + 1)));
 }
 
-/** Makes a task for a place, after the restart delay when tasks failed there before. */
+/** Makes a task for a place, after the restart delay when the last one there failed. */
 function replace(
   service: Service,
   before: readonly Task[],
@@ -89,9 +89,8 @@ function replace(
   actions: Actions,
 ): void {
   const { now } = world;
-  const failed = before.filter((task) => stateOf(task) === TaskState.FAILED || stateOf(task) === TaskState.REJECTED);
-  const last = failed.reduce<Task | undefined>((a, b) => (a && createdAt(a) >= createdAt(b) ? a : b), undefined);
-  if (last) {
+  const last = before.toSorted(byAge).at(-1);
+  if (last && (stateOf(last) === TaskState.FAILED || stateOf(last) === TaskState.REJECTED)) {
     const endedAt = stateSince(last, world);
     if (!shouldRestart(service, last, world.history, endedAt)) return;
     const at = endedAt + restartDelayMs(service);
