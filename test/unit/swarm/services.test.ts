@@ -481,3 +481,50 @@ test("whatever happens, each address has one owner and the state is that of the 
   assert.deepEqual(world.allocator.state.dump(), AllocatorState.of(view, world.clock).dump());
   world.close();
 });
+
+/** Half a second into an update from "one" to "two", whose tasks take two seconds to start. */
+async function updating(replicas: number, fate: "run" | "fail", config: object = {}) {
+  const world = await withNodes(3);
+  const spec = service(replicas, {
+    task: image("one"),
+    update: { parallelism: 1n, failureAction: UpdateConfig_FailureAction.ROLLBACK, ...config },
+  });
+  const { id } = await world.control.createService(spec);
+  await world.run(1000);
+  world.startMs = 2000;
+  world.fate = (task) => (imageOf(task) === "two" ? fate : "run");
+  await update(world, id, { ...spec, task: service(0, { task: image("two") }).task });
+  await world.run(500);
+  return { world, id, images: () => world.running(id).map(imageOf).sort() };
+}
+
+test("another leader keeps an update's parallelism and delay", async () => {
+  const { world, id, images } = await updating(2, "run", { delay: { seconds: 20n } });
+  world.elect();
+  await world.run(500);
+  assert.deepEqual(images(), ["one"]);
+  await world.run(10_000);
+  world.elect();
+  await world.run(10_000);
+  assert.deepEqual(images(), ["one", "two"]);
+  await world.run(10_000);
+  assert.deepEqual(images(), ["two", "two"]);
+  assert.equal(updateState(world, id), UpdateStatus_UpdateState.COMPLETED);
+  world.close();
+});
+
+test("another leader rolls back when a task fails that was starting, or still watched", async () => {
+  for (const fate of ["fail", "run"] as const) {
+    const { world, id, images } = await updating(1, fate);
+    if (fate === "run") await world.run(3000);
+    world.elect();
+    await world.run(500);
+    await world.store.batch(world.running(id), (tx, task) => {
+      tx.update("task", { ...task, status: task.status && { ...task.status, state: TaskState.FAILED } });
+    });
+    await world.run(30_000);
+    assert.equal(updateState(world, id), UpdateStatus_UpdateState.ROLLBACK_COMPLETED);
+    assert.deepEqual(images(), ["one"]);
+    world.close();
+  }
+});

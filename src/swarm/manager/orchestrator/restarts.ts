@@ -16,7 +16,7 @@ const placeOf = (service: Service, task: Task) =>
 
 const versionOf = (task: Task) => task.specVersion?.index ?? 0n;
 
-const hasEndedByItself = (task: Task) =>
+export const hasEndedByItself = (task: Task) =>
   [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
 
 /**

@@ -16,11 +16,12 @@ import {
   UpdateStatusSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { maxOf } from "../../../base/list.ts";
-import { durationMs, UPDATE_MONITOR_MS } from "../defaults.ts";
-import { isGlobal, isInvalid, isOver, isWanted, stateOf } from "../tasks.ts";
+import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
+import { isGlobal, isInvalid, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
-import { isFilled, isOverForGood, slotsOf, type SwarmWorld } from "./plan.ts";
-import { isDirty, newTask } from "./task.ts";
+import { isFilled, isOverForGood, slotsOf, stateSince, type SwarmWorld } from "./plan.ts";
+import { hasEndedByItself } from "./restarts.ts";
+import { createdAt, isDirty, newTask } from "./task.ts";
 
 const { UPDATING, PAUSED, COMPLETED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 
@@ -89,18 +90,45 @@ export function stepUpdate(
   const config = rollback ? service.spec?.rollback : service.spec?.update;
   const dirty = slotsToUpdate(service, tasks, world);
   const current = run && run.version === version && run.rollback === rollback ? run : undefined;
-  if (!current) {
-    if (dirty.length === 0) {
-      if (state === UPDATING || state === ROLLBACK_STARTED) complete(rollback, actions, world.wall);
-      return undefined;
-    }
-    if (state !== UPDATING && !rollback) statusChange(actions, UPDATING, "update in progress", world.wall);
-    const parallelism = Number(config ? config.parallelism : 1n) || dirty.length;
-    const workers = Array.from({ length: Math.min(parallelism, dirty.length) }, () => ({ job: undefined, nextAt: 0 }));
-    const fresh = { version, rollback, workers, total: dirty.length, watched: new Map(), failed: new Set<string>() };
-    return work(service, tasks, dirty, config, world, fresh, actions);
+  if (current) return work(service, tasks, dirty, config, world, current, actions);
+  const isUnderWay = state === UPDATING || rollback;
+  if (!isUnderWay) {
+    if (dirty.length === 0) return undefined;
+    statusChange(actions, UPDATING, "update in progress", world.wall);
   }
-  return work(service, tasks, dirty, config, world, current, actions);
+  const begun = isUnderWay ? begunTasks(service, tasks, actions) : [];
+  const total = new Set([...dirty.map(([slot]) => slot), ...begun.map(slotOf)]).size;
+  const parallelism = Number(config ? config.parallelism : 1n) || total;
+  const workers = Array.from({ length: Math.min(parallelism, total) }, () => ({ job: undefined, nextAt: 0 }));
+  const fresh = { version, rollback, workers, total, watched: new Map(), failed: new Set<string>() };
+  resume(fresh, begun, config, world);
+  return work(service, tasks, dirty, config, world, fresh, actions);
+}
+
+/** What another leader has made for this update, a task for each slot. What it saw failing is the restart policy's business. */
+function begunTasks(service: Service, tasks: readonly Task[], actions: Actions): Task[] {
+  const startedAt = timestampMs(service.updateStatus?.startedAt);
+  const wasWanted = (task: Task) => isWanted(task) || actions.desired.has(task.id);
+  return [...slotsOf(tasks).values()].flatMap((slot) => {
+    const own = slot.filter((task) => isOfVersion(service, task) && createdAt(task) >= startedAt);
+    if (own.some((task) => hasEndedByItself(task) && !wasWanted(task))) return [];
+    // A further replica that finds no node holds up no update.
+    return own.findLast((task) => wasWanted(task) && (slot.length > 1 || stateOf(task) >= TaskState.ASSIGNED)) ?? [];
+  });
+}
+
+/** Watches these tasks on. Workers wait for those that do not run yet, then for the delay after those that ran last. */
+function resume(run: UpdateRun, begun: readonly Task[], config: UpdateConfig | undefined, world: SwarmWorld): void {
+  const busy: Worker[] = [];
+  const resting: Worker[] = [];
+  for (const task of begun) {
+    const since = stateOf(task) === TaskState.RUNNING ? stateSince(task, world) : 0;
+    run.watched.set(task.id, since);
+    if (since === 0) busy.push({ job: { slot: slotOf(task), taskId: task.id }, nextAt: 0 });
+    else resting.push({ job: undefined, nextAt: since + durationMs(config?.delay, 0) });
+  }
+  const former = [...busy, ...resting.sort((a, b) => b.nextAt - a.nextAt)];
+  for (const [at, worker] of former.slice(0, run.workers.length).entries()) run.workers[at] = worker;
 }
 
 const isOfVersion = (service: Service, task: Task): boolean => task.specVersion?.index === service.specVersion?.index;
@@ -244,7 +272,7 @@ function watch(
       run.watched.delete(id);
       continue;
     }
-    if (since > 0 && now - since >= monitorMs) continue;
+    if (since !== 0 && now - since >= monitorMs) continue;
     if (isOver(task)) {
       run.watched.delete(id);
       // Shut down by somebody else (scale, drain) is no failure.
