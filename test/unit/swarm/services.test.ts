@@ -528,3 +528,18 @@ test("another leader rolls back when a task fails that was starting, or still wa
     world.close();
   }
 });
+
+test("an update waits for, and judges by, the replacement of a new task whose node is lost", async () => {
+  for (const replicas of [1, 2]) {
+    const { world, id, images } = await updating(replicas, "fail");
+    const { nodeId } = world.wanted(id).find((task) => imageOf(task) === "two") ?? assert.fail();
+    world.frozen.add(nodeId);
+    await world.setNode(nodeId, { state: NodeStatus_State.DOWN });
+    await world.run(1000);
+    assert.equal(updateState(world, id), UpdateStatus_UpdateState.UPDATING);
+    assert.equal(images().length, replicas - 1);
+    await world.run(30_000);
+    assert.deepEqual(images(), Array(replicas).fill("one"));
+    world.close();
+  }
+});

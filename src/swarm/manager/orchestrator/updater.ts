@@ -190,7 +190,8 @@ function work(
 ): UpdateRun | undefined {
   const { now } = world;
   const monitorMs = durationMs(config?.monitor, UPDATE_MONITOR_MS);
-  const byId = new Map(tasks.map((task) => [task.id, task]));
+  const byId = new Map([...tasks, ...actions.created].map((task) => [task.id, task]));
+  passOn(run, byId, actions);
   const failure = watch(run, byId, monitorMs, now, actions);
   if (failure !== undefined && act(service, tasks, run, config, failure, actions, world)) return undefined;
 
@@ -255,6 +256,19 @@ function begin(
   const serving = startFirst ? (old.findLast((task) => stateOf(task) === TaskState.RUNNING) ?? old.at(-1)) : undefined;
   for (const task of old) if (task !== serving) actions.want(task, TaskState.SHUTDOWN);
   return { slot, taskId: fresh.id };
+}
+
+/** A starting task whose node is lost or drained has proved nothing: its replacement is on trial in its place. */
+function passOn(run: UpdateRun, tasks: Map<string, Task>, actions: Actions): void {
+  const made = new Map(actions.created.map((task) => [slotOf(task), task]));
+  for (const { job } of run.workers) {
+    if (!job) continue;
+    const [task, next] = [tasks.get(job.taskId), made.get(job.slot)];
+    if (!task || !next || isWanted(task) || hasEndedByItself(task)) continue;
+    run.watched.delete(task.id);
+    run.watched.set(next.id, 0);
+    job.taskId = next.id;
+  }
 }
 
 /** Looks at the tasks of this update; returns one that has just failed within its time of watching. */
