@@ -543,3 +543,13 @@ test("an update waits for, and judges by, the replacement of a new task whose no
     world.close();
   }
 });
+
+test("exactly the failures that the ratio allows stop no update", async () => {
+  const { world, id } = await updating(10, "fail", { maxFailureRatio: 0.7 });
+  const failing = new Set(world.wanted(id).flatMap((task) => (imageOf(task) === "two" ? task.slot : [])));
+  for (let slot = 1n; failing.size < 7; slot++) failing.add(slot);
+  world.fate = (task) => (imageOf(task) === "two" && failing.has(task.slot) ? "fail" : "run");
+  await world.run(60_000);
+  assert.equal(updateState(world, id), UpdateStatus_UpdateState.COMPLETED);
+  world.close();
+});

@@ -312,7 +312,8 @@ function act(
   world: SwarmWorld,
 ): boolean {
   const { wall } = world;
-  if (run.failed.size / run.total <= (config?.maxFailureRatio ?? 0)) return false;
+  // The limit has 32 bits: 0.7 is a little less than seven of ten.
+  if (Math.fround(run.failed.size / run.total) <= (config?.maxFailureRatio ?? 0)) return false;
   let why = `due to failure or early termination of task ${taskId}`;
   switch (config?.failureAction ?? UpdateConfig_FailureAction.PAUSE) {
     case UpdateConfig_FailureAction.CONTINUE:
