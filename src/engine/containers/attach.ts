@@ -60,7 +60,9 @@ export function attach(ctx: EngineContext, container: Container, options: Attach
           output,
           backlog,
           stdin: takesInput ? stdinOf(container) : undefined,
-          inputEnded: () => {
+          inputEnded: (stdin) => {
+            // The client of a former run.
+            if (stdin !== container.run?.process.io.stdin) return;
             // With -i and no terminal the process sees end of file when its one client has no more to say.
             if (config.StdinOnce && !config.Tty) void container.run?.process.io.closeStdin().catch(() => {});
           },

@@ -1,6 +1,7 @@
 /** The traffic of one attached client: output queued to it in order, its input handed to the process. */
 import type { Writable } from "node:stream";
 import type { AsyncQueue } from "../../base/async.ts";
+import { errnoOf } from "../../base/errors.ts";
 import type { OutputChunk } from "../../runtime/types.ts";
 import type { AttachIo } from "../types.ts";
 import { DetachScanner } from "./detach.ts";
@@ -14,8 +15,8 @@ export interface SessionParts {
   readonly backlog: Backlog;
   /** Where input goes; undefined discards it. Resolves when there is a process. */
   readonly stdin: Promise<Writable | undefined> | undefined;
-  /** Called when the client's input has ended. */
-  readonly inputEnded: () => void;
+  /** Called when the client's input has ended, or the client is gone; with where it went. */
+  readonly inputEnded: (stdin: Writable | undefined) => void;
   /** Key sequence that ends the session, on terminals. */
   readonly detachKeys: Buffer | undefined;
 }
@@ -56,14 +57,19 @@ async function discard(io: AttachIo): Promise<void> {
 async function feed(parts: SessionParts, target: Promise<Writable | undefined>): Promise<"ended" | "detached"> {
   const scanner = parts.detachKeys && new DetachScanner(parts.detachKeys);
   const stdin = await target;
-  for await (const chunk of parts.io.input) {
-    const typed = scanner ? scanner.push(Buffer.from(chunk)) : { pass: chunk, detached: false };
-    if (stdin?.writable && typed.pass.length > 0 && !stdin.write(typed.pass)) {
-      await drained(stdin);
+  try {
+    for await (const chunk of parts.io.input) {
+      const typed = scanner ? scanner.push(Buffer.from(chunk)) : { pass: chunk, detached: false };
+      if (stdin?.writable && typed.pass.length > 0 && !stdin.write(typed.pass)) {
+        await drained(stdin);
+      }
+      if (typed.detached) return "detached";
     }
-    if (typed.detached) return "detached";
+  } catch (error) {
+    // Closed from this side, by a daemon that ends: the process goes on.
+    if (errnoOf(error) === "ERR_STREAM_PREMATURE_CLOSE") throw error;
   }
-  parts.inputEnded();
+  parts.inputEnded(stdin);
   return "ended";
 }
 

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { SkeinError, unavailable } from "../../../src/base/errors.ts";
@@ -517,4 +518,36 @@ test("containers that are asked for at once are begun in turns of their own, and
   assert.ok(begun <= 1, `${begun} before anybody else was heard`);
   const outcomes = (await all).map(({ status }) => status);
   assert.deepEqual(outcomes, ["fulfilled", ...Array(29).fill("rejected")]);
+});
+
+test("a client that vanishes has ended the input of its own process; a daemon that hangs up has not", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const { id, process } = await start(host, { config: { OpenStdin: true, StdinOnce: true } });
+  const client = async (session: ReturnType<typeof containers.attach>) => {
+    const input = new PassThrough();
+    void session.run({ input, signal: new AbortController().signal, write: async () => {}, writeAll: async () => {} });
+    await settle();
+    return async (error?: Error) => {
+      input.destroy(error);
+      await settle();
+    };
+  };
+  const all = { stdin: true, stdout: true, stderr: true, logs: false, stream: true, detachKeys: "" };
+  const attached = () => client(containers.attach(id, all));
+  const [first, second, late] = [await attached(), await attached(), await attached()];
+  const reset = new Error("read ECONNRESET");
+  await first();
+  assert.equal(process.inputClosed, false);
+  await second(reset);
+  assert.equal(process.inputClosed, true);
+
+  const { Id } = await containers.execCreate(id, execConfig({ Cmd: ["cat"], AttachStdin: true }, ""));
+  const ofExec = await client(await containers.execStart(Id, { detach: false, tty: false }));
+  await ofExec(reset);
+  assert.equal(host.runtime.execs[0]?.process.inputClosed, true);
+
+  await containers.restart(id, { timeout: 0 });
+  await late(reset);
+  assert.equal(host.runtime.processes.get(id)?.inputClosed, false);
 });
