@@ -111,7 +111,7 @@ export function archives(
         await requireWritable(container, dir, inRoot);
         await inRoot(
           { kind: "extract", dir, shown: shown(container, path), options: how },
-          { input: givingWay(ctx.clock, tar, () => ctx.locks.isAwaited(container.id)) },
+          { input: givingWay(ctx.clock, tar, () => container.awaitsWrites || ctx.locks.isAwaited(container.id)) },
         );
       });
       emitContainer(ctx, container, "extract-to-dir");

@@ -66,6 +66,10 @@ export class Container {
   holdsVolumes = false;
   /** So many copies of files have them mounted, whether it runs or not. */
   copies = 0;
+  /** Copies into it that are under way. One may outlast the run in which it began. */
+  readonly writes = new Set<Promise<unknown>>();
+  /** A start waits for those. */
+  awaitsWrites = false;
   /** A commit has frozen it, which its state does not tell. */
   isStill = false;
   /** How often it was frozen and has gone on. */

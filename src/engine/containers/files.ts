@@ -40,7 +40,12 @@ export function readFiles<T>(ctx: EngineContext, container: Container, wanted: s
 
 /** The same to write there. */
 export function writeFiles<T>(ctx: EngineContext, container: Container, wanted: string, use: Use<T>): Promise<T> {
-  return withFiles(ctx, container, wanted, use, async () => {
+  const noted: Use<T> = (inRoot) => {
+    const write = use(inRoot);
+    container.writes.add(write);
+    return write.finally(() => container.writes.delete(write));
+  };
+  return withFiles(ctx, container, wanted, noted, async () => {
     const value = await inPlace(ctx, container, wanted, use, "write");
     return { done: Promise.resolve(value) };
   });

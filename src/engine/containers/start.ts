@@ -48,6 +48,12 @@ export async function startNow(
 ): Promise<void> {
   const { record } = container;
   const { state } = record;
+  if (container.writes.size > 0) {
+    // They go through the former run's mount of its layers: a second mount would not see all of them.
+    container.awaitsWrites = true;
+    await Promise.allSettled(container.writes);
+    container.awaitsWrites = false;
+  }
   ctx.ending.signal.throwIfAborted();
   if (container.removal || state.status === "removing" || state.status === "dead") {
     throw conflict("container is marked for removal and cannot be started");

@@ -433,3 +433,26 @@ test("a container does not start on an empty directory in place of a volume that
   await host.restart();
   await assert.rejects(host.engine.containers.start(Id), /get data: no such volume/);
 });
+
+for (const stalls of [false, true]) {
+  test(`a start waits for a copy into the former run${stalls ? ", which gives way if it stalls" : ""}`, async () => {
+    await using host = await testHost();
+    const { containers } = host.engine;
+    const root = join(host.root, "rootfs");
+    mkdirSync(root);
+    host.runtime.withRootfs = async (_id, fn) => await fn(root);
+    const id = await start(host, {});
+    const tar = new PassThrough();
+    using _ = { [Symbol.dispose]: () => void tar.destroy() };
+    const copy = containers.archivePut(id, "/", tar, { noOverwriteDirNonDir: false, copyUidGid: false });
+    await settle();
+    await containers.stop(id, { timeout: 0 });
+    const started = containers.start(id);
+    await settle();
+    assert.equal(containers.state(id).status, "exited");
+    if (stalls) await Promise.all([assert.rejects(copy, /client sent nothing/), host.clock.advance(10_000)]);
+    else await Promise.all([copy, tar.end(Buffer.alloc(1024))]);
+    await started;
+    assert.equal(containers.state(id).status, "running");
+  });
+}
