@@ -10,7 +10,8 @@ export class RotatingFile {
   readonly #path: string;
   readonly #rotation: Rotation;
   readonly #shelf: Shelf;
-  #fd: number;
+  /** Undefined after a rotation, until the next file could be made. */
+  #fd: number | undefined;
   #size: number;
 
   constructor(path: string, rotation: Rotation, shelf: Shelf) {
@@ -20,17 +21,17 @@ export class RotatingFile {
     mkdirSync(dirname(path), { recursive: true });
     this.#fd = openSync(path, "a", 0o640);
     this.#size = fstatSync(this.#fd).size;
-    this.#mendTail();
+    this.#mendTail(this.#fd);
   }
 
   /** A line cut off by a crash is ended, so that the next one stays whole. */
-  #mendTail(): void {
+  #mendTail(out: number): void {
     if (this.#size === 0) return;
     const fd = openSync(this.#path, "r");
     try {
       const last = Buffer.alloc(1);
       readSync(fd, last, 0, 1, this.#size - 1);
-      if (last[0] !== 0x0a) this.#size += writeSync(this.#fd, "\n");
+      if (last[0] !== 0x0a) this.#size += writeSync(out, "\n");
     } finally {
       closeSync(fd);
     }
@@ -44,6 +45,7 @@ export class RotatingFile {
   append(bytes: Buffer, mayRotate = true): void {
     const { maxSize } = this.#rotation;
     if (maxSize !== undefined && this.#size >= maxSize && mayRotate) this.#rotate();
+    this.#fd ??= openSync(this.#path, "a", 0o640);
     try {
       for (let done = 0; done < bytes.length; ) done += writeSync(this.#fd, bytes, done);
     } catch (error) {
@@ -55,14 +57,14 @@ export class RotatingFile {
   }
 
   #rotate(): void {
-    closeSync(this.#fd);
+    this.close();
     this.#shelf.take();
-    this.#fd = openSync(this.#path, "a", 0o640);
     this.#size = 0;
   }
 
   close(): void {
-    closeSync(this.#fd);
+    if (this.#fd !== undefined) closeSync(this.#fd);
+    this.#fd = undefined;
   }
 }
 

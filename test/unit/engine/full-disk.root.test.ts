@@ -1,0 +1,41 @@
+/** A container's log on a disk that fills up. Mounts, and so needs root. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { closeSync, mkdtempSync, openSync, readFileSync, rmdirSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { nullLogger } from "../../../src/base/log.ts";
+import { decodeEntry } from "../../../src/engine/logs/format.ts";
+import { ContainerLog } from "../../../src/engine/logs/log.ts";
+
+function logOnDisk(limits: string, Config: Record<string, string> = {}) {
+  const dir = mkdtempSync(join(tmpdir(), "skein-full-"));
+  execFileSync("mount", ["-t", "tmpfs", "-o", limits, "tmpfs", dir]);
+  const log = new ContainerLog(join(dir, "c-json.log"), { Type: "json-file", Config }, nullLogger);
+  return {
+    path: log.path,
+    filler: join(dir, "filler"),
+    say: (text: string) => log.write({ stream: "stdout", data: Buffer.from(`${text}\n`), at: 1 }),
+    [Symbol.dispose]() {
+      execFileSync("umount", ["-l", dir]);
+      rmdirSync(dir);
+      log.end();
+    },
+  };
+}
+
+const onlyLine = (path: string) => decodeEntry(readFileSync(path, "utf8"))?.line.toString();
+
+test("a log whose next file could not be made goes on when there is room, and closes nobody's file", () => {
+  using it = logOnDisk("nr_inodes=3", { "max-size": "10", "max-file": "3" });
+  writeFileSync(it.filler, "");
+  it.say("before");
+  it.say("lost");
+  const other = openSync("/dev/null", "r");
+  it.say("lost, too");
+  closeSync(other);
+  rmSync(it.filler);
+  it.say("after");
+  assert.deepEqual([`${it.path}.1`, it.path].map(onlyLine), ["before\n", "after\n"]);
+});
