@@ -46,10 +46,12 @@ export class RotatingFile {
     const { maxSize } = this.#rotation;
     if (maxSize !== undefined && this.#size >= maxSize && mayRotate) this.#rotate();
     this.#fd ??= openSync(this.#path, "a", 0o640);
+    let done = 0;
     try {
-      for (let done = 0; done < bytes.length; ) done += writeSync(this.#fd, bytes, done);
+      while (done < bytes.length) done += writeSync(this.#fd, bytes, done);
     } catch (error) {
-      // The disk is full: half a line would spoil the next one.
+      // The disk is full: half a line would spoil the next one. Somebody else may have emptied the file.
+      this.#size = Math.max(0, fstatSync(this.#fd).size - done);
       ftruncateSync(this.#fd, this.#size);
       throw error;
     }

@@ -1,7 +1,16 @@
 /** A container's log on a disk that fills up. Mounts, and so needs root. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { closeSync, mkdtempSync, openSync, readFileSync, rmdirSync, rmSync, writeFileSync } from "node:fs";
+import {
+  closeSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmdirSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -38,4 +47,15 @@ test("a log whose next file could not be made goes on when there is room, and cl
   rmSync(it.filler);
   it.say("after");
   assert.deepEqual([`${it.path}.1`, it.path].map(onlyLine), ["before\n", "after\n"]);
+});
+
+test("a log that somebody has emptied stays so when the disk is full", () => {
+  using it = logOnDisk("size=64k");
+  it.say("x".repeat(10_000));
+  truncateSync(it.path);
+  writeFileSync(it.filler, Buffer.alloc(60 * 1024));
+  it.say("lost".repeat(2000));
+  rmSync(it.filler);
+  it.say("after");
+  assert.equal(onlyLine(it.path), "after\n");
 });
