@@ -30,7 +30,12 @@ export class LineCutter {
         out.push(this.#take(stream, chunk.data.subarray(start, newline), false));
         start = newline + 1;
       } else if (chunk.data.length - start >= room) {
-        out.push(this.#take(stream, chunk.data.subarray(start, start + room), true));
+        const line = this.#take(stream, chunk.data.subarray(start, start + room), true);
+        const whole = wholeCharacters(line.data);
+        out.push({ ...line, data: line.data.subarray(0, whole) });
+        this.#rest[stream] = [line.data.subarray(whole)];
+        this.#size[stream] = MAX_LINE - whole;
+        this.#at[stream] = at;
         start += room;
       } else {
         this.#rest[stream].push(chunk.data.subarray(start));
@@ -54,4 +59,15 @@ export class LineCutter {
     this.#size[stream] = 0;
     return { stream, data, partial, at: this.#at[stream] };
   }
+}
+
+/** The length without the beginning of a UTF-8 character at the end: entries are text, and half a character would be lost. */
+function wholeCharacters(data: Buffer): number {
+  for (let back = 1; back <= 3; back++) {
+    const byte = data[data.length - back] ?? 0;
+    if ((byte & 0xc0) === 0x80) continue;
+    const length = byte >= 0xf0 ? 4 : byte >= 0xe0 ? 3 : byte >= 0xc0 ? 2 : 1;
+    return length > back ? data.length - back : data.length;
+  }
+  return data.length;
 }

@@ -204,3 +204,16 @@ test("compress only where files are rotated away; the local driver does of itsel
   assert.equal(config("local", { compress: "false" }).compress, false);
   assert.equal(config("json-file", { "max-size": "1m", "max-file": "2" }).compress, false);
 });
+
+test("a long line is cut between characters", async () => {
+  for (const piece of [5, 1000, 100_000]) {
+    using it = withLog();
+    const text = ["", "a", "ab", "abc"]
+      .flatMap((head) => [..."é語😀"].map((one) => `${head}${one.repeat(9000)}\n`))
+      .join("");
+    const data = Buffer.from(text);
+    for (let at = 0; at < data.length; at += piece)
+      it.log.write({ stream: "stdout", data: data.subarray(at, at + piece), at: AT });
+    assert.ok((await read(it.log)).join("") === text, `in pieces of ${piece}`);
+  }
+});
