@@ -29,7 +29,7 @@ export class LogIntake {
   take(chunk: OutputChunk): void {
     if (!this.#log.kept) return;
     const { buffer } = this.#log;
-    if (buffer !== undefined && this.#waiting + chunk.data.length > buffer) return;
+    if (buffer !== undefined && this.#waiting > 0 && this.#waiting + chunk.data.length > buffer) return;
     this.#waiting += chunk.data.length;
     for (let at = 0; at < chunk.data.length; at += PIECE) {
       this.#queue.push({ ...chunk, data: chunk.data.subarray(at, at + PIECE) });

@@ -15,10 +15,13 @@ import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { gunzipSync } from "node:zlib";
 import { nullLogger } from "../../../src/base/log.ts";
+import { Flow } from "../../../src/engine/containers/flow.ts";
+import { LogIntake } from "../../../src/engine/logs/intake.ts";
 import { LineCutter, MAX_LINE } from "../../../src/engine/logs/lines.ts";
 import { ContainerLog } from "../../../src/engine/logs/log.ts";
 import { rotationOf } from "../../../src/engine/logs/rotation.ts";
 import type { LogOptions } from "../../../src/engine/types.ts";
+import { FakeProcess } from "./fakes.ts";
 
 const AT = 1_700_000_000_000;
 const chunk = (text: string, stream: "stdout" | "stderr" = "stdout", at = AT) => ({
@@ -216,4 +219,10 @@ test("a long line is cut between characters", async () => {
       it.log.write({ stream: "stdout", data: data.subarray(at, at + piece), at: AT });
     assert.ok((await read(it.log)).join("") === text, `in pieces of ${piece}`);
   }
+});
+
+test("non-blocking drops nothing while nothing waits, however small its buffer", async () => {
+  using it = withLog({ mode: "non-blocking", "max-buffer-size": "4k" });
+  new LogIntake(it.log, new Flow(new FakeProcess().io)).take(chunk("line\n".repeat(1000)));
+  assert.equal((await read(it.log)).length, 1000);
 });
