@@ -72,3 +72,9 @@ test("a container that has ended has the files of its last run in /etc", async (
   );
   assert.equal(readFileSync(join(await copied("ended:/etc/hosts"), "hosts"), "utf8").trim(), said);
 });
+
+test("a backslash in a name is no escape", async () => {
+  const name = String.raw`corp\tom`;
+  await host.docker("run", "--name", "app", "alpine", "sh", "-c", `echo mine > '/${name}'`);
+  assert.equal(readFileSync(join(await copied(`app:/${name}`), name), "utf8"), "mine\n");
+});

@@ -34,7 +34,18 @@ export const namedAs = (name: string): string => `--transform=flags=rSh;s/^\\./$
 export async function pack(fd: number, name: string, out: Writable, options: readonly string[] = []): Promise<void> {
   const child = spawn(
     "tar",
-    ["--create", "--file=-", "--numeric-owner", ...attributes, ...options, "-C", "/proc/self/fd/3", "--", name],
+    [
+      "--create",
+      "--file=-",
+      "--numeric-owner",
+      "--no-unquote",
+      ...attributes,
+      ...options,
+      "-C",
+      "/proc/self/fd/3",
+      "--",
+      name,
+    ],
     {
       stdio: ["ignore", "pipe", "pipe", fd],
     },
