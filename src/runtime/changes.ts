@@ -25,9 +25,12 @@ const scaffold = new Set([
   "/etc",
 ]);
 
+/** Names are bytes, since a container may use any: here strings with one character for each. */
+const bytes = (path: string): Buffer => Buffer.from(path, "latin1");
+
 /** `layers` as of `layersOf`: the container's own first. Sorted by path; a directory with changes below is one itself. */
 export async function changesOf(layers: readonly string[]): Promise<FileChange[]> {
-  const [upper, ...lower] = layers;
+  const [upper, ...lower] = layers.map((layer) => Buffer.from(layer).toString("latin1"));
   if (upper === undefined) return [];
   const found = new Map<string, FileChange["kind"]>();
   await walk(upper, lower, [], found);
@@ -38,7 +41,7 @@ export async function changesOf(layers: readonly string[]): Promise<FileChange[]
     }
   }
   return [...found]
-    .map(([path, kind]) => ({ path, kind }))
+    .map(([path, kind]) => ({ path: bytes(path).toString(), kind }))
     .sort((a, b) => (a.path < b.path ? -1 : a.path > b.path ? 1 : 0));
 }
 
@@ -51,24 +54,24 @@ async function walk(
   hidden = false,
 ): Promise<void> {
   const dir = ["", ...at].join("/");
-  const { kept, gone, opaque } = await sortEntries(upper, lower, at, await entries(`${upper}${dir}`), hidden);
+  const { kept, gone, opaque } = await sortEntries(upper, lower, at, await entries(`${upper}${dir}`), hidden, "latin1");
   const breath = breather();
   for (const entry of kept) {
     await breath();
     const parts = [...at, entry.name];
     const path = `${dir}/${entry.name}`;
-    const belowPath = lookup(lower, parts);
-    const below = belowPath === undefined ? undefined : statOf(belowPath);
+    const belowPath = lookup(lower, parts, "latin1");
+    const below = belowPath === undefined ? undefined : statOf(bytes(belowPath));
     if (!below) {
       if (!scaffold.has(path)) found.set(path, "added");
-    } else if (!(entry.isDirectory() && sameOwner(statOf(`${upper}${path}`), below))) {
+    } else if (!(entry.isDirectory() && sameOwner(statOf(bytes(`${upper}${path}`)), below))) {
       found.set(path, "modified");
     }
     if (entry.isDirectory()) await walk(upper, below?.isDirectory() ? lower : [], parts, found, opaque);
   }
   for (const name of gone) {
     await breath();
-    if (lookup(lower, [...at, name]) !== undefined) found.set(`${dir}/${name}`, "deleted");
+    if (lookup(lower, [...at, name], "latin1") !== undefined) found.set(`${dir}/${name}`, "deleted");
   }
 }
 
@@ -77,7 +80,7 @@ const sameOwner = (a: Stats | undefined, b: Stats): boolean => a?.mode === b.mod
 
 async function entries(dir: string): Promise<Dirent[]> {
   try {
-    return await readdir(dir, { withFileTypes: true });
+    return await readdir(bytes(dir), { withFileTypes: true, encoding: "latin1" });
   } catch (error) {
     // A process in the container may remove what we are about to read.
     if (errnoOf(error) === "ENOENT" || errnoOf(error) === "ENOTDIR") return [];

@@ -57,15 +57,23 @@ export function readInLayers(layers: readonly string[], path: string): string | 
   return undefined;
 }
 
+/** Of paths and names: text, or one character for each byte, by which those are found that are no UTF-8. */
+type Spelling = "utf8" | "latin1";
+
 /** Where the topmost entry for a link-free path lies. Each parent must not be replaced or hidden on the way down. */
-export function lookup(layers: readonly string[], parts: readonly string[]): string | undefined {
+export function lookup(
+  layers: readonly string[],
+  parts: readonly string[],
+  spelling: Spelling = "utf8",
+): string | undefined {
   for (const layer of layers) {
     let current = layer;
-    const parents: string[] = [];
+    const parents: Buffer[] = [];
     let state: "found" | "absent" | "hidden" = "found";
     for (const [index, part] of parts.entries()) {
       current = `${current}/${part}`;
-      const stat = statOf(current);
+      const path = Buffer.from(current, spelling);
+      const stat = statOf(path);
       if (!stat) {
         // An opaque directory hides what lower layers have below it, at any depth.
         state = parents.some(isOpaque) ? "hidden" : "absent";
@@ -73,7 +81,7 @@ export function lookup(layers: readonly string[], parts: readonly string[]): str
       }
       if (stat.isCharacterDevice() && stat.rdev === 0) return undefined;
       if (index < parts.length - 1 && !stat.isDirectory()) return undefined;
-      parents.push(current);
+      parents.push(path);
     }
     if (state === "found") return current;
     if (state === "hidden") return undefined;
@@ -91,15 +99,16 @@ export async function sortEntries(
   at: readonly string[],
   entries: readonly Dirent[],
   hidden: boolean,
+  spelling: Spelling = "utf8",
 ): Promise<{ kept: Dirent[]; gone: string[]; opaque: boolean }> {
   const dir = [upper, ...at].join("/");
-  const opaque = hidden || (at.length > 0 && isOpaque(dir));
+  const opaque = hidden || (at.length > 0 && isOpaque(Buffer.from(dir, spelling)));
   const breath = breather();
   const kept: Dirent[] = [];
-  const gone = new Set(opaque ? namesBelow(lower, at) : []);
+  const gone = new Set(opaque ? namesBelow(lower, at, spelling) : []);
   for (const entry of entries) {
     await breath();
-    if (isWhiteout(entry, dir)) gone.add(entry.name);
+    if (isWhiteout(entry, dir, spelling)) gone.add(entry.name);
     else {
       kept.push(entry);
       gone.delete(entry.name);
@@ -109,18 +118,19 @@ export async function sortEntries(
 }
 
 /** Entries of a directory in any of the layers, also those that `lookup` does not find any more. */
-function namesBelow(layers: readonly string[], at: readonly string[]): string[] {
+function namesBelow(layers: readonly string[], at: readonly string[], spelling: Spelling): string[] {
   const names = layers.flatMap((layer) => {
-    const dir = lookup([layer], at);
-    return dir !== undefined && statOf(dir)?.isDirectory() ? readdirSync(dir) : [];
+    const found = lookup([layer], at, spelling);
+    const dir = found && Buffer.from(found, spelling);
+    return dir && statOf(dir)?.isDirectory() ? readdirSync(dir, spelling) : [];
   });
   return [...new Set(names)];
 }
 
-const isWhiteout = (entry: Dirent, dir: string): boolean =>
-  entry.isCharacterDevice() && statOf(`${dir}/${entry.name}`)?.rdev === 0;
+const isWhiteout = (entry: Dirent, dir: string, spelling: Spelling): boolean =>
+  entry.isCharacterDevice() && statOf(Buffer.from(`${dir}/${entry.name}`, spelling))?.rdev === 0;
 
-export function statOf(path: string) {
+export function statOf(path: string | Buffer) {
   try {
     return lstatSync(path, { throwIfNoEntry: false });
   } catch (error) {

@@ -119,3 +119,13 @@ test("a layer's size: files of any name, hard links once", async () => {
   );
   assert.equal(await layerSize(upper), 7);
 });
+
+test("changes are found under names that are no text", async () => {
+  const name = String.raw`d=$(printf '\351')`;
+  execFileSync("sh", ["-ec", `${name}; mkdir -p ü/$d/anew ö ö.work; cd ü/$d; touch ä gone anew/$d`], { cwd: dir });
+  within(["lowerdir=ü", "upperdir=ö", "workdir=ö.work"], `${name}; cd $d; rm -r gone anew; mkdir anew; touch ä new`);
+  assert.deepEqual(
+    (await changesOf([`${dir}/ö`, `${dir}/ü`])).map(({ kind, path }) => `${kind} ${path.replaceAll("\ufffd", "?")}`),
+    ["modified /?", "modified /?/anew", "deleted /?/anew/?", "deleted /?/gone", "added /?/new", "modified /?/ä"],
+  );
+});
