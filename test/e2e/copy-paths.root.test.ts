@@ -1,6 +1,6 @@
 /** Which file a path of `docker cp` means. With `SKEIN_CONTROL=1` the real Docker Engine answers. */
 import assert from "node:assert/strict";
-import { lstatSync, mkdtempSync, readFileSync, readlinkSync, statSync, writeFileSync } from "node:fs";
+import { lstatSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 import { ask } from "../../bench/support/api.ts";
@@ -77,4 +77,19 @@ test("a backslash in a name is no escape", async () => {
   const name = String.raw`corp\tom`;
   await host.docker("run", "--name", "app", "alpine", "sh", "-c", `echo mine > '/${name}'`);
   assert.equal(readFileSync(join(await copied(`app:/${name}`), name), "utf8"), "mine\n");
+});
+
+test("the root goes into the new directory that is named, without the kernel's files", async () => {
+  await host.docker("run", "-d", "--name", "app", "alpine", "sleep", "100");
+  await host.docker("exec", "app", "sh", "-c", "mkdir /etc/sys; touch /etc/sys/own; ln /etc/sys/own /hard");
+  const dir = mkdtempSync(join(host.scratch, "out-"));
+  await host.docker("cp", "app:/", join(dir, "all"));
+  await host.docker("cp", "app:/.", join(dir, "dot"));
+  await host.docker("cp", "app:/etc/./", join(dir, "part"));
+  assert.deepEqual(readdirSync(dir).sort(), ["all", "dot", "part"]);
+  assert.equal(statSync(join(dir, "all/hard")).nlink, 2);
+  assert.deepEqual(
+    ["all/proc", "dot/sys", "part/sys"].map((path) => readdirSync(join(dir, path))),
+    [[], [], ["own"]],
+  );
 });

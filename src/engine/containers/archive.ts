@@ -14,7 +14,7 @@ import { filled, pack } from "./tar.ts";
 interface Wanted {
   /** The directory to open. */
   readonly dir: string;
-  /** An entry of it; "." is the directory itself. */
+  /** An entry of it; "." is the directory itself, and so is "/" of the root: clients replace that name in the archive. */
   readonly name: string;
   readonly follow: boolean;
 }
@@ -22,7 +22,8 @@ interface Wanted {
 /** "/a/b" is entry b of /a; "/a/." and "/" are the directory itself. A last link is followed only before a slash, as with dockerd. */
 function splitPath(path: string): Wanted {
   const absolute = posix.normalize(`/${path}`);
-  if (absolute === "/" || path.endsWith("/.")) return { dir: absolute, name: ".", follow: false };
+  if (posix.basename(path) === ".") return { dir: absolute, name: ".", follow: false };
+  if (absolute === "/") return { dir: absolute, name: "/", follow: false };
   const plain = absolute.replace(/\/$/, "");
   return { dir: posix.dirname(plain), name: posix.basename(plain), follow: path.endsWith("/") };
 }

@@ -19,6 +19,9 @@ export type RootJob = { readonly dir: string; readonly shown: string } & (
   | { readonly kind: "extract"; readonly options: ExtractOptions }
 );
 
+/** No part of a copy of the whole root: many of them cannot be read. */
+const withoutKernelFiles = ["--anchored", "--exclude=./proc/*", "--exclude=./sys/*"];
+
 /** `stat` gives its document, `resolve` the `path` without links. */
 export async function doInRoot(root: string, job: RootJob, { input, output }: JobStreams): Promise<Json> {
   const { dir, shown } = job;
@@ -39,7 +42,9 @@ export async function doInRoot(root: string, job: RootJob, { input, output }: Jo
     return { size: stat.size, mode: goFileMode(stat), mtime: rfc3339Nano(stat.mtimeMs), linkTarget };
   }
   if (!output) throw new Error("there is no place for the archive");
-  if (target) await pack(target.fd, ".", output, [namedAs(job.name)]);
+  if ((target?.path ?? path) === "/")
+    await pack((target ?? parent).fd, ".", output, ["--absolute-names", namedAs(job.name), ...withoutKernelFiles]);
+  else if (target) await pack(target.fd, ".", output, [namedAs(job.name)]);
   else await pack(parent.fd, job.name, output);
   return {};
 }

@@ -28,7 +28,10 @@ const attributes = [
 ];
 
 /** The option by which the archive of "." has another name. */
-export const namedAs = (name: string): string => `--transform=flags=rSh;s/^\\./${name.replace(/[\\&]/g, "\\$&")}/`;
+export const namedAs = (name: string): string =>
+  name === "/"
+    ? "--transform=flags=rSh;s,^\\./*,/,"
+    : `--transform=flags=rSh;s/^\\./${name.replace(/[\\&]/g, "\\$&")}/`;
 
 /** Archives `name` of the directory `fd` into `out`. */
 export async function pack(fd: number, name: string, out: Writable, options: readonly string[] = []): Promise<void> {
