@@ -5,6 +5,8 @@ import { pipeline } from "node:stream/promises";
 import { invalid } from "../../base/errors.ts";
 
 const MAX_WORDS = 4096;
+/** The mark of an archive's end, and what fills its last record. */
+const END_BYTES = 1024 + 10_240;
 
 function done(child: ChildProcess): Promise<void> {
   let words = "";
@@ -66,9 +68,25 @@ export async function pack(fd: number, name: string, out: Writable, options: rea
   await ended;
 }
 
-/** A stream that `work` fills; ends or fails with it. */
+/**
+ * An archive that `work` fills; ends or fails with it. Its end is kept back until then: clients read no further, and would not
+ * hear that files are missing.
+ */
 export function filled(work: (out: PassThrough) => Promise<void>): PassThrough {
-  const out = new PassThrough();
+  const kept: Buffer[] = [];
+  let size = 0;
+  const out = new PassThrough({
+    transform(chunk: Buffer, _, done) {
+      kept.push(chunk);
+      size += chunk.length;
+      for (let first = kept[0]; first && size - first.length >= END_BYTES; first = kept[0]) {
+        size -= first.length;
+        this.push(kept.shift());
+      }
+      done();
+    },
+    flush: (done) => done(null, Buffer.concat(kept)),
+  });
   work(out).then(
     () => out.end(),
     (error) => out.destroy(error instanceof Error ? error : new Error(String(error))),

@@ -456,3 +456,18 @@ for (const stalls of [false, true]) {
     assert.equal(containers.state(id).status, "running");
   });
 }
+
+test("the archive of a container that was removed meanwhile does not look complete", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  withFiles(host, { large: "x".repeat(2 ** 21) });
+  const { Id } = await containers.create(request({}));
+  const { body } = await containers.archiveGet(Id, "/data");
+  await once(body, "readable");
+  await containers.remove(Id, { force: false, volumes: true, link: false });
+  const got: Buffer[] = [];
+  await assert.rejects(async () => {
+    for await (const chunk of body) got.push(chunk);
+  }, /removed while it was read/);
+  assert.ok(!Buffer.concat(got).includes(Buffer.alloc(1024)), "it has the mark of an archive's end");
+});
