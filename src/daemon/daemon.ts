@@ -114,7 +114,7 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   } catch (error) {
     fail(error, 1);
     log.debug("start failed", { error: error instanceof Error ? (error.stack ?? "") : "" });
-    await bounded(parts.disposeAsync().catch(() => {}));
+    await bounded(parts.disposeAsync()).catch(() => {});
     return 1;
   }
   const reason = await asked;
@@ -125,15 +125,16 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
     using _ = supervisor.patience();
     await engine.powerOff().catch((error) => log.error("not every container is stopped", { error: messageOf(error) }));
   }
-  await bounded(
-    parts.disposeAsync().catch((error) => log.error("not everything ended cleanly", { error: messageOf(error) })),
+  await bounded(parts.disposeAsync()).catch((error) =>
+    log.error("not everything ended cleanly", { error: messageOf(error) }),
   );
   log.info("stopped");
   return 0;
 }
 
 async function bounded(work: Promise<void>): Promise<void> {
-  await Promise.race([work, new Promise<void>((resolve) => setTimeout(resolve, STOP_MS))]);
+  const late = new Error(`not within ${STOP_MS / 1000} s`);
+  await Promise.race([work, new Promise<void>((_, reject) => setTimeout(reject, STOP_MS, late))]);
 }
 
 async function start(

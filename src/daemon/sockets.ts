@@ -1,5 +1,6 @@
 /** The API's sockets. */
 import type { Server } from "node:http";
+import type { Socket } from "node:net";
 import type { ApiEndpoint } from "../api/http/endpoint.ts";
 import { listenUnix } from "../api/http/listen.ts";
 import { listenTls } from "../api/http/tls.ts";
@@ -14,8 +15,11 @@ export async function listen(
   log: Logger,
 ): Promise<AsyncDisposable> {
   const parts = new AsyncDisposableStack();
+  // Node's own list lacks those that have left HTTP, as of attach and exec.
+  const open = new Set<Socket>();
+  server.on("connection", (socket) => open.add(socket.once("close", () => open.delete(socket))));
   parts.defer(() => {
-    server.closeAllConnections();
+    for (const socket of open) socket.destroy();
     return new Promise<void>((resolve) => server.close(() => resolve()));
   });
   if (endpoint.kind === "unix") {

@@ -76,6 +76,22 @@ test("a log on a full disk, or one that nobody reads any more, keeps no engine f
   }
 });
 
+test("a daemon that ends waits for no attached client, and leaves the container's input open", async () => {
+  const { socket, stateDir } = lab.host("host");
+  {
+    await using _ = await daemonBy(`exec "$@" 2> ${stateDir}/told`);
+    const client = spawn("docker", ["-H", `unix://${socket}`, "run", "-i", "--name", "attached", "alpine", "cat"]);
+    client.stdin.write("here\n");
+    await once(client.stdout, "data");
+  }
+  const told = readFileSync(`${stateDir}/told`, "utf8");
+  assert.match(told, /stopped/);
+  assert.doesNotMatch(told, /not everything ended/);
+  await using _ = await daemonBy(`exec "$@"`);
+  assert.equal(await lab.ok("host", "inspect", "--format", "{{.State.Status}}", "attached"), "running");
+  await lab.ok("host", "rm", "-f", "attached");
+});
+
 test("on a hardened host, with umask 077 and its data on a disk that runs no programs, containers are as everywhere", async () => {
   const { stateDir } = lab.host("host");
   const noexec = `mount -n --bind ${stateDir} ${stateDir}; mount -n -o remount,bind,noexec,nosuid,nodev ${stateDir}`;
