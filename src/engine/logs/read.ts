@@ -6,6 +6,7 @@ import { Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { setImmediate as breathe } from "node:timers/promises";
 import { createGunzip } from "node:zlib";
+import { errnoOf } from "../../base/errors.ts";
 import { blocksOf, closeLast } from "../../base/file.ts";
 import type { LogEntry } from "../types.ts";
 import { type LogFile, openLogFile, openSnapshot } from "./files.ts";
@@ -70,19 +71,30 @@ async function plain(files: LogFile[], index: number, path: string): Promise<Log
   if (!file.compressed) return file;
   const unpacked = await unpack(file, path);
   files[index] = unpacked;
+  closeLast(file.fd);
   return unpacked;
 }
 
-/** The contents of a compressed file, which is closed, in one that has no name and goes with its descriptor. */
-export async function unpack(file: LogFile, path: string): Promise<LogFile> {
+/** The descriptor of the file that is so many rotations back, unpacked if need be. */
+export async function openPlain(path: string, back: number): Promise<number | undefined> {
+  const file = openLogFile(path, back);
+  if (!file?.compressed) return file?.fd;
+  return (await unpack(file, path).finally(() => void closeLast(file.fd))).fd;
+}
+
+/** The contents of a compressed file in one that has no name and goes with its descriptor. */
+async function unpack(file: LogFile, path: string): Promise<LogFile> {
   const place = `${path}.${process.pid}.${reading++}.tmp`;
   const fd = openSync(place, "wx+", 0o600);
   unlinkSync(place);
-  // Of a file that was cut off, what can be read is read.
   await pipeline(Readable.from(blocksOf(file.fd)), createGunzip(), async (plain: AsyncIterable<Buffer>) => {
     for await (const chunk of plain) for (let done = 0; done < chunk.length; ) done += writeSync(fd, chunk, done);
-  }).catch(() => {});
-  closeLast(file.fd);
+  }).catch((error) => {
+    // Of a file that was cut off, what can be read is read. One that has no room is whole.
+    if (errnoOf(error)?.startsWith("Z_")) return;
+    closeLast(fd);
+    throw error;
+  });
   return { fd, size: fstatSync(fd).size, compressed: false };
 }
 
@@ -101,10 +113,7 @@ async function* followed(
   let fd = begun;
   try {
     while (!signal.aborted) {
-      if (fd === undefined) {
-        const file = openLogFile(path, growth.turns - turn);
-        fd = file?.compressed ? (await unpack(file, path)).fd : file?.fd;
-      }
+      fd ??= await openPlain(path, growth.turns - turn);
       const { end } = run;
       const { told } = growth;
       const size = fd === undefined ? 0 : fstatSync(fd).size;

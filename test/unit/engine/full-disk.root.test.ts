@@ -14,6 +14,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
+import { gzipSync } from "node:zlib";
 import { nullLogger } from "../../../src/base/log.ts";
 import { decodeEntry } from "../../../src/engine/logs/format.ts";
 import { ContainerLog } from "../../../src/engine/logs/log.ts";
@@ -24,6 +25,8 @@ function logOnDisk(limits: string, Config: Record<string, string> = {}) {
   const log = new ContainerLog(join(dir, "c-json.log"), { Type: "json-file", Config }, nullLogger);
   return {
     path: log.path,
+    read: (signal: AbortSignal) =>
+      Array.fromAsync(log.readSome({ stdout: true, stderr: true, follow: false, signal }, false)),
     filler: join(dir, "filler"),
     say: (text: string) => log.write({ stream: "stdout", data: Buffer.from(`${text}\n`), at: 1 }),
     [Symbol.dispose]() {
@@ -58,4 +61,14 @@ test("a log that somebody has emptied stays so when the disk is full", () => {
   rmSync(it.filler);
   it.say("after");
   assert.equal(onlyLine(it.path), "after\n");
+});
+
+test("a compressed file that has no room to be unpacked is not passed over", async ({ signal }) => {
+  using it = logOnDisk("size=64k", { "max-size": "1m", "max-file": "3", compress: "true" });
+  it.say("x".repeat(1000));
+  writeFileSync(`${it.path}.1.gz`, gzipSync(readFileSync(it.path, "utf8").repeat(30)));
+  writeFileSync(it.filler, Buffer.alloc(48 * 1024));
+  await assert.rejects(it.read(signal), { code: "ENOSPC" });
+  rmSync(it.filler);
+  assert.equal((await it.read(signal)).flat().length, 31);
 });

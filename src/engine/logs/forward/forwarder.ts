@@ -115,11 +115,13 @@ export class LogForwarder implements Disposable {
 
   async #run(): Promise<void> {
     const { signal } = this.#stop;
-    await this.#tail.find(this.#stored());
-    this.#settled = this.#tail.spot;
     while (!signal.aborted) {
       try {
-        await this.#next();
+        if (this.#settled) await this.#next();
+        else {
+          await this.#tail.find(this.#stored());
+          this.#settled = this.#tail.spot;
+        }
       } catch (error) {
         // The pause after it ends with the forwarder.
         if (!signal.aborted) await this.#failed(error).catch(() => {});

@@ -7,7 +7,7 @@ import type { LogEntry } from "../../types.ts";
 import { openLogFile } from "../files.ts";
 import { decodeEntry } from "../format.ts";
 import type { Growth, LogPlace } from "../growth.ts";
-import { unpack } from "../read.ts";
+import { openPlain } from "../read.ts";
 
 const BLOCK = 128 * 1024;
 const NEWLINE = 0x0a;
@@ -98,9 +98,8 @@ export class Tail {
     this.#fd = undefined;
   }
 
-  async #open(turn: number): Promise<number | undefined> {
-    const file = openLogFile(this.path, this.#growth.turns - turn);
-    return file?.compressed ? (await unpack(file, this.path)).fd : file?.fd;
+  #open(turn: number): Promise<number | undefined> {
+    return openPlain(this.path, this.#growth.turns - turn);
   }
 }
 
