@@ -247,6 +247,21 @@ test("pull -a: each tag; what is here is not told as pulled; a repository that i
   assert.match(none.stderr, /repository \S+\/team\/none not found: name unknown/);
 });
 
+/** As SDKs ask, which leave an image's tag in its name. */
+async function post(path: string): Promise<void> {
+  const curl = ["curl", "-s", "-X", "POST", "-H", "X-Registry-Auth: e30=", "--unix-socket", host.host("host").socket];
+  assert.doesNotMatch((await run([...curl, `http://d/v1.41/${path}`])).stdout, /"message"/, path);
+}
+
+test("a tag in the name is the only one that is pushed", async () => {
+  const repository = `${open.address}/only`;
+  for (const tag of ["1", "draft"]) await host.docker("tag", "alpine", `${repository}:${tag}`);
+  await post(`images/${repository}:1/push`);
+  await host.docker("rmi", `${repository}:1`, `${repository}:draft`);
+  const { stdout } = await host.in("host", "curl", "-s", `http://${open.address}/v2/only/tags/list`);
+  assert.deepEqual(JSON.parse(stdout).tags, ["1"]);
+});
+
 test("layers packed with zstd go to a registry and come back", {
   skip: control ? "unknown to 20.10" : false,
 }, async () => {

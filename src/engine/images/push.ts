@@ -8,9 +8,9 @@ import { reported } from "./reported.ts";
 
 /** Progress documents as the CLI draws them, and a last one with digest and size for each tag. */
 export async function* push(ctx: EngineContext, request: PushRequest): AsyncGenerator<Json> {
-  const { repository } = parseReference(request.name);
+  const { repository, tag: own } = parseReference(request.name);
   yield { status: `The push refers to repository [${withDomain(repository)}]` };
-  for (const { tag, reference } of await tagsOf(ctx, repository, request.tag)) {
+  for (const { tag, reference } of await tagsOf(ctx, repository, request.tag || own)) {
     const { auth, signal, platform } = request;
     const image = platform && (await ctx.runtime.images.find(reference, platform));
     if (image) requirePlatform(reference, image, platform);
