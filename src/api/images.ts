@@ -5,7 +5,7 @@ import { normalPlatform, type Platform, parsePlatform } from "../base/platform.t
 import { optional, str, struct } from "../base/shape.ts";
 import { applyChanges } from "../build/plan/changes.ts";
 import { openUrl } from "../build/run/fetch.ts";
-import { parseReference } from "../engine/images/references.ts";
+import { parseReference, withTag } from "../engine/images/references.ts";
 import { containerConfig } from "../engine/shapes.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
@@ -39,7 +39,7 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
   if (image !== "") {
     const tag = query.string("tag");
     // A digest is given as the tag.
-    const reference = tag === "" ? image : tag.includes(":") ? `${image}@${tag}` : `${image}:${tag}`;
+    const reference = tag.includes(":") ? `${image}@${tag}` : withTag(image, tag);
     const auth = registryAuth(request.headers["x-registry-auth"]);
     const options = { ...(auth && { auth }), ...(platform && { platform }), signal: request.signal };
     const { tag: own, digest } = parseReference(reference);
@@ -52,7 +52,7 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
   const tag = query.string("tag");
   const message = query.string("message");
   const options = {
-    ...(repo && { reference: tag ? `${repo}:${tag}` : repo }),
+    ...(repo && { reference: withTag(repo, tag) }),
     ...(message && { comment: message }),
     ...(platform && { platform }),
     config: applyChanges({}, query.all("changes")),

@@ -262,6 +262,18 @@ test("a tag in the name is the only one that is pushed", async () => {
   assert.deepEqual(JSON.parse(stdout).tags, ["1"]);
 });
 
+test("a tag in the name gives way to the one beside it", async () => {
+  const repository = `${open.address}/twice`;
+  await post(`images/alpine/tag?repo=${repository}:0&tag=1`);
+  await post(`images/${repository}:0/push?tag=1`);
+  await host.docker("rmi", `${repository}:1`);
+  await post(`images/create?fromImage=${repository}:0&tag=1`);
+  const id = await host.docker("create", "alpine", "true");
+  await post(`commit?container=${id}&repo=${repository}:0&tag=2`);
+  await host.docker("rm", id);
+  await host.docker("rmi", `${repository}:2`, `${repository}:1`);
+});
+
 test("layers packed with zstd go to a registry and come back", {
   skip: control ? "unknown to 20.10" : false,
 }, async () => {

@@ -7,11 +7,11 @@ import { hasEnded, reach, withProcess } from "../containers/live.ts";
 import type { EngineContext } from "../context.ts";
 import type { ContainerConfig } from "../shapes.ts";
 import type { CommitRequest } from "../types.ts";
-import { familiar, withDefaultTag } from "./references.ts";
+import { familiar, withDefaultTag, withTag } from "./references.ts";
 
 export async function commit(ctx: EngineContext, request: CommitRequest): Promise<{ Id: string }> {
   const container = ctx.registry.get(request.container);
-  const reference = request.repo ? withDefaultTag(request.tag ? `${request.repo}:${request.tag}` : request.repo) : "";
+  const reference = request.repo ? withDefaultTag(withTag(request.repo, request.tag)) : "";
   const own = imageConfig(container.record.config);
   const config = request.change(request.config ? over(imageConfig(request.config), own) : own);
   const id = await withProcess(ctx, container, () =>

@@ -14,7 +14,7 @@ import { historyOf, sharedSizes } from "./history.ts";
 import { manifestsOf } from "./manifests.ts";
 import { requirePlatform } from "./platforms.ts";
 import { push } from "./push.ts";
-import { familiar, parseReference, withDefaultTag } from "./references.ts";
+import { familiar, parseReference, withDefaultTag, withTag } from "./references.ts";
 import { reported } from "./reported.ts";
 
 const uses = ({ record }: Container, imageId: string): boolean =>
@@ -163,7 +163,7 @@ export function createImages(ctx: EngineContext): Images {
 
     async tag(ref, repo, tag) {
       const image = await get(ctx, ref);
-      const target = withDefaultTag(tag ? `${repo}:${tag}` : repo);
+      const target = withDefaultTag(withTag(repo, tag));
       if (parseReference(target).digest) throw invalid("refusing to create a tag with a digest reference");
       await store.tag(image.id, target);
       emit(ctx, "tag", image.id, target, image);

@@ -38,6 +38,14 @@ export function parseReference(text: string): Reference {
   return { repository, tag, digest };
 }
 
+/** A tag that is given beside a name takes the place of the name's own. */
+export function withTag(name: string, tag: string): string {
+  if (tag === "") return name;
+  const { repository, digest } = parseReference(name);
+  if (digest) throw invalid("invalid digest format");
+  return `${repository}:${tag}`;
+}
+
 /** repo:tag, with "latest" where nothing is said. */
 export function withDefaultTag(text: string): string {
   const { repository, tag, digest } = parseReference(text);
