@@ -65,7 +65,7 @@ export function planRemoval(
         `conflict: unable to delete ${short} (cannot be forced) - image is being used by running container ${shortId(options.runner)}`,
       );
     }
-    if (repositories.size > 1 && !options.force) {
+    if ((repositories.size > 1 || image.references.length > 1) && !options.force) {
       throw conflict(
         `conflict: unable to delete ${short} (must be forced) - image is referenced in multiple repositories`,
       );

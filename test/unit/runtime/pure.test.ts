@@ -72,7 +72,8 @@ test("removal: names go one by one, the digest with a repository's last tag, sha
     deleteImage: false,
     deletedLayers: [],
   });
-  const byId = planRemoval(a, undefined, [a, b], free);
+  assert.throws(() => planRemoval(a, undefined, [a, b], free), /must be forced/);
+  const byId = planRemoval(a, undefined, [a, b], { ...free, force: true });
   assert.deepEqual(byId.untag, [...a.references, digest]);
   assert.deepEqual(byId.deletedLayers, [chainIds(a.layers)[1]]);
   const one = image("c", ["docker.io/library/a:1"], [], [digest]);
