@@ -174,7 +174,7 @@ function matches(
   const { state, config } = record;
   const isTask = flag(filters, "is-task");
   const networks = Object.entries(record.networks).flatMap(([key, use]) => [key, use.networkId]);
-  const volumes = record.mounts.flatMap((mount) => [mount.name, mount.source, mount.target]);
+  const volumes = record.mounts.flatMap((mount) => [mount.name, mount.source, mount.target]).filter(Boolean);
   return (
     pattern(filters, "name", record.name, `/${record.name}`) &&
     (filters.get("id") ?? [record.id]).some((id) => id !== "" && record.id.startsWith(id)) &&

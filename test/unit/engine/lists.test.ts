@@ -40,6 +40,13 @@ test("a list reads images and networks once, whatever its length", async () => {
   assert.deepEqual(await asked(() => engine.containers.inspect("c3")), { images: 0, networks: 1 });
 });
 
+test("an empty volume filter does not find mounts that have no name", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  await containers.create(request({ host: { Binds: ["/tmp:/data"] } }));
+  assert.deepEqual(await containers.list({ all: true, size: false, filters: new Map([["volume", [""]]]) }), []);
+});
+
 test("others get their turn while a long list is made, also of sizes that are known", async () => {
   await using host = await testHost();
   const { engine } = host;
