@@ -106,6 +106,7 @@ export class HealthMonitor {
     const timeout = check.Timeout * MS || defaults.timeout;
     const abort = new AbortController();
     const began = clock.now();
+    const inStartPeriod = this.#inStartPeriod();
     let late = `timed out starting health check for container ${containerId}`;
     let timer = clock.after(BEGIN_MS, () => abort.abort());
     this.#cancel = () => {
@@ -142,7 +143,7 @@ export class HealthMonitor {
       Output: output,
     };
     const before = this.#health.status;
-    this.#health = judge(this.#health, result, check.Retries || defaults.retries, this.#inStartPeriod());
+    this.#health = judge(this.#health, result, check.Retries || defaults.retries, inStartPeriod);
     if (this.#health.status !== before) this.#options.onChange(this.#health.status);
     this.#schedule();
   }

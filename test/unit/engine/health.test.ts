@@ -24,6 +24,17 @@ test("a probe during which the container was paused and went on does not count; 
   assert.equal(monitor.status, "unhealthy");
 });
 
+test("a probe that began in the start period does not count, however late it fails", async () => {
+  const clock = new VirtualClock();
+  const check = { Interval: SECOND_NS, Retries: 1, StartPeriod: 3 * SECOND_NS } as HealthMonitorOptions["check"];
+  const probe = () => sleep(clock, 3_000).then(() => ({ exitCode: 1, output: "" }));
+  const monitor = new HealthMonitor({ containerId: "c", check, clock, probe, thaws: () => 0, onChange: () => {} });
+  await clock.advanceAsync(4_500);
+  assert.deepEqual([monitor.status, monitor.document().Log.length], ["starting", 1]);
+  await clock.advanceAsync(4_000);
+  assert.equal(monitor.status, "unhealthy");
+});
+
 test("a probe's timeout counts while its process runs: not before it begins, nor until its end is told", async () => {
   const outcome = async (times: { begins: number; runs: number; told: number }) => {
     const clock = new VirtualClock();
