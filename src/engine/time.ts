@@ -48,9 +48,9 @@ export function parseTimestamp(text: string, now: number): number {
   if (/^-?\d+(\.\d+)?$/.test(text)) return Number(text) * 1000;
   const duration = parseDuration(text);
   if (duration !== undefined) return now - duration;
-  const zoned = /([Zz]|[+-]\d\d:\d\d)$/.test(text) && text.includes("T") ? text : undefined;
-  if (zoned) {
-    const exact = parseRfc3339(zoned);
+  const zone = /([Zz]|[+-]\d\d:\d\d)$/.exec(text);
+  if (zone) {
+    const exact = parseRfc3339(padTime(text.slice(0, zone.index)) + zone[0]);
     if (exact !== undefined) return exact;
   }
   const local = /^\d{4}-\d\d-\d\d(T\d\d(:\d\d(:\d\d(\.\d+)?)?)?)?$/.test(text) ? Date.parse(padTime(text)) : Number.NaN;

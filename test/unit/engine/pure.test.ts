@@ -106,6 +106,9 @@ test("time in Docker's spellings", () => {
   assert.equal(parseDuration("1h30m"), 5_400_000);
   assert.equal(parseTimestamp("10m", 1_000_000), 400_000);
   assert.equal(parseTimestamp("1700000000.5", 0), 1_700_000_000_500);
+  for (const text of ["2020-01-01-02:00", "2020-01-01T04+02:00", "2020-01-01T02:00Z", "2020-01-01T02:00:00Z"]) {
+    assert.equal(parseTimestamp(text, 0), Date.UTC(2020, 0, 1, 2), text);
+  }
   assert.throws(() => parseTimestamp("soon", 0), /failed to parse value as time or duration/);
   assert.deepEqual([0, 1000, 59_000, 60_000, 300_000, 3_600_000, 7_200_000, 86_400_000 * 3].map(humanDuration), [
     "Less than a second",
