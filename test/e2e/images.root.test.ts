@@ -332,7 +332,15 @@ test(
       assert.notEqual(code, 0);
       assert.match(stderr, /does not match the specified platform: wanted linux\/s390x/);
     }
-    await host.docker("rmi", name);
+
+    // The same image comes once more, alone: a new tag stands for what its source stands for.
+    await host.docker("tag", name, "whole:1");
+    await host.docker("save", "--platform", "linux/amd64", "-o", saved, name);
+    await host.docker("load", "-i", saved);
+    await host.docker("tag", "whole:1", name);
+    await host.docker("push", name);
+    assert.deepEqual((await inRegistry()).manifests, manifests);
+    await host.docker("rmi", name, "whole:1");
   },
 );
 

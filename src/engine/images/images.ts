@@ -165,7 +165,7 @@ export function createImages(ctx: EngineContext): Images {
       const image = await get(ctx, ref);
       const target = withDefaultTag(withTag(repo, tag));
       if (parseReference(target).digest) throw invalid("refusing to create a tag with a digest reference");
-      await store.tag(image.id, target);
+      await store.tag(ref, target);
       emit(ctx, "tag", image.id, target, image);
     },
 
