@@ -203,6 +203,8 @@ export class HostPorts {
         return this.#hold(owner, binding, addresses, port);
       } catch (error) {
         if (!(error instanceof SkeinError) || error.code === "invalid") throw error;
+        // No other port helps where the address is not this host's.
+        if (errnoOf(error.cause) === "EADDRNOTAVAIL") throw error;
       }
     }
     throw new SkeinError("internal", "all ports are allocated");
@@ -235,6 +237,7 @@ export class HostPorts {
           throw new SkeinError(
             "internal",
             `Error starting userland proxy: listen ${protocol}${family} ${shown}: bind: ${why}`,
+            { cause: error },
           );
         }
       }

@@ -98,3 +98,10 @@ test("a host address is one in all its spellings, and what is none opens no port
   assert.equal(take("a", "0::0")[0]?.hostIp, "::");
   assert.throws(() => take("b", "0:0:0:0:0:0:0:1"), /Bind for \[::1\]:80 failed: port is already allocated/);
 });
+
+test("an address that the host has not is told at once, where a port is to be chosen", (t) => {
+  const { ns, ports, told } = setUp(t);
+  const binding = { protocol: "tcp", containerPort: 80, hostIp: "fd00::7", hostPort: 0, hostPortEnd: 0 } as const;
+  assert.throws(() => ns.run(() => ports.take("a", [binding], how)), /:32768: bind: cannot assign requested address/);
+  assert.equal(told.size, 0);
+});
