@@ -240,3 +240,13 @@ test("a port that is chosen is none that the container names", skipControl, asyn
   await start("two", "-p", "80", "-p", `${next}:8080`);
   assert.match(await host.docker("port", "two", "8080"), new RegExp(`:${next}$`, "m"));
 });
+
+test("a name server on the loopback is the container's, not the host's", async () => {
+  await start("asker", "--network", "front", "--dns", "127.0.0.1");
+  // Nobody listens: the question is counted in the namespace where it arrives.
+  const unheard = await sh(
+    "asker",
+    "timeout 1 nslookup x.test >/dev/null; awk '/^Udp: [0-9]/{print $3}' /proc/net/snmp",
+  );
+  assert.ok(Number(unheard) > 0, unheard);
+});

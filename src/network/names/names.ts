@@ -10,10 +10,11 @@ import type { Participant } from "../discovery/records.ts";
 import { gatewayOf } from "../plan/world.ts";
 import { lookup } from "../resolver/lookup.ts";
 import { startResolver } from "../resolver/resolver.ts";
+import { RESOLVER_ADDRESS } from "../resolver/table.ts";
 import type { NameNetwork, Resolver, ResolverStats, Upstream } from "../resolver/types.ts";
 import { A } from "../resolver/wire.ts";
 import { type SandboxState, sandboxKey } from "../state.ts";
-import { effectiveDns, hostsFile, isLoopback, resolvConf } from "./files.ts";
+import { effectiveDns, hostsFile, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
 import { ServiceNames, type ServicePort } from "./service-names.ts";
 
@@ -146,7 +147,8 @@ export class Names {
     if (inside && own.length === 0) return [];
     return (own.length > 0 ? own : hostServers(this.#hostDns())).map((address) => ({
       address,
-      from: own.length > 0 && !isLoopback(address) ? "sandbox" : "host",
+      // From inside, the resolver would ask itself at its own address.
+      from: own.length > 0 && address !== RESOLVER_ADDRESS ? "sandbox" : "host",
     }));
   }
 
