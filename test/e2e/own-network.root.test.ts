@@ -250,3 +250,9 @@ test("a name server on the loopback is the container's, not the host's", async (
   );
   assert.ok(Number(unheard) > 0, unheard);
 });
+
+test("an IPv6 subnet of a bridge without IPv6 is not used", async () => {
+  await host.docker("network", "create", "--subnet", "10.148.9.0/24", "--subnet", "fd00:148:9::/64", "dormant");
+  await start("plain", "--network", "dormant");
+  assert.deepEqual((await sh("plain", "ip addr show eth0")).match(/inet6? \S+/g), ["inet 10.148.9.2/24"]);
+});

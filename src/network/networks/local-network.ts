@@ -61,13 +61,17 @@ export function completeLocal(host: LocalWorld, asked: NetworkSpec): NetworkStat
   const spec = asked.configFrom ? configured(host, asked) : asked;
   checkAdvertising(spec.options);
   const device = checkDriver(host, spec);
-  const asks = spec.ipam.config.some((pool) => pool.subnet) ? spec.ipam.config : (device.pools ?? spec.ipam.config);
+  // As Docker, a bridge without IPv6 makes no use of an IPv6 subnet.
+  const named = spec.ipam.config.filter(
+    (pool) => spec.driver !== "bridge" || spec.enableIPv6 || parseCidr(pool.subnet)?.subnet.family !== 6,
+  );
+  const asks = named.some((pool) => pool.subnet) ? named : (device.pools ?? named);
   // Networks of devices on the host's own segments have no gateway of ours, unless one was named.
   const gateway = spec.driver === "bridge" || (spec.driver === "macvlan" && !spec.internal) || spec.driver === "ipvlan";
   const config = completePools(asks, { ipv4: spec.enableIPv4, ipv6: spec.enableIPv6, gateway }, around(host));
   return {
     spec: { ...spec, ipam: { ...spec.ipam, driver: spec.ipam.driver || "default", config } },
-    userSubnets: spec.ipam.config.some((pool) => pool.subnet !== ""),
+    userSubnets: named.some((pool) => pool.subnet !== ""),
     bridgeByUser: device.byUser,
   };
 }
