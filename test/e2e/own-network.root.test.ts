@@ -256,3 +256,13 @@ test("an IPv6 subnet of a bridge without IPv6 is not used", async () => {
   await start("plain", "--network", "dormant");
   assert.deepEqual((await sh("plain", "ip addr show eth0")).match(/inet6? \S+/g), ["inet 10.148.9.2/24"]);
 });
+
+test("one that has left all its networks may be connected to none", async () => {
+  await start("apart", "--network", "front");
+  await assert.rejects(host.docker("network", "connect", "none", "apart"), /private \(none\) mode/);
+  await host.docker("network", "disconnect", "front", "apart");
+  await host.docker("network", "connect", "none", "apart");
+  await host.docker("restart", "-t", "0", "apart");
+  assert.equal(await host.inspect("apart", "{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}"), "none");
+  assert.deepEqual(await devices("apart"), []);
+});

@@ -57,7 +57,7 @@ export async function connect(
         "container sharing network namespace with another container or host cannot be connected to any other network",
       );
     }
-    if (record.networks.none !== undefined || network?.driver === "null") {
+    if (record.networks.none !== undefined || (network?.driver === "null" && Object.keys(record.networks).length > 0)) {
       throw invalid(
         "container cannot be connected to multiple networks with one of the networks in private (none) mode",
       );
