@@ -4,6 +4,9 @@
  */
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
+import dns from "dns-packet";
+import { openNetNs } from "../../src/kernel/netns.ts";
+import { udpSocketIn } from "../../src/kernel/socket.ts";
 import { ask } from "../../bench/support/api.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
@@ -241,14 +244,22 @@ test("a port that is chosen is none that the container names", skipControl, asyn
   assert.match(await host.docker("port", "two", "8080"), new RegExp(`:${next}$`, "m"));
 });
 
-test("a name server on the loopback is the container's, not the host's", async () => {
-  await start("asker", "--network", "front", "--dns", "127.0.0.1");
-  // Nobody listens: the question is counted in the namespace where it arrives.
-  const unheard = await sh(
-    "asker",
-    "timeout 1 nslookup x.test >/dev/null; awk '/^Udp: [0-9]/{print $3}' /proc/net/snmp",
-  );
-  assert.ok(Number(unheard) > 0, unheard);
+test("a name server on the loopback is the container's, or else the host's", skipControl, async () => {
+  await start("asker", "--network", "front", "--dns", "127.0.0.2", "--dns", "127.0.0.1");
+  using made = new DisposableStack();
+  const { pid } = host.state.init;
+  const serve = async (namespace: string, data: string) => {
+    const socket = await udpSocketIn(made.use(openNetNs(namespace)), "127.0.0.1", 53);
+    made.defer(() => socket.close());
+    socket.on("message", (bytes, { address, port }) => {
+      const answers = [{ type: "A", name: "x.test", data } as const];
+      socket.send(dns.encode({ ...dns.decode(bytes), type: "response", answers }), port, address);
+    });
+  };
+  await serve(`/proc/${pid}/ns/net`, "192.0.2.1");
+  assert.match(await sh("asker", "nslookup -type=a x.test."), /192\.0\.2\.1/);
+  await serve(`/proc/${pid}/root${await host.inspect("asker", "{{.NetworkSettings.SandboxKey}}")}`, "192.0.2.2");
+  assert.match(await sh("asker", "nslookup -type=a x.test."), /192\.0\.2\.2/);
 });
 
 test("an IPv6 subnet of a bridge without IPv6 is not used", async () => {

@@ -14,9 +14,16 @@ import { RESOLVER_ADDRESS } from "../resolver/table.ts";
 import type { NameNetwork, Resolver, ResolverStats, Upstream } from "../resolver/types.ts";
 import { A } from "../resolver/wire.ts";
 import { type SandboxState, sandboxKey } from "../state.ts";
-import { effectiveDns, hostsFile, resolvConf } from "./files.ts";
+import { effectiveDns, hostsFile, isLoopback, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
 import { ServiceNames, type ServicePort } from "./service-names.ts";
+
+/** Where a server of `--dns` is asked from. One on a loopback address is the container's own, or else the host's. */
+function placesOf(address: string): Upstream["from"][] {
+  // From inside, the resolver would ask itself.
+  if (address === RESOLVER_ADDRESS) return ["host"];
+  return isLoopback(address) ? ["sandbox", "host"] : ["sandbox"];
+}
 
 const sumOf = (a: ResolverStats, b: ResolverStats): ResolverStats => ({
   queries: a.queries + b.queries,
@@ -145,11 +152,8 @@ export class Names {
     const inside = sandbox.endpoints.every(({ networkId }) => core.networks.get(networkId)?.spec.internal);
     const own = sandbox.request.dns.servers;
     if (inside && own.length === 0) return [];
-    return (own.length > 0 ? own : hostServers(this.#hostDns())).map((address) => ({
-      address,
-      // From inside, the resolver would ask itself at its own address.
-      from: own.length > 0 && address !== RESOLVER_ADDRESS ? "sandbox" : "host",
-    }));
+    if (own.length > 0) return own.flatMap((address) => placesOf(address).map((from) => ({ address, from })));
+    return hostServers(this.#hostDns()).map((address) => ({ address, from: "host" }));
   }
 
   #hostDns(): HostDns {

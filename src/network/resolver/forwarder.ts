@@ -33,7 +33,8 @@ export class DnsForwarder {
   }
 
   setUpstreams(upstreams: readonly Upstream[]): void {
-    this.#upstreams = upstreams.slice(0, MOST_UPSTREAMS);
+    const first = [...new Set(upstreams.map(({ address }) => address))].slice(0, MOST_UPSTREAMS);
+    this.#upstreams = upstreams.filter(({ address }) => first.includes(address));
   }
 
   /** Whether there is anybody to ask; without, the answer is known at once. */
