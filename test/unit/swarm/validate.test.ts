@@ -225,3 +225,13 @@ test("encrypted networks are refused where no node can encrypt, by either way", 
   assert.match(passedOver([network({ encrypted: "wireguard" })], nodes) ?? "", /nodes without WireGuard: plain, able$/);
   assert.equal(passedOver([network({})], nodes), undefined);
 });
+
+test("a long name with a dot is refused at once", () => {
+  const named = (name: string) => checkService(service(1, { annotations: { name } }), fresh());
+  for (const name of ["a", "7", "ab", "a-_-B", "shop_web-2"]) named(name);
+  const before = process.cpuUsage();
+  for (const name of ["-a", "a_", "_", "a b", "production_notificationservices.v2"]) {
+    assert.throws(() => named(name), /name must be valid as a DNS name component/, name);
+  }
+  assert.ok(process.cpuUsage(before).user < 500_000);
+});

@@ -40,7 +40,7 @@ import { encryptionOf, nobodyCan, words } from "../encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
 import { rpcError } from "./errors.ts";
 
-const dnsName = /^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$/;
+const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;
 const fileName = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9\-_.]*[a-zA-Z0-9])?$/;
 
 const MTU_OPTION = "com.docker.network.driver.mtu";
