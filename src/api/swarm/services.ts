@@ -5,6 +5,7 @@ import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/names.ts";
 import type { Filters } from "../../engine/types.ts";
 import { withDefaults } from "../../swarm/defaults.ts";
+import { rpcError } from "../../swarm/manager/control/errors.ts";
 import { serviceStatuses } from "../../swarm/service-status.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { empty, json } from "../http/reply.ts";
@@ -136,6 +137,10 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       setAuth(container, auth(request) || keptAuth(service, request.query.string("registryAuthFrom")));
       const rollback = request.query.string("rollback");
       if (!["", "none", "previous"].includes(rollback)) throw invalid(`unrecognized rollback option ${rollback}`);
+      // Also where the body has no name: it has been given a random one. A rollback takes nothing from the body.
+      if (rollback !== "previous" && spec.annotations?.name !== service.spec?.annotations?.name) {
+        throw rpcError("Unimplemented", "renaming services is not supported");
+      }
       const warnings = pinWarnings(request, container.image);
       await control.updateService(service.id, version, spec, rollback === "previous");
       return json({ Warnings: warnings.length ? warnings : null });
