@@ -499,3 +499,21 @@ test("what a user names is not followed by what is chosen: addresses and subnets
   }
   world.close();
 });
+
+test("a dynamic port is none that the same service names", async () => {
+  const world = await createWorld();
+  const publishing = (...ports: [number, number][]) =>
+    service(0, {
+      annotations: { name: "web" },
+      endpoint: { ports: ports.map(([publishedPort, targetPort]) => ({ publishedPort, targetPort })) },
+    });
+  const { id } = await world.control.createService(publishing([0, 81], [30000, 80]));
+  const published = async () => {
+    await world.run(100);
+    return new Set(world.control.service(id)?.endpoint?.ports.map((port) => port.publishedPort)).size;
+  };
+  const created = await published();
+  const version = world.control.service(id)?.meta?.version?.index ?? 0n;
+  await world.control.updateService(id, version, publishing([30000, 80], [0, 80]), false);
+  assert.deepEqual([created, await published()], [2, 2]);
+});

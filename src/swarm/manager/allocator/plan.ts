@@ -180,8 +180,14 @@ function allocate(state: AllocatorState, network: Network, owner: string, now: n
 }
 
 function planPorts(service: Service, state: AllocatorState): PortConfig[] {
-  const unused = [...(service.endpoint?.ports ?? [])];
-  return (service.spec?.endpoint?.ports ?? []).map((port) => {
+  const wanted = service.spec?.endpoint?.ports ?? [];
+  // Ports that the spec names come first: no dynamic one may get or keep their number.
+  const named = wanted.filter((port) => isIngressPort(port) && port.publishedPort > 0);
+  for (const port of named) state.claimPort(port.protocol, port.publishedPort, service.id);
+  const unused = (service.endpoint?.ports ?? []).filter(
+    (old) => !named.some((port) => port.protocol === old.protocol && port.publishedPort === old.publishedPort),
+  );
+  return wanted.map((port) => {
     if (!isIngressPort(port)) return port;
     let publishedPort = port.publishedPort;
     if (publishedPort === 0) {
