@@ -41,7 +41,7 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/skein/v1/services/:id/plan", async (request) => {
       const control = controlOf(api);
       const version = versionOf(request, "service");
-      const { spec } = await readSpec(api, control, request);
+      const { spec } = await readSpec(api, control, request, request.params.id);
       const service = findService(control, request.params.id);
       const rollback = request.query.string("rollback") === "previous";
       return previewReply(api, control.previewService(service.id, version, spec, rollback));

@@ -5,7 +5,6 @@ import { forbidden, invalid } from "../../base/errors.ts";
 import { randomName } from "../../engine/containers/names.ts";
 import type { Filters } from "../../engine/types.ts";
 import { withDefaults } from "../../swarm/defaults.ts";
-import { rpcError } from "../../swarm/manager/control/errors.ts";
 import { serviceStatuses } from "../../swarm/service-status.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { empty, json } from "../http/reply.ts";
@@ -85,8 +84,9 @@ function pinWarnings(request: ApiRequest, image: string): string[] {
   ];
 }
 
-export async function readSpec(api: SwarmApi, control: ControlApi, request: ApiRequest) {
+export async function readSpec(api: SwarmApi, control: ControlApi, request: ApiRequest, updated?: string) {
   const body = forVersion(await request.json(serviceSpec), request);
+  if (updated !== undefined) body.Name ||= findService(control, updated).spec?.annotations?.name ?? "";
   if (body.Name === "") {
     const taken = new Set(control.services().map((service) => service.spec?.annotations?.name));
     body.Name = randomName((name) => taken.has(name));
@@ -132,15 +132,11 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
     swarmRoute("POST", "/services/:id/update", async (request) => {
       const control = controlOf(api);
       const version = versionOf(request, "service");
-      const { spec, container } = await readSpec(api, control, request);
+      const { spec, container } = await readSpec(api, control, request, request.params.id);
       const service = findService(control, request.params.id);
       setAuth(container, auth(request) || keptAuth(service, request.query.string("registryAuthFrom")));
       const rollback = request.query.string("rollback");
       if (!["", "none", "previous"].includes(rollback)) throw invalid(`unrecognized rollback option ${rollback}`);
-      // Also where the body has no name: it has been given a random one. A rollback takes nothing from the body.
-      if (rollback !== "previous" && spec.annotations?.name !== service.spec?.annotations?.name) {
-        throw rpcError("Unimplemented", "renaming services is not supported");
-      }
       const warnings = pinWarnings(request, container.image);
       await control.updateService(service.id, version, spec, rollback === "previous");
       return json({ Warnings: warnings.length ? warnings : null });

@@ -206,16 +206,15 @@ test("registry credentials are kept over updates", async () => {
   );
 });
 
-test("an update with another name, or with none, does not rename the service", async () => {
+test("an update without a name keeps that of the service", async () => {
   await using s = await withSwarm();
   await s.api("POST", "/services/create", web);
   const stored = () => [...s.swarm.services.values()][0];
   for (const Name of [undefined, "other"]) {
     const path = `/services/web/update?version=${stored()?.meta?.version?.index}`;
     const answer = await s.api("POST", path, { ...web, Name });
-    assert.equal(stored()?.spec?.annotations?.name, "web");
-    assert.equal(answer.status, 501);
-    assert.match(String(answer.body), /renaming services is not supported/);
+    assert.equal(stored()?.spec?.annotations?.name, Name ?? "web");
+    assert.equal(answer.status, 200);
   }
 });
 
