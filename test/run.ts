@@ -2,7 +2,8 @@
  * Runs every check and every test and prints `N passed, N failed` last.
  *
  * As many files run side by side as the processors have room for (support/lanes.ts). Those that hold the machine to a time come
- * first, one after another, and beside them only files that mostly wait; then what takes longest, so that the end is short.
+ * first, one after another, and beside them only files that mostly wait and one that only computes; then what takes longest,
+ * so that the end is short.
  * The unit tests of a folder share a process (support/batches.ts).
  * No test and no file takes longer than its bound (support/bounds.ts); what hangs is named. What an interrupted run made is
  * taken down, by itself or, where it was killed, by the next.
@@ -17,7 +18,8 @@ import { run as execute } from "../src/lab/process.ts";
 import { imageCache } from "../src/lab/tour.ts";
 import { type Batch, batchesOf, needsMachine } from "./support/batches.ts";
 import { begins, boundsOf } from "./support/bounds.ts";
-import { inLanes } from "./support/lanes.ts";
+import { compileAhead } from "./support/compiled.ts";
+import { inLanes, runInBatches } from "./support/lanes.ts";
 import { removeLeftovers, removeRun } from "./support/leftovers.ts";
 import { makeScratch } from "./support/scratch.ts";
 import { makeSeeds } from "./support/seeds.ts";
@@ -27,11 +29,11 @@ const root = new URL("..", import.meta.url).pathname;
 process.chdir(root);
 // No test depends on what a registry has, or on how long it takes to find out that there is none.
 process.env.SKEIN_LAB_OFFLINE = "1";
-// Each file is a process, and so is much of what they start: all read the same sources, most of which did not change.
-process.env.NODE_COMPILE_CACHE ??= `${root}.cache/compiled`;
+const compiled = process.env.NODE_COMPILE_CACHE ?? `${root}.cache/compiled`;
+process.env.NODE_COMPILE_CACHE = compiled;
 const patterns = process.argv.slice(2);
 
-/** Files that hold the machine to a time: beside them only files that wait. */
+/** Files that hold the machine to a time: beside them only files that wait, and one that needs no machine. */
 const ALONE = ["test/e2e/failover.", "test/e2e/updates."];
 
 /** Files that mostly wait, for timers of real peers that nobody can shorten: a tenth to a quarter of one processor. */
@@ -234,8 +236,10 @@ function turns(files: string[]): () => (() => Promise<void>) | undefined {
     if (!hasImages) return left.findLast(({ name }) => name.startsWith("test/unit/"));
     const works = [...running].filter((file) => !waits(file));
     const alone = left.find(({ name }) => isAlone(name));
-    if (works.some(isAlone) || (alone && works.length > 0)) return left.find(({ name }) => waits(name));
-    return alone ?? left[0];
+    if (alone && works.length <= 1 && !works.some(needsMachine)) return alone;
+    if (!alone && !works.some(isAlone)) return left[0];
+    const computes = works.some((file) => !needsMachine(file));
+    return left.find(({ name }) => waits(name) || (!computes && !needsMachine(name)));
   };
   return () => {
     const batch = choose();
@@ -276,6 +280,7 @@ for (const [name, number] of [
   });
 }
 const scratch = makeScratch();
+runInBatches();
 ownLabs();
 for (const name of await removeLeftovers()) console.log(`took down the lab ${name} of a test that was killed`);
 
@@ -294,6 +299,7 @@ first.push(async () => {
 });
 if (patterns.length === 0) {
   first.push(
+    () => compileAhead(globSync("test/**/*.ts", { exclude: ["**/*.d.ts"] }), compiled),
     () => check("types", "tsc", "--noEmit"),
     () => check("lint, import rule included", "biome", "lint", "--error-on-warnings", "."),
     () => check("format", "biome", "format", "."),

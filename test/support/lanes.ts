@@ -3,6 +3,7 @@
  * daemons that start and for timers of real peers, so that two at a time leave half of a machine idle; but more than it has room
  * for are late, and fail for it. What else runs on the machine counts as well.
  */
+import { spawnSync } from "node:child_process";
 import { cpus, freemem } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -14,8 +15,9 @@ export interface Look {
 
 const LOOK_MS = 1_000;
 /** One more where so much was idle, one less where no more than this was. */
-const ROOM = 0.3;
-const FULL = 0.05;
+const ROOM = 0.1;
+const FULL = 0.01;
+const LANES_PER_PROCESSOR = 3;
 /** What a lab of three hosts and its images take, twice. */
 const ENOUGH_MEMORY = 3 * 2 ** 30;
 
@@ -23,7 +25,15 @@ const ENOUGH_MEMORY = 3 * 2 ** 30;
 export function lanesAfter(lanes: number, { idle, freeBytes }: Look, processors: number): number {
   const least = Math.min(2, processors);
   if (idle <= FULL || freeBytes < ENOUGH_MEMORY) return Math.max(least, lanes - 1);
-  return idle >= ROOM ? Math.min(2 * processors, lanes + 1) : lanes;
+  return idle >= ROOM ? Math.min(LANES_PER_PROCESSOR * processors, lanes + 1) : lanes;
+}
+
+/**
+ * From now on this process, and all that it starts, take no processor from another when they wake up. Their share stays the same, but
+ * the kernel switches between them a third less often. Where it refuses, they run as usual.
+ */
+export function runInBatches(): void {
+  spawnSync("chrt", ["--batch", "--pid", "0", String(process.pid)]);
 }
 
 function processorTimes(): { idle: number; all: number } {

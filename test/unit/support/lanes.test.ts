@@ -8,10 +8,10 @@ const GB = 2 ** 30;
 test("lanes follow what the processors and the memory have room for", () => {
   const after = (lanes: number, idle: number, freeGb = 20) => lanesAfter(lanes, { idle, freeBytes: freeGb * GB }, 2);
   assert.equal(after(3, 0.5), 4);
-  assert.equal(after(3, 0.15), 3);
+  assert.equal(after(3, 0.05), 3);
   assert.equal(after(3, 0.01), 2);
   assert.equal(after(2, 0), 2, "on a machine that is busy with something else, too");
-  assert.equal(after(4, 0.9), 4);
+  assert.equal(after(6, 0.9), 6);
   assert.equal(after(4, 0.9, 1), 3, "too little memory for another lab");
   assert.equal(lanesAfter(1, { idle: 0, freeBytes: 0 }, 1), 1);
 });
