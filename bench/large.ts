@@ -1,5 +1,5 @@
 /**
- * What is large, beside the real Docker Engine of this machine: ranges of ports, somebody's blocklist, a long log, a busy disk.
+ * What is large, beside the real Docker Engine of this machine: ranges of ports, somebody's blocklist or routes, a long log, a busy disk.
  * How long it takes, and how long others wait meanwhile. Root. `bin/node bench/large.ts`.
  */
 import { spawn } from "node:child_process";
@@ -16,6 +16,7 @@ const TIMES = 3;
 const PORTS = 300;
 const FILES = 300_000;
 const BLOCKED = 200_000;
+const ROUTES = 300_000;
 
 await using lab = await TestLab.up("large", "10.74.16.0/24", { names: ["skein", "docker"], dockerd: ["docker"] });
 const hosts = [lab.host("skein"), lab.host("docker")];
@@ -102,3 +103,18 @@ for (const { name, stateDir } of hosts) {
   if (code !== 0) throw new Error(`${name}: no blocklist: ${stderr}`);
 }
 await both("run --rm -p beside a blocklist of 200,000 subnets", (host) => run(host, "-p", "80:80"));
+
+const routes = Array.from(
+  { length: ROUTES },
+  (_, n) => `route add ${30 + (n >> 16)}.${(n >> 8) & 255}.${n & 255}.0/24 dev eth0\n`,
+);
+for (const { name, stateDir } of hosts) {
+  const file = join(stateDir, "routes");
+  writeFileSync(file, routes.join(""));
+  const { code, stderr } = await lab.in(name, "ip", "-batch", file);
+  if (code !== 0) throw new Error(`${name}: no routes: ${stderr}`);
+}
+await both("network create, rm beside 300,000 routes", async (host) => {
+  await ask(host, "POST", "/networks/create", { Name: "routed" });
+  await ask(host, "DELETE", "/networks/routed");
+});

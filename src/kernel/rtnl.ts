@@ -89,6 +89,7 @@ class Socket implements Rtnl {
   delAddr = (link: number, address: string, prefix: number) => addrs.del(this.#socket, link, address, prefix);
 
   routes = (table?: number) => routes.list(this.#socket, table);
+  routesMeeting = (subnets: readonly string[]) => routes.meeting(this.#socket, subnets);
   setRoute = (route: NewRoute) => routes.set(this.#socket, route);
   delRoute = (route: NewRoute) => routes.del(this.#socket, route);
   routeTo = (address: string) => routes.to(this.#socket, address);

@@ -210,6 +210,8 @@ export interface Rtnl extends Disposable {
   delAddr(link: number, address: string, prefix: number): void;
   /** Of all tables, or of one: the main one may hold the whole internet. */
   routes(table?: number): Route[];
+  /** Those of all tables that have an address in common with one of these subnets, default routes too. */
+  routesMeeting(subnets: readonly string[]): Route[];
   /** Creates or replaces. */
   setRoute(route: NewRoute): void;
   delRoute(route: NewRoute): void;

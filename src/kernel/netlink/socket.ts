@@ -55,6 +55,8 @@ export interface NetlinkRequest {
   readonly builder: MessageBuilder;
 }
 
+export type Wanted = (message: NetlinkMessage) => boolean;
+
 /** Opened in the namespace that the calling thread is in. */
 export class NetlinkSocket implements Disposable {
   #fd: number;
@@ -134,12 +136,12 @@ export class NetlinkSocket implements Disposable {
     if (problem) throw problem;
   }
 
-  /** A complete listing; begun anew when something changed under it. */
-  dump(operation: string, type: number, builder: MessageBuilder): NetlinkMessage[] {
+  /** A complete listing, or what is `wanted` of it; begun anew when something changed under it. */
+  dump(operation: string, type: number, builder: MessageBuilder, wanted?: Wanted): NetlinkMessage[] {
     for (let attempt = 1; ; attempt++) {
       const seq = this.#next();
       libc.send(this.#fd, builder.finish(type, NLM_F_REQUEST | NLM_F_DUMP, seq));
-      const result = this.#collect(operation, seq);
+      const result = this.#collect(operation, seq, wanted);
       if (!result.interrupted || attempt === DUMP_ATTEMPTS) return result.messages;
     }
   }
@@ -148,12 +150,7 @@ export class NetlinkSocket implements Disposable {
    * A listing for which the kernel works long, on a pool thread, and not begun anew. Gives the messages that are `wanted`; the
    * others are not kept. Nothing else may be asked of this socket meanwhile.
    */
-  async search(
-    operation: string,
-    type: number,
-    builder: MessageBuilder,
-    wanted: (message: NetlinkMessage) => boolean,
-  ): Promise<NetlinkMessage[]> {
+  async search(operation: string, type: number, builder: MessageBuilder, wanted: Wanted): Promise<NetlinkMessage[]> {
     const seq = this.#next();
     await libc.sendAsync(this.#fd, builder.finish(type, NLM_F_REQUEST | NLM_F_DUMP, seq));
     const buffer = Buffer.allocUnsafe(DUMP_PART);
@@ -172,7 +169,7 @@ export class NetlinkSocket implements Disposable {
   #pending: NetlinkMessage[] = [];
 
   /** Reads up to the end of the answer to `seq`. What belongs to later requests of a batch is kept. */
-  #collect(operation: string, seq: number): { messages: NetlinkMessage[]; interrupted: boolean } {
+  #collect(operation: string, seq: number, wanted?: Wanted): { messages: NetlinkMessage[]; interrupted: boolean } {
     const found: NetlinkMessage[] = [];
     let interrupted = false;
     for (;;) {
@@ -180,7 +177,7 @@ export class NetlinkSocket implements Disposable {
       if (!message || message.seq !== seq) continue;
       if (message.flags & NLM_F_DUMP_INTR) interrupted = true;
       if (isEnd(operation, message)) return { messages: found, interrupted };
-      found.push(message);
+      if (!wanted || wanted(message)) found.push(message);
     }
   }
 

@@ -10,7 +10,7 @@ import {
   NLM_F_REPLACE,
   u32Of,
 } from "../netlink/codec.ts";
-import type { NetlinkSocket } from "../netlink/socket.ts";
+import type { NetlinkSocket, Wanted } from "../netlink/socket.ts";
 import type { NewRoute, Route } from "../types.ts";
 import { scopeName, scopeNumber } from "./scope.ts";
 
@@ -66,23 +66,41 @@ function header(h: Header): Buffer {
   return bytes;
 }
 
-/** Every table, `local` included, or one; the kernel's cached clones left out. */
-export function list(socket: NetlinkSocket, table?: number): Route[] {
-  return [AF_INET, AF_INET6].flatMap((family) => {
-    const builder = new MessageBuilder(header({ family, prefix: 0, ...(table !== undefined && { table }) }));
-    if (table !== undefined) builder.u32(RTA_TABLE, table);
-    try {
-      return socket.dump("list routes", RTM_GETROUTE, builder).flatMap((message) => {
-        const route = parse(message);
-        return route && !(message.body.readUInt32LE(8) & RTM_F_CLONED) ? [route] : [];
-      });
-    } catch (error) {
-      // A table without routes is not there, and a kernel without IPv6 has no such dump.
-      if (table !== undefined && error instanceof KernelError && error.code === "ENOENT") return [];
-      if (family === AF_INET6 && error instanceof KernelError && error.code === "EOPNOTSUPP") return [];
-      throw error;
-    }
-  });
+/** Every table, `local` included, or one. */
+export const list = (socket: NetlinkSocket, table?: number): Route[] =>
+  [AF_INET, AF_INET6].flatMap((family) => listed(socket, family, table));
+
+/** The others are passed over as bytes, which takes a fifth of the time. */
+export function meeting(socket: NetlinkSocket, subnets: readonly string[]): Route[] {
+  const all = subnets.map(parseCidr).map(({ address, prefix }) => ({ bytes: toBytes(address), prefix }));
+  return [...Map.groupBy(all, ({ bytes }) => (bytes.length === 4 ? AF_INET : AF_INET6))].flatMap(([family, some]) =>
+    listed(socket, family, undefined, ({ body }) => {
+      const dst = attributes(body, 12).get(RTA_DST);
+      return !dst || some.some(({ bytes, prefix }) => beginAlike(dst, bytes, Math.min(prefix, body.readUInt8(1))));
+    }),
+  );
+}
+
+function beginAlike(one: Buffer, other: Buffer, bits: number): boolean {
+  for (let at = 0; at * 8 < bits; at++) if (((one[at] ?? 0) ^ (other[at] ?? 0)) & maskOf(bits, at)) return false;
+  return true;
+}
+
+/** The kernel's cached clones left out. */
+function listed(socket: NetlinkSocket, family: number, table: number | undefined, wanted?: Wanted): Route[] {
+  const builder = new MessageBuilder(header({ family, prefix: 0, ...(table !== undefined && { table }) }));
+  if (table !== undefined) builder.u32(RTA_TABLE, table);
+  try {
+    return socket.dump("list routes", RTM_GETROUTE, builder, wanted).flatMap((message) => {
+      const route = parse(message);
+      return route && !(message.body.readUInt32LE(8) & RTM_F_CLONED) ? [route] : [];
+    });
+  } catch (error) {
+    // A table without routes is not there, and a kernel without IPv6 has no such dump.
+    if (table !== undefined && error instanceof KernelError && error.code === "ENOENT") return [];
+    if (family === AF_INET6 && error instanceof KernelError && error.code === "EOPNOTSUPP") return [];
+    throw error;
+  }
 }
 
 function parse({ type, body }: NetlinkMessage): Route | undefined {
@@ -143,9 +161,12 @@ function message(route: NewRoute, remove: boolean): MessageBuilder {
 
 const hostOf = (cidr: string) => cidr.split("/")[0] ?? "";
 
+/** What a prefix covers of an address's byte. */
+const maskOf = (prefix: number, at: number): number => 0xff00 >> Math.min(8, Math.max(0, prefix - at * 8));
+
 /** The kernel refuses destinations with bits beyond the prefix. */
 function masked(bytes: Buffer, prefix: number): Buffer {
-  return Buffer.from(bytes.map((byte, i) => byte & (0xff00 >> Math.min(8, Math.max(0, prefix - i * 8)))));
+  return Buffer.from(bytes.map((byte, i) => byte & maskOf(prefix, i)));
 }
 
 const describe = (route: NewRoute) => `route ${route.dst}${route.gateway ? ` via ${route.gateway}` : ""}`;

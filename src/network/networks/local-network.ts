@@ -177,7 +177,7 @@ function around(host: LocalWorld): TakenSubnets {
     get hostRoutes() {
       return (
         host.namespaces.host.rtnl
-          .routes()
+          .routesMeeting(blocks.flatMap(({ base }) => parseCidr(base)?.subnet ?? []).map(formatSubnet))
           .filter((route) => route.type === "unicast")
           .flatMap((route) => parseCidr(route.dst)?.subnet ?? [])
           // A route to half of the world is a default route in disguise.

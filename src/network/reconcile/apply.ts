@@ -170,8 +170,10 @@ function perform(
 function keepDefaultRoutes({ rtnl, ns }: OpenNamespace): void {
   const routed = new Set(
     rtnl
-      .routes(MAIN_TABLE)
-      .flatMap(({ dst, protocol, link }) => (dst === "default" && protocol === "ra" ? [link] : [])),
+      .routesMeeting(["::/128"])
+      .flatMap(({ dst, protocol, link, table }) =>
+        dst === "default" && protocol === "ra" && table === MAIN_TABLE ? [link] : [],
+      ),
   );
   for (const { name, index, kind } of rtnl.links()) {
     if (name === "lo" || (kind !== "" && !routed.has(index))) continue;

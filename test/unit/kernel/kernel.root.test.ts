@@ -7,6 +7,7 @@ import type { AddressInfo, Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
+import { overlaps, parseCidr } from "../../../src/base/address.ts";
 import { openConntrack } from "../../../src/kernel/conntrack.ts";
 import { KernelError } from "../../../src/kernel/error.ts";
 import { hasFeature } from "../../../src/kernel/feature.ts";
@@ -23,7 +24,8 @@ import { openRtnl } from "../../../src/kernel/rtnl.ts";
 import { bindHostPort, tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../src/kernel/socket.ts";
 import { servingTcpSockets, tcpListeners, tcpSockets } from "../../../src/kernel/sockdiag.ts";
 import { readSysctl, writeSysctl } from "../../../src/kernel/sysctl.ts";
-import type { NetNs, TcpSocket } from "../../../src/kernel/types.ts";
+import type { NetNs, Route, TcpSocket } from "../../../src/kernel/types.ts";
+import { random } from "../../support/random.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "kernel-test-"));
 after(() => rmSync(directory, { recursive: true }));
@@ -268,6 +270,30 @@ test("addresses, routes, neighbours, forwarding entries and rules are as ip and 
     rtnl.rules().find((one) => one.priority === 51),
     kept,
   );
+});
+
+test("the routes that meet some subnets are those of the whole list that overlap one", () => {
+  using ns = scratchNetNs();
+  using rtnl = openRtnl(ns);
+  const link = rtnl.addLink({ kind: "bridge", name: "br0", up: true }).index;
+  const below = random(7);
+  const draw = () =>
+    below(2) === 0
+      ? `10.${below(4)}.${below(256)}.${below(256)}/${7 + below(26)}`
+      : `fd00:${below(4)}:${below(65_536).toString(16)}::${below(9)}/${below(4) === 0 ? 128 : 12 + below(50)}`;
+  for (let n = 0; n < 400; n++) rtnl.setRoute({ dst: draw(), link, table: below(2) === 0 ? 254 : 700 });
+  for (const family of [4, 6] as const) rtnl.setRoute({ dst: "default", family, link });
+  const subnetOf = (cidr: string) => parseCidr(cidr)?.subnet ?? assert.fail(cidr);
+  // The kernel adds others when it likes.
+  const ours = (routes: Route[]) => routes.filter(({ protocol }) => protocol === "static");
+  const all = ours(rtnl.routes());
+  for (let round = 0; round < 60; round++) {
+    const subnets = Array.from({ length: below(4) }, draw);
+    const expected = all.filter(({ dst, family }) =>
+      subnets.map(subnetOf).some((one) => (dst === "default" ? one.family === family : overlaps(one, subnetOf(dst)))),
+    );
+    assert.deepEqual(new Set(ours(rtnl.routesMeeting(subnets))), new Set(expected), subnets.join(" "));
+  }
 });
 
 test("nft: transactions are atomic, listings are nft's, absence is undefined", () => {
