@@ -43,7 +43,9 @@ function bound(type: number, protocol: number, address: string, port: number, op
 /** A UDP socket of `ns`; port 0 lets the kernel choose. The caller closes it. */
 export async function udpSocketIn(ns: NetNs, address: string, port: number): Promise<dgram.Socket> {
   const fd = ns.run(() => bound(libc.SOCK_DGRAM, 0, address, port));
-  const socket = dgram.createSocket(familyOf(address) === 4 ? "udp4" : "udp6");
+  const family = familyOf(address);
+  // Node would ask its resolver for each datagram's address, and send a tick later.
+  const socket = dgram.createSocket({ type: `udp${family}`, lookup: (to, _, found) => found(null, to, family) });
   const ready = Promise.withResolvers<void>();
   socket.once("error", ready.reject);
   socket.bind({ fd }, ready.resolve);
