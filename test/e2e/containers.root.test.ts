@@ -251,9 +251,13 @@ test("export of a container that is removed in the middle of it fails, or is who
   const exporting = spawn(program, args, { stdio: ["ignore", "pipe", "ignore"] });
   const ended = once(exporting, "close");
   await once(exporting.stdout, "readable");
-  await host.docker("rm", "going");
   const left = async () => (await host.in("host", "find", host.host("host").stateDir, "-path", "*/fs/[ab]/big")).stdout;
-  await eventually("its layer to be gone", async () => (await left()) === "");
+  assert.notEqual(await left(), "");
+  await host.docker("rm", "going");
+  await eventually("its layer to be gone", async () => {
+    await host.collect();
+    return (await left()) === "";
+  });
   const { stdout } = await run(["tar", "t"], { input: exporting.stdout });
   const [code] = await ended;
   assert.ok(code !== 0 || lines(stdout).filter((name) => name.endsWith("/big")).length === 2, stdout);

@@ -11,7 +11,6 @@ import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { type Header, pack } from "tar-stream";
-import { run } from "../../src/lab/process.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";
 
@@ -89,9 +88,7 @@ const load = (body: Buffer) => send("POST", "/images/load?quiet=1", body);
 async function kept(): Promise<string[]> {
   const { stateDir, runDir } = host.host("host");
   const ctr = async (...words: string[]) => {
-    const address = `${runDir}/containerd/containerd/containerd.sock`;
-    const { code, stdout, stderr } = await run(["ctr", "--address", address, "--namespace", "skein", ...words]);
-    assert.equal(code, 0, stderr);
+    const stdout = await host.ctr(...words);
     return stdout.split("\n").map((line) => `${words[0]} ${line.trim().split(/\s+/)[0]}`);
   };
   const all = await Promise.all([

@@ -89,6 +89,20 @@ export class EngineHost extends TestLab {
     return hostOf(this.lab, "host").state;
   }
 
+  /** `ctr …` at the containerd of our engine. */
+  async ctr(...words: string[]): Promise<string> {
+    const address = `${this.host("host").runDir}/containerd/containerd/containerd.sock`;
+    const { code, stdout, stderr } = await run(["ctr", "--address", address, "--namespace", "skein", ...words]);
+    assert.equal(code, 0, stderr);
+    return stdout;
+  }
+
+  /** Has containerd collect its garbage. By itself it rests 250 times as long as that took: on a busy machine for minutes. */
+  async collect(): Promise<void> {
+    await this.ctr("leases", "create", "--id", "collecting");
+    await this.ctr("leases", "delete", "--sync", "collecting");
+  }
+
   /** Removes all containers. */
   async clear(): Promise<void> {
     const ids = (await this.docker("ps", "-aq")).split("\n").filter(Boolean);
