@@ -144,7 +144,10 @@ export interface SwarmNode extends AsyncDisposable {
   /** Goes on where the daemon stopped; does nothing when it was in no swarm. */
   restore(): Promise<void>;
   init(request: InitRequest): Promise<string>;
-  /** Resolves when the node is registered; throws Docker's time-out message after 20 s and goes on trying. */
+  /**
+   * Resolves, as `init` does, when the node is registered and its host has the swarm's own networks. Without a registration it
+   * throws Docker's time-out message after 20 s and goes on trying.
+   */
   join(request: JoinRequest): Promise<void>;
   leave(force: boolean): Promise<void>;
   /**

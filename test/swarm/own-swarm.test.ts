@@ -15,6 +15,7 @@ import {
   ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { sleep, systemClock } from "../../src/base/clock.ts";
 import { createLogger } from "../../src/base/log.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import type { ControlApi, SwarmNode } from "../../src/swarm/types.ts";
@@ -105,7 +106,13 @@ describe("a swarm of our own", { skip, timeout: 120_000 }, () => {
 
   it("begins with its first node", async () => {
     addr = `127.0.0.1:${await freePort()}`;
+    const { executor } = manager;
+    const configure = executor.configure.bind(executor);
+    executor.configure = (node) => sleep(systemClock, 200).then(() => configure(node));
     const id = await manager.node.init(initRequest());
+    executor.configure = configure;
+    const networks = executor.node?.attachments.map(({ network }) => network?.spec?.annotations?.name);
+    assert.deepEqual(networks, ["ingress"], "a host that is slow to make its networks has them by the answer");
     const local = manager.node.local();
     assert.equal(local.state, "active");
     assert.equal(local.nodeId, id);

@@ -94,6 +94,11 @@ export class Agent implements AsyncDisposable {
     return this.#registered.promise;
   }
 
+  /** See `HostUpdates.configured`. */
+  hostConfigured(): Promise<void> {
+    return this.#host.configured();
+  }
+
   /** Why the last session ended. */
   get lastError(): unknown {
     return this.#lastError;

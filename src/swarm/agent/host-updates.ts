@@ -10,13 +10,19 @@ import {
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Node, NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EncryptionKey } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../base/clock.ts";
+import { Emitter } from "../../base/async.ts";
+import { type Clock, sleepWhile } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Executor } from "../types.ts";
 import { Latest } from "./latest.ts";
 import type { Remotes } from "./remotes.ts";
 
+/** A new node may be registered before it has its address on ingress, and in a swarm without that network none comes. */
+const INGRESS_ADDRESS_MS = 1_000;
+
 export class HostUpdates {
+  #clock: Clock;
+  #nodeChanged = new Emitter<void>();
   #executor: Pick<Executor, "setManagers">;
   #remotes: Remotes;
   #configure: Latest<Node>;
@@ -29,6 +35,7 @@ export class HostUpdates {
 
   constructor(options: { executor: Executor; remotes: Remotes; clock: Clock; log: Logger }) {
     const { executor, remotes, clock, log } = options;
+    this.#clock = clock;
     this.#executor = executor;
     this.#remotes = remotes;
     this.#configure = new Latest("configuring this host for its node", (n) => executor.configure(n), clock, log);
@@ -59,7 +66,16 @@ export class HostUpdates {
     if (!node) return;
     const changed = !this.#node || !equals(NodeSchema, stable(node), stable(this.#node));
     this.#node = node;
-    if (changed) this.#configure.set(node);
+    if (!changed) return;
+    this.#configure.set(node);
+    this.#nodeChanged.emit();
+  }
+
+  /** For a node that has just registered: resolves when its host has the swarm's own networks, or has failed to make them. */
+  async configured(): Promise<void> {
+    const lacksAddress = () => !this.#node?.attachments.length;
+    await sleepWhile(this.#clock, INGRESS_ADDRESS_MS, lacksAddress, (changed) => this.#nodeChanged.on(changed));
+    await this.#configure.tried();
   }
 
   close(): void {

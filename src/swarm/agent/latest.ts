@@ -1,15 +1,22 @@
 /** Runs a job for the newest of a series of values, one at a time, and again after a failure. */
+import { type Deferred, deferred } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
 
 const retryMs = { first: 500, max: 8_000 };
+
+interface Turn<T> {
+  readonly value: T;
+  readonly tried: Deferred<void>;
+}
 
 export class Latest<T> {
   #job: (value: T) => Promise<void>;
   #what: string;
   #clock: Clock;
   #log: Logger;
-  #next: { value: T } | undefined;
+  #next: Turn<T> | undefined;
+  #tried: Promise<void> = Promise.resolve();
   #busy = false;
   #closed = new AbortController();
 
@@ -22,12 +29,20 @@ export class Latest<T> {
 
   /** Values that are overtaken before their turn are skipped. */
   set(value: T): void {
-    this.#next = { value };
+    if (this.#closed.signal.aborted) return;
+    this.#next = { value, tried: this.#next?.tried ?? deferred() };
+    this.#tried = this.#next.tried.promise;
     void this.#pump();
+  }
+
+  /** Resolves when the job has run once, well or not, for the value that is the newest now or for a later one; or never will. */
+  tried(): Promise<void> {
+    return this.#tried;
   }
 
   close(): void {
     this.#closed.abort(new Error("closed"));
+    this.#next?.tried.resolve();
     this.#next = undefined;
   }
 
@@ -36,10 +51,10 @@ export class Latest<T> {
     this.#busy = true;
     let wait = retryMs.first;
     while (this.#next && !this.#closed.signal.aborted) {
-      const current: { value: T } = this.#next;
+      const current: Turn<T> = this.#next;
       this.#next = undefined;
       try {
-        await this.#job(current.value);
+        await this.#job(current.value).finally(() => current.tried.resolve());
         wait = retryMs.first;
       } catch (error) {
         this.#log.warn(`${this.#what} failed; it is tried again`, { error });

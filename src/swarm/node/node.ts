@@ -23,6 +23,8 @@ import { clearState, readState, type StoredNode, writeState } from "./state-file
 
 /** How long `init` and `join` wait for the first registration. */
 const REGISTRATION_MS = 20_000;
+/** And then for this host's networks. */
+const NETWORKS_MS = 10_000;
 /** Removing the tasks of a node that leaves takes no longer than this. */
 const LEAVE_MS = 30_000;
 /** A manager that leaves waits this long for the others to take it out of their number. */
@@ -133,6 +135,7 @@ class HostNode implements SwarmNode {
             cause: member.agent.lastError,
           });
         });
+        await this.#awaitNetworks();
         return member.identity.nodeId;
       } catch (error) {
         // A swarm that could not be begun leaves nothing; one that was forced anew is not thrown away.
@@ -154,6 +157,16 @@ class HostNode implements SwarmNode {
     await limited(this.#options.clock, REGISTRATION_MS, joined, () => {
       throw messages.joinTimeout();
     });
+    await this.#awaitNetworks();
+  }
+
+  /** A script's next command finds ingress and docker_gwbridge. The node is a member with or without them. */
+  async #awaitNetworks(): Promise<void> {
+    if (this.#phase.kind !== "member") return;
+    const { clock, log } = this.#options;
+    await limited(clock, NETWORKS_MS, this.#phase.member.agent.hostConfigured(), () =>
+      log.warn("this host is in the swarm, and is still making its networks"),
+    );
   }
 
   leave(force: boolean): Promise<void> {

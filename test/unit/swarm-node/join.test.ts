@@ -7,7 +7,7 @@ import { afterEach, describe, it } from "node:test";
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
-import { AsyncQueue } from "../../../src/base/async.ts";
+import { AsyncQueue, deferred } from "../../../src/base/async.ts";
 import { type Clock, systemClock, VirtualClock } from "../../../src/base/clock.ts";
 import { GrpcError, status } from "../../../src/base/grpc.ts";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc-server.ts";
@@ -28,6 +28,8 @@ interface Faults {
   /** Do not issue yet. */
   pending?: boolean;
   role?: typeof WORKER_OU | typeof MANAGER_OU;
+  /** The node is told its address on ingress only then. */
+  address?: Promise<void>;
 }
 
 async function startManager(faults: Faults = {}) {
@@ -71,7 +73,15 @@ async function startManager(faults: Faults = {}) {
     session: async function* () {
       sessions++;
       const managers = [{ peer: { nodeId: "m1", addr }, weight: 10n }];
-      yield { sessionId: "s1", node: { id: nodeId, spec: {} }, managers };
+      if (faults.address) {
+        yield { sessionId: "s1", node: { id: nodeId, spec: {} }, managers };
+        await faults.address;
+      }
+      yield {
+        sessionId: "s1",
+        node: { id: nodeId, spec: {}, attachments: [{ addresses: ["10.0.0.3/24"] }] },
+        managers,
+      };
       yield* silent();
     },
     heartbeat: () => ({ period: { seconds: 5n } }),
@@ -272,6 +282,72 @@ describe("joining", () => {
     await node.leave(false);
     assert.equal(node.local().state, "inactive");
     assert.throws(() => readdirSync(stateDir));
+  });
+});
+
+describe("the answer to a join", () => {
+  /** A node that is registered, on a clock that stands, whose host is configured as the test says. */
+  async function registered(faults: Faults = {}) {
+    const manager = await startManager(faults);
+    closers.push(manager.close);
+    const clock = new VirtualClock(Date.now());
+    const { executor, joinAt, node } = startNode(undefined, clock);
+    const calls = new AsyncQueue<{ addresses: number; end: ReturnType<typeof deferred<void>> }>();
+    executor.configure = ({ attachments }) => {
+      const end = deferred<void>();
+      calls.push({ addresses: attachments.length, end });
+      return end.promise;
+    };
+    const iterator = calls[Symbol.asyncIterator]();
+    const nextCall = async () => (await iterator.next()).value;
+    let answered = false;
+    void joinAt(manager.addr, manager.token).then(() => (answered = true));
+    const isAnsweredIn = async (ms: number) => {
+      await clock.advanceAsync(ms);
+      return answered;
+    };
+    return { first: await nextCall(), nextCall, isAnsweredIn, node };
+  }
+
+  it("comes when the host has its networks", async () => {
+    const { first, isAnsweredIn } = await registered();
+    assert.equal(await isAnsweredIn(5_000), false);
+    first.end.resolve();
+    assert.equal(await isAnsweredIn(0), true);
+  });
+
+  it("waits for an address on ingress that comes after the registration", async () => {
+    const address = deferred<void>();
+    const { first, nextCall, isAnsweredIn } = await registered({ address: address.promise });
+    first.end.resolve();
+    assert.equal(await isAnsweredIn(500), false);
+    address.resolve();
+    const second = await nextCall();
+    assert.deepEqual([first.addresses, second.addresses], [0, 1]);
+    assert.equal(await isAnsweredIn(0), false);
+    second.end.resolve();
+    assert.equal(await isAnsweredIn(0), true);
+  });
+
+  it("comes after a second in a swarm without ingress", async () => {
+    const { first, isAnsweredIn } = await registered({ address: deferred<void>().promise });
+    first.end.resolve();
+    assert.equal(await isAnsweredIn(1_000), true);
+  });
+
+  it("comes at once where the networks cannot be made, and they are tried again", async () => {
+    const { first, nextCall, isAnsweredIn, node } = await registered();
+    first.end.reject(new Error("no VXLAN here"));
+    assert.equal(await isAnsweredIn(0), true);
+    assert.equal(node.local().state, "active");
+    await isAnsweredIn(500);
+    assert.equal((await nextCall()).addresses, 1);
+  });
+
+  it("comes after ten seconds where making them hangs", async () => {
+    const { isAnsweredIn, node } = await registered();
+    assert.equal(await isAnsweredIn(10_000), true);
+    assert.equal(node.local().state, "active");
   });
 });
 
