@@ -67,7 +67,8 @@ export async function librariesIn(root: string, program: string): Promise<string
     .flatMap((dir) => readdirSync(dir).map((name) => join(dir, name)))
     .find((path) => /\/ld-linux-(?:x86-64|aarch64)\.so\.\d$/.test(path));
   if (!loader) throw new SkeinError("internal", `no program loader in ${root}`);
-  const listed = await run([loader, "--library-path", paths.join(":"), "--list", join(root, program)]);
+  // The loader would also list what LD_PRELOAD names.
+  const listed = await run([loader, "--library-path", paths.join(":"), "--list", join(root, program)], { env: {} });
   if (listed.code !== 0) throw new SkeinError("internal", `${program}: ${listed.stderr.trim()}`);
   const found: string[] = [];
   for (const line of listed.stdout.split("\n")) {
