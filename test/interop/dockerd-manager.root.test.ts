@@ -65,7 +65,7 @@ describe("a real dockerd as manager", { skip, timeout: 240_000 }, () => {
     await assert.rejects(join_(wrong), {
       message: "rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster",
     });
-    const otherRoot = token.replace(/^SWMTKN-1-../, "SWMTKN-1-00");
+    const otherRoot = token.replace(/^SWMTKN-1-../, token.startsWith("SWMTKN-1-00") ? "SWMTKN-1-01" : "SWMTKN-1-00");
     await assert.rejects(join_(otherRoot), /remote CA does not match fingerprint\. Expected: [0-9a-f]{64}/);
     assert.equal(node.local().state, "inactive");
     await assert.rejects(node.leave(false), { message: "This node is not part of a swarm" });
