@@ -95,25 +95,26 @@ try {
   await once(writer, "exit");
 }
 
-const subnets = Array.from({ length: BLOCKED }, (_, n) => `${20 + (n >> 16)}.${(n >> 8) & 255}.${n & 255}.0/25`);
-for (const { name, stateDir } of hosts) {
-  const file = join(stateDir, "blocklist.nft");
-  writeFileSync(file, `table inet other { set bad { type ipv4_addr; flags interval; elements = { ${subnets} }; }; }\n`);
-  const { code, stderr } = await lab.in(name, "nft", "-f", file);
-  if (code !== 0) throw new Error(`${name}: no blocklist: ${stderr}`);
+/** On each host, `command` with a file of this text as its last word. */
+async function load(what: string, text: string, ...command: string[]): Promise<void> {
+  for (const { name, stateDir } of hosts) {
+    const file = join(stateDir, what);
+    writeFileSync(file, text);
+    const { code, stderr } = await lab.in(name, ...command, file);
+    if (code !== 0) throw new Error(`${name}: no ${what}: ${stderr}`);
+  }
 }
+
+const subnets = Array.from({ length: BLOCKED }, (_, n) => `${20 + (n >> 16)}.${(n >> 8) & 255}.${n & 255}.0/25`);
+const blocklist = `table inet other { set bad { type ipv4_addr; flags interval; elements = { ${subnets} }; }; }\n`;
+await load("blocklist", blocklist, "nft", "-f");
 await both("run --rm -p beside a blocklist of 200,000 subnets", (host) => run(host, "-p", "80:80"));
 
 const routes = Array.from(
   { length: ROUTES },
   (_, n) => `route add ${30 + (n >> 16)}.${(n >> 8) & 255}.${n & 255}.0/24 dev eth0\n`,
 );
-for (const { name, stateDir } of hosts) {
-  const file = join(stateDir, "routes");
-  writeFileSync(file, routes.join(""));
-  const { code, stderr } = await lab.in(name, "ip", "-batch", file);
-  if (code !== 0) throw new Error(`${name}: no routes: ${stderr}`);
-}
+await load("routes", routes.join(""), "ip", "-batch");
 await both("network create, rm beside 300,000 routes", async (host) => {
   await ask(host, "POST", "/networks/create", { Name: "routed" });
   await ask(host, "DELETE", "/networks/routed");
