@@ -3,14 +3,15 @@
  * is not touched, so what the table has no words for stays as the engine has it. What is not in the table is refused by name.
  * Pure.
  */
-import { parse, stringify } from "yaml";
+import { stringify } from "yaml";
 import { invalid, messageOf } from "../base/errors.ts";
+import { type ComposeFile, parseComposeFile } from "./compose-file.ts";
+import { isExpressible, mergeMounts, parseMount, STACK_LABEL, shortForm } from "./compose-mounts.ts";
 import { valueAt, withValue } from "./edit.ts";
 
 type Values = Readonly<Record<string, unknown>>;
 
 const isMap = (value: unknown): value is Values => typeof value === "object" && value !== null && !Array.isArray(value);
-export const STACK_LABEL = "com.docker.stack.namespace";
 const IMAGE = "com.docker.stack.image";
 
 interface Stack {
@@ -19,14 +20,19 @@ interface Stack {
   readonly networks: ReadonlyMap<string, string>;
 }
 
+/** A stack and the file that is applied to it. */
+interface Deployment extends Stack {
+  readonly file: ComposeFile;
+}
+
 interface Field {
   /** Where it stands in the file, below the service. */
   readonly key: string;
   /** As it is written out; undefined for nothing. Two that are equal here mean the same. */
   readonly read: (spec: unknown, stack: Stack) => unknown;
   /** The same of what a file says; throws for what cannot be. */
-  readonly normal: (value: unknown, stack: Stack) => unknown;
-  readonly write: (spec: unknown, normal: unknown, stack: Stack) => unknown;
+  readonly normal: (value: unknown, stack: Deployment) => unknown;
+  readonly write: (spec: unknown, normal: unknown, stack: Deployment) => unknown;
 }
 
 const text = (value: unknown): string => {
@@ -52,25 +58,37 @@ function pairs(value: unknown): Values | undefined {
 
 const sorted = (values: Values) => Object.fromEntries(Object.entries(values).sort(([a], [b]) => (a < b ? -1 : 1)));
 
+const shellPart = /"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)|[^\s"'\\]/gs;
+
+/** Splits a command line as a shell does, without expansion. */
 const words = (value: unknown): string[] | undefined => {
   if (Array.isArray(value)) return orNothing(texts(value));
-  const found = text(value).match(/"[^"]*"|'[^']*'|\S+/g) ?? [];
-  return orNothing(found.map((word) => word.replace(/^(["'])(.*)\1$/, "$2")));
+  const line = text(value);
+  if (line.replace(shellPart, "").trim() !== "") throw invalid("a quote or an escape is not terminated");
+  const found = line.match(new RegExp(`(?:${shellPart.source})+`, "gs")) ?? [];
+  const unquote = (part: string, double?: string, single?: string, escaped?: string) =>
+    double?.replace(/\\(.)/gs, "$1") ?? single ?? escaped ?? part;
+  return orNothing(found.map((word) => word.replace(shellPart, unquote)));
 };
+
+function number(value: unknown): number {
+  if (!/^(?:\d+\.?\d*|\.\d+)$/.test(text(value))) throw invalid(`expected a number, not ${JSON.stringify(value)}`);
+  return Number(value);
+}
 
 const units: Readonly<Record<string, number>> = { ns: 1, us: 1e3, ms: 1e6, s: 1e9, m: 60e9, h: 3600e9 };
 function nanos(value: unknown): number {
   const parts = [...text(value).matchAll(/(\d+(?:\.\d+)?)(ns|us|ms|s|m|h)/g)];
   if (parts.map(([part]) => part).join("") !== text(value)) throw invalid(`${value} is no duration: 10s, 1m30s`);
-  return parts.reduce((sum, [, number, unit = ""]) => sum + Number(number) * (units[unit] ?? 0), 0);
+  return parts.reduce((sum, [, amount, unit = ""]) => sum + Number(amount) * (units[unit] ?? 0), 0);
 }
 const duration = (value: unknown) => (typeof value === "number" ? `${value / 1e9}s` : undefined);
 
 const sizes: Readonly<Record<string, number>> = { "": 1, b: 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3 };
 function bytes(value: unknown): number {
-  const [, number, unit = ""] = /^(\d+(?:\.\d+)?)\s*([kmg]?)b?$/i.exec(text(value)) ?? [];
-  if (number === undefined) throw invalid(`${value} is no amount of memory: 512m, 2g`);
-  return Math.round(Number(number) * (sizes[unit.toLowerCase()] ?? 1));
+  const [, amount, unit = ""] = /^(\d+(?:\.\d+)?)\s*([kmg]?)b?$/i.exec(text(value)) ?? [];
+  if (amount === undefined) throw invalid(`${value} is no amount of memory: 512m, 2g`);
+  return Math.round(Number(amount) * (sizes[unit.toLowerCase()] ?? 1));
 }
 
 const container = ["TaskTemplate", "ContainerSpec"];
@@ -132,38 +150,17 @@ const ports: Field = {
     ),
 };
 
+const mountsOf = (spec: unknown) => list(valueAt(spec, [...container, "Mounts"]));
+
 const mounts: Field = {
   key: "volumes",
-  read: (spec) =>
-    orNothing(
-      list(valueAt(spec, [...container, "Mounts"])).map(
-        ({ ReadOnly, Source, Target, Type }) =>
-          `${Type === "tmpfs" ? "tmpfs" : (Source ?? "")}:${Target}${ReadOnly ? ":ro" : ""}`,
-      ),
-    ),
-  normal: (value, { name }) =>
-    orNothing(
-      texts(value).map((volume) => {
-        const [, source, target, mode] = /^([^:]+):(\/[^:]*)(?::(ro|rw))?$/.exec(volume) ?? [];
-        if (!source || !target) throw invalid(`volume ${volume} is not understood: name:/path or /path:/path`);
-        if (source.startsWith(".")) throw invalid(`volume ${volume}: the page knows no directory that this begins in`);
-        return `${source.startsWith("/") ? source : `${name}_${source}`}:${target}${mode === "ro" ? ":ro" : ""}`;
-      }),
-    ),
-  write: (spec, value, { name }) =>
-    withValue(
-      spec,
-      [...container, "Mounts"],
-      (value as readonly string[] | undefined)?.map((volume) => {
-        const [source = "", target, mode] = volume.split(":");
-        const isBind = source.startsWith("/");
-        return {
-          ...{ Type: isBind ? "bind" : "volume", Source: source, Target: target },
-          ...(mode === "ro" && { ReadOnly: true }),
-          ...(!isBind && { VolumeOptions: { Labels: { [STACK_LABEL]: name } } }),
-        };
-      }),
-    ),
+  read: (spec) => orNothing(mountsOf(spec).filter(isExpressible)),
+  normal: (value, { name, file }) => orNothing(texts(value).map((line) => parseMount(line, name, file.volumes))),
+  write: (spec, value, { name }) => {
+    const merged = mergeMounts(mountsOf(spec), list(value), name);
+    const isSame = JSON.stringify(merged) === JSON.stringify(mountsOf(spec));
+    return isSame ? spec : withValue(spec, [...container, "Mounts"], orNothing(merged));
+  },
 };
 
 const environment: Field = {
@@ -193,23 +190,37 @@ const labels = (key: string, path: readonly string[]): Field => ({
   },
 });
 
+/** The keys of the networks that a service of the file joins. */
+export function networkKeys({ networks: joined }: Values): string[] {
+  const keys = isMap(joined) ? Object.keys(joined) : texts(joined ?? []);
+  return keys.length > 0 ? keys : ["default"];
+}
+
+/** The name in the swarm of the network that the file calls `key`. */
+export function networkName(key: string, { name, file, networks: known }: Deployment): string {
+  const own = `${name}_${key}`;
+  const isExternal = file.networks.get(key)?.external ?? (key !== "default" && !known.has(own));
+  if (!isExternal) return own;
+  if (!known.has(key)) throw invalid(`network ${key} does not exist, and the file does not create it`);
+  return key;
+}
+
 const networks: Field = {
   key: "networks",
-  read: (spec, { name, networks: known }) => {
+  read: (spec, { networks: known }) => {
     const names = new Map([...known].map(([network, id]) => [id, network]));
-    const own = list(valueAt(spec, ["TaskTemplate", "Networks"])).map(
-      ({ Target }) => names.get(String(Target)) ?? String(Target),
-    );
-    return orNothing(
-      own.map((network) => (network.startsWith(`${name}_`) ? network.slice(name.length + 1) : network)).sort(),
-    );
+    const joined = list(valueAt(spec, ["TaskTemplate", "Networks"]));
+    return orNothing(joined.map(({ Target }) => names.get(String(Target)) ?? String(Target)).sort());
   },
-  normal: (value) => orNothing((isMap(value) ? Object.keys(value) : texts(value)).sort()),
+  normal: (value, stack) =>
+    networkKeys({ networks: value })
+      .map((key) => networkName(key, stack))
+      .sort(),
   write: (spec, value, { name, networks: known }) => {
     const before = list(valueAt(spec, ["TaskTemplate", "Networks"]));
     const aliases = [String(valueAt(spec, ["Name"]) ?? "").replace(`${name}_`, "")];
     const next = ((value as readonly string[] | undefined) ?? []).map((network) => {
-      const id = known.get(`${name}_${network}`) ?? known.get(network) ?? `${name}_${network}`;
+      const id = known.get(network) ?? network;
       return before.find(({ Target }) => Target === id) ?? { Target: id, Aliases: aliases };
     });
     return withValue(spec, ["TaskTemplate", "Networks"], next);
@@ -231,18 +242,13 @@ const mode: Field = {
 const replicas: Field = {
   key: "deploy.replicas",
   read: (spec) => valueAt(spec, ["Mode", "Replicated", "Replicas"]),
-  normal: Number,
+  normal: number,
   // Not said: as many as there are.
   write: (spec, value) => (value === undefined ? spec : withValue(spec, ["Mode", "Replicated", "Replicas"], value)),
 };
 
-const update = (key: string, name: string, normal: Field["normal"], shown?: (value: unknown) => unknown): Field =>
-  plain(
-    `deploy.update_config.${key}`,
-    ["UpdateConfig", name],
-    (value) => normal(value, { name: "", networks: new Map() }),
-    shown,
-  );
+const update = (key: string, name: string, normal: (value: unknown) => unknown, shown?: (value: unknown) => unknown) =>
+  plain(`deploy.update_config.${key}`, ["UpdateConfig", name], normal, shown);
 
 const image: Field = {
   key: "image",
@@ -258,7 +264,7 @@ const limits = (kind: "limits" | "reservations") => {
     plain(
       `deploy.resources.${kind}.cpus`,
       [...path, "NanoCPUs"],
-      (value) => Math.round(Number(value) * 1e9),
+      (value) => Math.round(number(value) * 1e9),
       (value) => String(Number(value) / 1e9),
     ),
     plain(`deploy.resources.${kind}.memory`, [...path, "MemoryBytes"], bytes),
@@ -290,83 +296,48 @@ const fields: readonly Field[] = [
   ),
   ...limits("limits"),
   ...limits("reservations"),
-  update("parallelism", "Parallelism", Number),
+  update("parallelism", "Parallelism", number),
   update("order", "Order", text),
   update("delay", "Delay", nanos, duration),
   update("failure_action", "FailureAction", text),
   restart("condition", "Condition", text),
   restart("delay", "Delay", nanos, duration),
-  restart("max_attempts", "MaxAttempts", Number),
+  restart("max_attempts", "MaxAttempts", number),
 ];
 
 /** Written by the engine or the command line where nobody says them: not said is as it is. */
 const defaults = /^(?:deploy\.(?:update_config|restart_policy)\.|stop_grace_period$)/;
 
-export interface ComposeFile {
-  readonly services: ReadonlyMap<string, Values>;
-  readonly networks: ReadonlyMap<string, Values>;
-}
+const fieldKeys = fields.map(({ key }) => key);
 
-const sections = new Set(["version", "name", "services", "networks", "volumes"]);
-
-export function readCompose(source: string): ComposeFile {
-  let file: unknown;
-  try {
-    file = parse(source, { merge: true, maxAliasCount: 100 });
-  } catch (error) {
-    throw invalid(`this is no YAML: ${messageOf(error)}`);
-  }
-  if (!isMap(file) || !isMap(file.services)) throw invalid("a Compose file has services");
-  if (/(?<!\$)\$(?:\{|[A-Za-z_])/.test(source)) {
-    throw invalid("the file has variables: put their values in first, with docker compose config");
-  }
-  for (const section of Object.keys(file)) {
-    if (!sections.has(section) && !section.startsWith("x-")) {
-      throw invalid(`${section} is not understood here: docker stack deploy does it`);
-    }
-  }
-  const known = new Set(fields.map(({ key }) => key));
-  const isKnown = (key: string) => known.has(key) || [...known].some((other) => other.startsWith(`${key}.`));
-  const check = (name: string, value: unknown, prefix: string) => {
-    for (const [key, inner] of Object.entries(isMap(value) ? value : {})) {
-      const path = prefix + key;
-      if (!isKnown(path)) throw invalid(`services.${name}.${path} is not understood here: docker stack deploy does it`);
-      if (!known.has(path)) check(name, inner, `${path}.`);
-    }
-  };
-  const services = new Map(
-    Object.entries(file.services).map(([name, service]) => {
-      if (!isMap(service) || !service.image) throw invalid(`services.${name} needs an image`);
-      check(name, service, "");
-      return [name, service] as const;
-    }),
-  );
-  const own = isMap(file.networks) ? Object.entries(file.networks) : [];
-  return { services, networks: new Map(own.map(([name, network]) => [name, isMap(network) ? network : {}])) };
-}
+export const readCompose = (source: string): ComposeFile => parseComposeFile(source, fieldKeys);
 
 /** The spec as the file wants it; `before` undefined for a service that is new. */
-export function specFor(key: string, service: Values, before: unknown, stack: Stack): unknown {
+export function specFor(key: string, before: unknown, stack: Deployment): unknown {
+  const service = stack.file.services.get(key) ?? {};
   const fresh = {
     Name: `${stack.name}_${key}`,
     Labels: { [STACK_LABEL]: stack.name, [IMAGE]: service.image },
     Mode: { Replicated: { Replicas: 1 } },
     TaskTemplate: { ContainerSpec: { Labels: { [STACK_LABEL]: stack.name } } },
   };
-  const start = before ?? fresh;
-  return fields.reduce((spec, field) => {
-    const given = valueAt(service, field.key.split("."));
+  let spec: unknown = before ?? fresh;
+  // The API reads a missing parallelism as 0, which replaces all tasks together. `docker stack deploy` sends 1.
+  if (valueAt(service, ["deploy", "update_config"]) && !valueAt(spec, ["UpdateConfig"])) {
+    spec = withValue(spec, ["UpdateConfig", "Parallelism"], 1);
+  }
+  for (const field of fields) {
     // Without networks a service is on the stack's own.
-    const said = given ?? (field.key === "networks" ? ["default"] : undefined);
-    if (said === undefined && defaults.test(field.key)) return spec;
-    let normal: unknown;
+    const said = valueAt(service, field.key.split(".")) ?? (field.key === "networks" ? [] : undefined);
+    if (said === undefined && defaults.test(field.key)) continue;
     try {
-      normal = said === undefined ? undefined : field.normal(unescaped(said), stack);
+      const normal = said === undefined ? undefined : field.normal(unescaped(said), stack);
+      if (JSON.stringify(field.read(spec, stack)) !== JSON.stringify(normal)) spec = field.write(spec, normal, stack);
     } catch (error) {
       throw invalid(`services.${key}.${field.key}: ${messageOf(error)}`);
     }
-    return JSON.stringify(field.read(spec, stack)) === JSON.stringify(normal) ? spec : field.write(spec, normal, stack);
-  }, start as unknown);
+  }
+  return spec;
 }
 
 /** "$$" is how a file writes "$". */
@@ -385,37 +356,39 @@ function escaped(value: unknown): unknown {
 /** What of a spec the table has no words for, so that nobody takes the file for all of it. */
 const unsaid = ["Secrets", "Configs", "Healthcheck", "Privileges", "Sysctls", "CapabilityAdd", "Hosts", "DNSConfig"];
 
+/** The top-level declarations of volumes or networks, and the key that each has in the file. */
+function declare(names: readonly string[], stack: string) {
+  const keyOf = (name: string) => {
+    const key = name.slice(stack.length + 1);
+    return name.startsWith(`${stack}_`) && !names.includes(key) ? key : name;
+  };
+  const entries = names.toSorted().map((name) => [keyOf(name), keyOf(name) === name ? { external: true } : {}]);
+  return { keyOf, section: Object.fromEntries(entries) };
+}
+
 /** A file for what is there. */
 export function writeCompose(specs: readonly unknown[], stack: Stack): string {
   const notes: string[] = [];
-  const used = new Set<string>();
+  const named = specs.flatMap(mountsOf).filter((mount) => mount.Type === "volume" && isExpressible(mount));
+  const volumes = declare(texts(named.map(({ Source }) => Source)), stack.name);
+  const joined = declare(texts(specs.flatMap((spec) => networks.read(spec, stack) ?? [])), stack.name);
   const services = specs.map((spec) => {
     const key = String(valueAt(spec, ["Name"]) ?? "").replace(`${stack.name}_`, "");
     let service: unknown = {};
     for (const field of fields) {
       let value = field.read(spec, stack);
       if (value === undefined) continue;
-      if (field.key === "volumes") value = (value as string[]).map((volume) => volume.replace(`${stack.name}_`, ""));
-      if (field.key === "networks") for (const network of value as string[]) used.add(network);
+      if (field === mounts) value = list(value).map((mount) => shortForm(mount, volumes.keyOf(text(mount.Source))));
+      if (field === networks) value = texts(value).map(joined.keyOf);
       service = withValue(service, field.key.split("."), escaped(value));
     }
     for (const name of unsaid) if (valueAt(spec, [...container, name])) notes.push(`${key}: ${name}`);
+    for (const mount of mountsOf(spec)) {
+      if (!isExpressible(mount)) notes.push(`${key}: the mount at ${JSON.stringify(mount.Target)}`);
+    }
     return [key, service];
   });
-  const external = [...used].filter((network) => !stack.networks.has(`${stack.name}_${network}`));
-  const file = {
-    services: Object.fromEntries(services),
-    networks: Object.fromEntries(
-      [...used].sort().map((network) => [network, external.includes(network) ? { external: true } : {}]),
-    ),
-    volumes: Object.fromEntries(
-      services.flatMap(([, service]) =>
-        ((valueAt(service, ["volumes"]) ?? []) as string[]).flatMap((volume) =>
-          volume.startsWith("/") ? [] : [[volume.split(":")[0] ?? "", {}]],
-        ),
-      ),
-    ),
-  };
+  const file = { services: Object.fromEntries(services), networks: joined.section, volumes: volumes.section };
   const head = notes.length > 0 ? `# Not in this file:\n${notes.map((note) => `#   ${note}\n`).join("")}` : "";
   return head + stringify(file, { lineWidth: 0 });
 }

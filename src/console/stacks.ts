@@ -1,7 +1,8 @@
 /** Stacks by their label: a Compose file of what is, and what a file would change, before it does. */
 import { invalid } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
-import { type ComposeFile, readCompose, STACK_LABEL, specFor, writeCompose } from "./compose.ts";
+import { networkKeys, networkName, readCompose, specFor, writeCompose } from "./compose.ts";
+import { STACK_LABEL } from "./compose-mounts.ts";
 import { record } from "./record.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 
@@ -29,29 +30,25 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
     return { services, stack: { name, networks: new Map(swarm.map(({ Id, Name }) => [Name, Id])) } };
   }
 
-  /** Networks that the file names, and that are not there yet. */
-  function lacking({ networks, services }: ComposeFile, name: string, known: ReadonlyMap<string, string>): string[] {
-    const own = [...networks].filter(([, network]) => !network.external).map(([network]) => network);
-    const usesDefault = [...services.values()].some((service) => service.networks === undefined);
-    return [...new Set([...own, ...(usesDefault ? ["default"] : [])])]
-      .map((network) => `${name}_${network}`)
-      .filter((network) => !known.has(network));
-  }
-
   async function compared(name: string, body: unknown) {
     const text = typeof body === "object" && body !== null && "file" in body ? body.file : undefined;
     if (typeof text !== "string") throw invalid("expected a Compose file");
     if (!/^[A-Za-z0-9][\w.-]*$/.test(name)) throw invalid(`${name} cannot be a stack's name`);
     const file = readCompose(text);
+    if ((file.name ?? name) !== name) throw invalid(`name: the file is for the stack ${file.name}, not ${name}`);
     const { services, stack } = await look(name);
-    const wanted = [...file.services].map(([key, service]) => {
+    const deployment = { ...stack, file };
+    const wanted = [...file.services.keys()].map((key) => {
       const found = services.find(({ Spec }) => Spec.Name === `${name}_${key}`);
-      return { key, name: `${name}_${key}`, found, after: specFor(key, service, found?.Spec, stack) };
+      return { key, name: `${name}_${key}`, found, after: specFor(key, found?.Spec, deployment) };
     });
+    const own = [...file.networks].flatMap(([key, { external }]) => (external ? [] : [key]));
+    const used = [...own, ...[...file.services.values()].flatMap(networkKeys)];
+    const networks = new Set(used.map((key) => networkName(key, deployment)));
     const names = new Set(wanted.map((one) => one.name));
     return {
       wanted,
-      networks: lacking(file, name, stack.networks),
+      networks: [...networks].filter((network) => !stack.networks.has(network)),
       others: services.map(({ Spec }) => Spec.Name).filter((one) => !names.has(one)),
     };
   }
