@@ -1,4 +1,5 @@
 /** Docker's spellings of time. */
+import { parseDuration } from "../base/duration.ts";
 import { invalid } from "../base/errors.ts";
 
 /** Go's zero time, what Docker shows for "never". */
@@ -21,23 +22,6 @@ export function parseRfc3339(text: string): number | undefined {
   const base = Date.parse(`${match[1]}${match[3]?.toUpperCase()}`);
   if (Number.isNaN(base)) return undefined;
   return base + Number(match[2] ?? "0") * 1000;
-}
-
-const units: Record<string, number> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: 3_600_000 };
-
-/** Go's duration syntax ("1h30m", "250ms") in milliseconds. */
-export function parseDuration(text: string): number | undefined {
-  if (text === "0") return 0;
-  let rest = text;
-  let total = 0;
-  if (rest === "") return undefined;
-  while (rest) {
-    const match = /^(\d+(?:\.\d+)?)(ns|us|µs|ms|s|m|h)/.exec(rest);
-    if (!match?.[1] || !match[2]) return undefined;
-    total += Number(match[1]) * (units[match[2]] ?? 0);
-    rest = rest.slice(match[0].length);
-  }
-  return total;
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Which records of the build cache go. Pure. */
 import { invalid } from "../../base/errors.ts";
-import { parseDuration } from "../../engine/time.ts";
+import { parseDuration } from "../../base/duration.ts";
 import type { CacheRecord, PruneOptions } from "../types.ts";
 
 /** What the cache may have of a disk without being asked: what Docker's has. */

@@ -1,6 +1,6 @@
 /** From the text of a Dockerfile to its stages. What it says wrong is told in BuildKit's words, with its line. Pure. */
 import { invalid, messageOf } from "../../base/errors.ts";
-import { parseDuration } from "../../engine/time.ts";
+import { parseDuration } from "../../base/duration.ts";
 import type {
   DockerfileCommand,
   CommandLine,

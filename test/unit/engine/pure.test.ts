@@ -22,7 +22,8 @@ import { applyChanges } from "../../../src/build/plan/changes.ts";
 import { matchesReference } from "../../../src/engine/images/images.ts";
 import { familiar, parseReference, withDefaultTag } from "../../../src/engine/images/references.ts";
 import { containerConfig, hostConfig } from "../../../src/engine/shapes.ts";
-import { humanDuration, parseDuration, parseRfc3339, parseTimestamp, rfc3339Nano } from "../../../src/engine/time.ts";
+import { parseDuration } from "../../../src/base/duration.ts";
+import { humanDuration, parseRfc3339, parseTimestamp, rfc3339Nano } from "../../../src/engine/time.ts";
 import { parseSize } from "../../../src/engine/values.ts";
 
 const config = (fields: object) => containerConfig(fields, "");

@@ -29,6 +29,7 @@ import { invalid, messageOf } from "../../../base/errors.ts";
 import { type PublishedPortSpec, publishProblem } from "../../../base/publish.ts";
 import { rpcText } from "../../../base/rpc-error.ts";
 import { checkTemplates } from "../../expand.ts";
+import { serviceLabelProblem } from "../../labels.ts";
 import type { Reader } from "../../store/memory.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
 import { isIpv6Config } from "../allocator/ipv6.ts";
@@ -283,9 +284,19 @@ export function obstacleTo(former: ServiceSpec, store: Reader, serviceId: string
   }
 }
 
+function checkLabels(spec: ServiceSpec, previous: ServiceSpec | undefined): void {
+  const labelsOf = ({ annotations, task }: ServiceSpec) => ({
+    service: annotations?.labels ?? {},
+    container: task?.runtime.case === "container" ? task.runtime.value.labels : {},
+  });
+  const problem = serviceLabelProblem(labelsOf(spec), previous && labelsOf(previous));
+  if (problem) throw wrong(problem);
+}
+
 /** Checks a new spec of a service (`serviceId` undefined = new). */
 export function checkService(spec: ServiceSpec, store: Reader, serviceId?: string): void {
   checkName(spec.annotations);
+  checkLabels(spec, serviceId === undefined ? undefined : store.get("service", serviceId)?.spec);
   checkMode(spec);
   checkTask(spec.task, spec.annotations);
   checkUpdate("update", spec.update);

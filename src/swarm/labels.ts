@@ -1,0 +1,85 @@
+/**
+ * Service labels that change how Skein runs a service. Docker's tools and managers pass them through like any label.
+ * Skein's managers refuse an invalid value; a node that gets one from a Docker manager uses the default.
+ */
+import { parseDuration } from "../base/duration.ts";
+
+type Labels = Readonly<Record<string, string>>;
+
+export const STAY_LABEL = "skein.placement.stay";
+export const FAILOVER_DELAY_LABEL = "skein.failover.delay";
+export const DRAIN_TIMEOUT_LABEL = "skein.drain.timeout";
+export const MESH_LABEL = "skein.mesh";
+
+export interface ServiceOptions {
+  /** Each slot stays on the node that has its local volumes. */
+  readonly stay: boolean;
+  /** How long a node may be unresponsive before the service's tasks are replaced. */
+  readonly failoverDelayMs: number | undefined;
+  /** The longest a stopping task drains its connections; 0 disables draining. */
+  readonly drainTimeoutMs: number | undefined;
+  /** The routing mesh hides the client's address, as Docker's does. */
+  readonly masquerade: boolean;
+}
+
+/** Timers overflow at 2^31 ms. */
+const MAX_DURATION_MS = 24 * 24 * 3_600_000;
+
+function duration(text: string | undefined): number | undefined {
+  const ms = parseDuration(text ?? "");
+  return ms !== undefined && ms <= MAX_DURATION_MS ? ms : undefined;
+}
+
+export const serviceOptions = (labels: Labels = {}): ServiceOptions => ({
+  stay: labels[STAY_LABEL] === "true",
+  failoverDelayMs: duration(labels[FAILOVER_DELAY_LABEL]),
+  drainTimeoutMs: duration(labels[DRAIN_TIMEOUT_LABEL]),
+  masquerade: labels[MESH_LABEL] === "masquerade",
+});
+
+interface Rule {
+  readonly expected: string;
+  readonly accepts: (value: string) => boolean;
+}
+
+const oneOf = (...values: string[]): Rule => ({
+  expected: values.join(" or "),
+  accepts: (value) => values.includes(value),
+});
+const durationRule: Rule = {
+  expected: "a duration such as 30s or 5m, at most 576h",
+  accepts: (value) => duration(value) !== undefined,
+};
+
+const rules = new Map<string, Rule>([
+  [STAY_LABEL, oneOf("true", "false")],
+  [FAILOVER_DELAY_LABEL, durationRule],
+  [DRAIN_TIMEOUT_LABEL, durationRule],
+  [MESH_LABEL, oneOf("direct", "masquerade")],
+]);
+
+/** `skein.drain` of `skein.drain.timeout`. */
+const groupOf = (label: string) => label.toLowerCase().split(".", 2).join(".");
+
+/**
+ * Why a service's labels are invalid, if they are. A label that is misspelt, or that is set on the container instead of the
+ * service, would silently leave a database unprotected. Labels that the `previous` spec already had are not checked.
+ */
+export function serviceLabelProblem(labels: SpecLabels, previous?: SpecLabels): string | undefined {
+  for (const [label, value] of Object.entries(labels.service)) {
+    if (previous?.service[label] === value) continue;
+    const rule = rules.get(label);
+    if (rule && !rule.accepts(value)) return `invalid value of label ${label}: '${value}': must be ${rule.expected}`;
+    const meant = rule ? undefined : [...rules.keys()].find((known) => groupOf(known) === groupOf(label));
+    if (meant) return `unknown label ${label}: did you mean ${meant}?`;
+  }
+  const misplaced = [...rules.keys()].find(
+    (label) => label in labels.container && !(label in labels.service) && !(label in (previous?.container ?? {})),
+  );
+  return misplaced && `${misplaced} is a service label: set it with --label, or under deploy.labels in a stack file`;
+}
+
+export interface SpecLabels {
+  readonly service: Labels;
+  readonly container: Labels;
+}
