@@ -155,6 +155,6 @@ export class AttachmentClient {
 /** By these words managers say that the lead has changed, or that nobody has it. */
 const isPassing = (error: unknown): boolean =>
   [status.UNAVAILABLE, status.ABORTED, status.CANCELLED].some((code) => code === grpcCodeOf(error)) ||
-  /lost leader status|no elected cluster leader|does not have a leader|another manager leads|redirect to leader/.test(
+  /lost leader status|no elected cluster leader|does not have a leader|another manager leads|redirect to leader|outcome is unknown/.test(
     grpcMessageOf(error),
   );

@@ -25,6 +25,16 @@ export class TooLarge extends SkeinError {
   }
 }
 
+/** A write was sent and not confirmed: it may have been applied, or may still be. Any other error means that it was not. */
+export class OutcomeUnknown extends SkeinError {
+  constructor(reason: string) {
+    super(
+      "unavailable",
+      `the change was sent but not confirmed (${reason}), so its outcome is unknown: check before you retry`,
+    );
+  }
+}
+
 /**
  * `revision`: up to here everything was told. `complete`: the entries are all there is, what is not among them is gone
  * (the history between was compacted away).
@@ -33,7 +43,7 @@ export type OnEntries = (entries: Entry[], revision: bigint, complete: boolean) 
 
 export interface StoreBackend {
   load(): Promise<{ revision: bigint; entries: Entry[] }>;
-  /** All writes or none, on stable storage when it resolves. Throws `TooLarge`. */
+  /** All writes or none, on stable storage when it resolves. Throws `TooLarge`, `OutcomeUnknown`. */
   commit(writes: Write[]): Promise<CommitResult>;
   /**
    * Tells every change after `revision`, also our own, in order.

@@ -9,9 +9,9 @@ import { Managers, type WriteRequest } from "#proto/skein/swarm/managers_pb.js";
 import { orAbort } from "../../../base/async.ts";
 import { type Clock, timeLimit } from "../../../base/clock.ts";
 import { connectionPair } from "../../../base/connection-pair.ts";
-import { unavailable } from "../../../base/errors.ts";
 import { GrpcError, grpcCodeOf, status } from "../../../base/grpc.ts";
 import { joinCall } from "../../chunks.ts";
+import { OutcomeUnknown } from "../../store/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { ControlApi } from "../../types.ts";
 import { createControl } from "../control/control.ts";
@@ -19,7 +19,7 @@ import { FollowedLogs } from "../followed-logs.ts";
 import { LogBroker, selectedTasks } from "../log-broker.ts";
 import type { StoreUpkeep } from "../store-upkeep.ts";
 import { type CatchUpOptions, catchUp } from "./catch-up.ts";
-import { noLeader } from "./errors.ts";
+import { isNoLeader, noLeader, resultUnavailable } from "./errors.ts";
 import type { Lead } from "./lead.ts";
 import type { LeaderLink } from "./leader-link.ts";
 import type { StandingWatch } from "./standing.ts";
@@ -106,16 +106,27 @@ async function whoWrites(options: AnyControlOptions): Promise<ControlApi | undef
 async function sendWrite(options: AnyControlOptions, request: WriteRequest): Promise<string> {
   const leader = options.link.get();
   if (!leader) throw noLeader();
-  try {
-    const given = { signal: leader.gone, timeoutMs: WRITE_MS };
-    const answer = await leader.channel.client(Managers).write(request, given);
-    if (answer.error) throw writeError(answer.error);
-    await seen(options, answer.revision);
-    return answer.id;
-  } catch (error) {
-    throw isLeaderLost(error) ? noLeader() : error;
-  }
+  const given = { signal: leader.gone, timeoutMs: WRITE_MS };
+  const response = await leader.channel
+    .client(Managers)
+    .write(request, given)
+    .catch((error) => {
+      if (isNoLeader(error)) throw noLeader();
+      if (refusedUnhandled.has(grpcCodeOf(error))) throw error;
+      throw new OutcomeUnknown(leader.gone.aborted ? "the leader changed" : "the leader did not respond");
+    });
+  if (response.error) throw writeError(response.error);
+  await seen(options, response.revision);
+  return response.id;
 }
+
+/** Status codes of calls that never reached the handler, whose own errors are part of the response. */
+const refusedUnhandled: ReadonlySet<status | undefined> = new Set([
+  status.PERMISSION_DENIED,
+  status.UNAUTHENTICATED,
+  status.RESOURCE_EXHAUSTED,
+  status.UNIMPLEMENTED,
+]);
 
 function isLeaderLost(error: unknown): boolean {
   const code = grpcCodeOf(error);
@@ -128,7 +139,7 @@ async function seen({ clock, store }: AnyControlOptions, revision: bigint): Prom
   try {
     await orAbort(store.reached(revision), limit.signal);
   } catch {
-    throw unavailable("the change was made, but this manager has lost the others and cannot show it: ask another one");
+    throw resultUnavailable("this manager lost contact with the others before it could read the result");
   }
 }
 

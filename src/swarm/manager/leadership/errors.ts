@@ -1,6 +1,6 @@
 /** What nodes and users are told when nobody leads. (SwarmKit: manager/state/raft) */
 import { unavailable } from "../../../base/errors.ts";
-import { GrpcError, status } from "../../../base/grpc.ts";
+import { GrpcError, grpcMessageOf, status } from "../../../base/grpc.ts";
 import { rpcText } from "../../../base/rpc-error.ts";
 
 const NO_LEADER =
@@ -11,3 +11,10 @@ export const noLeader = () => unavailable(rpcText("Unknown", NO_LEADER));
 
 /** For nodes: try again, or elsewhere. */
 export const noLeaderNow = () => new GrpcError(status.UNAVAILABLE, NO_LEADER);
+
+/** Whether a call failed with `noLeaderNow`, which managers throw only before they handle the call. */
+export const isNoLeader = (error: unknown): boolean => grpcMessageOf(error) === NO_LEADER;
+
+/** A write succeeded, but its result cannot be returned. Worded like `OutcomeUnknown`: callers must not take it for a refusal. */
+export const resultUnavailable = (reason: string) =>
+  unavailable(`the change was made, but ${reason}, so its outcome is unknown here: check before you retry`);

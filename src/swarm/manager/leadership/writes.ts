@@ -12,6 +12,7 @@ import {
 import { type ErrorCode, errorCodes, messageOf, SkeinError } from "../../../base/errors.ts";
 import { grpcMessageOf } from "../../../base/grpc.ts";
 import type { ControlApi } from "../../types.ts";
+import { resultUnavailable } from "./errors.ts";
 
 type Writes = Pick<
   ControlApi,
@@ -103,7 +104,7 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
     send(create(WriteRequestSchema, { ...fields, method }));
   const object = async <T>(kind: string, id: Promise<string>, get: (id: string) => T | undefined): Promise<T> => {
     const found = get(await id);
-    if (!found) throw new SkeinError("notFound", `${kind} ${await id} not found`);
+    if (!found) throw resultUnavailable(`${kind} ${await id} was removed before it could be read`);
     return found;
   };
   const remove = async (method: WriteMethod, id: string): Promise<void> => {

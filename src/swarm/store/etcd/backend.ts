@@ -14,13 +14,22 @@ import {
   Event_EventType,
   type KeyValue,
   RequestOpSchema,
+  type TxnRequest,
   TxnRequestSchema,
+  type TxnResponse,
 } from "#proto/etcd/rpc_pb.js";
 import { type Clock, sleep } from "../../../base/clock.ts";
-import { messageOf, SkeinError, unavailable } from "../../../base/errors.ts";
-import { grpcCodeOf, status } from "../../../base/grpc.ts";
+import { messageOf, unavailable } from "../../../base/errors.ts";
+import { grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
-import { type StoreBackend, type CommitResult, type Entry, type OnEntries, TooLarge } from "../backend.ts";
+import {
+  type StoreBackend,
+  type CommitResult,
+  type Entry,
+  type OnEntries,
+  OutcomeUnknown,
+  TooLarge,
+} from "../backend.ts";
 import type { DataKeys } from "../data-keys.ts";
 import { decode, encode, isKind, type ObjectKind } from "../objects.ts";
 import { formatRing, parseRing, type Ring } from "../ring.ts";
@@ -35,6 +44,7 @@ const PAGE = 2000n;
 /** How long a commit, or the first reading, waits for etcd to come back before it fails. */
 const PATIENCE_MS = 30_000;
 const CALL_TIMEOUT_MS = 10_000;
+const MAX_ABANDONED = 64;
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const keyOf = (kind: string, id: string) => bytes(`${PREFIX}${kind}/${id}`);
@@ -99,6 +109,8 @@ export class EtcdBackend implements StoreBackend {
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #closing = new AbortController();
+  /** Numbers of the latest commits whose outcome is unknown. */
+  #abandoned: Uint8Array[] = [];
 
   constructor(
     client: () => EtcdClient,
@@ -226,51 +238,57 @@ export class EtcdBackend implements StoreBackend {
         }),
         create(RequestOpSchema, { request: { case: "requestPut", value: { key: this.#writer, value: number } } }),
       ],
-      failure: [leaderKey, ringKey].map((key) =>
+      failure: [leaderKey, ringKey, this.#writer].map((key) =>
         create(RequestOpSchema, { request: { case: "requestRange", value: { key } } }),
       ),
     });
+    const { response, retried } = await this.#send(request, number);
+    const revision = response.header?.revision ?? 0n;
+    if (response.succeeded) return { applied: true, revision };
+    const [leader, ring, last] = response.responses.map(({ response }) => {
+      return response.case === "responseRange" ? response.value.kvs[0] : undefined;
+    });
+    if (last && isKey(last.value, number)) return { applied: true, revision: last.modRevision };
+    // An abandoned commit that arrived late may have overwritten the number that the first attempt left.
+    if (retried && last && this.#abandoned.some((other) => isKey(last.value, other))) {
+      throw new OutcomeUnknown("etcd's response was lost");
+    }
+    // The comparison that failed now also fails for an attempt that is still in flight.
+    if (fence !== undefined && leader?.modRevision !== fence) throw unavailable("another manager leads the swarm now");
+    if (ring) this.#keys?.follow(parseRing(ring.value), ring.modRevision);
+    return { applied: false, revision };
+  }
+
+  /** Retries until etcd responds. No error proves that a request was not applied: etcd even reports a full store after applying. */
+  async #send(request: TxnRequest, number: Uint8Array): Promise<{ response: TxnResponse; retried: boolean }> {
+    const { signal } = this.#closing;
+    signal.throwIfAborted();
     const deadline = this.#clock.steady() + PATIENCE_MS;
-    let doubt = false;
-    for (let wait = 20; ; wait = Math.min(wait * 2, 500)) {
+    const abandon = (reason: string) => {
+      this.#abandoned = [...this.#abandoned.slice(1 - MAX_ABANDONED), number];
+      return new OutcomeUnknown(reason);
+    };
+    for (let wait = 20, retried = false; ; wait = Math.min(wait * 2, 500), retried = true) {
       try {
-        const signal = this.#closing.signal;
-        const answer = await this.#client().kv.txn(request, { timeoutMs: CALL_TIMEOUT_MS, signal });
-        const revision = answer.header?.revision ?? 0n;
-        if (answer.succeeded) return { applied: true, revision };
-        if (doubt) {
-          const mine = await this.#revisionOf(number);
-          if (mine !== undefined) return { applied: true, revision: mine };
-        }
-        const [leader, ring] = answer.responses.map(({ response }) => {
-          return response.case === "responseRange" ? response.value.kvs[0] : undefined;
-        });
-        if (fence !== undefined && leader?.modRevision !== fence) {
-          throw unavailable("another manager leads the swarm now");
-        }
-        if (ring) this.#keys?.follow(parseRing(ring.value), ring.modRevision);
-        return { applied: false, revision };
+        return { response: await this.#client().kv.txn(request, { timeoutMs: CALL_TIMEOUT_MS, signal }), retried };
       } catch (error) {
-        if (this.#closing.signal.aborted) throw this.#closing.signal.reason;
-        // Throws as soon as this manager leads no more.
-        this.#fence?.();
-        if (error instanceof SkeinError) throw error;
         if (isTooLarge(error)) throw new TooLarge();
-        if (!passing(error) || this.#clock.steady() >= deadline) {
-          throw unavailable(`the swarm store did not take the change: ${messageOf(error)}`);
-        }
-        doubt = true;
+        if (signal.aborted) throw abandon("the manager is stopping");
+        if (!this.#leads()) throw abandon("the manager lost leadership");
+        if (!passing(error) || this.#clock.steady() >= deadline) throw abandon(grpcMessageOf(error));
         this.#log.warn("etcd does not answer, trying again", { error });
-        await sleep(this.#clock, wait, this.#closing.signal);
+        await sleep(this.#clock, wait, signal).catch(() => {});
       }
     }
   }
 
-  /** The revision of the commit with this number, when it was this writer's last. */
-  async #revisionOf(number: Uint8Array): Promise<bigint | undefined> {
-    const answer = await this.#client().kv.range({ key: this.#writer }, { timeoutMs: CALL_TIMEOUT_MS });
-    const kv = answer.kvs[0];
-    return kv && Buffer.compare(kv.value, number) === 0 ? kv.modRevision : undefined;
+  #leads(): boolean {
+    try {
+      this.#fence?.();
+      return true;
+    } catch {
+      return false;
+    }
   }
 
   watch(revision: bigint, onEntries: OnEntries): () => void {
