@@ -7,6 +7,7 @@
  * The unit tests of a folder share a process (support/batches.ts).
  * No test and no file takes longer than its bound (support/bounds.ts); what hangs is named. What an interrupted run made is
  * taken down, by itself or, where it was killed, by the next.
+ * A file is rerun only if all its failures are missed deadlines (support/deadline.ts), and never with `SKEIN_RERUN=0`.
  * `test/run.ts PATTERN…` runs the files whose path contains one.
  */
 import { globSync } from "node:fs";
@@ -19,6 +20,7 @@ import { imageCache } from "../src/lab/tour.ts";
 import { type Batch, batchesOf, needsMachine } from "./support/batches.ts";
 import { begins, boundsOf } from "./support/bounds.ts";
 import { compileAhead } from "./support/compiled.ts";
+import { isMissedDeadline } from "./support/deadline.ts";
 import { inLanes, runInBatches } from "./support/lanes.ts";
 import { removeLeftovers, removeRun } from "./support/leftovers.ts";
 import { makeScratch } from "./support/scratch.ts";
@@ -76,12 +78,16 @@ interface Result {
   passed: number;
   skipped: number;
   readonly failures: string[];
+  /** One of the failures is not a missed deadline. */
+  isFinal?: boolean;
 }
 
 /** How long each file on this machine took, from its first import to its last cleaning up. */
 const took: { file: string; seconds: number }[] = [];
 const total: Result = { passed: 0, skipped: 0, failures: [] };
-const flaky: string[] = [];
+/** Deadlines that were missed in the first run of a file. */
+const missed: string[] = [];
+let reruns = 0;
 
 function add({ passed, skipped, failures }: Result): void {
   total.passed += passed;
@@ -161,6 +167,9 @@ async function tests({ name: batch, files }: Batch, print: (text: string) => voi
         else if (isFile) text = `${text}\n${lastWords}`;
         if (event.type === "test:pass") result.passed++;
         else result.failures.push(where + indented(text.split("\n", REASON_LINES).join("\n")));
+        if (event.type === "test:fail" && !(isFile && tooLong.signal.aborted)) {
+          result.isFinal ||= !isMissedDeadline(event.data.details.error);
+        }
         print(line(where, event.type === "test:pass", details.duration_ms, text));
       }
     } else if (
@@ -209,7 +218,7 @@ function inOrder(prefixes: string[], batches: Batch[]): Batch[] {
   return batches.toSorted((a, b) => rank(a) - rank(b));
 }
 
-/** Files that drive daemons, peers and labs in real time, and failed. */
+/** Files that drive daemons, peers and labs in real time, and missed a deadline. */
 const failed: { file: string; first: Result }[] = [];
 
 async function runBatch(batch: Batch): Promise<void> {
@@ -219,7 +228,7 @@ async function runBatch(batch: Batch): Promise<void> {
     return;
   }
   const result = await inOnePiece(file);
-  if (result.failures.length === 0) add(result);
+  if (result.failures.length === 0 || result.isFinal || process.env.SKEIN_RERUN === "0") add(result);
   else failed.push({ file, first: result });
 }
 
@@ -250,22 +259,21 @@ function turns(files: string[]): () => (() => Promise<void>) | undefined {
   };
 }
 
-/**
- * What failed of that is run once more at the end, alone, because a machine that stalls for seconds breaks its deadlines; that it
- * was needed is told, in the log and at the end.
- */
+/** Each is rerun once, alone, at the end. */
 async function runAgain(): Promise<void> {
   for (const { file, first } of failed) {
     if (stop.signal.aborted) break;
-    console.log(`\n# ${file} again: ${first.failures.length} failed`);
+    console.log(`\n# ${file} is rerun: ${first.failures.length} missed a deadline`);
     const second = await inOnePiece(file);
-    if (second.failures.length === 0) flaky.push(...first.failures);
+    reruns++;
+    missed.push(...first.failures);
     add(second);
   }
 }
 
 const wanted = (file: string) => patterns.length === 0 || patterns.some((pattern) => file.includes(pattern));
-const all = globSync("test/**/*.test.ts").sort().filter(wanted);
+const fixtures = patterns.filter((pattern) => pattern.endsWith(".fixture.ts"));
+const all = [...globSync("test/**/*.test.ts").sort().filter(wanted), ...fixtures];
 const started = performance.now();
 
 let interrupted: number | undefined;
@@ -320,7 +328,8 @@ console.log(`\n${Math.round((performance.now() - started) / 1000)} s`);
 const slowest = took.sort((a, b) => b.seconds - a.seconds).slice(0, 8);
 if (slowest.length > 1)
   console.log(`slowest: ${slowest.map(({ file, seconds }) => `${file} ${seconds} s`).join(", ")}`);
-for (const name of flaky) console.log(`passed only when run again: ${name}`);
+for (const name of missed) console.log(`missed a deadline in its first run: ${name}`);
+console.log(`files rerun after a missed deadline: ${reruns}`);
 for (const failure of failures) console.log(`failed: ${failure}`);
 console.log(`${passed} passed, ${failures.length} failed${skipped ? `, ${skipped} skipped` : ""}`);
 process.exit(failures.length === 0 && passed > 0 ? 0 : 1);

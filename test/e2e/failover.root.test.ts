@@ -18,6 +18,7 @@ import { setCable } from "../../src/lab/switch.ts";
 import { dealtTo } from "../support/consistency.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { Talk } from "../support/talks.ts";
+import { assertWithin } from "../support/deadline.ts";
 
 let lab: TestLab;
 const hosts = ["manager", "worker-1", "worker-2"];
@@ -126,9 +127,9 @@ async function lose(t: TestContext, victim: string, how: () => Promise<void> | v
     `${victim}: out of the balancers ${withdrawn} ms, out of DNS ${unnamed} ms, last new connection that led nowhere ` +
       `${cut} (of ${dialler.dialled}), Down ${down} ms, replaced and balanced ${replaced} ms`,
   );
-  assert.ok(withdrawn <= 2_000, `withdrawn after ${withdrawn} ms`);
-  if (cutsOff) assert.ok(dialler.lastFailure - began <= 2_000, `a connection led nowhere after ${cut}`);
-  assert.ok(replaced <= 5_000, `replaced after ${replaced} ms`);
+  assertWithin(2_000, withdrawn, "withdrawal from the balancers");
+  if (cutsOff) assertWithin(2_000, dialler.lastFailure - began, "withdrawal from the mesh");
+  assertWithin(5_000, replaced, "replacement");
 }
 
 /** All hosts agree on three tasks, and three containers run. */

@@ -15,6 +15,7 @@ import { type DataKey, forgetUnlockKey, readCredentials, unlockKeys } from "../.
 import { parseUnlockKey } from "../../src/swarm/ca/seal.ts";
 import { opened, valuesIn } from "../support/etcd-file.ts";
 import { eventually, TestLab } from "../support/lab.ts";
+import { assertWithin } from "../support/deadline.ts";
 
 const root = new URL("../..", import.meta.url).pathname.replace(/\/$/, "");
 const names = ["m1", "m2", "m3", "w1"];
@@ -216,7 +217,7 @@ test("the leader is killed, frozen, or cut off: another one leads within seconds
         20_000,
       );
       const tookMs = Date.now() - began;
-      assert.ok(tookMs < 12_000, `it took ${tookMs} ms`);
+      assertWithin(12_000, tookMs, "the election");
       await lab.ok(witness, "service", "update", "-d", "--label-add", `was=${old}`, "still");
     } finally {
       await back(old);

@@ -7,6 +7,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { ask } from "../../bench/support/api.ts";
 import { run } from "../../src/lab/process.ts";
 import { eventually, TestLab } from "../support/lab.ts";
+import { assertWithin } from "../support/deadline.ts";
 
 const hosts = ["manager", "worker-1", "worker-2"] as const;
 const address = { manager: "10.74.0.11", "worker-1": "10.74.0.12", "worker-2": "10.74.0.13" };
@@ -375,8 +376,8 @@ test("names are right within a second of a container's start and end elsewhere (
   t.diagnostic(
     `start to name: p95 ${p95(up)} ms, median ${median(up)}; end to none: p95 ${p95(down)} ms, median ${median(down)}`,
   );
-  assert.ok(p95(up) < 1_000, `start: ${up}`);
-  assert.ok(p95(down) < 1_000, `end: ${down}`);
+  assertWithin(1_000, p95(up), `p95 of starts (${up})`);
+  assertWithin(1_000, p95(down), `p95 of stops (${down})`);
 });
 
 test("a network's namespace goes with its last container on a worker", async () => {

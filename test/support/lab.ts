@@ -10,6 +10,7 @@ import { down, hostOf, type Lab, up } from "../../src/lab/lab.ts";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { type HostSpec, hostNames, labSpec } from "../../src/lab/spec.ts";
 import { makeImages } from "../../src/lab/tour.ts";
+import { missedDeadline } from "./deadline.ts";
 import { seed } from "./seeds.ts";
 
 export class TestLab implements AsyncDisposable {
@@ -123,7 +124,7 @@ export async function eventually<T>(
     if (value !== undefined && value !== false) return value;
     const now = Date.now();
     const waited = now - began;
-    if (waited > timeoutMs * patience) assert.fail(`not within ${timeoutMs} ms: ${what}`);
+    if (waited > timeoutMs * patience) throw missedDeadline(timeoutMs, what);
     // A question is often a command of its own: the longer it takes anyhow, the less the machine is kept busy with asking.
     await sleep(systemClock, Math.max(50, Math.min(750, 3 * (now - asked)), Math.min(250, waited / 20)));
   }

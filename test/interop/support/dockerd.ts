@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { promisify } from "node:util";
 import { outside } from "../../support/outside.ts";
+import { missedDeadline } from "../../support/deadline.ts";
 
 const run = promisify(execFile);
 const binary = "/usr/sbin/dockerd";
@@ -33,7 +34,7 @@ export async function eventually<T>(
     } catch (error) {
       last = error;
     }
-    if (Date.now() > end) throw new Error(`in vain: ${what}`, { cause: last });
+    if (Date.now() > end) throw missedDeadline(ms, what, { cause: last });
     await delay(100);
   }
 }

@@ -8,6 +8,7 @@ import { createNetNs, destroyNetNs, openNetNs } from "../../../src/kernel/netns.
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
 import { writeSysctl } from "../../../src/kernel/sysctl.ts";
 import type { NetNs } from "../../../src/kernel/types.ts";
+import { missedDeadline } from "../../support/deadline.ts";
 
 /** How many times as slow as others this machine is: an emulated one says so. */
 const patience = Number(process.env.SKEIN_LAB_PATIENCE ?? 1);
@@ -160,7 +161,7 @@ export async function eventually<T>(check: () => Promise<T | undefined | false>,
   for (;;) {
     const result = await check();
     if (result !== undefined && result !== false) return result;
-    if (Date.now() > end) throw new Error("it did not happen in time");
+    if (Date.now() > end) throw missedDeadline(ms, String(check));
     await new Promise((resolve) => setTimeout(resolve, 50));
   }
 }
