@@ -66,6 +66,8 @@ export interface TaskController {
    */
   remove(signal: AbortSignal, options: { volumes: boolean }): Promise<void>;
   close(): Promise<void>;
+  /** Whether the task's process exists now, whatever state was reported for the task. */
+  isRunning?(): boolean;
   /** For TaskStatus.container and .port_status; undefined before there is a container. */
   status(): { containerId: string; pid: number; exitCode: number; ports: PortConfig[] } | undefined;
   logs(options: LogSubscriptionOptions, signal: AbortSignal): AsyncIterable<readonly TaskLogLine[]>;

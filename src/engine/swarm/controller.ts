@@ -190,6 +190,11 @@ export class ContainerController implements TaskController {
     this.#closed.abort(new Error("the task's controller is closed"));
   }
 
+  isRunning(): boolean {
+    const status = this.#find()?.status;
+    return status === "running" || status === "paused";
+  }
+
   status(): ReturnType<TaskController["status"]> {
     this.#find();
     return this.#last;

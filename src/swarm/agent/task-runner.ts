@@ -5,7 +5,7 @@
  */
 import { create, equals, toBinary } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { type TaskStatus, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { TaskState, type TaskStatus, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { type Deferred, deferred } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/clock.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -25,6 +25,8 @@ export interface TaskRunnerOptions {
   report(task: Task): void;
   /** Resolves when the secrets and configs of the task are known; asked before `prepare` and `start`. */
   dependenciesKnown(signal: AbortSignal): Promise<void>;
+  /** Why the task must not start yet ("" to wait without a message); undefined if it may. Checked again after `wake`. */
+  startBlocker?(task: Task): string | undefined;
 }
 
 export class TaskRunner {
@@ -37,6 +39,9 @@ export class TaskRunner {
   #running: { step: TaskStep; abort: AbortController } | undefined;
   #closing = new AbortController();
   #loop: Promise<void>;
+  #blocked = false;
+  /** Shut down by `remove`, which reports no state. */
+  #removed = false;
 
   constructor(options: TaskRunnerOptions) {
     this.#options = options;
@@ -48,6 +53,18 @@ export class TaskRunner {
   /** The task with this worker's own view of its status. */
   get task(): Task {
     return this.#task;
+  }
+
+  /** Whether the task's process exists or is being started. */
+  get mayRun(): boolean {
+    const { state } = status(this.#task);
+    const isStarted = !this.#removed && state >= TaskState.STARTING && !isTerminal(state);
+    return isStarted || this.controller.isRunning?.() === true;
+  }
+
+  /** Another task stopped or changed: if this one waits to start, it checks again. */
+  wake(): void {
+    if (this.#blocked) this.#changed.resolve();
   }
 
   /** A new version of the task from the managers; ours stays the truth about its status. */
@@ -86,6 +103,7 @@ export class TaskRunner {
   async remove(signal: AbortSignal, options: { volumes: boolean }): Promise<void> {
     await this.stop();
     if (!isTerminal(status(this.#task).state)) await this.controller.shutdown(signal);
+    this.#removed = true;
     await this.controller.remove(signal, options);
     await this.controller.close();
   }
@@ -112,10 +130,23 @@ export class TaskRunner {
     }
     const task = this.#task;
     const step = nextStep(status(task).state, task.desiredState);
+    if (step.kind === "rest" && task.desiredState >= TaskState.SHUTDOWN && this.controller.isRunning?.()) {
+      // Reported as ended while its process runs: it would block its slot until the managers delete the task.
+      await this.#call({ kind: "call", call: "shutdown", to: TaskState.SHUTDOWN, message: "shutdown" });
+      return await this.#pause(RETRY_MS);
+    }
     if (step.kind === "rest") {
       // A change may have come while the controller was being told of the last one.
       if (!this.#stale && !this.#closing.signal.aborted) await this.#changed.promise;
       return;
+    }
+    // Nothing is awaited between this check and the state STARTING, so two tasks cannot both pass it.
+    const isStart = step.kind === "advance" && step.to === TaskState.STARTING;
+    const blocker = isStart ? this.#options.startBlocker?.(task) : undefined;
+    this.#blocked = blocker !== undefined;
+    if (blocker !== undefined) {
+      if (blocker !== "") this.#settle(step, { kind: "retry", error: blocker });
+      return await this.#pause(RETRY_MS);
     }
     const outcome: Outcome = step.kind === "advance" ? { kind: "done" } : await this.#call(step);
     this.#settle(step, outcome);

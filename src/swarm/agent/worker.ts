@@ -15,6 +15,7 @@ import type { Executor, TaskController } from "../types.ts";
 import { changesOf } from "./assignments.ts";
 import type { Attachments } from "./attachments.ts";
 import { DependencyStore } from "./dependencies.ts";
+import { conflictWith } from "./exclusion.ts";
 import type { TaskDb } from "./task-db.ts";
 import { TaskRunner } from "./task-runner.ts";
 import { ended, isPassing, isTerminal, rejected } from "./transitions.ts";
@@ -46,6 +47,10 @@ export class Worker {
   #options: WorkerOptions;
   #entries = new Map<string, Entry>();
   #removals = new Map<string, Promise<void>>();
+  /** Tasks that are no longer assigned and may still run, with the desired state REMOVE. */
+  #leaving = new Set<Required<Entry>>();
+  /** A message or the stored tasks are applied only in part: no task starts on that view. */
+  #isPartial = false;
   #dependencies = new DependencyStore();
   /** Resolves with the first complete set: from then on a missing secret is missing. */
   #synced = deferred<void>();
@@ -60,7 +65,7 @@ export class Worker {
 
   /** Goes on with the tasks of the last run of this agent. */
   restore(): Promise<void> {
-    return this.#mutex.run(async () => {
+    return this.#change(async () => {
       const stored = this.#options.db.load();
       const known = [...stored.map(({ task }) => task.id), ...this.#options.db.unread()];
       await this.#options.executor.keepOnly?.(new Set(known));
@@ -75,7 +80,7 @@ export class Worker {
 
   /** Applies a message of assignments; resolves when its tasks have their runners. */
   apply(message: AssignmentsMessage): Promise<void> {
-    return this.#mutex.run(async () => {
+    return this.#change(async () => {
       if (this.#closing.signal.aborted) return;
       const { complete, secrets, configs, tasks, volumes } = changesOf(message);
       const dependencies = this.#dependencies;
@@ -103,6 +108,34 @@ export class Worker {
       }
       await Promise.all(taken);
     });
+  }
+
+  #change(work: () => Promise<void>): Promise<void> {
+    return this.#mutex.run(async () => {
+      this.#isPartial = true;
+      try {
+        await work();
+      } finally {
+        this.#isPartial = false;
+        this.#wake();
+      }
+    });
+  }
+
+  #wake(): void {
+    for (const { runner } of this.#entries.values()) runner?.wake();
+  }
+
+  #startBlocker(task: Task): string | undefined {
+    if (this.#isPartial) return "";
+    for (const entries of [this.#leaving, this.#entries.values()]) {
+      for (const entry of entries) {
+        const { runner } = entry;
+        const conflict = runner && conflictWith(task, entries === this.#leaving ? entry.task : runner.task);
+        if (conflict && runner.mayRun) return conflict;
+      }
+    }
+    return undefined;
   }
 
   /** Tasks whose files could not be read are known again when the managers tell of them, or they are over. */
@@ -212,7 +245,9 @@ export class Worker {
         // Up to its start a task may be taken up from its beginning: it finds what was prepared.
         if (!passing || status.state >= TaskState.STARTING) this.#keep(changed);
         if (status) report(changed.id, status, passing);
+        if (status && isTerminal(status.state)) this.#wake();
       },
+      startBlocker: (ready) => this.#startBlocker(ready),
       dependenciesKnown: (signal) => this.#dependenciesKnown(task, signal),
     });
     this.started.emit(entry.runner);
@@ -246,7 +281,13 @@ export class Worker {
       return;
     }
     this.#keep(runner.task, true);
-    const removal = this.#removeFully(runner, options).finally(() => this.#removals.delete(id));
+    const leaving = { task: { ...runner.task, desiredState: TaskState.REMOVE }, runner };
+    this.#leaving.add(leaving);
+    const removal = this.#removeFully(runner, options).finally(() => {
+      this.#removals.delete(id);
+      this.#leaving.delete(leaving);
+      this.#wake();
+    });
     this.#removals.set(id, removal);
   }
 

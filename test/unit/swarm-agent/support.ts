@@ -122,6 +122,8 @@ export function task(id: string, init: Init<typeof TaskSchema> = {}): Task {
   return create(TaskSchema, {
     id,
     serviceId: "s1",
+    // Tasks of one slot do not run at the same time.
+    slot: BigInt(`0x${Buffer.from(id).toString("hex").slice(-12)}`),
     desiredState: TaskState.RUNNING,
     status: { state: TaskState.ASSIGNED },
     spec: { runtime: { case: "container", value: { image: "x" } } },

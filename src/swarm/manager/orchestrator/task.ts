@@ -11,7 +11,7 @@ import {
   TaskSchema,
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { TaskState, UpdateConfig_UpdateOrder, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { swarmId } from "../../../base/id.ts";
 import { sameList } from "../../../base/list.ts";
 import { oncePer } from "../../../base/memo.ts";
@@ -42,12 +42,14 @@ export function newTask(
   const spec = service.spec;
   const logDriver = spec?.task?.logDriver ?? cluster?.spec?.taskDefaults?.logDriver;
   const endpointSpec = spec?.endpoint;
+  const isRollback = service.updateStatus?.state === UpdateStatus_UpdateState.ROLLBACK_STARTED;
   return create(TaskSchema, {
     id: swarmId(),
     serviceId: service.id,
     slot,
     nodeId,
     desiredState,
+    startFirst: (isRollback ? spec?.rollback : spec?.update)?.order === UpdateConfig_UpdateOrder.START_FIRST,
     spec: spec?.task ?? {},
     specVersion: service.specVersion ?? {},
     annotations: {},
