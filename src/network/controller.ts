@@ -245,9 +245,19 @@ class Controller implements NetworkController {
 
   async startCluster(cluster: ClusterNetworking): Promise<void> {
     await this.#parts.networks.ensureGatewayBridge();
+    const before = this.#core.cluster;
     await this.#parts.cluster.start(cluster);
     this.#gossipMayRun();
     await this.#parts.overlays.bringUpAll();
+    if (!before || isDeepStrictEqual(before, cluster)) return;
+    for (const network of this.#core.networks.values()) {
+      if (network.spec.driver === "overlay") this.#parts.datapath.changed(network);
+    }
+    await this.#parts.upkeep.restore();
+  }
+
+  cluster(): ClusterNetworking | undefined {
+    return this.#core.cluster;
   }
 
   async setKeys(keys: Parameters<NetworkController["setKeys"]>[0]): Promise<void> {

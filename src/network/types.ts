@@ -275,8 +275,13 @@ export interface NetworkController extends AsyncDisposable {
   /** After a restart: adopts what is there, sweeps sandboxes that are not in `alive`. */
   restore(alive: ReadonlySet<string>): Promise<void>;
 
-  /** Joins the swarm's network: gossip starts as soon as keys are there. */
+  /**
+   * Joins the swarm's network: gossip starts as soon as keys are there. With other addresses than before, gossip and the tunnels
+   * move to them; containers keep their endpoints.
+   */
   startCluster(cluster: ClusterNetworking): Promise<void>;
+  /** The argument of the last `startCluster`, also one before a restart. */
+  cluster(): ClusterNetworking | undefined;
   setKeys(keys: { gossip: GossipKey[]; ipsec: GossipKey[] }): Promise<void>;
   /** All hosts of the swarm that have WireGuard; undefined where its managers do not tell them. */
   setWireguardHosts(hosts: readonly WireguardHost[] | undefined): Promise<void>;

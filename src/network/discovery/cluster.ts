@@ -3,6 +3,7 @@
  * `own-records.ts`; what it hears comes in at `#heard` and `#node`, is decoded by `tables.ts` and
  * `entry-nodes.ts`, and reaches the rest of the room in bursts, by `onChange`.
  */
+import { isDeepStrictEqual } from "node:util";
 import { plainIp } from "../../base/address.ts";
 import { messageOf } from "../../base/errors.ts";
 import { lastPer } from "../../base/memo.ts";
@@ -117,7 +118,9 @@ export class GossipCluster {
   }
 
   async start(cluster: ClusterNetworking): Promise<void> {
+    const before = this.#core.cluster;
     this.#core.cluster = cluster;
+    if (before && !isDeepStrictEqual(before, cluster)) await this.#suspend();
     this.#core.measurePath();
     this.#core.store.saveCluster(cluster);
     if (!this.#core.tunnelEnd) {
@@ -127,6 +130,22 @@ export class GossipCluster {
       });
     }
     await this.#begin();
+  }
+
+  /** Stops gossip as a restart of the daemon would: the known records stay in use until their hosts confirm or drop them. */
+  async #suspend(): Promise<void> {
+    const gossip = this.#gossip;
+    if (!gossip) return;
+    for (const host of this.members()) this.#remembered.add(host);
+    this.#gossip = undefined;
+    this.own.clear();
+    this.#suspended.clear();
+    this.#stale.clear();
+    await gossip[Symbol.asyncDispose]();
+    const now = this.#core.clock.steady();
+    for (const tables of this.#tables.values()) {
+      for (const { table, key, owner } of tables.entries()) tables.markStale(table, key, owner, now);
+    }
   }
 
   async setKeys(keys: GossipKey[]): Promise<void> {

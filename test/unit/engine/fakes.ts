@@ -293,6 +293,7 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     traffic: () => undefined,
     restore: async (alive: ReadonlySet<string>) => void fake.alive.push(...alive),
     startCluster: async () => {},
+    cluster: () => undefined,
     setKeys: async () => {},
     setManagers: () => {},
     setLoadBalancers: async () => {},
