@@ -3,7 +3,6 @@
  * by side, containers adopted, the swarm picked up, and only then the sockets: who can connect sees the truth.
  */
 import { mkdirSync, realpathSync } from "node:fs";
-import { hostname } from "node:os";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { shownEndpoint } from "../api/http/endpoint.ts";
@@ -160,7 +159,6 @@ async function start(
   parts.use(claim(config));
   for (const endpoint of config.endpoints) if (endpoint.kind === "unix") await assertFree(endpoint.path);
   parts.use(takePidfile(config.pidfile));
-  const name = config.hostname ?? hostname();
 
   const [runtime, network] = await both(
     waitFor(
@@ -209,7 +207,7 @@ async function start(
       root: config.dataRoot,
       run: config.runDir,
       log: log.with({ room: "engine" }),
-      hostname: name,
+      hostname: config.hostname,
       labels: config.labels,
       genericResources: config.genericResources,
       defaults: config.containers,
@@ -239,7 +237,7 @@ async function start(
     );
     remoteApi.emit("connection", connection);
   };
-  await joinSwarm(config, engine, name, interfaces, answer, log.with({ room: "swarm" }), parts);
+  await joinSwarm(config, engine, interfaces, answer, log.with({ room: "swarm" }), parts);
   swarmRestored.resolve();
   mark("swarmMs");
   for (const endpoint of config.endpoints) {
@@ -282,7 +280,6 @@ async function both<A extends AsyncDisposable, B extends AsyncDisposable>(
 async function joinSwarm(
   config: DaemonConfig,
   engine: Engine,
-  name: string,
   interfaces: () => ReturnType<typeof hostInterfaces>,
   answer: (connection: Duplex) => void,
   log: Logger,
@@ -295,7 +292,7 @@ async function joinSwarm(
     interfaces,
     answer,
     clock: systemClock,
-    hostname: name,
+    hostname: config.hostname,
     labels,
     genericResources,
   });

@@ -53,7 +53,8 @@ interface EngineOptions {
   readonly run: string;
   readonly log: Logger;
   readonly clock?: Clock;
-  readonly hostname?: string;
+  /** Default: the kernel's current host name. */
+  readonly hostname?: string | undefined;
   readonly labels?: readonly string[];
   readonly genericResources?: readonly HostResource[];
   /** As given to the runtime, for `docker info`. */
@@ -92,7 +93,9 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     log,
     events: createEvents(clock),
     paths,
-    hostname: options.hostname ?? hostname(),
+    get hostname() {
+      return options.hostname ?? hostname();
+    },
     defaults: options.defaults ?? containerDefaults,
     tally: new Tally(),
     registry,

@@ -76,12 +76,14 @@ function find<T extends Named>(
   /** Without going through all: by its id, and by its name where no two have one. */
   exactly: (ref: string) => T | undefined,
   all: () => T[],
-  nameOf: (object: T) => string,
+  /** In order of precedence. */
+  ...names: ((object: T) => string)[]
 ): T {
   const exact = exactly(ref);
   if (exact) return exact;
   const objects = all();
-  let matches = objects.filter((object) => nameOf(object) === ref);
+  const named = names.map((nameOf) => objects.filter((object) => nameOf(object) === ref));
+  let matches = named.find((found) => found.length > 0) ?? [];
   if (matches.length === 0 && ref !== "") matches = objects.filter((object) => object.id.startsWith(ref));
   const [first] = matches;
   if (!first) throw notFound(`${kind} ${ref} not found`);
@@ -92,8 +94,10 @@ function find<T extends Named>(
 const specName = (object: { spec?: { annotations?: { name: string } | undefined } | undefined }): string =>
   object.spec?.annotations?.name ?? "";
 
+export const nodeHostname = (node: Node): string => node.description?.hostname ?? "";
+
 /** A node's own name, which is its host's unless it was given one. */
-export const nodeName = (node: Node): string => specName(node) || (node.description?.hostname ?? "");
+export const nodeName = (node: Node): string => specName(node) || nodeHostname(node);
 
 /** `<service>.<slot or node>.<id>`. */
 export function taskName(task: Task): string {
@@ -115,6 +119,7 @@ export const findNode = (control: ControlApi, ref: string): Node =>
     ref,
     (id) => control.node(id),
     () => control.nodes(),
+    nodeHostname,
     nodeName,
   );
 export const findTask = (control: ControlApi, ref: string): Task =>

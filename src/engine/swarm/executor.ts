@@ -27,7 +27,7 @@ export interface ExecutorOptions {
   readonly networks: SwarmNetworks;
   readonly clock: Clock;
   readonly log: Logger;
-  readonly hostname: string;
+  readonly hostname: () => string;
   /** Takes what managers ask of this host. */
   readonly answer?: ((connection: Duplex) => void) | undefined;
   /** Labels of the daemon (`skeind --label`). */
@@ -68,7 +68,7 @@ export class HostExecutor implements Executor {
     const address = this.#options.place()?.dataPathAddress ?? "";
     const wireguard = address === "" ? undefined : engine.network.wireguard();
     const description = describeHost({
-      hostname,
+      hostname: hostname(),
       labels,
       genericResources,
       engineVersion: VERSION,
@@ -123,10 +123,8 @@ export class HostExecutor implements Executor {
     if (!here) throw new Error("this node's address in the swarm is not known yet");
     const cluster: ClusterNetworking = { ...here, dataPathPort };
     if (this.#cluster && sameCluster(this.#cluster, cluster)) return;
-    if (this.#cluster) {
+    if (this.#cluster)
       log.info("this node's place in the swarm's network changed", { from: this.#cluster, to: cluster });
-      await engine.network.stopCluster();
-    }
     await engine.network.startCluster(cluster);
     this.#cluster = cluster;
     engine.network.setManagers(this.#managers);

@@ -26,7 +26,8 @@ export interface SwarmHostOptions {
   /** The host's interfaces as they are now. */
   readonly interfaces: () => HostInterface[];
   readonly clock?: Clock;
-  readonly hostname?: string;
+  /** Default: the kernel's current host name. */
+  readonly hostname?: string | undefined;
   readonly labels?: Readonly<Record<string, string>>;
   /** Takes what managers ask of this host. */
   readonly answer?: (connection: Duplex) => void;
@@ -65,7 +66,7 @@ export function createSwarmHost(options: SwarmHostOptions): SwarmHost {
     networks,
     clock,
     log,
-    hostname: options.hostname ?? hostname(),
+    hostname: () => options.hostname ?? hostname(),
     labels: options.labels ?? {},
     answer: options.answer,
     genericResources: options.genericResources ?? [],

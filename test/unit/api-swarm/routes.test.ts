@@ -3,7 +3,7 @@ import { request } from "node:http";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ClusterSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { AnnotationsSchema, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { createUnframer } from "../../../src/api/http/stdcopy.ts";
 import { clusterInfoToJson } from "../../../src/api/swarm/convert/cluster.ts";
 import { startFake } from "./server.ts";
@@ -362,4 +362,22 @@ test("secrets do not tell their data, configs do", async () => {
   assert.equal(((await s.api("GET", "/configs/c")).json as { Spec: { Data?: string } }).Spec.Data, data);
   assert.equal((await s.api("DELETE", "/secrets/s")).status, 204);
   assert.equal((await s.api("GET", "/secrets/s")).status, 404);
+});
+
+test("a node with a name in its spec is found by that name and by its host name", async () => {
+  await using s = await withSwarm();
+  const [node] = s.swarm.nodes.values();
+  assert.ok(node?.spec && node.description);
+  const { hostname } = node.description;
+  node.spec.annotations = create(AnnotationsSchema, { name: "other" });
+  for (const name of [hostname, "other"]) {
+    assert.equal(((await s.api("GET", `/nodes/${name}`)).json as { ID: string }).ID, node.id, name);
+    const filters = encodeURIComponent(JSON.stringify({ name: [name] }));
+    const listed = (await s.api("GET", `/nodes?filters=${filters}`)).json as { ID: string }[];
+    assert.deepEqual(
+      listed.map(({ ID }) => ID),
+      [node.id],
+      name,
+    );
+  }
 });

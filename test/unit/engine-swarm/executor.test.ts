@@ -50,7 +50,7 @@ function setup() {
     networks,
     clock: new VirtualClock(),
     log: nullLogger,
-    hostname: "host-a",
+    hostname: () => "host-a",
     labels: { zone: "a" },
     genericResources: parseGenericResources(["gpu=GPU-1,gpu=GPU-2", "seat=3"]),
     place: () => ({ bindAddress: address, advertiseAddress: address, dataPathAddress: address }),
@@ -78,14 +78,14 @@ test("what comes before the node object is kept, and applied in the right order 
   assert.deepEqual(calls, ["configure", "managers 10.0.0.1,10.0.0.2", "keys 1+0"]);
 });
 
-test("port 0 is 4789, and another address means another cluster", async () => {
+test("port 0 is 4789, and a new address does not remove the networks of running tasks", async () => {
   const { calls, executor, move } = setup();
   await executor.configure(create(NodeSchema));
   move("10.0.0.6");
   await executor.configure(create(NodeSchema));
   assert.deepEqual(
     calls.filter((call) => /^(start|stop)/.test(call)),
-    ["start 10.0.0.5 4789", "stop", "start 10.0.0.6 4789"],
+    ["start 10.0.0.5 4789", "start 10.0.0.6 4789"],
   );
 });
 
