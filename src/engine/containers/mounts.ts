@@ -165,6 +165,7 @@ function parseMount(host: MountHost, spec: MountSpec): MountPoint {
     case "tmpfs": {
       if (spec.Source !== "") throw bad("field Source must not be specified");
       const { SizeBytes = 0, Mode = 0, Options } = spec.TmpfsOptions ?? {};
+      if (Options?.some(({ length }) => length < 1 || length > 2)) throw bad("invalid option array length");
       const options = (Options ?? []).map((pair) => pair.join("="));
       if (SizeBytes > 0) options.push(`size=${SizeBytes}`);
       if (Mode > 0) options.push(`mode=${Mode.toString(8)}`);

@@ -13,6 +13,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { hostAddresses } from "../../base/publish.ts";
 import { taskContainerName } from "../../swarm/expand.ts";
+import { decodeTmpfsOptions } from "../../swarm/tmpfs-options.ts";
 import { TaskRejected } from "../../swarm/types.ts";
 import {
   type ContainerConfig,
@@ -87,7 +88,11 @@ function mountOf(mount: Mount): MountSpec {
         Subpath: volume.subpath,
         DriverConfig: volume.driverConfig && { Name: volume.driverConfig.name, Options: volume.driverConfig.options },
       },
-      TmpfsOptions: tmpfs && { SizeBytes: Number(tmpfs.sizeBytes), Mode: tmpfs.mode },
+      TmpfsOptions: tmpfs && {
+        SizeBytes: Number(tmpfs.sizeBytes),
+        Mode: tmpfs.mode,
+        Options: tmpfs.options ? decodeTmpfsOptions(tmpfs.options) : undefined,
+      },
     },
     "Mounts",
   );

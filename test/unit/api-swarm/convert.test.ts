@@ -70,12 +70,33 @@ test("null is absent, and keys match without regard to case", () => {
 test("what is not supported is refused by name, never dropped", () => {
   refuses(withContainer({ Privileges: { CredentialSpec: { File: "f" } } }), 501, /credential specs/);
   refuses(withContainer({ Mounts: [{ Type: "cluster", Target: "/a" }] }), 501, /CSI/);
-  refuses(withContainer({ Mounts: [{ Type: "bind", Target: "/a", ClusterOptions: { a: 1 } }] }), 501, /CSI/);
-  refuses(withContainer({ NewField: "x" }), 501, /the field TaskTemplate.ContainerSpec.NewField/);
+  refuses(withContainer({ Mounts: [{ Type: "image", Source: "i", Target: "/a" }] }), 501, /image mounts/);
+  refuses(withContainer({ Mounts: [{ Target: "/a", ImageOptions: { Subpath: "s" } }] }), 501, /image mounts/);
   refuses({ TaskTemplate: { PluginSpec: { Name: "p" }, Runtime: "plugin" } }, 501, /plugin/);
   refuses(withContainer({ Isolation: "hyperv" }), 501, /isolation/);
-  // Empty values of unknown fields ask for nothing.
-  serviceSpecToProto(serviceSpec(withContainer({ NewField: [], Other: null, Third: { A: "" } }), ""));
+});
+
+test("a field that Docker does not know is ignored at every depth, also inside a field that would be refused", () => {
+  const maps = ["Labels", "Options", "Sysctls", "DriverOpts"];
+  const withUnknown = (value: unknown, key = ""): unknown => {
+    if (Array.isArray(value)) return value.map((item) => withUnknown(item));
+    if (typeof value !== "object" || value === null || maps.includes(key)) return value;
+    const known = Object.entries(value).map(([name, entry]) => [name, withUnknown(entry, name)]);
+    return { version: 7, ...Object.fromEntries(known), NewField: { list: ["x"] }, constructor: "x" };
+  };
+  assert.deepEqual(roundTrip(withUnknown(fullService)), fullService);
+  const mounts = [{ Type: "bind", Source: "/s", Target: "/a", ClusterOptions: { a: 1 }, ImageOptions: { a: 1 } }];
+  assert.deepEqual(
+    roundTrip(withContainer({ Mounts: mounts, Privileges: { CredentialSpec: { a: 1 } } })),
+    roundTrip(withContainer({ Mounts: [{ Type: "bind", Source: "/s", Target: "/a" }], Privileges: {} })),
+  );
+  const node = { Role: "worker", Availability: "drain" };
+  assert.deepEqual(nodeSpec(withUnknown(node), ""), nodeSpec(node, ""));
+  const secret = { Name: "s", Data: "eA==", Driver: {}, Templating: { Name: "golang" } };
+  assert.deepEqual(secretSpec(withUnknown(secret), ""), secretSpec(secret, ""));
+  assert.deepEqual(configSpec(withUnknown(secret), ""), configSpec(secret, ""));
+  const swarm = { Raft: { ElectionTick: 3 }, CAConfig: { ExternalCAs: [{ URL: "u" }] }, Dispatcher: {} };
+  assert.deepEqual(swarmSpec(withUnknown(swarm), ""), swarmSpec(swarm, ""));
 });
 
 test("wrong values are refused with Docker's words", () => {
@@ -121,7 +142,10 @@ test("a swarm spec lies over what is there: zero keeps it", () => {
   );
   assert.throws(() => externalCas([{ URL: "u" }]), /^SkeinError: invalid protocol: ""$/);
   assert.throws(() => externalCas([{ Protocol: "foo", URL: "u" }]), /invalid protocol: "foo"$/);
-  assert.throws(() => externalCas([{ Protocol: "cfssl", Url: "u", More: 1 }]), /ExternalCAs\.More/);
+  assert.deepEqual(
+    externalCas([{ Protocol: "cfssl", Url: "u", More: 1 }]),
+    externalCas([{ Protocol: "cfssl", URL: "u" }]),
+  );
 });
 
 test("secrets carry bytes", () => {

@@ -38,7 +38,11 @@ export const fullService = {
             DriverConfig: { Name: "local", Options: { o: "p" } },
           },
         },
-        { Type: "tmpfs", Target: "/t", TmpfsOptions: { SizeBytes: 1000000, Mode: 448 } },
+        {
+          Type: "tmpfs",
+          Target: "/t",
+          TmpfsOptions: { SizeBytes: 1000000, Mode: 448, Options: [["exec"], ["uid", "7"]] },
+        },
         {
           Type: "bind",
           Source: "/tmp",

@@ -178,3 +178,11 @@ test("credentials and times", () => {
     ],
   );
 });
+
+test("tmpfs options reach the container, in the form in which a Docker manager sends them", () => {
+  const options = (text: string) =>
+    made({ mounts: [{ type: 2, target: "/t", tmpfsOptions: { options: text } }] }).hostConfig.Mounts[0]?.TmpfsOptions
+      ?.Options ?? [];
+  assert.deepEqual(options('[["exec"],["uid","7"]]'), [["exec"], ["uid", "7"]]);
+  for (const none of ["", "null", "[]", "exec", "[[1]]"]) assert.deepEqual(options(none), [], none);
+});

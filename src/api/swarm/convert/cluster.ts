@@ -4,7 +4,7 @@ import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ClusterSpec, ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { type ExternalCA, ExternalCA_CAProtocol, ExternalCASchema } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str } from "../../../base/shape.ts";
+import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
 import { issuerOf } from "../../../swarm/ca/certificates.ts";
 import {
   annotationFields,
@@ -17,9 +17,8 @@ import {
   uint64,
 } from "./common.ts";
 import { bytesToJson, durationFromJson, durationOrZero, nz, ptr } from "./render.ts";
-import { strict } from "./strict.ts";
 
-const externalCa = strict({ Protocol: str, URL: str, Options: dict(str), CACert: str });
+const externalCa = struct({ Protocol: str, URL: str, Options: dict(str), CACert: str });
 
 /** cfssl is the only protocol that SwarmKit knows; a null among them is passed over. */
 function externalCas(given: readonly (ShapeOf<typeof externalCa> | undefined)[]): ExternalCA[] {
@@ -43,30 +42,30 @@ const externalCaToJson = ({ caCert, options, url }: ExternalCA) => ({
   CACert: Buffer.from(caCert).toString("utf8"),
 });
 
-export const swarmSpec = strict({
+export const swarmSpec = struct({
   ...annotationFields,
-  Orchestration: strict({ TaskHistoryRetentionLimit: optional(int) }),
-  Raft: strict({
+  Orchestration: struct({ TaskHistoryRetentionLimit: optional(int) }),
+  Raft: struct({
     SnapshotInterval: int,
     KeepOldSnapshots: optional(int),
     LogEntriesForSlowFollowers: int,
     ElectionTick: int,
     HeartbeatTick: int,
   }),
-  Dispatcher: strict({ HeartbeatPeriod: int }),
-  CAConfig: strict({
+  Dispatcher: struct({ HeartbeatPeriod: int }),
+  CAConfig: struct({
     NodeCertExpiry: int,
     ExternalCAs: list(optional(externalCa)),
     SigningCACert: str,
     SigningCAKey: str,
     ForceRotate: int,
   }),
-  TaskDefaults: strict({ LogDriver: driver }),
-  EncryptionConfig: strict({ AutoLockManagers: bool }),
+  TaskDefaults: struct({ LogDriver: driver }),
+  EncryptionConfig: struct({ AutoLockManagers: bool }),
 });
 export type SwarmSpecJson = ShapeOf<typeof swarmSpec>;
 
-export const initRequest = strict({
+export const initRequest = struct({
   ListenAddr: str,
   AdvertiseAddr: str,
   DataPathAddr: str,
@@ -79,7 +78,7 @@ export const initRequest = strict({
   SubnetSize: int,
 });
 
-export const joinRequest = strict({
+export const joinRequest = struct({
   ListenAddr: str,
   AdvertiseAddr: str,
   DataPathAddr: str,
@@ -88,7 +87,7 @@ export const joinRequest = strict({
   Availability: str,
 });
 
-export const unlockRequest = strict({ UnlockKey: str });
+export const unlockRequest = struct({ UnlockKey: str });
 
 /** Docker knows one name of a swarm only. */
 export function checkSwarmName(spec: SwarmSpecJson): void {

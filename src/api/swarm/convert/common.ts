@@ -3,14 +3,13 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { Meta } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Annotations, AnnotationsSchema, Driver } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { dict, optional, type ShapeOf, str } from "../../../base/shape.ts";
+import { dict, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
 import { nz, timeToJson } from "./render.ts";
-import { strict } from "./strict.ts";
 
 /** Annotations are embedded: their two fields stand among those of the spec. */
 export const annotationFields = { Name: str, Labels: dict(str) };
 
-const driverShape = strict({ Name: str, Options: dict(str) });
+const driverShape = struct({ Name: str, Options: dict(str) });
 export const driver = optional(driverShape);
 export type DriverJson = ShapeOf<typeof driverShape>;
 

@@ -7,7 +7,7 @@ import {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { HealthConfig } from "#proto/docker/swarmkit/types_pb.js";
 import { notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, strOrList } from "../../../base/shape.ts";
+import { bool, dict, int, list, optional, type ShapeOf, str, strOrList, struct } from "../../../base/shape.ts";
 import { mountShape, mountToJson, mountToProto } from "./mount.ts";
 import { privileges, privilegesToJson, privilegesToProto } from "./privileges.ts";
 import {
@@ -19,13 +19,12 @@ import {
   secretReferenceToProto,
 } from "./references.ts";
 import { durationFromJson, durationOrZero, durationToJson, nz, ptr, wordOf } from "./render.ts";
-import { strict } from "./strict.ts";
 
 const healthcheck = optional(
-  strict({ Test: list(str), Interval: int, Timeout: int, StartPeriod: int, StartInterval: int, Retries: int }),
+  struct({ Test: list(str), Interval: int, Timeout: int, StartPeriod: int, StartInterval: int, Retries: int }),
 );
 
-export const containerSpec = strict({
+export const containerSpec = struct({
   Image: str,
   Labels: dict(str),
   Command: strOrList,
@@ -45,14 +44,14 @@ export const containerSpec = strict({
   StopGracePeriod: optional(int),
   Healthcheck: healthcheck,
   Hosts: list(str),
-  DNSConfig: optional(strict({ Nameservers: list(str), Search: list(str), Options: list(str) })),
+  DNSConfig: optional(struct({ Nameservers: list(str), Search: list(str), Options: list(str) })),
   Secrets: list(secretReference),
   Configs: list(configReference),
   Isolation: str,
   Sysctls: dict(str),
   CapabilityAdd: list(str),
   CapabilityDrop: list(str),
-  Ulimits: list(strict({ Name: str, Hard: int, Soft: int })),
+  Ulimits: list(struct({ Name: str, Hard: int, Soft: int })),
   OomScoreAdj: int,
 });
 export type ContainerSpecJson = ShapeOf<typeof containerSpec>;

@@ -13,13 +13,12 @@ import {
   type PortConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, type ShapeOf, str } from "../../../base/shape.ts";
+import { int, list, type ShapeOf, str, struct } from "../../../base/shape.ts";
 import { uint32 } from "./common.ts";
 import { enumValue, nz, ptr, wordOf } from "./render.ts";
-import { strict } from "./strict.ts";
 
-const portShape = strict({ Name: str, Protocol: str, TargetPort: int, PublishedPort: int, PublishMode: str });
-export const endpointSpec = strict({ Mode: str, Ports: list(portShape) });
+const portShape = struct({ Name: str, Protocol: str, TargetPort: int, PublishedPort: int, PublishMode: str });
+export const endpointSpec = struct({ Mode: str, Ports: list(portShape) });
 
 function portToProto(json: ShapeOf<typeof portShape>): MessageInitShape<typeof PortConfigSchema> {
   const protocol = json.Protocol === "" ? PortConfig_Protocol.TCP : enumValue(PortConfig_Protocol, json.Protocol);

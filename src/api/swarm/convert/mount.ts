@@ -7,19 +7,20 @@ import {
   type MountSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, optional, type ShapeOf, str } from "../../../base/shape.ts";
+import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../../swarm/tmpfs-options.ts";
 import { driver, driverToJson, driverToProto, uint32 } from "./common.ts";
 import { enumValue, nz, ptr, wordOf } from "./render.ts";
-import { refused, strict } from "./strict.ts";
+import { refused } from "./shapes.ts";
 
-export const mountShape = strict({
+export const mountShape = struct({
   Type: str,
   Source: str,
   Target: str,
   ReadOnly: bool,
   Consistency: str,
   BindOptions: optional(
-    strict({
+    struct({
       Propagation: str,
       NonRecursive: bool,
       CreateMountpoint: bool,
@@ -27,14 +28,16 @@ export const mountShape = strict({
       ReadOnlyForceRecursive: bool,
     }),
   ),
-  VolumeOptions: optional(strict({ NoCopy: bool, Labels: dict(str), Subpath: str, DriverConfig: driver })),
-  TmpfsOptions: optional(strict({ SizeBytes: int, Mode: int, Options: refused("tmpfs options in service mounts") })),
-  ImageOptions: refused("image mounts"),
-  ClusterOptions: refused("cluster volumes (CSI)"),
+  VolumeOptions: optional(struct({ NoCopy: bool, Labels: dict(str), Subpath: str, DriverConfig: driver })),
+  TmpfsOptions: optional(struct({ SizeBytes: int, Mode: int, Options: list(list(str)) })),
+  ImageOptions: refused("image mounts", struct({ Subpath: str })),
+  /** Has no fields in Docker: the type `cluster` is what selects a cluster volume. */
+  ClusterOptions: struct({}),
 });
 export type MountJson = ShapeOf<typeof mountShape>;
 
 export function mountToProto(json: MountJson): MessageInitShape<typeof MountSchema> {
+  if (json.Type.toLowerCase() === "image") throw notImplemented("image mounts");
   const type = json.Type === "" ? Mount_Type.BIND : enumValue(Mount_Type, json.Type);
   if (type === undefined) throw invalid(`invalid MountType: ${JSON.stringify(json.Type)}`);
   if (type === Mount_Type.NPIPE) throw notImplemented("named pipe mounts");
@@ -73,6 +76,7 @@ export function mountToProto(json: MountJson): MessageInitShape<typeof MountSche
     tmpfsOptions: ptr(json.TmpfsOptions, (options) => ({
       sizeBytes: BigInt(options.SizeBytes),
       mode: uint32(options.Mode, "Mounts.TmpfsOptions.Mode"),
+      options: encodeTmpfsOptions(options.Options),
     })),
   };
 }
@@ -101,6 +105,7 @@ export function mountToJson(mount: Mount) {
     TmpfsOptions: ptr(mount.tmpfsOptions, (options) => ({
       SizeBytes: nz(Number(options.sizeBytes)),
       Mode: nz(options.mode),
+      Options: nz(decodeTmpfsOptions(options.options)),
     })),
   };
 }

@@ -16,13 +16,12 @@ import {
   RaftMemberStatus_Reachability,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { type ShapeOf, str } from "../../../base/shape.ts";
+import { type ShapeOf, str, struct } from "../../../base/shape.ts";
 import { annotationFields, annotationsToJson, annotationsToProto, metaToJson } from "./common.ts";
 import { bytesToJson, enumValue, nz, ptr, wordOf } from "./render.ts";
 import { genericToJson } from "./resources.ts";
-import { strict } from "./strict.ts";
 
-export const nodeSpec = strict({ ...annotationFields, Role: str, Availability: str });
+export const nodeSpec = struct({ ...annotationFields, Role: str, Availability: str });
 
 /** "active" also for "". Throws on an unknown word. */
 export function availabilityOf(word: string): NodeSpec_Availability {

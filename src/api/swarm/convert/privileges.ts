@@ -6,15 +6,15 @@ import {
   type PrivilegesSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { bool, optional, type ShapeOf, str } from "../../../base/shape.ts";
+import { bool, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
 import { bytesToJson, enumValue, ptr, wordOf } from "./render.ts";
-import { base64, refused, strict } from "./strict.ts";
+import { base64, refused } from "./shapes.ts";
 
-const privilegesShape = strict({
-  CredentialSpec: refused("credential specs"),
-  SELinuxContext: optional(strict({ Disable: bool, User: str, Role: str, Type: str, Level: str })),
-  Seccomp: optional(strict({ Mode: str, Profile: base64 })),
-  AppArmor: optional(strict({ Mode: str })),
+const privilegesShape = struct({
+  CredentialSpec: refused("credential specs", struct({ Config: str, File: str, Registry: str })),
+  SELinuxContext: optional(struct({ Disable: bool, User: str, Role: str, Type: str, Level: str })),
+  Seccomp: optional(struct({ Mode: str, Profile: base64 })),
+  AppArmor: optional(struct({ Mode: str })),
   NoNewPrivileges: bool,
 });
 export const privileges = optional(privilegesShape);

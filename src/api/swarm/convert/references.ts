@@ -8,13 +8,13 @@ import type {
   SecretReferenceSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, optional, type ShapeOf, str } from "../../../base/shape.ts";
+import { int, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
 import { uint32 } from "./common.ts";
-import { marker, strict } from "./strict.ts";
+import { marker } from "./shapes.ts";
 
-const fileTarget = strict({ Name: str, UID: str, GID: str, Mode: int });
-export const secretReference = strict({ File: optional(fileTarget), SecretID: str, SecretName: str });
-export const configReference = strict({
+const fileTarget = struct({ Name: str, UID: str, GID: str, Mode: int });
+export const secretReference = struct({ File: optional(fileTarget), SecretID: str, SecretName: str });
+export const configReference = struct({
   File: optional(fileTarget),
   Runtime: marker,
   ConfigID: str,

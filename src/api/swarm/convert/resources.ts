@@ -7,18 +7,17 @@ import type {
   ResourceRequirementsSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, optional, type ShapeOf, str } from "../../../base/shape.ts";
+import { int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
 import { nz, ptr } from "./render.ts";
-import { strict } from "./strict.ts";
 
-const genericResource = strict({
-  NamedResourceSpec: optional(strict({ Kind: str, Value: str })),
-  DiscreteResourceSpec: optional(strict({ Kind: str, Value: int })),
+const genericResource = struct({
+  NamedResourceSpec: optional(struct({ Kind: str, Value: str })),
+  DiscreteResourceSpec: optional(struct({ Kind: str, Value: int })),
 });
 
-const resourcesShape = strict({
-  Limits: optional(strict({ NanoCPUs: int, MemoryBytes: int, Pids: int })),
-  Reservations: optional(strict({ NanoCPUs: int, MemoryBytes: int, GenericResources: list(genericResource) })),
+const resourcesShape = struct({
+  Limits: optional(struct({ NanoCPUs: int, MemoryBytes: int, Pids: int })),
+  Reservations: optional(struct({ NanoCPUs: int, MemoryBytes: int, GenericResources: list(genericResource) })),
   SwapBytes: optional(int),
   MemorySwappiness: optional(int),
 });

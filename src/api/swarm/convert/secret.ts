@@ -7,7 +7,7 @@ import {
   type SecretSpec,
   SecretSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
-import type { ShapeOf } from "../../../base/shape.ts";
+import { type ShapeOf, struct } from "../../../base/shape.ts";
 import {
   annotationFields,
   annotationsToJson,
@@ -18,15 +18,15 @@ import {
   metaToJson,
 } from "./common.ts";
 import { bytesToJson, ptr } from "./render.ts";
-import { base64, refused, strict } from "./strict.ts";
+import { base64, refused } from "./shapes.ts";
 
-export const secretSpec = strict({
+export const secretSpec = struct({
   ...annotationFields,
   Data: base64,
-  Driver: refused("secret drivers"),
+  Driver: refused("secret drivers", driver),
   Templating: driver,
 });
-export const configSpec = strict({ ...annotationFields, Data: base64, Templating: driver });
+export const configSpec = struct({ ...annotationFields, Data: base64, Templating: driver });
 
 export function secretSpecToProto(json: ShapeOf<typeof secretSpec>): SecretSpec {
   return create(SecretSpecSchema, {

@@ -11,7 +11,7 @@ import {
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, num, optional, type ShapeOf, str } from "../../../base/shape.ts";
+import { int, list, num, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
 import type { ServiceStatus } from "../../../swarm/service-status.ts";
 import {
   annotationFields,
@@ -23,7 +23,7 @@ import {
 } from "./common.ts";
 import { endpointSpec, endpointSpecToJson, endpointSpecToProto, endpointToJson } from "./endpoint.ts";
 import { durationFromJson, durationOrZero, nz, ptr, timeToJson, wordOf } from "./render.ts";
-import { marker, strict } from "./strict.ts";
+import { marker } from "./shapes.ts";
 import {
   attachmentConfigToJson,
   attachmentConfigToProto,
@@ -33,7 +33,7 @@ import {
   taskSpecToProto,
 } from "./task.ts";
 
-const updateConfigShape = strict({
+const updateConfigShape = struct({
   Parallelism: int,
   Delay: int,
   FailureAction: str,
@@ -42,13 +42,13 @@ const updateConfigShape = strict({
   Order: str,
 });
 
-export const serviceSpec = strict({
+export const serviceSpec = struct({
   ...annotationFields,
   TaskTemplate: taskSpec,
-  Mode: strict({
-    Replicated: optional(strict({ Replicas: optional(int) })),
+  Mode: struct({
+    Replicated: optional(struct({ Replicas: optional(int) })),
     Global: marker,
-    ReplicatedJob: optional(strict({ MaxConcurrent: optional(int), TotalCompletions: optional(int) })),
+    ReplicatedJob: optional(struct({ MaxConcurrent: optional(int), TotalCompletions: optional(int) })),
     GlobalJob: marker,
   }),
   UpdateConfig: optional(updateConfigShape),

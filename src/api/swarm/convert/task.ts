@@ -13,36 +13,47 @@ import {
   TaskState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
-import { dict, int, list, optional, type ShapeOf, str } from "../../../base/shape.ts";
+import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
 import { annotationsToJson, driver, driverToJson, driverToProto, metaToJson, uint64, versionToJson } from "./common.ts";
 import { containerSpec, containerSpecToJson, containerSpecToProto } from "./container.ts";
 import { portToJson } from "./endpoint.ts";
 import { attachmentToJson } from "./network.ts";
 import { durationFromJson, durationToJson, nz, ptr, timeToJson, wordOf } from "./render.ts";
 import { genericToJson, resources, resourcesToJson, resourcesToProto } from "./resources.ts";
-import { refused, strict } from "./strict.ts";
+import { refused } from "./shapes.ts";
 
-export const networkAttachmentConfig = strict({ Target: str, Aliases: list(str), DriverOpts: dict(str) });
+export const networkAttachmentConfig = struct({ Target: str, Aliases: list(str), DriverOpts: dict(str) });
 export type NetworkAttachmentConfigJson = ShapeOf<typeof networkAttachmentConfig>;
 
-const placementShape = strict({
+const placementShape = struct({
   Constraints: list(str),
-  Preferences: list(strict({ Spread: optional(strict({ SpreadDescriptor: str })) })),
+  Preferences: list(struct({ Spread: optional(struct({ SpreadDescriptor: str })) })),
   MaxReplicas: int,
-  Platforms: list(strict({ Architecture: str, OS: str })),
+  Platforms: list(struct({ Architecture: str, OS: str })),
 });
 
-const restartShape = strict({
+const restartShape = struct({
   Condition: str,
   Delay: optional(int),
   MaxAttempts: optional(int),
   Window: optional(int),
 });
 
-export const taskSpec = strict({
+const pluginPrivileges = list(struct({ Name: str, Description: str, Value: list(str) }));
+const pluginSpec = struct({
+  Name: str,
+  Remote: str,
+  Privileges: pluginPrivileges,
+  /** The name of `Privileges` in Docker's documentation. */
+  PluginPrivilege: pluginPrivileges,
+  Disabled: bool,
+  Env: list(str),
+});
+
+export const taskSpec = struct({
   ContainerSpec: optional(containerSpec),
-  PluginSpec: refused("the plugin runtime of services"),
-  NetworkAttachmentSpec: refused("network attachments as services"),
+  PluginSpec: refused("the plugin runtime of services", pluginSpec),
+  NetworkAttachmentSpec: refused("network attachments as services", struct({ ContainerID: str })),
   Resources: resources,
   RestartPolicy: optional(restartShape),
   Placement: optional(placementShape),
