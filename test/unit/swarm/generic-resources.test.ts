@@ -96,9 +96,36 @@ test("what is left of a kind, whatever a node calls its resources by now", () =>
   assert.deepEqual(claim(gpus("a", "b"), 1n), ["a"]);
 });
 
-test("a service asks for numbers, never for names, and not for less than nothing", async () => {
+test("a task that reserves a name runs on the node that has it, and a second one waits", async () => {
   const world = await createWorld();
-  await assert.rejects(world.control.createService(wanting(1, named("gpu", "a"))), /invalid argument for resource gpu/);
+  for (const [id, has] of [
+    ["n1", gpus("a", "b")],
+    ["n2", gpus("y", "z")],
+    ["n3", [discrete("gpu", 9n)]],
+  ] as const) {
+    await world.addNode(id);
+    await setGeneric(world, id, [...has]);
+  }
+  const first = await world.control.createService(wanting(2, named("gpu", "z")));
+  const mixed = await world.control.createService(wanting(1, named("gpu", "a"), discrete("gpu", 1n)));
+  await world.run(2000);
+  assert.deepEqual(
+    world.running(first.id).map(({ nodeId }) => nodeId),
+    ["n2"],
+  );
+  assert.deepEqual([held(world.running(first.id)), held(world.running(mixed.id))], [["z"], ["a", "b"]]);
+  const waiting = world.wanted(first.id).find(({ nodeId }) => nodeId === "");
+  assert.match(waiting?.status?.err ?? "", /insufficient resources on 3 nodes/);
+  const second = await world.control.createService(wanting(1, named("gpu", "z")));
+  await world.control.removeService(first.id);
+  await world.run(2000);
+  assert.deepEqual(held(world.running(second.id)), ["z"]);
+  world.close();
+});
+
+test("a service cannot reserve an empty name or a negative number", async () => {
+  const world = await createWorld();
+  await assert.rejects(world.control.createService(wanting(1, named("gpu", ""))), /invalid argument for resource gpu/);
   await assert.rejects(
     world.control.createService(wanting(1, discrete("gpu", -1n))),
     /invalid argument for resource gpu/,

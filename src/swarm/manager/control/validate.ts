@@ -139,7 +139,7 @@ function checkTask(task: TaskSpec | undefined, service: Annotations | undefined)
     }
     if (what === "limits" && resources.generic.length > 0) throw wrong("generic resources cannot be limited");
     for (const { resource } of resources.generic) {
-      // Names are the managers' to give.
+      if (resource.case === "namedResourceSpec" && resource.value.value !== "") continue;
       if (resource.case === "discreteResourceSpec" && resource.value.value >= 0n) continue;
       throw wrong(`invalid argument for resource ${resource.value?.kind ?? ""}`);
     }

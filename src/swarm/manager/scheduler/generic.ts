@@ -1,6 +1,6 @@
 /**
- * Generic resources: GPUs, licences, whatever a node says it has, as a number of like ones or by name. A task asks for a
- * number of a kind, and is given as many; a name is never with two tasks. (SwarmKit: api/genericresource)
+ * Generic resources: GPUs, licences, whatever a node says it has, as a number of like ones or by name. A task requests a
+ * number of a kind, or certain names; a name is never with two tasks. (SwarmKit: api/genericresource)
  */
 import { create } from "@bufbuild/protobuf";
 import { type GenericResource, GenericResourceSchema } from "#proto/docker/swarmkit/types_pb.js";
@@ -55,16 +55,20 @@ export class HeldResources {
   claim(has: readonly GenericResource[], wanted: readonly GenericResource[]): GenericResource[] | undefined {
     const given: GenericResource[] = [];
     const owned = byKind(has);
-    for (const [kind, { amount }] of byKind(wanted)) {
+    for (const [kind, { amount, names }] of byKind(wanted)) {
       const here = owned.get(kind);
       if (!here) return undefined;
       const held = this.#kinds.get(kind);
       const numbered = held?.amount ?? 0n;
       if (here.names.length > 0) {
         const free = here.names.filter((name) => !held?.names.has(name));
-        if (amount > BigInt(free.length) - numbered) return undefined;
-        given.push(...free.slice(0, Number(amount)).map((value) => named(kind, value)));
+        const requested = free.filter((name) => names.includes(name));
+        const others = free.filter((name) => !names.includes(name));
+        if (names.some((name) => !requested.includes(name))) return undefined;
+        if (amount > BigInt(others.length) - numbered) return undefined;
+        given.push(...[...requested, ...others.slice(0, Number(amount))].map((value) => named(kind, value)));
       } else {
+        if (names.length > 0) return undefined;
         if (amount > here.amount - numbered - BigInt(held?.names.size ?? 0)) return undefined;
         if (amount > 0n) given.push(discrete(kind, amount));
       }
