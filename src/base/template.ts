@@ -4,4 +4,4 @@
  */
 export { CallError, ofStrings, type TemplateFunction } from "./template/builtins.ts";
 export { expand, type TemplateFunctions } from "./template/evaluate.ts";
-export { GoMap, GoStruct, type TemplateValue } from "./template/values.ts";
+export { GoMap, GoSlice, GoStruct, type TemplateValue } from "./template/values.ts";

@@ -1,6 +1,6 @@
 /** The functions that every template has, and what SwarmKit adds: `join`. */
 import { sprintf } from "./printf.ts";
-import { GoMap, GoStruct, isTrue, quote, sprint, type TemplateValue, typeOf } from "./values.ts";
+import { GoMap, GoSlice, GoStruct, isTrue, quote, sprint, type TemplateValue, typeOf } from "./values.ts";
 
 /** `string`: every argument must be one. `most` is Infinity where there may be any number. */
 export interface TemplateFunction {
@@ -42,7 +42,8 @@ function index(item: TemplateValue, keys: readonly TemplateValue[]): TemplateVal
       if (key === null) throw new CallError("value is nil; should be of type string");
       if (typeof key !== "string") throw new CallError(`value has type ${typeOf(key)}; should be string`);
       at = at.entries.get(key) ?? "";
-    } else if (typeof at === "string") {
+    } else if (at instanceof GoSlice) at = at.items[indexOf(key, at.items.length)] ?? "";
+    else if (typeof at === "string") {
       const data = bytes(at);
       at = BigInt(data[indexOf(key, data.length)] ?? 0);
     } else throw new CallError(`can't index item of type ${typeOf(at)}`);
@@ -65,13 +66,14 @@ function length(item: TemplateValue): TemplateValue {
   if (item === null) throw new CallError("reflect: call of reflect.Value.Type on zero Value");
   if (typeof item === "string") return BigInt(bytes(item).length);
   if (item instanceof GoMap) return BigInt(item.entries.size);
+  if (item instanceof GoSlice) return BigInt(item.items.length);
   throw new CallError(`len of type ${typeOf(item)}`);
 }
 
 const isBasic = (value: TemplateValue) => value === null || typeof value !== "object";
 
 function uncomparable(value: TemplateValue): string | undefined {
-  if (value instanceof GoMap) return typeOf(value);
+  if (value instanceof GoMap || value instanceof GoSlice) return typeOf(value);
   if (!(value instanceof GoStruct) || value.type.startsWith("*")) return undefined;
   return Object.values(value.fields).some((field) => uncomparable(field)) ? typeOf(value) : undefined;
 }

@@ -4,11 +4,11 @@ import { builtins, CallError, type TemplateFunction } from "./builtins.ts";
 import { parse } from "./parse.ts";
 import {
   type Branches,
-  type TemplateCommand,
   type Operand,
   type ParsedTemplate,
-  type TemplatePipeline,
   type Statement,
+  type TemplateCommand,
+  type TemplatePipeline,
   text,
 } from "./tree.ts";
 import { GoMap, GoStruct, isTrue, quote, show, type TemplateValue, typeOf } from "./values.ts";
@@ -250,7 +250,7 @@ class Run {
     }
     if (value instanceof GoMap) {
       if (called) this.#fail(`${name} is not a method but has arguments`);
-      return value.entries.get(name) ?? this.#fail(`map has no entry for key ${quote(name)}`);
+      return value.entries.get(name) ?? value.missing ?? this.#fail(`map has no entry for key ${quote(name)}`);
     }
     return this.#fail(`can't evaluate field ${name} in type ${typeOf(value)}`);
   }

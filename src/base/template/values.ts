@@ -3,9 +3,21 @@
 /** `map[string]string`. */
 export class GoMap {
   readonly entries: ReadonlyMap<string, string>;
+  /** What `.key` gives for a key that is not there; undefined makes that an error. */
+  readonly missing: string | undefined;
 
-  constructor(entries: Readonly<Record<string, string>>) {
+  constructor(entries: Readonly<Record<string, string>>, missing?: string) {
+    this.missing = missing;
     this.entries = new Map(Object.entries(entries).sort(([a], [b]) => Buffer.compare(Buffer.from(a), Buffer.from(b))));
+  }
+}
+
+/** `[]string`. */
+export class GoSlice {
+  readonly items: readonly string[];
+
+  constructor(items: readonly string[]) {
+    this.items = items;
   }
 }
 
@@ -21,11 +33,12 @@ export class GoStruct {
 }
 
 /** bigint is Go's int, number its float64, null its nil. */
-export type TemplateValue = string | boolean | bigint | number | null | GoMap | GoStruct;
+export type TemplateValue = string | boolean | bigint | number | null | GoMap | GoSlice | GoStruct;
 
 export function typeOf(value: TemplateValue): string {
   if (value === null) return "<nil>";
   if (value instanceof GoMap) return "map[string]string";
+  if (value instanceof GoSlice) return "[]string";
   if (value instanceof GoStruct) return value.type;
   switch (typeof value) {
     case "string":
@@ -43,6 +56,7 @@ export function typeOf(value: TemplateValue): string {
 export function isTrue(value: TemplateValue): boolean {
   if (value === null) return false;
   if (value instanceof GoMap) return value.entries.size > 0;
+  if (value instanceof GoSlice) return value.items.length > 0;
   if (value instanceof GoStruct) return true;
   return Boolean(value);
 }
@@ -51,6 +65,7 @@ export function isTrue(value: TemplateValue): boolean {
 export function show(value: TemplateValue): string {
   if (value === null) return "<nil>";
   if (value instanceof GoMap) return `map[${[...value.entries].map(([key, one]) => `${key}:${one}`).join(" ")}]`;
+  if (value instanceof GoSlice) return `[${value.items.join(" ")}]`;
   if (value instanceof GoStruct) {
     const text = `{${Object.values(value.fields).map(show).join(" ")}}`;
     return value.type.startsWith("*") ? `&${text}` : text;

@@ -1,10 +1,10 @@
 /** What a log tells of its container beside the lines: `--log-opt labels, env, tag` and their `-regex` forms. */
 import { invalid } from "../../base/errors.ts";
-import { shortId } from "../../base/id.ts";
 import { linearPattern } from "../../base/pattern.ts";
 import type { HostConfig } from "../shapes.ts";
 import { forwardingDriver } from "./drivers.ts";
 import type { LogFacts } from "./forward/types.ts";
+import { expandTag, verifyTag } from "./tag.ts";
 
 /** The part of a container's record that attributes are made of. */
 export interface LogSubject {
@@ -28,31 +28,11 @@ function pattern(source: string | undefined): RegExp | undefined {
   }
 }
 
-/** Throws for what cannot be expanded; `subject` undefined only checks. */
-function expandTag(template: string, subject: LogSubject | undefined): string {
-  const image = subject?.imageId.replace(/^sha256:/, "") ?? "";
-  const fields: Record<string, string> = {
-    ID: shortId(subject?.id ?? ""),
-    FullID: subject?.id ?? "",
-    Name: subject?.name ?? "",
-    ImageID: shortId(image),
-    ImageFullID: `sha256:${image}`,
-    ImageName: subject?.config.Image ?? "",
-    DaemonName: "docker",
-  };
-  return template.replace(/\{\{\s*(.*?)\s*\}\}/g, (_, word: string) => {
-    const name = word.replace(/^\./, "");
-    const value = word.startsWith(".") && Object.hasOwn(fields, name) ? fields[name] : undefined;
-    if (value === undefined) throw invalid(`invalid log tag template: {{${word}}}`);
-    return value;
-  });
-}
-
 /** Refuses options that cannot be read. */
 export function verifyLogAttributes(options: Readonly<Record<string, string>>): void {
   pattern(options["labels-regex"]);
   pattern(options["env-regex"]);
-  expandTag(options.tag ?? "", undefined);
+  verifyTag(options.tag ?? "");
 }
 
 /** The labels and variables that the options choose. */
@@ -73,20 +53,19 @@ function chosen(options: Readonly<Record<string, string>>, subject: LogSubject):
 
 /** Of each line in the files, sorted by key, as Go writes a map. Where lines are sent on, receivers are told instead. */
 export function logAttributes(log: HostConfig["LogConfig"], subject: LogSubject): Record<string, string> {
-  if (forwardingDriver(log.Type)) return {};
+  if (log.Type === "none" || forwardingDriver(log.Type)) return {};
   const found = chosen(log.Config, subject);
-  if (log.Config.tag) found.set("tag", expandTag(log.Config.tag, subject));
+  if (log.Config.tag) found.set("tag", logFacts(log, subject).tag);
   return Object.fromEntries([...found].sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
 /** What receivers are told. */
 export function logFacts({ Config }: HostConfig["LogConfig"], subject: LogSubject): LogFacts {
   const { id, name, imageId, created = "", path = "", args = [] } = subject;
-  return {
-    ...{ id, name, imageId, created, imageName: subject.config.Image, command: [path, ...args].join(" ") },
-    tag: expandTag(Config.tag || "{{.ID}}", subject),
-    extra: Object.fromEntries(chosen(Config, subject)),
-  };
+  const { Image: imageName, Env: env, Labels: labels } = subject.config;
+  const extra = Object.fromEntries(chosen(Config, subject));
+  const facts = { id, name, imageId, created, imageName, command: [path, ...args].join(" "), extra };
+  return { ...facts, tag: expandTag(Config.tag || "{{.ID}}", { ...facts, path, args, env, labels }) };
 }
 
 /** What `docker logs --details` puts before a line: "a=b,c=d". */

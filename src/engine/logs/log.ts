@@ -38,10 +38,12 @@ export class ContainerLog {
 
   constructor(
     path: string,
-    config: HostConfig["LogConfig"],
+    given: HostConfig["LogConfig"],
     report: Logger,
     attributes: Readonly<Record<string, string>> = {},
   ) {
+    // The options of `none` are not verified.
+    const config = given.Type === "none" ? { ...given, Config: {} } : given;
     this.path = path;
     this.attributes = attributes;
     this.#batch = new LineBatch(attributes);

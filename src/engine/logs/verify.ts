@@ -9,20 +9,19 @@ import { fileOptions } from "./rotation.ts";
 const deliveryModes = ["mode", "max-buffer-size"];
 const rotationOptions = ["max-size", "max-file", "compress"];
 const attributes = ["labels", "labels-regex", "env", "env-regex", "tag"];
-/** Of the files that `docker logs` reads where lines are sent on. */
-const cacheOptions = ["cache-disabled", "cache-max-size", "cache-max-file", "cache-compress"];
+/** Of the files that `docker logs` reads where lines are sent on. Every driver accepts them. */
+const cacheOptions = ["disabled", ...rotationOptions, ...attributes].map((name) => `cache-${name}`);
 
 function optionsOf(type: string): readonly string[] {
-  if (type === "none") return [];
-  if (type === "local") return [...rotationOptions, ...deliveryModes];
-  if (type === "json-file") return [...rotationOptions, ...attributes, ...deliveryModes];
-  const driver = forwardingDriver(type);
-  if (!driver) throw invalid(`logger: no log driver named '${type}' is registered`);
-  return [...driver.options, ...attributes, ...deliveryModes, ...cacheOptions];
+  const own = type === "local" || type === "json-file" ? rotationOptions : forwardingDriver(type)?.options;
+  if (!own) throw invalid(`logger: no log driver named '${type}' is registered`);
+  return [...own, ...attributes, ...deliveryModes, ...cacheOptions];
 }
 
 export function verifyLog({ Type, Config }: HostConfig["LogConfig"]): void {
   const type = Type || "json-file";
+  // Its options are ignored: Compose files switch the driver and keep them.
+  if (type === "none") return;
   const options = optionsOf(type);
   for (const [name, value] of Object.entries(Config)) {
     if (!options.includes(name)) throw invalid(`unknown log opt '${name}' for ${type} log driver`);

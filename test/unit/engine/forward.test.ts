@@ -162,6 +162,16 @@ test("options that cannot be are refused in Docker's words", () => {
   refused("journald", { "journald-x": "1" }, /unknown log opt 'journald-x' for journald log driver/);
 });
 
+test("options that Docker accepts for any driver are accepted", () => {
+  for (const Type of ["json-file", "local"]) {
+    verifyLog({ Type, Config: { "cache-max-size": "1m", "cache-disabled": "true", tag: "t", labels: "a", env: "B" } });
+  }
+  verifyLog({ Type: "none", Config: { "max-size": "ten", mode: "odd", whatever: "1" } });
+  const config = { "fluentd-request-ack": "true", "fluentd-read-timeout": "2s" };
+  verifyLog({ Type: "fluentd", Config: config });
+  assert.equal(written("fluentd", config, line("hi")).confirmMs, 2000);
+});
+
 /** A host whose containers log to a receiver of ours, which can go and come back at the same port. */
 async function setup() {
   const root = mkdtempSync(join(tmpdir(), "skein-forward-"));

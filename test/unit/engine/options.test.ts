@@ -5,13 +5,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
-import { discardUnsupported, verifyLimits } from "../../../src/engine/containers/limits.ts";
 import { removeTree } from "../../../src/base/remove-tree.ts";
+import { discardUnsupported, verifyLimits } from "../../../src/engine/containers/limits.ts";
 import { parseLink } from "../../../src/engine/containers/links.ts";
-import { mountHolding, mountsOfFormer } from "../../../src/kernel/mount-table.ts";
 import { detailsText, logAttributes, verifyLogAttributes } from "../../../src/engine/logs/attributes.ts";
 import { type HostConfig, hostConfig } from "../../../src/engine/shapes.ts";
 import { verifyOptions } from "../../../src/engine/volumes/options.ts";
+import { mountHolding, mountsOfFormer } from "../../../src/kernel/mount-table.ts";
 import { request, settle, testHost } from "./fakes.ts";
 
 const host = (fields: object) => hostConfig(fields, "");
@@ -74,6 +74,16 @@ test("log attributes: what is listed or matches, sorted; tags from templates", (
   assert.deepEqual(attributes({}), {});
   assert.deepEqual(attributes({ labels: "x,nosuch", "env-regex": "^[BC]" }), { B: "2", x: "1" });
   assert.deepEqual(attributes({ tag: "{{.Name}}/{{ .ID }}/{{.ImageName}}" }), { tag: "web/abababababab/nginx" });
+  for (const [template, tag] of [
+    ['{{index .ContainerLabels "y.z"}}-{{.ContainerLabels.x}}-{{.ContainerLabels.nosuch}}', "2-1-<no value>"],
+    ["{{(.ExtraAttributes nil).x}} {{with .ExtraAttributes nil}}{{len .}}{{end}}", "1 1"],
+    ['{{index (split .ImageName "g") 1 | upper}} {{truncate .FullID 3}} {{title .Name}}', "INX aba Web"],
+    ['{{.ContainerName}} {{join .ContainerEnv ";"}} {{json .ContainerLabels}}', '/web A=1;B=2;C {"x":"1","y.z":"2"}'],
+    ['{{index (split .Name ".") 2}}', "abababababab"],
+  ] as const) {
+    verifyLogAttributes({ tag: template });
+    assert.equal(attributes({ tag: template, labels: "x" }).tag, tag);
+  }
   assert.equal(detailsText({ a: "b c", d: "e=f" }), "a=b+c,d=e%3Df");
   assert.throws(() => verifyLogAttributes({ tag: "{{.Nope}}" }), /invalid log tag template: \{\{\.Nope\}\}/);
   assert.throws(() => verifyLogAttributes({ "labels-regex": "(" }), /invalid log opt regular expression/);

@@ -6,7 +6,7 @@ import { parseDuration } from "../../../base/duration.ts";
 import { parseRfc3339 } from "../../time.ts";
 import { parseBool, parseSize } from "../../values.ts";
 import { hostAndPort, hostOr, parseAddress, unreadable } from "./address.ts";
-import { type LogConfig, type LogDriver, type LogFacts, type LogLine, patient, type LogReceiver } from "./types.ts";
+import { type LogConfig, type LogDriver, type LogFacts, type LogLine, type LogReceiver, patient } from "./types.ts";
 
 const PORT = 24_224;
 const EVENT_TIME = 0;
@@ -89,7 +89,7 @@ export const fluentd: LogDriver = {
   options: [
     ...["fluentd-address", "fluentd-async", "fluentd-async-connect", "fluentd-async-reconnect-interval"],
     ...["fluentd-buffer-limit", "fluentd-max-retries", "fluentd-request-ack", "fluentd-retry-wait"],
-    ...["fluentd-sub-second-precision", "fluentd-write-timeout"],
+    ...["fluentd-sub-second-precision", "fluentd-read-timeout", "fluentd-write-timeout"],
   ],
   open(config) {
     const target = targetOf(config["fluentd-address"] || `127.0.0.1:${PORT}`);
@@ -111,6 +111,9 @@ export const fluentd: LogDriver = {
     const withAck = read.flag("fluentd-request-ack");
     const first = read.ms("fluentd-retry-wait", patient.first);
     const writeMs = read.ms("fluentd-write-timeout", 0);
+    const confirmMs = read.ms("fluentd-read-timeout", 0);
+    if (confirmMs < 0)
+      throw invalid("invalid value for fluentd-read-timeout: value must be a duration that is non-negative");
     return {
       target: () => target,
       retry: {
@@ -129,6 +132,7 @@ export const fluentd: LogDriver = {
         return {
           parts: [Buffer.from(message.buffer, message.byteOffset, message.byteLength)],
           ...(withAck && { confirmed: (reply: Buffer) => isAck(reply, chunk) }),
+          ...(confirmMs > 0 && { confirmMs }),
         };
       },
     };

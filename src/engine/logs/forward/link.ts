@@ -99,14 +99,14 @@ function streamLink(socket: net.Socket): ReceiverLink {
   };
   return {
     lost: end.signal,
-    async send({ parts, confirmed }) {
+    async send({ parts, confirmed, confirmMs = CONFIRM_MS }) {
       const answer = deferred<void>();
       heard = Buffer.alloc(0);
       listen = confirmed && (() => confirmed(heard) && answer.resolve());
       const written = deferred<void>();
       socket.write(Buffer.concat(parts), (error) => (error ? written.reject(error) : written.resolve()));
       await whileOpen(written.promise);
-      if (confirmed) await withinMs(CONFIRM_MS, whileOpen(answer.promise));
+      if (confirmed) await withinMs(confirmMs, whileOpen(answer.promise));
       return 0;
     },
     [Symbol.dispose]() {

@@ -53,6 +53,8 @@ export interface LogPacket {
   readonly parts: readonly Buffer[];
   /** Whether the receiver's words so far confirm it; undefined where receivers say nothing. */
   readonly confirmed?: (reply: Buffer) => boolean;
+  /** Timeout of the confirmation, where it is not the default. */
+  readonly confirmMs?: number;
 }
 
 export interface Retry {
