@@ -8,8 +8,8 @@ import type { SwarmNode } from "../swarm/types.ts";
 import type { ContainerRegistry } from "./containers/registry.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { Leftovers } from "./leftovers.ts";
-import type { NetworkDirectory } from "./networks/directory.ts";
 import type { Tally } from "./metrics/tally.ts";
+import type { NetworkDirectory } from "./networks/directory.ts";
 import type { Events, SwarmNetworkSource } from "./types.ts";
 import type { VolumeStore } from "./volumes/store.ts";
 
@@ -20,6 +20,8 @@ export interface EnginePaths {
   readonly run: string;
   readonly containers: string;
   readonly volumes: string;
+  /** Docker's data directory, which is never written to. */
+  readonly dockerRoot: string;
 }
 
 export interface ConnectedSwarm {

@@ -16,8 +16,9 @@ import type { Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import { renewSocket } from "./containers/binds.ts";
 import { createContainers } from "./containers/containers.ts";
-import { ContainerLocks } from "./containers/locks.ts";
+import { DOCKER_ROOT } from "./containers/docker-root.ts";
 import { followDns } from "./containers/etc.ts";
+import { ContainerLocks } from "./containers/locks.ts";
 import { powerOff } from "./containers/power-off.ts";
 import { ContainerRegistry, volumeUsers } from "./containers/registry.ts";
 import { restoreContainers } from "./containers/restore.ts";
@@ -31,10 +32,10 @@ import { engineId } from "./id.ts";
 import { createImages } from "./images/images.ts";
 import { Leftovers } from "./leftovers.ts";
 import { Forwarding } from "./logs/forward/forwarding.ts";
-import { NetworkDirectory } from "./networks/directory.ts";
 import { metricsOf } from "./metrics/metrics.ts";
 import { Tally } from "./metrics/tally.ts";
 import { exposition } from "./metrics/text.ts";
+import { NetworkDirectory } from "./networks/directory.ts";
 import { createNetworks } from "./networks/networks.ts";
 import { type ApiRange, createSystem, type SwarmSection } from "./system/system.ts";
 import type { Engine } from "./types.ts";
@@ -51,6 +52,8 @@ interface EngineOptions {
   readonly root: string;
   /** Gone with a reboot. */
   readonly run: string;
+  /** For tests. */
+  readonly dockerRoot?: string;
   readonly log: Logger;
   readonly clock?: Clock;
   /** Default: the kernel's current host name. */
@@ -79,6 +82,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     run: options.run,
     containers: join(options.root, "containers"),
     volumes: join(options.root, "volumes"),
+    dockerRoot: options.dockerRoot ?? DOCKER_ROOT,
   };
   mkdirSync(paths.run, { recursive: true, mode: 0o711 });
   makeDirectory(paths.volumes, 0o710);

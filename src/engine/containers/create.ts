@@ -23,10 +23,11 @@ import type { ContainerCreate } from "../types.ts";
 import { emitContainer } from "./attributes.ts";
 import type { Container } from "./container.ts";
 import { copyUp } from "./copyup.ts";
+import { bindSource, isUnusedDockerRoot, redirectDockerBinds } from "./docker-root.ts";
 import { discardUnsupported } from "./limits.ts";
 import { checkLinks, parseLink } from "./links.ts";
 import { commandLine, mergeConfig } from "./merge.ts";
-import { hostPaths, planMounts } from "./mounts.ts";
+import { hostPaths, planMounts, provideSource } from "./mounts.ts";
 import { checkName, randomName } from "./names.ts";
 import { type FindNetwork, findNetworks } from "./network-refs.ts";
 import { refuseOverlap } from "./overlap.ts";
@@ -132,13 +133,15 @@ async function build(
   if (!config.Hostname) {
     config.Hostname = hostConfig.NetworkMode === "host" || hostConfig.UTSMode === "host" ? ctx.hostname : shortId(id);
   }
-  await untilServed(hostPaths(hostConfig));
+  const sources = hostPaths(hostConfig);
+  await untilServed(sources);
+  await untilServed(sources.map((source) => bindSource(ctx.paths, source)).filter((path) => !sources.includes(path)));
   const images = await mountedImages(ctx, hostConfig);
   const find = await findNetworks(ctx, id, [
     hostConfig.NetworkMode,
     ...Object.keys(request.networking.EndpointsConfig),
   ]);
-  const mounts = planMounts(config, hostConfig, {
+  const planned = planMounts(config, hostConfig, {
     volume: (wanted) => {
       const { volume, made } = ctx.volumes.create(wanted);
       if (made) {
@@ -149,9 +152,13 @@ async function build(
     },
     isEmpty: (volume) => ctx.volumes.isEmpty(volume),
     mountsOf: (ref) => existing(ctx, ref).record.mounts,
+    provide: (source, mayMake) => {
+      if (!isUnusedDockerRoot(ctx.paths, source)) provideSource(bindSource(ctx.paths, source), mayMake);
+    },
     image: (ref) => images.get(ref),
     flatReadOnly: request.flatReadOnly ?? false,
   });
+  const mounts = redirectDockerBinds(ctx.paths, planned);
   const { path, args } = commandLine(config);
   const record: ContainerRecord = {
     id,

@@ -19,6 +19,8 @@ export interface MountHost {
   isEmpty(volume: Volume): boolean;
   /** Mounts of another container, for --volumes-from. */
   mountsOf(ref: string): readonly MountPoint[];
+  /** Makes sure that the source of a bind exists: see `provideSource`. */
+  provide(source: string, mayMake: boolean): void;
   /** An image that is here, by any of its names. */
   image(ref: string): Image | undefined;
   /** The client is of a time when read-only mounts left what is mounted below them writable. */
@@ -128,7 +130,7 @@ function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
     });
   }
   const source = posix.normalize(first);
-  provideSource(source, true);
+  host.provide(source, true);
   const below = host.flatReadOnly && !common.rw ? "writable" : "";
   return point(target, { source, ...common, below, propagation: common.propagation || "rprivate" });
 }
@@ -208,7 +210,7 @@ function bindMount(
   if (never && !spec.ReadOnly) throw bad("options conflict: Writable && ReadOnlyNonRecursive");
   const flat = never || (spec.ReadOnly && host.flatReadOnly);
   const source = posix.normalize(spec.Source);
-  provideSource(source, options?.CreateMountpoint ?? false);
+  host.provide(source, options?.CreateMountpoint ?? false);
   return point(target, {
     source,
     propagation: options?.Propagation || "rprivate",

@@ -18,6 +18,7 @@ import { logAttributes, logFacts } from "../logs/attributes.ts";
 import type { Forwarding } from "../logs/forward/forwarding.ts";
 import { ContainerLog } from "../logs/log.ts";
 import { Container } from "./container.ts";
+import { hasDockerConfig, writeDockerConfig } from "./docker-config.ts";
 import { type ContainerRecord, containerRecord } from "./record.ts";
 
 const FILE = "container.json";
@@ -145,7 +146,13 @@ export class ContainerRegistry {
     const container = new Container(record, new ContainerLog(path, log, this.#log, logAttributes(log, record)));
     container.log.forwarder = this.#forwarding.start(container.log, log, () => logFacts(log, container.record));
     this.#byId.set(record.id, container);
+    if (!hasDockerConfig(this.dir(record.id))) this.describe(record);
     return container;
+  }
+
+  /** Writes the description that log collectors read. */
+  describe(record: ContainerRecord): void {
+    writeDockerConfig(this.dir(record.id), record, this.logPath(record.id), this.#log);
   }
 
   /** A power cut ends --rm containers and tasks for good: their records need not outlive it. */

@@ -124,6 +124,7 @@ export async function rename(ctx: EngineContext, container: Container, wanted: s
       throw error;
     }
     ctx.registry.release(old, record.id);
+    ctx.registry.describe(record);
     emitContainer(ctx, container, "rename", { oldName: `/${old}` });
   });
 }
