@@ -1,5 +1,16 @@
 /** Go's `fmt.Sprintf` for the values of templates. */
-import { exponent, GoMap, GoStruct, quote, show, showFloat, type TemplateValue, typeOf, unicodeOf } from "./values.ts";
+import {
+  exponent,
+  GoMap,
+  GoSlice,
+  GoStruct,
+  quote,
+  show,
+  showFloat,
+  type TemplateValue,
+  typeOf,
+  unicodeOf,
+} from "./values.ts";
 
 const directive = /%([-+# 0]*)(\d+|\*)?(?:\.(\d+|\*)?)?(?:\[(\d+)\])?([\s\S]|$)/gu;
 /** As Go: wider is refused. */
@@ -204,6 +215,7 @@ function source(value: TemplateValue): string {
   if (value instanceof GoMap) {
     return `map[string]string{${[...value.entries].map(([key, each]) => `${quote(key)}:${quote(each)}`).join(", ")}}`;
   }
+  if (value instanceof GoSlice) return `[]string{${value.items.map((item) => quote(item)).join(", ")}}`;
   if (typeof value === "object") {
     const fields = Object.entries(value.fields).map(([name, each]) => `${name}:${source(each)}`);
     return `${value.type.replace(/^\*/, "&")}{${fields.join(", ")}}`;
