@@ -15,6 +15,7 @@ import {
 } from "@bufbuild/protobuf";
 import type { GenService } from "@bufbuild/protobuf/codegenv2";
 import * as grpc from "@grpc/grpc-js";
+import { type WatchdogTimeouts, WatchedConnection } from "./grpc-connection.ts";
 
 export { type ChannelCredentials, credentials, Metadata, status } from "@grpc/grpc-js";
 
@@ -179,9 +180,17 @@ function writerOf(call: Writable): (message: unknown) => Promise<void> {
   return (message) => (over ? Promise.resolve() : writeTo(call, message));
 }
 
-/** A connection to one address, on which clients of several services can share. */
+const defaultWatchdog: WatchdogTimeouts = { quietMs: 10_000, probeMs: 20_000 };
+/** The probe's timeout doubles, up to this factor, with each connection that never responded: a starved server needs longer. */
+const MAX_PROBE_FACTOR = 4;
+/** For a unary call with neither a timeout nor a signal, in case a responsive server never completes it. */
+const UNARY_TIMEOUT_MS = 3_600_000;
+
+/** A connection to one address, which clients of several services can share. It is replaced when the server stops responding. */
 export class Channel {
-  readonly raw: grpc.Client;
+  readonly #connect: (probeFactor: number) => WatchedConnection;
+  #connection: WatchedConnection;
+  #closed = false;
   readonly #patienceMs: number;
   /** The server has answered, and has not been waited for in vain since. */
   #isExpected = false;
@@ -194,14 +203,27 @@ export class Channel {
     channelCredentials: grpc.ChannelCredentials,
     options: grpc.ClientOptions = {},
     patienceMs = 0,
+    watchdog = defaultWatchdog,
   ) {
     this.#patienceMs = patienceMs;
-    this.raw = new grpc.Client(address, channelCredentials, {
+    const all = {
       "grpc.max_receive_message_length": -1,
       "grpc.max_send_message_length": -1,
       "grpc.enable_channelz": 0,
       ...options,
-    });
+    };
+    this.#connect = (probeFactor) => {
+      const timeouts = { ...watchdog, probeMs: watchdog.probeMs * probeFactor };
+      return new WatchedConnection(address, channelCredentials, all, timeouts, (everResponded) => {
+        this.#connection = this.#connect(everResponded ? 1 : Math.min(2 * probeFactor, MAX_PROBE_FACTOR));
+      });
+    };
+    this.#connection = this.#connect(1);
+  }
+
+  /** The current grpc-js client. */
+  get raw(): grpc.Client {
+    return this.#connection.raw;
   }
 
   /** A typed client of `service` on this channel. */
@@ -226,13 +248,15 @@ export class Channel {
 
   #method(method: DescMethod, { decode, encode }: Form): unknown {
     const path = pathOf(method);
-    const { raw } = this;
     switch (method.methodKind) {
       case "unary":
         return (request: unknown, options?: CallOptions) =>
           new Promise((resolve, reject) => {
-            this.#begin(options, (...how) =>
-              raw.makeUnaryRequest(path, encode, decode, request, ...how, (error, response) =>
+            const bounded = options?.signal
+              ? options
+              : { ...options, timeoutMs: options?.timeoutMs ?? UNARY_TIMEOUT_MS };
+            this.#begin(bounded, (...how) =>
+              this.raw.makeUnaryRequest(path, encode, decode, request, ...how, (error, response) =>
                 error ? reject(error) : resolve(response),
               ),
             );
@@ -240,7 +264,7 @@ export class Channel {
       case "server_streaming":
         return (request: unknown, options?: CallOptions) => {
           const call = this.#begin(options, (...how) =>
-            raw.makeServerStreamRequest(path, encode, decode, request, ...how),
+            this.raw.makeServerStreamRequest(path, encode, decode, request, ...how),
           );
           unread(call);
           return call;
@@ -249,7 +273,7 @@ export class Channel {
         return (options?: CallOptions) => {
           const result = Promise.withResolvers<unknown>();
           const call = this.#begin(options, (...how) =>
-            raw.makeClientStreamRequest(path, encode, decode, ...how, (error, response) =>
+            this.raw.makeClientStreamRequest(path, encode, decode, ...how, (error, response) =>
               error ? result.reject(error) : result.resolve(response),
             ),
           );
@@ -261,7 +285,7 @@ export class Channel {
         };
       case "bidi_streaming":
         return (options?: CallOptions) => {
-          const call = this.#begin(options, (...how) => raw.makeBidiStreamRequest(path, encode, decode, ...how));
+          const call = this.#begin(options, (...how) => this.raw.makeBidiStreamRequest(path, encode, decode, ...how));
           unread(call);
           return {
             write: writerOf(call),
@@ -276,8 +300,10 @@ export class Channel {
     options: CallOptions | undefined,
     make: (metadata: grpc.Metadata, options: grpc.CallOptions) => C,
   ): C {
+    if (this.#closed) throw new Error("Channel has been shut down");
     const back = this.#comingBack();
     const call = make(toMetadata(options, back !== undefined), callOptions(options));
+    this.#connection.watch(call);
     cancelOn(call, options?.signal);
     // gRPC would let it wait for ever.
     void back?.then((came) => {
@@ -291,7 +317,7 @@ export class Channel {
   /** Undefined where a call is to be made, or to fail, at once. */
   #comingBack(): Promise<boolean> | undefined {
     if (this.#patienceMs === 0) return undefined;
-    const isThere = this.raw.getChannel().getConnectivityState(false) === grpc.connectivityState.READY;
+    const isThere = this.#connection.isReady;
     this.#isExpected ||= isThere;
     if (isThere || !this.#isExpected) return undefined;
     this.#back ??= this.ready(this.#patienceMs).then((came) => {
@@ -304,12 +330,18 @@ export class Channel {
 
   /** Connects if need be; false when that is not done within `timeoutMs`. */
   ready(timeoutMs: number): Promise<boolean> {
+    if (this.#closed) return Promise.resolve(false);
+    const connection = this.#connection;
     return new Promise((resolve) => {
-      this.raw.waitForReady(Date.now() + timeoutMs, (error) => resolve(error === undefined));
+      connection.raw.waitForReady(Date.now() + timeoutMs, (error) => {
+        if (error) connection.probe();
+        resolve(error === undefined);
+      });
     });
   }
 
   close(): void {
-    this.raw.close();
+    this.#closed = true;
+    this.#connection.close();
   }
 }

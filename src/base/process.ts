@@ -3,7 +3,7 @@
  * that was remembered, nor signalled.
  */
 import { type ChildProcess, type SpawnOptions, spawn } from "node:child_process";
-import { closeSync, openSync, readFileSync } from "node:fs";
+import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { type Clock, sleep, systemClock } from "./clock.ts";
 import { errnoOf, SkeinError } from "./errors.ts";
 
@@ -35,6 +35,15 @@ export function isAlive(ref: ProcessRef | undefined): boolean {
 
 /** Whether SIGSTOP holds it. */
 export const isStopped = (ref: ProcessRef): boolean => statFields(ref.pid)?.[0] === "T";
+
+/** Whether any of its threads is running, waiting for a CPU or waiting for the disk. */
+export function isBusy(pid: number): boolean {
+  try {
+    return readdirSync(`/proc/${pid}/task`).some((thread) => /^[RD]$/.test(statFields(Number(thread))?.[0] ?? ""));
+  } catch {
+    return false;
+  }
+}
 
 /** Sends a signal if the process is still the one that was remembered. */
 export function signal(ref: ProcessRef, name: NodeJS.Signals): void {

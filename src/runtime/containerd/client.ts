@@ -17,6 +17,9 @@ export const SNAPSHOTTER = "overlayfs";
 /** How long containerd may take to be there again after its end. Calls wait so long. */
 export const BACK_MS = 10_000;
 
+/** Generous: giving the connection up fails every pull and start that is in progress. */
+const watchdog = { quietMs: 30_000, probeMs: 60_000 };
+
 export interface Containerd {
   readonly namespace: string;
   /** Of the disk that its content and snapshots lie on. */
@@ -46,7 +49,7 @@ export function connectContainerd(socketPath: string, namespace: string, room: R
     "grpc.max_reconnect_backoff_ms": 500,
     "grpc.use_local_subchannel_pool": 1,
   };
-  const channel = new Channel(`unix:${socketPath}`, credentials.createInsecure(), options, BACK_MS);
+  const channel = new Channel(`unix:${socketPath}`, credentials.createInsecure(), options, BACK_MS, watchdog);
   const plain: CallOptions = { metadata: { "containerd-namespace": namespace } };
   return {
     namespace,

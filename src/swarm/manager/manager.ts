@@ -9,6 +9,7 @@ import { deferred, Emitter } from "../../base/async.ts";
 import { sleep } from "../../base/clock.ts";
 import { type SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { responsiveLimit } from "../../base/responsive-time.ts";
 import { MANAGER_OU } from "../ca/certificates.ts";
 import { dropRootKey, type NodeCredentials, readCredentials, writeCredentials } from "../ca/files.ts";
 import { nodeConnection } from "../ca/transport.ts";
@@ -47,9 +48,11 @@ const FAREWELL_MS = 50;
 const REMOVED_MS = 500;
 /** A restarted manager is waited for this long; without a quorum it goes on opening its store in the background. */
 const RESTART_PATIENCE_MS = 4_000;
-/** A swarm without a leader for this long has lost its quorum, as far as users are concerned. */
-const QUORUM_PATIENCE_MS = 4_000;
-const PROBE_MS = 1_500;
+/** A swarm without a leader for this long has lost its quorum, as far as users are concerned. Longer than an election. */
+const QUORUM_PATIENCE_MS = 7_000;
+/** After this long without a leader, this node's agent tries the other managers. */
+const SERVES_MS = 4_000;
+const PROBE_MS = 2_000;
 
 export { bootstrapCluster } from "./bootstrap.ts";
 
@@ -214,10 +217,7 @@ class HostManager implements Manager {
 
   serves(): boolean {
     return (
-      this.#open !== undefined &&
-      !this.#removed &&
-      !this.#outdated &&
-      this.#open.standing.leaderlessMs < QUORUM_PATIENCE_MS
+      this.#open !== undefined && !this.#removed && !this.#outdated && this.#open.standing.leaderlessMs < SERVES_MS
     );
   }
 
@@ -484,6 +484,10 @@ class HostManager implements Manager {
   #probe(addr: string): ProbeLink {
     const channel = nodeConnection(addr, this.#credentials);
     const health = channel.client(Health);
-    return { ask: () => health.check({}, { timeoutMs: PROBE_MS }), close: () => channel.close() };
+    const ask = async () => {
+      using limit = responsiveLimit(this.#options.clock, PROBE_MS);
+      return await health.check({}, { signal: limit.signal });
+    };
+    return { ask, close: () => channel.close() };
   }
 }

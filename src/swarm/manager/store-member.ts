@@ -3,25 +3,30 @@
  * the members, and the objects themselves.
  */
 
+import { orAbort } from "../../base/async.ts";
 import type { Clock } from "../../base/clock.ts";
 import { sleep } from "../../base/clock.ts";
 import { unavailable } from "../../base/errors.ts";
+import { grpcCodeOf, status as grpcStatus } from "../../base/grpc.ts";
+import { isUnresponsive } from "../../base/grpc-connection.ts";
 import type { Logger } from "../../base/log.ts";
+import { isBusy } from "../../base/process.ts";
+import { responsiveLimit } from "../../base/responsive-time.ts";
 import type { NodeCredentials } from "../ca/files.ts";
 import type { DataKeys } from "../store/data-keys.ts";
 import { EtcdBackend } from "../store/etcd/backend.ts";
 import { connectEtcd, type EtcdClient } from "../store/etcd/client.ts";
 import { EtcdSupervisor } from "../store/etcd/supervisor.ts";
+import { EtcdWatchdog } from "../store/etcd/watchdog.ts";
 import { ObjectStore } from "../store/store.ts";
 import { ALONE_MS, StandingWatch } from "./leadership/standing.ts";
 
 /** Between two managers that start their etcd again; longer than one takes to be back: the others keep the quorum meanwhile. */
 const ROOTS_APART_MS = 5_000;
-/**
- * Longer than this process may be stalled without the lead moving: an answer that waits to be read is not to be taken for
- * an etcd that is silent.
- */
-const STATUS_MS = 3_000;
+/** An etcd that does not respond for this long, not counting this process's own stalls, no longer makes this manager the leader. */
+const STATUS_MS = 5_000;
+/** Of one attempt. A timeout also makes the client check its connection. */
+const ATTEMPT_MS = 3_000;
 const LOOK_MS = 20;
 
 export interface StoreMemberOptions {
@@ -65,6 +70,7 @@ export class StoreMember {
   #client: EtcdClient | undefined;
   /** With what the client proves itself. */
   #clientAs: NodeCredentials | undefined;
+  #clientAddress = "";
 
   constructor(options: StoreMemberOptions) {
     this.#options = options;
@@ -83,7 +89,14 @@ export class StoreMember {
     etcd.setPeers(peers);
     this.#connect(credentials());
     this.#undo.defer(() => this.#client?.close());
-    const status = (given: AbortSignal) => this.#status(etcd, given);
+    const watchdog = new EtcdWatchdog({
+      ...{ alone, clock, isBusy, log },
+      pid: () => etcd.pid,
+      isListening: () => etcd.isListening(),
+      restart: () => etcd.restart(),
+    });
+    this.#undo.defer(() => watchdog.close());
+    const status = (given: AbortSignal) => this.#status(etcd, watchdog, given);
     const standing = new StandingWatch({ status, alone, clock, onChange: onStanding });
     this.#undo.defer(() => standing.close());
     while (standing.current.leader === 0n || standing.current.learner) {
@@ -100,6 +113,8 @@ export class StoreMember {
 
   /** The connection of the moment; throws UNAVAILABLE before there is one. */
   get client(): EtcdClient {
+    const moved = this.#etcd?.address !== this.#clientAddress;
+    if (moved && this.#clientAs && !this.#undo.disposed) this.#connect(this.#clientAs);
     if (!this.#client) throw unavailable("the swarm store is not open");
     return this.#client;
   }
@@ -115,13 +130,11 @@ export class StoreMember {
    */
   setCredentials(credentials: NodeCredentials, turn: number): void {
     const etcd = this.#etcd;
-    const old = this.#client;
-    if (!etcd || !old) return;
+    if (!etcd || !this.#client) return;
     etcd.setCertificates(credentials);
     etcd.followRoots(etcd.believes(credentials.certPem) ? turn * ROOTS_APART_MS : 0);
     if (this.#clientAs && sameCredentials(this.#clientAs, credentials)) return;
     this.#connect(credentials);
-    old.close();
   }
 
   close(): Promise<void> {
@@ -129,8 +142,10 @@ export class StoreMember {
   }
 
   #connect(credentials: NodeCredentials): void {
+    this.#client?.close();
     this.#clientAs = credentials;
-    this.#client = connectEtcd(this.#etcd?.address ?? "", credentials);
+    this.#clientAddress = this.#etcd?.address ?? "";
+    this.#client = connectEtcd(this.#clientAddress, credentials);
   }
 
   get peerPort(): number | undefined {
@@ -159,18 +174,24 @@ export class StoreMember {
   }
 
   /** What the local etcd says of itself. */
-  async #status(etcd: EtcdSupervisor, signal: AbortSignal) {
+  async #status(etcd: EtcdSupervisor, watchdog: EtcdWatchdog, closing: AbortSignal) {
+    const { alone, clock } = this.#options;
+    using limit = responsiveLimit(clock, alone() ? ALONE_MS : STATUS_MS);
     for (;;) {
       const { client } = this;
       try {
-        const timeoutMs = this.#options.alone() ? ALONE_MS : STATUS_MS;
-        const status = await client.maintenance.status({}, { signal, timeoutMs });
+        const timeoutMs = alone() ? ALONE_MS : ATTEMPT_MS;
+        const status = await orAbort(client.maintenance.status({}, { signal: closing, timeoutMs }), limit.signal);
+        watchdog.responded();
         if (status.leader !== 0n || !etcd.settling) return status;
       } catch (error) {
-        // Asked again where it was only cut short by a new certificate.
-        if (signal.aborted || (client === this.#client && !etcd.settling)) throw error;
+        watchdog.failed();
+        // A timeout may be this process's own stall, and a replaced client says nothing about etcd.
+        const timedOut = grpcCodeOf(error) === grpcStatus.DEADLINE_EXCEEDED || isUnresponsive(error);
+        const inconclusive = timedOut || client !== this.#client || etcd.settling;
+        if (closing.aborted || limit.signal.aborted || !inconclusive) throw error;
       }
-      await sleep(this.#options.clock, LOOK_MS, signal);
+      await sleep(clock, LOOK_MS, closing);
     }
   }
 }

@@ -6,6 +6,7 @@ import { create } from "@bufbuild/protobuf";
 import { ManagerStatusSchema, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { type Clock, sleep } from "../../../base/clock.ts";
 import type { Logger } from "../../../base/log.ts";
+import { afterResponsive } from "../../../base/responsive-time.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Reign } from "../reign.ts";
@@ -14,6 +15,8 @@ import type { Members } from "./members.ts";
 import { ALONE_MS, type StandingWatch } from "./standing.ts";
 
 const LEAD_MS = 3_000;
+/** While this manager's member is the Raft leader no other manager can lead, so one that fails to start leading steps aside. */
+const STEP_ASIDE_MS = 15_000;
 
 export interface LeadOptions {
   readonly nodeId: string;
@@ -44,6 +47,7 @@ export class Lead {
   #fence: bigint | undefined;
   #settling: Promise<void> | undefined;
   #settleAgain = false;
+  #cancelStepAside = () => {};
 
   constructor(options: LeadOptions) {
     this.#options = options;
@@ -78,7 +82,9 @@ export class Lead {
       this.#settleAgain = true;
       return;
     }
+    this.#scheduleStepAside();
     this.#settling = this.#settle(this.#open).finally(() => {
+      this.#cancelStepAside();
       this.#settling = undefined;
       if (!this.#settleAgain) return;
       this.#settleAgain = false;
@@ -128,6 +134,17 @@ export class Lead {
       .map(({ id }) => id);
     const heir = (await members.list()).find((member) => !member.learner && heirs.includes(member.nodeId));
     if (heir) await members.moveLead(heir.id);
+  }
+
+  #scheduleStepAside(): void {
+    const { alone, clock, closing, log } = this.#options;
+    this.#cancelStepAside = afterResponsive(clock, STEP_ASIDE_MS, () => {
+      if (closing.aborted) return;
+      this.#scheduleStepAside();
+      if (alone() || !this.#open?.standing.leading) return;
+      log.warn("failed to start leading the swarm; transferring leadership");
+      this.handOver().catch((error) => log.warn("failed to transfer leadership", { error }));
+    });
   }
 
   /** Takes the lead when it is this manager's. */

@@ -13,6 +13,9 @@ export interface EtcdClient {
   close(): void;
 }
 
+/** Short, because every call to etcd is retried. An idle single manager makes a call every five seconds. */
+const watchdog = { quietMs: 6_000, probeMs: 4_000 };
+
 /** `address` is "ip:port"; the server must show a manager's certificate of this swarm. */
 export function connectEtcd(address: string, node: NodeCredentials): EtcdClient {
   const channel = new Channel(
@@ -26,6 +29,8 @@ export function connectEtcd(address: string, node: NodeCredentials): EtcdClient 
       // One connection per client: a manager that reopens its store must not share the old one's state.
       "grpc.use_local_subchannel_pool": 1,
     },
+    0,
+    watchdog,
   );
   return {
     kv: channel.client(KV),

@@ -13,7 +13,8 @@ import { type Clock, sleep } from "../../../base/clock.ts";
 import { messageOf, unavailable } from "../../../base/errors.ts";
 import { readFileIfAny, syncDirectory, writeFileAtomic } from "../../../base/file.ts";
 import type { Logger } from "../../../base/log.ts";
-import { isAlive, type ProcessRef } from "../../../base/process.ts";
+import { isAlive, isStopped, type ProcessRef } from "../../../base/process.ts";
+import { responsiveLimit } from "../../../base/responsive-time.ts";
 import { verifyChain } from "../../ca/certificates.ts";
 import { certificatePaths, type NodeCredentials } from "../../ca/files.ts";
 import { leadAlone } from "./campaign.ts";
@@ -62,12 +63,13 @@ type Running = z.infer<typeof Running>;
 
 /**
  * A leader that is silent for one to two times the election timeout is replaced. What members say to each other passes
- * through the event loops of two managers (`tunnel.ts`): one that is stalled for less than the timeout keeps the lead. With
- * a shorter one the lead wanders on a busy machine, and each change makes every node register anew.
+ * through the event loops of two managers (`tunnel.ts`): one that is stalled for less than the timeout remains the leader. A
+ * busy host stalls an event loop for seconds, and each change of leader makes every node register again.
  */
 const HEARTBEAT_MS = 250;
-const ELECTION_MS = 1_500;
+const ELECTION_MS = 3_000;
 const READY_TIMEOUT_MS = 15_000;
+const CONNECT_MS = 250;
 /** 4 GiB for users, and as much in reserve: beyond its quota etcd refuses removals, too (`manager/store-upkeep.ts`). */
 export const QUOTA_BYTES = 8 * 2 ** 30;
 const STOP_TIMEOUT_MS = 5_000;
@@ -92,6 +94,7 @@ export class EtcdSupervisor {
   /** Roots with which etcd was started; undefined when it was found running. */
   #believed: string | undefined;
   #settledAt = 0;
+  #needsNewPort = false;
 
   private constructor(options: EtcdOptions) {
     this.#options = options;
@@ -208,6 +211,18 @@ export class EtcdSupervisor {
     return this.#daemon.pid;
   }
 
+  /** For an etcd that does not respond. `address` changes, in case the port is the cause. */
+  restart(): Promise<void> {
+    this.#needsNewPort = true;
+    return this.#daemon.restart();
+  }
+
+  /** Whether the client port accepts connections and the process is not suspended. */
+  async isListening(): Promise<boolean> {
+    const running = this.#running;
+    return running !== undefined && !isStopped(processOf(running)) && (await answers(running.clientPort));
+  }
+
   /** Ends etcd; resolves when it is gone. */
   async stop(): Promise<void> {
     this.#stopping = true;
@@ -240,9 +255,12 @@ export class EtcdSupervisor {
     return true;
   }
 
-  /** On the port of last time: its clients go on. */
+  /** On the previous client port, unless another process has taken it. */
   async #launch(): Promise<void> {
-    const clientPort = this.#running?.clientPort ?? (await freePort());
+    const previous = this.#running?.clientPort;
+    const reuse = previous !== undefined && !this.#needsNewPort && (await bindPort(previous).catch(() => 0)) !== 0;
+    const clientPort = reuse ? previous : await freePort(previous);
+    this.#needsNewPort = false;
     const peerPort = await freePort(clientPort);
     const { name, binary, forceNewCluster } = this.#options;
     const paths = this.#tlsPaths;
@@ -320,8 +338,8 @@ export class EtcdSupervisor {
 
   async #waitReady(): Promise<void> {
     const { clock } = this.#options;
-    const deadline = clock.steady() + READY_TIMEOUT_MS;
-    while (clock.steady() < deadline) {
+    using limit = responsiveLimit(clock, READY_TIMEOUT_MS);
+    while (!limit.signal.aborted) {
       if (this.#over || (this.#running && (await answers(this.#running.clientPort)))) return;
       await sleep(clock, 10);
     }
@@ -346,7 +364,8 @@ const processOf = ({ pid, startTicks }: Running): ProcessRef => ({ pid, startTim
 
 function answers(port: number): Promise<boolean> {
   return new Promise((resolve) => {
-    const socket = connect(port, "127.0.0.1");
+    const socket = connect({ port, host: "127.0.0.1", timeout: CONNECT_MS });
+    socket.once("timeout", () => socket.destroy(new Error("connection timed out")));
     socket.once("connect", () => {
       socket.destroy();
       resolve(true);
@@ -356,13 +375,18 @@ function answers(port: number): Promise<boolean> {
 }
 
 async function freePort(except?: number): Promise<number> {
-  const port = await new Promise<number>((resolve, reject) => {
-    const server = createServer();
+  const port = await bindPort(0);
+  return port === except ? await freePort(except) : port;
+}
+
+/** Binds a port on loopback and releases it; 0 lets the kernel choose. */
+function bindPort(port: number): Promise<number> {
+  return new Promise((resolve, reject) => {
+    const server = createServer((socket) => socket.destroy());
     server.once("error", reject);
-    server.listen(0, "127.0.0.1", () => {
+    server.listen(port, "127.0.0.1", () => {
       const address = server.address();
       server.close(() => resolve(address && typeof address === "object" ? address.port : 0));
     });
   });
-  return port === except ? await freePort(except) : port;
 }
