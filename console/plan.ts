@@ -9,7 +9,7 @@ const verbs = [
   ["moves", "moves", "move"],
 ] as const;
 
-export function planSentence({ counts, nowhere, parallelism, startFirst, stay }: PlanView): string {
+export function planSentence({ counts, leaveVolumes = 0, nowhere, parallelism, startFirst, stay }: PlanView): string {
   const parts = verbs.flatMap(([what, one, many]) => {
     const n = counts[what] ?? 0;
     return n > 0 ? [`${count(n, "task")} ${n === 1 ? one : many}`] : [];
@@ -20,5 +20,6 @@ export function planSentence({ counts, nowhere, parallelism, startFirst, stay }:
   const pace = parallelism === 0 ? "all at once" : parallelism === 1 ? "one by one" : `${parallelism} at a time`;
   const order = replaced > 0 && startFirst ? ", each new one before the old one stops" : "";
   const lost = nowhere === 0 ? "" : nowhere === 1 ? " One finds no place." : ` ${nowhere} find no place.`;
-  return `${list(parts)}${replaced > 1 ? `, ${pace}` : ""}${order}.${rest}${lost}`;
+  const left = leaveVolumes === 1 ? " One leaves its data behind." : ` ${leaveVolumes} leave their data behind.`;
+  return `${list(parts)}${replaced > 1 ? `, ${pace}` : ""}${order}.${rest}${lost}${leaveVolumes > 0 ? left : ""}`;
 }

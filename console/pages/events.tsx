@@ -107,6 +107,7 @@ function Line({ event, more }: { readonly event: Happening; readonly more: reado
         {type === "task" && attributes.node && <span class="soft"> on {attributes.node}</span>}
         {attributes.change && <span class="why">{attributes.change}</span>}
         {attributes.error && <span class="why bad">{attributes.error}</span>}
+        {attributes.warning && <span class="why warn">{attributes.warning}</span>}
         {first && (
           <details>
             <summary class="soft">

@@ -144,6 +144,7 @@ function Plan({ plan }: { readonly plan: PlanView }) {
             <li key={`${step.service}${step.slot}${step.from}${step.what}`}>
               <b>{step.slot > 0 ? `${step.service}.${step.slot}` : step.service}</b> {step.what}{" "}
               {step.why ? <span class="bad">nowhere: {step.why}</span> : <span class="soft">{whereOf(step)}</span>}
+              {step.warning && <span class="why warn">{step.warning}</span>}
             </li>
           ))}
         </ul>

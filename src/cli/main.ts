@@ -7,6 +7,7 @@ import { completionCommand } from "./completion.ts";
 import { consoleCommand } from "./console.ts";
 import { labCommand } from "./lab.ts";
 import { manCommand } from "./man.ts";
+import { serviceCommand } from "./service.ts";
 import { showCommand, traceCommand } from "./show/command.ts";
 import { startCommand } from "./start.ts";
 import { swarmCommand } from "./swarm.ts";
@@ -21,6 +22,7 @@ const program = new Command("skein")
   .addCommand(showCommand())
   .addCommand(traceCommand())
   .addCommand(watchCommand())
+  .addCommand(serviceCommand())
   .addCommand(swarmCommand())
   .addCommand(completionCommand())
   .addCommand(manCommand())

@@ -1,6 +1,12 @@
-/** How many tasks of a service run and how many should: the REPLICAS column. */
+/** How many tasks of a service run and how many should: the REPLICAS column. And a task's ERROR column. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
+
+/** The ERROR column of a task: what its node or the scheduler reported, and what the managers add. */
+export function taskError({ status, desiredState, waitReason, volumeWarning }: Task): string {
+  const waiting = desiredState === TaskState.READY ? waitReason : "";
+  return [status?.err || waiting, volumeWarning].filter(Boolean).join("; ");
+}
 
 export interface ServiceStatus {
   readonly RunningTasks: number;

@@ -210,6 +210,8 @@ export interface ControlApi {
   /** What `updateService` would do to tasks. Changes nothing; throws what that would. */
   previewService(id: string, version: bigint, spec: ServiceSpec, rollback: boolean): Preview;
   removeService(id: string): RemoveResult;
+  /** Lets a slot that stays with its volumes start on another node. Throws while a task runs with them. */
+  releaseSlot(id: string, slot: bigint): Promise<void>;
 
   tasks(): Task[];
   task(id: string): Task | undefined;
@@ -280,6 +282,8 @@ export interface PreviewStep {
   readonly what: "starts" | "stops" | "is replaced" | "moves";
   /** Why it finds no place. */
   readonly why: string;
+  /** Set if it moves away from a local volume. */
+  readonly warning?: string;
 }
 
 export type StoreObject = Cluster | Node | Service | Task | Network | Secret | Config;

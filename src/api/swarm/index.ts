@@ -6,6 +6,7 @@ import type { SwarmApi } from "./access.ts";
 import { caughtUp } from "./current.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { planRoutes } from "./plan.ts";
+import { releaseRoutes } from "./release.ts";
 import { searchRoutes } from "./search.ts";
 import { configRoutes, secretRoutes } from "./secrets.ts";
 import { serviceRoutes } from "./services.ts";
@@ -28,6 +29,7 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...serviceRoutes(api),
     ...taskRoutes(api),
     ...planRoutes(api),
+    ...releaseRoutes(api),
     ...searchRoutes(api),
     ...secretRoutes(api),
     ...configRoutes(api),

@@ -18,13 +18,15 @@ function previewReply(api: SwarmApi, preview: Preview): Reply {
   };
   const counts: Record<string, number> = {};
   for (const { what } of preview.steps) counts[what] = (counts[what] ?? 0) + 1;
+  const leaveVolumes = preview.steps.filter(({ warning }) => warning).length;
   const plan: PlanView = {
     ...preview,
     counts,
+    ...(leaveVolumes > 0 && { leaveVolumes }),
     nowhere: preview.steps.filter(({ why }) => why !== "").length,
     // Those without a place first: they are why somebody looks.
     steps: preview.steps
-      .toSorted((a, b) => Number(b.why !== "") - Number(a.why !== ""))
+      .toSorted((a, b) => Number(b.why !== "") - Number(a.why !== "") || Number(!a.warning) - Number(!b.warning))
       .slice(0, MAX_STEPS)
       .map(({ from, serviceId, to, ...step }) => ({
         ...step,

@@ -2,6 +2,7 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
+import { taskContainerName } from "../../swarm/expand.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 
@@ -111,10 +112,21 @@ export function eventOf(
   return undefined;
 }
 
+/** A task was placed away from its slot's local volumes. An event of the service: `docker events` shows none of tasks. */
+export function moveEventOf({ action, object, old }: Change): ReturnType<typeof eventOf> {
+  if (action !== "update" || !is(object, "docker.swarmkit.v1.Task") || object.volumeWarning === "") return undefined;
+  if (is(old, "docker.swarmkit.v1.Task") && old.volumeWarning !== "") return undefined;
+  const name = object.serviceAnnotations?.name ?? "";
+  const attributes = { name, task: taskContainerName(object), warning: object.volumeWarning };
+  return { type: "service", action: "volume_left", id: object.serviceId, attributes, scope: "swarm" };
+}
+
 /** Passes changes on until the returned function is called. */
 export function forwardEvents(control: ControlApi, events: Events): () => void {
   return control.onChange((change) => {
     const event = eventOf(change, (id) => control.node(id)?.description?.hostname ?? "");
     if (event) events.emit(event);
+    const moved = moveEventOf(change);
+    if (moved) events.emit(moved);
   });
 }

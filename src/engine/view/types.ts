@@ -133,7 +133,11 @@ export interface PlanView {
     readonly what: "starts" | "stops" | "is replaced" | "moves";
     /** Why it finds no place. */
     readonly why: string;
+    /** Set if it moves away from a local volume. */
+    readonly warning?: string;
   }[];
+  /** Tasks that move away from a local volume; absent if none does. */
+  readonly leaveVolumes?: number;
   /** Of all steps, by what they do. */
   readonly counts: Readonly<Record<string, number>>;
   /** Tasks that find no place. */
@@ -176,4 +180,14 @@ export interface HappeningsAsked {
   /** Those before this time; 0: the newest. */
   readonly before: number;
   readonly limit: number;
+}
+
+/** The volume pins that a release removed. `source`: a volume's name or a bind mount's path. */
+export interface ReleaseView {
+  readonly released: readonly {
+    readonly service: string;
+    readonly slot: number;
+    readonly source: string;
+    readonly node: string;
+  }[];
 }

@@ -14,7 +14,7 @@ import {
 import { isOurs } from "../../swarm/manager/control/roles.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import { isOver, isWanted, stateOf } from "../../swarm/manager/tasks.ts";
-import { serviceStatuses } from "../../swarm/service-status.ts";
+import { serviceStatuses, taskError } from "../../swarm/service-status.ts";
 import { familiar, parseReference } from "../images/references.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
 
@@ -128,7 +128,7 @@ export function taskRow(task: Task, service: Service | undefined, world: SwarmRo
     state: word(TaskState, stateOf(task)),
     desired: word(TaskState, task.desiredState),
     message: status?.message ?? "",
-    error: status?.err ?? "",
+    error: taskError(task),
     exitCode: container?.exitCode ?? 0,
     since: msOf(status?.timestamp),
     created: msOf(task.meta?.createdAt),

@@ -12,8 +12,6 @@ export function timestampMs(timestamp: Timestamp | undefined): number {
 }
 
 export const RESTART_DELAY_MS = 5_000;
-/** How long a replacement waits for the task before it to stop. */
-export const STOP_PATIENCE_MS = 60_000;
 export const UPDATE_MONITOR_MS = 5_000;
 export const TASK_HISTORY = 5;
 export const HEARTBEAT_PERIOD_MS = 5_000;

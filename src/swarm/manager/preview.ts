@@ -15,6 +15,7 @@ import type { Clock } from "../../base/clock.ts";
 import { pushAll } from "../../base/list.ts";
 import type { Reader } from "../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
+import { pinsAfterUpdate } from "./control/stay.ts";
 import { Actions } from "./orchestrator/actions.ts";
 import { planJob } from "./orchestrator/jobs.ts";
 import { planTasks, type SwarmWorld } from "./orchestrator/plan.ts";
@@ -22,8 +23,10 @@ import { RestartHistory } from "./orchestrator/restarts.ts";
 import { newTask } from "./orchestrator/task.ts";
 import { slotsToUpdate } from "./orchestrator/updater.ts";
 import { FilterPipeline } from "./scheduler/filters.ts";
+import { moveWarning } from "./scheduler/moves.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
-import { book, place } from "./scheduler/place.ts";
+import { PinnedPlacer } from "./scheduler/pins.ts";
+import { book, type Placed } from "./scheduler/place.ts";
 import { isGlobal, isOver, isWanted, slotOf } from "./tasks.ts";
 
 /** One task that is to be, and what it replaces. */
@@ -33,15 +36,28 @@ interface Wish {
   readonly what: PreviewStep["what"];
 }
 
+/** Where the tasks of one service would go. */
+interface Site {
+  readonly view: Reader;
+  readonly nodes: NodeSet;
+  readonly place: (tasks: readonly Task[]) => Placed[];
+}
+
+const siteOf = (service: Service, view: Reader, nodes: NodeSet, placer: PinnedPlacer, clock: Clock): Site => ({
+  view,
+  nodes,
+  place: (tasks) => placer.placeAll(tasks, nodes.all(), clock.steady(), service),
+});
+
 export function previewService(service: Service, view: Reader, clusterId: string, clock: Clock): Preview {
   const rollback = service.updateStatus !== undefined;
   const config = rollback ? service.spec?.rollback : service.spec?.update;
   const startFirst = config?.order === UpdateConfig_UpdateOrder.START_FIRST;
-  const nodes = NodeSet.of(view);
+  const placer = new PinnedPlacer(view, pinsAfterUpdate(view, view.get("service", service.id) ?? service, service));
   const plan = planOf(service, view, worldOf(service, view, clusterId, clock));
   return {
     stay: plan.stay,
-    steps: settle(plan, nodes, startFirst, clock.steady()),
+    steps: settle(plan, siteOf(service, view, NodeSet.of(view), placer, clock), startFirst),
     parallelism: Number(config ? config.parallelism : 1n),
     startFirst,
   };
@@ -53,6 +69,7 @@ export function previewNode(node: Node, view: Reader, clusterId: string, clock: 
   const concerned = new Set(own.map(({ serviceId }) => serviceId));
   for (const service of view.all("service")) if (isGlobal(service)) concerned.add(service.id);
   const nodes = NodeSet.of(after);
+  const placer = new PinnedPlacer(after);
   const steps: PreviewStep[] = [];
   for (const id of concerned) {
     const service = view.get("service", id);
@@ -64,7 +81,10 @@ export function previewNode(node: Node, view: Reader, clusterId: string, clock: 
     const anyway = new Set([...before.gone, ...before.wishes.map(({ fresh }) => fresh)].map(slotOf));
     const isNew = (task: Task) => !anyway.has(slotOf(task));
     const wishes = plan.wishes.filter(({ fresh }) => isNew(fresh));
-    pushAll(steps, settle({ ...plan, wishes, gone: plan.gone.filter(isNew) }, nodes, false, clock.steady()));
+    pushAll(
+      steps,
+      settle({ ...plan, wishes, gone: plan.gone.filter(isNew) }, siteOf(service, after, nodes, placer, clock), false),
+    );
   }
   const moved = new Set(
     steps.filter(({ from }) => from === node.id).map(({ serviceId, slot }) => `${serviceId}/${slot}`),
@@ -127,7 +147,8 @@ function planOf(service: Service, view: Reader, world: SwarmWorld): Plan {
 }
 
 /** Where everything finds its place, one after the other as it will be done. */
-function settle({ wishes, gone }: Plan, nodes: NodeSet, startFirst: boolean, now: number): PreviewStep[] {
+function settle({ wishes, gone }: Plan, site: Site, startFirst: boolean): PreviewStep[] {
+  const { nodes, view } = site;
   const step = (task: Task, rest: Omit<PreviewStep, "serviceId" | "slot">): PreviewStep => ({
     serviceId: task.serviceId,
     slot: Number(task.slot),
@@ -141,26 +162,41 @@ function settle({ wishes, gone }: Plan, nodes: NodeSet, startFirst: boolean, now
   const together = new Set(wishes.filter(({ fresh, what }) => what !== "is replaced" && fresh.nodeId === ""));
   for (const { old } of together) if (old) nodes.get(old.nodeId)?.remove(old.id);
   const fresh = [...together].map((wish) => withPorts(wish.fresh));
-  const { explanation, placements } = place(fresh, nodes.all(), now);
-  const found = new Map(placements.map(({ nodeId, task }) => [task.id, nodeId]));
+  const found = outcomes(site.place(fresh));
   for (const wish of wishes) {
     const { old, what } = wish;
     const from = old?.nodeId ?? "";
+    const add = ({ to, why }: Outcome) => {
+      const warning = moveWarning(old, wish.fresh, to, view);
+      steps.push(step(wish.fresh, { from, to, what, why, ...(warning !== "" && { warning }) }));
+    };
     if (together.has(wish)) {
-      const to = found.get(wish.fresh.id) ?? "";
-      steps.push(step(wish.fresh, { from, to, what, why: to === "" ? explanation : "" }));
+      add(found.get(wish.fresh.id) ?? nowhere);
       continue;
     }
     const leave = () => old && nodes.get(old.nodeId)?.remove(old.id);
     if (!startFirst) leave();
-    const settled = settleOne(withPorts(wish.fresh), nodes, now);
+    const settled = settleOne(withPorts(wish.fresh), site);
     if (startFirst) leave();
-    steps.push(step(wish.fresh, { from, ...settled, what }));
+    add(settled);
   }
   return steps;
 }
 
-function settleOne(task: Task, nodes: NodeSet, now: number): { to: string; why: string } {
+type Outcome = Pick<PreviewStep, "to" | "why">;
+const nowhere: Outcome = { to: "", why: "" };
+
+/** By task id. */
+function outcomes(results: readonly Placed[]): Map<string, Outcome> {
+  const found = new Map<string, Outcome>();
+  for (const { placements, unplaced, explanation } of results) {
+    for (const { task, nodeId } of placements) found.set(task.id, { to: nodeId, why: "" });
+    for (const task of unplaced) found.set(task.id, { to: "", why: explanation });
+  }
+  return found;
+}
+
+function settleOne(task: Task, { nodes, place }: Site): Outcome {
   if (task.nodeId !== "") {
     const info = nodes.get(task.nodeId);
     const pipeline = new FilterPipeline(task, nodes.all());
@@ -168,8 +204,7 @@ function settleOne(task: Task, nodes: NodeSet, now: number): { to: string; why: 
     if (fits) book(task, info);
     return fits ? { to: task.nodeId, why: "" } : { to: "", why: pipeline.explain() };
   }
-  const placed = place([task], nodes.all(), now);
-  return { to: placed.placements[0]?.nodeId ?? "", why: placed.explanation };
+  return outcomes(place([task])).get(task.id) ?? nowhere;
 }
 
 /** The allocator writes them; those of the host are known before. */

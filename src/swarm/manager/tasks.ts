@@ -17,8 +17,10 @@ export const isOnNode = (task: Task): boolean => stateOf(task) >= TaskState.ASSI
 
 /** A node that runs no tasks: gone, lost or drained. */
 export function isInvalid(node: Node | undefined): boolean {
-  return isLost(node) || node?.spec?.availability === NodeSpec_Availability.DRAIN;
+  return isLost(node) || isDrained(node);
 }
+
+export const isDrained = (node: Node | undefined): boolean => node?.spec?.availability === NodeSpec_Availability.DRAIN;
 
 export function isLost(node: Node | undefined): boolean {
   return node === undefined || node.status?.state === NodeStatus_State.DOWN;

@@ -236,6 +236,7 @@ export class FakeSwarm {
     removeService: async (id) => void this.services.delete(id),
     tasks: () => [...this.tasks.values()],
     task: (id) => this.tasks.get(id),
+    releaseSlot: async () => {},
     removeTask: async (id) => void this.tasks.delete(id),
     networks: () => [...this.networks.values()],
     network: (id) => this.networks.get(id),

@@ -14,6 +14,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
 import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { taskError } from "../../../swarm/service-status.ts";
 import { annotationsToJson, driver, driverToJson, driverToProto, metaToJson, uint64, versionToJson } from "./common.ts";
 import { containerSpec, containerSpecToJson, containerSpecToProto } from "./container.ts";
 import { portToJson } from "./endpoint.ts";
@@ -177,7 +178,7 @@ export function taskToJson(task: Task) {
       Timestamp: timeToJson(status?.timestamp),
       State: wordOf(TaskState, status?.state ?? TaskState.NEW),
       Message: nz(status?.message),
-      Err: nz(status?.err),
+      Err: nz(taskError(task)),
       ContainerStatus: ptr(container, (c) => ({ ContainerID: c.containerId, PID: c.pid, ExitCode: c.exitCode })),
       PortStatus: { Ports: nz(status?.portStatus?.ports.map(portToJson)) },
     },

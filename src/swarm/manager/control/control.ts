@@ -46,6 +46,7 @@ import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
 import { rpcError } from "./errors.ts";
 import { checkDemotable, checkPromotable } from "./roles.ts";
+import { pinsAfterUpdate, releaseSlot, writePins } from "./stay.ts";
 import { checkNetwork, checkService, obstacleTo, resolveNetworks, usersOfNetwork } from "./validate.ts";
 import { atSpecVersion, atVersion, canonical, creating } from "./writing.ts";
 
@@ -145,7 +146,9 @@ export function createControl(options: ControlOptions): ControlApi {
       const spec = canonical(ServiceSpecSchema, given);
       const work = store.update((tx) => {
         const service = atSpecVersion(tx, id, version);
-        tx.update("service", rollback ? rolled(service, tx, options) : updatedService(service, spec, tx, options));
+        const after = rollback ? rolled(service, tx, options) : updatedService(service, spec, tx, options);
+        tx.update("service", after);
+        writePins(tx, pinsAfterUpdate(tx, service, after));
       });
       await creating("service", spec.annotations?.name ?? "", work);
       return current("service", id);
@@ -165,6 +168,7 @@ export function createControl(options: ControlOptions): ControlApi {
         if (!tx.get("service", id)) throw rpcError("NotFound", `service ${id} not found`);
         tx.remove("service", id);
       }),
+    releaseSlot: (id, slot) => store.update((tx) => releaseSlot(tx, id, slot)),
 
     tasks: () => store.view.all("task"),
     task: (id) => store.view.get("task", id),

@@ -22,6 +22,7 @@ type Writes = Pick<
   | "createService"
   | "updateService"
   | "removeService"
+  | "releaseSlot"
   | "removeTask"
   | "createNetwork"
   | "removeNetwork"
@@ -56,6 +57,7 @@ const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => P
     return control.updateService(id, version, specOf(request, "service"), flags[0] ?? false);
   },
   removeService: (control, { id }) => control.removeService(id),
+  releaseSlot: (control, { id, slot }) => control.releaseSlot(id, slot),
   removeTask: (control, { id }) => control.removeTask(id),
   createNetwork: (control, request) => control.createNetwork(specOf(request, "network")),
   removeNetwork: (control, { id }) => control.removeNetwork(id),
@@ -128,6 +130,9 @@ export function forwardedWrites(send: (request: WriteRequest) => Promise<string>
       return object("service", sent, read.service);
     },
     removeService: (id) => remove("removeService", id),
+    releaseSlot: async (id, slot) => {
+      await request("releaseSlot", { id, slot });
+    },
     removeTask: (id) => remove("removeTask", id),
     createNetwork: (value) =>
       object("network", request("createNetwork", { spec: { case: "network", value } }), read.network),

@@ -9,6 +9,8 @@ const MAX_WRITES = 1000;
 export class Actions {
   readonly created: Task[] = [];
   readonly desired = new Map<string, TaskState>();
+  /** New values of `Task.waitReason`, by task id. */
+  readonly waitReasons = new Map<string, string>();
   /** Changes of the service itself. */
   service: ((service: Service) => Service) | undefined;
   /** When to look again although nothing happened, steady milliseconds. */
@@ -36,7 +38,7 @@ export class Actions {
   }
 
   get isEmpty(): boolean {
-    return this.created.length === 0 && this.desired.size === 0 && this.service === undefined;
+    return this.created.length === 0 && this.desired.size + this.waitReasons.size === 0 && this.service === undefined;
   }
 
   /**
@@ -54,6 +56,11 @@ export class Actions {
       }
       const task = tx.get("task", id);
       if (task && task.desiredState < state) tx.update("task", { ...task, desiredState: state });
+    }
+    for (const [id, waitReason] of this.waitReasons) {
+      const task = tx.get("task", id);
+      if (room-- <= 0) left.waitReasons.set(id, waitReason);
+      else if (task) tx.update("task", { ...task, waitReason });
     }
     if (!service) return left;
     for (const task of this.created) {

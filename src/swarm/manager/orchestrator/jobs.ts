@@ -10,6 +10,7 @@ import { TASK_HISTORY } from "../defaults.ts";
 import { type Constraint, parseConstraints } from "../scheduler/constraints.ts";
 import { isInvalid, isOver, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
+import { awaitsNode } from "./failover.ts";
 import { isEligible, type SwarmWorld, stateSince } from "./plan.ts";
 import { restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, newTask } from "./task.ts";
@@ -29,7 +30,7 @@ export function planJob(service: Service, tasks: readonly Task[], world: SwarmWo
   const live = current.filter((task) => {
     if (task.desiredState > TaskState.COMPLETE) return false;
     const unfinished = !isOver(task) && (task.nodeId === "" || !isInvalid(world.node(task.nodeId)));
-    if (unfinished || stateOf(task) === TaskState.COMPLETE) return true;
+    if (unfinished || stateOf(task) === TaskState.COMPLETE || awaitsNode(service, task, world, actions)) return true;
     actions.want(task, TaskState.SHUTDOWN);
     return false;
   });

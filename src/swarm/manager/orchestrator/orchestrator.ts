@@ -12,7 +12,7 @@ import type { Logger } from "../../../base/log.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { obstacleTo } from "../control/validate.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { isGlobal, isInvalid, isOver, stateOf } from "../tasks.ts";
+import { isGlobal, isInvalid, isLost, isOver, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
 import { planJob } from "./jobs.ts";
 import { planStarts, planTasks, type SwarmWorld } from "./plan.ts";
@@ -181,5 +181,5 @@ export class Orchestrator {
 
 /** Whether a change of a node may move tasks. That it found its way to a new leader does not. */
 function nodeMatters(old: Node | undefined, node: Node | undefined): boolean {
-  return isInvalid(old) !== isInvalid(node) || old?.spec !== node?.spec || old?.description !== node?.description;
+  return isLost(old) !== isLost(node) || old?.spec !== node?.spec || old?.description !== node?.description;
 }

@@ -1,19 +1,27 @@
 /**
  * One service's tasks as they should be. Pure: (service, its tasks, nodes, time) -> actions.
  *
- *  - a task that ended, or whose node is lost or drained, is shut down and replaced as the restart policy says;
+ *  - a task that ended, or whose node is drained or stays lost (`failover.ts`), is shut down and replaced as the restart
+ *    policy says;
  *  - a replicated service has as many filled slots as replicas, a global one a task on each node that takes it;
  *  - a replacement waits in READY until what it replaces has stopped and the restart delay is over.
  */
 import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { STOP_PATIENCE_MS, timestampMs } from "../defaults.ts";
+import { taskContainerName } from "../../expand.ts";
+import { serviceOptions } from "../../labels.ts";
+import { isStateful } from "../../storage.ts";
+import { timestampMs } from "../defaults.ts";
 import { type Constraint, constraintsOf, meets } from "../scheduler/constraints.ts";
 import { isGlobal, isInvalid, isLost, isOnNode, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
+import { assumedRunningUntil, awaitsNode, neverRestarts } from "./failover.ts";
 import { type RestartHistory, restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, createdAt, isDirty, newTask } from "./task.ts";
+
+/** A task that has waited this long for its predecessor says so. The default grace period is shorter. */
+const EXPLAIN_WAIT_MS = 15_000;
 
 export interface SwarmWorld {
   readonly cluster: Cluster | undefined;
@@ -49,7 +57,7 @@ export function planRestarts(service: Service, tasks: readonly Task[], world: Sw
     const misplaced = task.nodeId !== "" && isInvalid(node);
     // What failed while it waited for its turn waits on: its own replacement comes no sooner (`planStarts`).
     const waits = task.desiredState === TaskState.READY && !misplaced;
-    if (!isWanted(task) || waits || !(isOver(task) || misplaced)) {
+    if (!isWanted(task) || waits || !(isOver(task) || misplaced) || awaitsNode(service, task, world, actions)) {
       after.push(task);
       continue;
     }
@@ -57,6 +65,7 @@ export function planRestarts(service: Service, tasks: readonly Task[], world: Sw
     after.push({ ...task, desiredState: TaskState.SHUTDOWN });
     // In global mode a node that is gone or drained gets no replacement.
     if (isGlobal(service) && misplaced) continue;
+    if (misplaced && neverRestarts(task) && task.desiredState >= TaskState.RUNNING) continue;
     if (isOver(task) && !misplaced) {
       if (!shouldRestart(service, task, world.history, world.now)) continue;
       world.history.record(service, task, world.now);
@@ -72,7 +81,11 @@ export function planRestarts(service: Service, tasks: readonly Task[], world: Sw
 /** A slot counts as filled by a wanted task, or by one that ended and is not to be restarted. */
 export function isFilled(service: Service, slot: readonly Task[], world: SwarmWorld): boolean {
   const newest = slot.at(-1);
-  return slot.some(isWanted) || (newest !== undefined && isOverForGood(service, newest, world));
+  if (slot.some(isWanted)) return true;
+  if (!newest) return false;
+  // Shut down with its node, under the restart condition "none". A global service starts again on a node that returns.
+  if (neverRestarts(newest) && newest.desiredState === TaskState.SHUTDOWN && !isGlobal(service)) return true;
+  return isOverForGood(service, newest, world);
 }
 
 /** Ended by itself, and not to be restarted. */
@@ -98,19 +111,31 @@ export function planReplicas(service: Service, tasks: readonly Task[], world: Sw
     for (let slot = 1, missing = replicas - filled.length; missing > 0; slot++) {
       if (used.has(String(slot))) continue;
       missing--;
-      const place = { service, slot: BigInt(slot), nodeId: "", desiredState: TaskState.RUNNING };
-      actions.create(newTask(place, slots.get(String(slot)) ?? [], world));
+      const before = slots.get(String(slot)) ?? [];
+      // Scaled down and up again: the earlier task may still write a volume that other nodes mount too.
+      const desiredState = before.some((task) => isOnNode(task) && isStateful(task))
+        ? TaskState.READY
+        : TaskState.RUNNING;
+      actions.create(newTask({ service, slot: BigInt(slot), nodeId: "", desiredState }, before, world));
     }
   }
   if (filled.length > replicas) {
-    for (const slot of surplus(filled, replicas)) for (const task of slot) actions.want(task, TaskState.REMOVE);
+    // Volumes are pinned by slot number, and a redeployed service counts from 1.
+    const removed = serviceOptions(service.spec?.annotations?.labels).stay
+      ? filled
+          .toSorted(([a], [b]) => Number(a) - Number(b))
+          .slice(replicas)
+          .map(([, slot]) => slot)
+      : surplus(filled, replicas, world);
+    for (const slot of removed) for (const task of slot) actions.want(task, TaskState.REMOVE);
   }
 }
 
 /** Which slots to give up: those that do not run first, then from the fullest nodes, then the highest numbers. */
-function surplus(filled: [string, Task[]][], keep: number): Task[][] {
+function surplus(filled: [string, Task[]][], keep: number, world: SwarmWorld): Task[][] {
   const perNode = new Map<string, number>();
-  const runner = (slot: Task[]) => slot.find((task) => isWanted(task) && stateOf(task) === TaskState.RUNNING);
+  const runner = (slot: Task[]) =>
+    slot.find((task) => isWanted(task) && stateOf(task) === TaskState.RUNNING && !isLost(world.node(task.nodeId)));
   // The number of tasks that this one would share its node with if all lower slots were kept.
   const ranked = filled
     .map(([key, slot]) => ({ key: Number(key), slot, runner: runner(slot) }))
@@ -147,7 +172,10 @@ export function planGlobal(service: Service, tasks: readonly Task[], world: Swar
     actions.create(newTask(place, byNode.get(node.id) ?? [], world));
   }
   for (const [nodeId, list] of byNode) {
-    if (!eligible.has(nodeId)) for (const task of list) if (isWanted(task)) actions.want(task, TaskState.SHUTDOWN);
+    if (eligible.has(nodeId)) continue;
+    for (const task of list) {
+      if (isWanted(task) && !awaitsNode(service, task, world, actions)) actions.want(task, TaskState.SHUTDOWN);
+    }
   }
 }
 
@@ -175,22 +203,27 @@ export function planStarts(service: Service, tasks: readonly Task[], world: Swar
     const before = (slots.get(slotOf(task)) ?? []).filter((other) => other.id !== task.id && byAge(other, task) < 0);
     // What serves on beside it (start-first) is not waited for.
     const leaving = before.filter((other) => !isWanted(other) || actions.desired.has(other.id));
-    const at = startsAt(service, task, leaving, world);
+    const since = world.since(task.id, createdAt(task));
+    const stopping = leaving.find((other) => assumedRunningUntil(service, other, world) > world.now);
+    const at = stopping
+      ? assumedRunningUntil(service, stopping, world)
+      : since + delayAfter(service, task, leaving, world);
     if (at <= world.now) actions.want(task, TaskState.RUNNING);
     else actions.wake(at);
+    const isLong = world.now >= since + EXPLAIN_WAIT_MS;
+    if (stopping && !isLong) actions.wake(since + EXPLAIN_WAIT_MS);
+    const reason = stopping && isLong ? `waiting for task ${taskContainerName(stopping)} to stop` : "";
+    if (reason !== task.waitReason) actions.waitReasons.set(task.id, reason);
   }
 }
 
-/** When a waiting task may run, given what was in its place before. */
-function startsAt(service: Service, task: Task, before: readonly Task[], world: SwarmWorld): number {
-  const since = world.since(task.id, createdAt(task));
-  const stopping = before.some((other) => isOnNode(other) && !isLost(world.node(other.nodeId)));
-  if (stopping && world.now < since + STOP_PATIENCE_MS) return since + STOP_PATIENCE_MS;
+/** The restart delay, if it applies to a waiting task, given what was in its place before. */
+function delayAfter(service: Service, task: Task, before: readonly Task[], world: SwarmWorld): number {
   const last = before.at(-1);
   const endedByItself =
     last !== undefined &&
     [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(last)) &&
     (last.specVersion?.index === task.specVersion?.index || !isDirty(service, last, world.node(last.nodeId))) &&
     !isInvalid(world.node(last.nodeId));
-  return endedByItself ? since + restartDelayMs(service) : since;
+  return endedByItself ? restartDelayMs(service) : 0;
 }

@@ -17,7 +17,7 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { maxOf } from "../../../base/list.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
-import { isGlobal, isInvalid, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
+import { isGlobal, isInvalid, isLost, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 import { isFilled, isOverForGood, slotsOf, stateSince, type SwarmWorld } from "./plan.ts";
 import { hasEndedByItself } from "./restarts.ts";
@@ -135,14 +135,14 @@ const isOfVersion = (service: Service, task: Task): boolean => task.specVersion?
 
 /**
  * The slots that are to do what the service says, with the tasks that do it. That is also one whose task ended for good
- * (its job is done, its attempts are used up): the next version begins there anew. Nothing is done on a paused node, where
- * no other task could follow.
+ * (its job is done, its attempts are used up): the next version begins there anew. Nothing is done on a paused or lost node,
+ * where no other task could follow.
  */
 function slotsToKeep(service: Service, tasks: readonly Task[], world: SwarmWorld): [string, Task[]][] {
   const global = isGlobal(service);
   return [...slotsOf(tasks)].flatMap(([key, slot]): [string, Task[]][] => {
     const node = global ? world.node(key) : undefined;
-    if (node?.spec?.availability === NodeSpec_Availability.PAUSE) return [];
+    if (node && (isLost(node) || node.spec?.availability === NodeSpec_Availability.PAUSE)) return [];
     const wanted = slot.filter(isWanted);
     const last = slot.at(-1);
     // Start-first, and the new one ended for good: the old one serves on until there is another version.

@@ -28,7 +28,7 @@ export function book(task: Task, info: NodeInfo): Placement {
   return { task, nodeId, generic };
 }
 
-interface Placed {
+export interface Placed {
   readonly placements: Placement[];
   readonly unplaced: Task[];
   /** Why the unplaced ones found nothing. */
@@ -150,12 +150,12 @@ class Placer {
   }
 }
 
-/** Places tasks of one kind; `all` are all nodes of the swarm. */
-export function place(tasks: readonly Task[], all: NodeInfo[], now: number): Placed {
+/** Places tasks of one kind; `all` are all nodes of the swarm, `allowed` those to choose from. */
+export function place(tasks: readonly Task[], all: NodeInfo[], now: number, allowed = all): Placed {
   const [sample] = tasks;
   if (!sample) return { placements: [], unplaced: [], explanation: "" };
   const pipeline = new FilterPipeline(sample, all);
-  const candidates = all.filter((node) => pipeline.check(node));
+  const candidates = allowed.filter((node) => pipeline.check(node));
   const descriptors = (sample.spec?.placement?.preferences ?? []).flatMap(({ preference }) =>
     preference.case === "spread" ? [preference.value.spreadDescriptor] : [],
   );

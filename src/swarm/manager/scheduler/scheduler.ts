@@ -1,15 +1,22 @@
 /** Gives each PENDING task a node, or says in its status why none will do. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
-import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/clock.ts";
 import { pushAll } from "../../../base/list.ts";
 import type { Logger } from "../../../base/log.ts";
+import { isStateful } from "../../storage.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { writePins } from "../control/stay.ts";
 import { ReconcileLoop } from "../loop.ts";
+import { isOnNode, isWanted } from "../tasks.ts";
 import { FilterPipeline } from "./filters.ts";
+import { lastStarted, moveWarning } from "./moves.ts";
 import { NodeSet } from "./nodes.ts";
-import { book, type Placement, place } from "./place.ts";
+import { allows, boundBy, PinnedPlacer, serviceName, stays, storedPins, withinLimit, withPins } from "./pins.ts";
+import { book, type Placement } from "./place.ts";
 
 /** Short: what arrives together is placed together, and a service starts at once. */
 const DEBOUNCE_MS = 1;
@@ -57,6 +64,7 @@ export class Scheduler {
   #onCommit(changes: StoreChange[]): void {
     for (const change of changes) {
       if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#hasRoom = true;
+      if (freesPinned(change)) this.#hasRoom = true;
       if (change.kind !== "task") continue;
       const { id } = change.object;
       if (change.action === "remove" || !isWaiting(change.object)) this.#waiting.delete(id);
@@ -102,13 +110,20 @@ export class Scheduler {
       task.serviceId ? `${task.serviceId}@${task.specVersion?.index ?? 0n}` : task.id,
     );
     const message = "scheduler assigned task to node";
-    for (const group of groups.values()) {
-      const placed = place(group, all, now);
-      pushAll(
-        placements,
-        placed.placements.map((placement) => ({ ...placement, message })),
-      );
-      for (const task of placed.unplaced) refuse(task, placed.explanation);
+    const pinned = new PinnedPlacer(this.#store.view);
+    // The first task that is placed decides for all that share its volume: one with constraints has fewer choices.
+    const [first, others] = split([...groups.values()], ([task]) => {
+      const service = task?.spec?.placement?.constraints.length && this.#store.view.get("service", task.serviceId);
+      return Boolean(service && stays(service));
+    });
+    for (const group of [...first, ...others]) {
+      for (const placed of pinned.placeAll(group, all, now)) {
+        pushAll(
+          placements,
+          placed.placements.map((placement) => ({ ...placement, message })),
+        );
+        for (const task of placed.unplaced) refuse(task, placed.explanation);
+      }
     }
     await this.#write(placements, reasons);
   }
@@ -116,15 +131,23 @@ export class Scheduler {
   async #write(placements: (Placement & { message: string })[], reasons: Map<string, string>): Promise<void> {
     const timestamp = timestampFromMs(this.#clock.now());
     let lost = false;
+    const slotOf = slotReader(this.#store.view);
     await Promise.all([
       this.#store.batch(placements, (tx, { task: { id }, nodeId, generic, message }) => {
         const task = tx.get("task", id);
-        if (!task?.status || !isWaiting(task) || !tx.get("node", nodeId)) {
+        const node = tx.get("node", nodeId);
+        if (!task?.status || !isWaiting(task) || !node || !pin(tx, task, node)) {
           lost = true;
           return;
         }
         const status = { ...task.status, state: TaskState.ASSIGNED, message, err: "", timestamp };
-        tx.update("task", { ...task, nodeId, status, assignedGenericResources: [...generic] });
+        tx.update("task", {
+          ...task,
+          ...(task.nodeId === "" && isStateful(task) && handover(task, nodeId, slotOf(task), tx)),
+          nodeId,
+          status,
+          assignedGenericResources: [...generic],
+        });
       }),
       this.#store.batch([...reasons], (tx, [id, err]) => {
         const task = tx.get("task", id);
@@ -139,6 +162,47 @@ export class Scheduler {
       if (this.#waiting.size > 0) this.#loop.mark();
     }
   }
+}
+
+/** A release, or a service that loses its label, may give a waiting task a node. */
+function freesPinned({ kind, object, old }: StoreChange): boolean {
+  if (kind === "cluster") return object.volumePins.length < (old?.volumePins.length ?? 0);
+  return kind === "service" && old !== undefined && stays(old) && !stays(object);
+}
+
+/** Pins the slot of a task that stays, with its assignment. False if the pins changed and no longer allow the node. */
+function pin(tx: Transaction, task: Task, node: Node): boolean {
+  const service = tx.get("service", task.serviceId);
+  if (!service || !stays(service)) return true;
+  const [name, before] = [serviceName(service), storedPins(tx)];
+  const pins = allows(boundBy(before, name, task), node) && withinLimit(withPins(before, name, task, node), tx);
+  if (pins) writePins(tx, pins);
+  return Boolean(pins);
+}
+
+/** The tasks of a task's slot. Each service's tasks are grouped once. */
+function slotReader(view: Reader): (task: Task) => Task[] {
+  const services = new Map<string, Map<bigint, Task[]>>();
+  return ({ serviceId, slot }) => {
+    const slots = services.get(serviceId) ?? Map.groupBy(view.tasksOfService(serviceId), (task) => task.slot);
+    services.set(serviceId, slots);
+    return slots.get(slot) ?? [];
+  };
+}
+
+/**
+ * What a stateful task takes from its slot's past. One that was pending when its predecessor's node returned waits in READY
+ * again: Docker's agents would start it beside the old one. No node has seen its desired state yet, so that may still go back.
+ */
+function handover(task: Task, nodeId: string, slot: readonly Task[], view: Reader): Partial<Task> {
+  const mustWait =
+    task.desiredState === TaskState.RUNNING &&
+    !task.startFirst &&
+    slot.some((other) => other.nodeId === nodeId && isOnNode(other) && !isWanted(other));
+  return {
+    volumeWarning: moveWarning(lastStarted(slot), task, nodeId, view),
+    ...(mustWait && { desiredState: TaskState.READY }),
+  };
 }
 
 function split<T>(items: T[], test: (item: T) => boolean): [T[], T[]] {

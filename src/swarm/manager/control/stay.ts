@@ -1,0 +1,104 @@
+/** Changes of volume pins that users cause: adding the label `skein.placement.stay`, and releasing a slot. */
+import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import { taskContainerName } from "../../expand.ts";
+import { STAY_LABEL } from "../../labels.ts";
+import { storageName } from "../../storage.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { Transaction } from "../../store/transaction.ts";
+import { newTask } from "../orchestrator/task.ts";
+import { lastStarted } from "../scheduler/moves.ts";
+import {
+  boundBy,
+  isBindPath,
+  PINS_FULL,
+  pinnedSources,
+  serviceName,
+  stays,
+  storedPins,
+  withinLimit,
+  withPins,
+} from "../scheduler/pins.ts";
+import { isInvalid, isLost, isOnNode, isWanted, stateOf } from "../tasks.ts";
+import { rpcError } from "./errors.ts";
+
+export function writePins(tx: Transaction, pins: readonly VolumePin[]): void {
+  const [cluster] = tx.all("cluster");
+  if (cluster && cluster.volumePins !== pins) tx.update("cluster", { ...cluster, volumePins: [...pins] });
+}
+
+/**
+ * The pins once a service is updated. With a new label its slots are pinned where they are, in the same transaction: the update
+ * may also replace their tasks.
+ */
+export function pinsAfterUpdate(view: Reader, before: Service, after: Service): readonly VolumePin[] {
+  let pins = storedPins(view);
+  if (!stays(after)) return pins;
+  const [was, name] = [serviceName(before), serviceName(after)];
+  if (was !== name) {
+    pins = pins
+      .filter((pin) => pin.serviceName !== name)
+      .map((pin) => (pin.serviceName === was ? { ...pin, serviceName: name } : pin));
+  }
+  if (stays(before)) return pins;
+  for (const slot of Map.groupBy(view.tasksOfService(after.id), (task) => task.slot).values()) {
+    const current = slot.filter((task) => isWanted(task) && isOnNode(task));
+    const task = lastStarted(current) ?? lastStarted(slot) ?? current[0];
+    const node = task && view.get("node", task.nodeId);
+    if (node) pins = withPins(pins, name, task, node);
+  }
+  const bounded = withinLimit(pins, view);
+  if (!bounded) throw rpcError("FailedPrecondition", PINS_FULL);
+  return bounded;
+}
+
+/** Forgets where a slot's volumes are, also for the slots that share them. Tasks that still count as using them are replaced. */
+export function releaseSlot(tx: Transaction, id: string, slot: bigint): void {
+  const service = tx.get("service", id);
+  if (!service) throw rpcError("NotFound", `service ${id} not found`);
+  const name = serviceName(service);
+  if (!stays(service)) {
+    throw rpcError("FailedPrecondition", `service ${name} is not a replicated service with ${STAY_LABEL}=true`);
+  }
+  if (!tx.tasksOfService(id).some((task) => task.slot === slot && task.desiredState < TaskState.REMOVE)) {
+    throw rpcError("NotFound", `service ${name} has no slot ${slot}`);
+  }
+  const pins = storedPins(tx);
+  const next = newTask({ service, slot, nodeId: "", desiredState: TaskState.READY }, [], {
+    cluster: undefined,
+    wall: 0,
+  });
+  const bound = boundBy(pins, name, next).flat();
+  if (bound.length === 0) throw rpcError("FailedPrecondition", `${name}.${slot} is not pinned to a node`);
+  // A volume that is still available is not given up with one that is not.
+  const unavailable = bound.filter(({ nodeId }) => isInvalid(tx.get("node", nodeId)));
+  const released = unavailable.length > 0 ? unavailable : bound;
+  for (const pin of released) for (const task of usersOf(pin, tx)) evict(tx, task, pin);
+  writePins(
+    tx,
+    pins.filter((pin) => !released.some((one) => isSameData(one, pin))),
+  );
+}
+
+const isSameData = (a: VolumePin, b: VolumePin): boolean =>
+  a.source === b.source && a.nodeId === b.nodeId && (!isBindPath(a.source) || a.serviceName === b.serviceName);
+
+function usersOf(pin: VolumePin, view: Reader): Task[] {
+  return view.tasksOfNode(pin.nodeId).filter((task) => {
+    const service = view.get("service", task.serviceId);
+    if (!isWanted(task) || !isOnNode(task) || !service || !stays(service)) return false;
+    return pinnedSources(task).some((source) => isSameData(pin, { ...pin, source, serviceName: serviceName(service) }));
+  });
+}
+
+function evict(tx: Transaction, task: Task, pin: VolumePin): void {
+  const node = tx.get("node", pin.nodeId);
+  if (stateOf(task) === TaskState.RUNNING && !isLost(node)) {
+    const where = `${storageName(pin.source)} on ${node?.description?.hostname || pin.nodeId}`;
+    throw rpcError(
+      "FailedPrecondition",
+      `task ${taskContainerName(task)} is running with ${where}: drain that node or change the constraints first`,
+    );
+  }
+  tx.update("task", { ...task, desiredState: TaskState.SHUTDOWN });
+}

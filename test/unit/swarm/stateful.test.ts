@@ -1,0 +1,394 @@
+/** The managers' part of "never two writers": failover timing, stop-first, `skein.placement.stay`, reported moves. */
+import assert from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { type Service, VolumePinSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
+import {
+  Mount_Type,
+  type MountSchema,
+  NodeStatus_State,
+  PlacementSchema,
+  RestartPolicy_RestartCondition,
+  type RestartPolicySchema,
+  TaskState,
+} from "#proto/docker/swarmkit/types_pb.js";
+import { moveEventOf } from "../../../src/engine/swarm/events.ts";
+import { writePins } from "../../../src/swarm/manager/control/stay.ts";
+import { MAX_PINS } from "../../../src/swarm/manager/scheduler/pins.ts";
+import { stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { taskError } from "../../../src/swarm/service-status.ts";
+import { versionOf } from "../../../src/swarm/store/objects.ts";
+import { createWorld, service } from "./support/world.ts";
+
+const { DRAIN, ACTIVE } = NodeSpec_Availability;
+const STAY = { "skein.placement.stay": "true" };
+type MountInit = MessageInitShape<typeof MountSchema>;
+const volume = (source = "data", readonly = false) => ({
+  type: Mount_Type.VOLUME,
+  source,
+  target: `/${source}`,
+  readonly,
+});
+const bind = { type: Mount_Type.BIND, source: "/srv/db", target: "/db" };
+const nfs = { ...volume(), volumeOptions: { driverConfig: { name: "local", options: { type: "nfs" } } } };
+
+interface Options {
+  name?: string;
+  replicas?: number;
+  mode?: "global" | "replicatedJob";
+  mounts?: MountInit[];
+  labels?: Record<string, string>;
+  restart?: MessageInitShape<typeof RestartPolicySchema>;
+  constraints?: string[];
+}
+
+async function swarm(t: TestContext) {
+  const world = await createWorld();
+  t.after(() => world.close());
+  for (const id of ["n1", "n2", "n3"]) await world.addNode(id);
+  const bySlot = (one: Service) => world.wanted(one.id).sort((a, b) => Number(a.slot - b.slot));
+  return Object.assign(world, {
+    async deploy({ name = "db", replicas = 1, mode, mounts = [volume()], labels = {}, ...task }: Options = {}) {
+      const created = await world.control.createService(
+        service(replicas, {
+          annotations: { name, labels },
+          task: {
+            runtime: { case: "container", value: { image: "db", mounts } },
+            placement: { constraints: task.constraints ?? [] },
+            ...(task.restart && { restart: task.restart }),
+          },
+          ...(mode === "global" && { mode: { case: mode, value: {} } }),
+          ...(mode === "replicatedJob" && { mode: { case: mode, value: { maxConcurrent: 1n, totalCompletions: 1n } } }),
+        }),
+      );
+      await world.run(1_000);
+      return created;
+    },
+    async update({ id }: Service, change: (spec: ServiceSpec) => void) {
+      const current = world.control.service(id);
+      assert.ok(current?.spec);
+      const spec = structuredClone(current.spec);
+      change(spec);
+      await world.control.updateService(id, versionOf(current), spec, false);
+      await world.run(1_000);
+    },
+    task(one: Service) {
+      const [task] = bySlot(one);
+      assert.ok(task);
+      return task;
+    },
+    nodesOf: (one: Service) => bySlot(one).map(({ nodeId }) => nodeId),
+    async lose(id: string, ms: number) {
+      world.frozen.add(id);
+      await world.setNode(id, { state: NodeStatus_State.DOWN });
+      await world.run(ms);
+    },
+    /** The node is back and reports on its tasks after `stopMs`. */
+    async regain(id: string, ms = 1_000) {
+      world.frozen.delete(id);
+      await world.setNode(id, { state: NodeStatus_State.READY });
+      await world.store.batch(world.store.view.tasksOfNode(id), (tx, task) => void tx.update("task", task));
+      await world.run(ms);
+    },
+  });
+}
+
+const force = ({ task }: ServiceSpec) => {
+  if (task) task.forceUpdate++;
+};
+const constrain = (expression: string) => (spec: ServiceSpec) => {
+  if (spec.task) spec.task.placement = create(PlacementSchema, { constraints: [expression] });
+};
+const scale = (replicas: bigint) => (spec: ServiceSpec) => {
+  if (spec.mode.case === "replicated") spec.mode.value.replicas = replicas;
+};
+
+const timings: [string, Options, number][] = [
+  ["no mounts", { mounts: [] }, 0],
+  ["read-only and tmpfs mounts", { mounts: [volume("a", true), { type: Mount_Type.TMPFS, target: "/t" }] }, 0],
+  ["a volume", {}, 20],
+  ["an anonymous volume", { mounts: [volume("")] }, 20],
+  ["an NFS volume", { mounts: [nfs] }, 20],
+  ["a bind mount", { mounts: [bind] }, 20],
+  ["a volume, as a job", { mode: "replicatedJob" }, 20],
+  [
+    "a volume and a restart delay",
+    { restart: { condition: RestartPolicy_RestartCondition.ANY, delay: { seconds: 60n } } },
+    75,
+  ],
+  [
+    "no mounts and a restart delay",
+    { mounts: [], restart: { condition: RestartPolicy_RestartCondition.ANY, delay: { seconds: 7n } } },
+    7,
+  ],
+  ["a volume and a long label", { labels: { "skein.failover.delay": "2m" } }, 120],
+  ["a volume and the label 0s", { labels: { "skein.failover.delay": "0s" } }, 0],
+  ["no mounts and a label", { mounts: [], labels: { "skein.failover.delay": "9s" } }, 9],
+];
+for (const [name, options, seconds] of timings) {
+  test(`a task with ${name} is replaced ${seconds} s after its node is down`, async (t) => {
+    const world = await swarm(t);
+    const db = await world.deploy(options);
+    const old = world.task(db);
+    if (seconds > 0) {
+      await world.lose(old.nodeId, seconds * 1000 - 100);
+      await world.regain(old.nodeId, 200_000);
+      assert.deepEqual(world.store.view.tasksOfService(db.id).length, 1, "a node that returns in time keeps its task");
+      await world.lose(old.nodeId, seconds * 500);
+      world.elect();
+      await world.run(seconds * 500 - 100);
+      assert.equal(world.task(db).id, old.id);
+    } else await world.lose(old.nodeId, 0);
+    await world.run(400);
+    assert.notEqual(world.task(db).nodeId, old.nodeId);
+    assert.equal(stateOf(world.task(db)), TaskState.RUNNING);
+  });
+}
+
+test("a stateless task that no other node could take survives a short loss of its node", async (t) => {
+  const world = await swarm(t);
+  const pinned = await world.deploy({ mounts: [], constraints: ["node.hostname==n1"] });
+  const global = await world.deploy({ name: "agent", mounts: [], mode: "global" });
+  const ids = () => [pinned, global].flatMap(({ id }) => world.running(id).map((task) => task.id)).sort();
+  const before = ids();
+  await world.lose("n1", 14_000);
+  await world.regain("n1");
+  assert.deepEqual(ids(), before);
+  await world.lose("n1", 1_000);
+  await world.update(global, force);
+  await world.run(20_000);
+  assert.deepEqual(world.nodesOf(global).sort(), ["n2", "n3"]);
+  assert.equal(stateOf(world.task(pinned)), TaskState.PENDING);
+});
+
+test("under the restart condition none, a lost or drained node's task is not replaced until an update", async (t) => {
+  for (const how of ["lost", "drained"]) {
+    const world = await swarm(t);
+    const db = await world.deploy({ mounts: [], restart: { condition: RestartPolicy_RestartCondition.NONE } });
+    const { nodeId } = world.task(db);
+    if (how === "lost") await world.lose(nodeId, 60_000);
+    else await world.setNode(nodeId, { availability: DRAIN });
+    world.elect();
+    await world.run(60_000);
+    assert.deepEqual(world.nodesOf(db), [], how);
+    await world.update(db, force);
+    assert.equal(world.running(db.id).length, 1);
+  }
+});
+
+test("scaling down removes the replica on a lost node first", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ replicas: 2 });
+  const [lost = "", alive] = world.nodesOf(db);
+  await world.lose(lost, 1_000);
+  await world.update(db, scale(1n));
+  assert.deepEqual(world.nodesOf(db), [alive]);
+});
+
+test("stop-first waits for the old task's exit however long it takes, and says so", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy();
+  const old = world.task(db);
+  world.stopMs = 600_000;
+  await world.update(db, force);
+  assert.equal(taskError(world.task(db)), "");
+  await world.run(300_000);
+  world.elect();
+  await world.run(290_000);
+  assert.equal(world.task(db).desiredState, TaskState.READY);
+  assert.equal(taskError(world.task(db)), `waiting for task db.1.${old.id} to stop`);
+  await world.run(10_000);
+  assert.deepEqual([stateOf(world.task(db)), taskError(world.task(db))], [TaskState.RUNNING, ""]);
+});
+
+test("a drained node that is lost while its task stops delays the replacement only by the failover delay", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy();
+  const { nodeId } = world.task(db);
+  world.frozen.add(nodeId);
+  await world.setNode(nodeId, { availability: DRAIN });
+  await world.run(30_000);
+  await world.lose(nodeId, 19_000);
+  assert.equal(world.running(db.id).length, 0);
+  await world.run(2_000);
+  assert.equal(world.running(db.id).length, 1);
+});
+
+test("scaling to zero and back waits for the stopping task", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ mounts: [nfs] });
+  world.stopMs = 30_000;
+  await world.update(db, scale(0n));
+  await world.update(db, scale(1n));
+  assert.equal(world.running(db.id).length, 0);
+  await world.run(30_000);
+  assert.equal(world.running(db.id).length, 1);
+});
+
+test("a move away from a local volume is previewed and reported once; other moves are not", async (t) => {
+  const world = await swarm(t);
+  const events: unknown[] = [];
+  world.control.onChange((change) => events.push(...[moveEventOf(change)?.attributes ?? []].flat()));
+  for (const id of ["n2", "n3"]) await world.setNode(id, { availability: DRAIN });
+  const db = await world.deploy();
+  const others = [
+    await world.deploy({ name: "nfs", mounts: [nfs] }),
+    await world.deploy({ name: "reader", mounts: [volume("data", true)] }),
+    await world.deploy({ name: "scratch", mounts: [volume("tmp-{{.Task.ID}}")] }),
+  ];
+  await world.update(db, force);
+  await world.setNode("n2", { availability: ACTIVE });
+  const node = world.control.node("n1");
+  assert.ok(node?.spec);
+  const { steps } = world.control.previewNode("n1", versionOf(node), { ...node.spec, availability: DRAIN });
+  const warning = "data left on n1 in volume data: the task on n2 does not have it";
+  assert.deepEqual(
+    steps.flatMap((step) => (step.warning ? [[step.serviceId, step.warning]] : [])),
+    [[db.id, warning]],
+  );
+  await world.setNode("n1", { availability: DRAIN });
+  await world.run(1_000);
+  assert.deepEqual(
+    [db, ...others].map((one) => taskError(world.task(one))),
+    [warning, "", "", ""],
+  );
+  assert.deepEqual(events, [{ name: "db", task: `db.1.${world.task(db).id}`, warning }]);
+});
+
+test("stay: the task is pending while its node is away, and starts there after the old one has stopped", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY });
+  const { nodeId } = world.task(db);
+  await world.lose(nodeId, 3_600_000);
+  assert.equal(stateOf(world.task(db)), TaskState.PENDING);
+  assert.equal(taskError(world.task(db)), `waiting for node ${nodeId}, which has volume data`);
+  world.stopMs = 10_000;
+  await world.regain(nodeId, 9_000);
+  assert.equal(stateOf(world.task(db)), TaskState.READY);
+  await world.run(2_000);
+  assert.deepEqual(
+    world.running(db.id).map((task) => [task.nodeId, taskError(task)]),
+    [[nodeId, ""]],
+  );
+});
+
+for (const mounts of [[volume()], [volume("data-{{.Task.Slot}}")], [bind]]) {
+  test(`stay: replicas with ${mounts[0]?.source} spread, and return to their nodes after a redeployment`, async (t) => {
+    const world = await swarm(t);
+    const db = await world.deploy({ labels: STAY, replicas: 3, mounts });
+    const homes = world.nodesOf(db);
+    assert.equal(new Set(homes).size, 3);
+    await world.control.removeService(db.id);
+    await world.run(1_000);
+    assert.equal(world.control.tasks().length, 0);
+    await world.deploy({ name: "load", replicas: 5, mounts: [], constraints: [`node.id==${homes[0]}`] });
+    const again = await world.deploy({ labels: STAY, replicas: 3, mounts });
+    assert.deepEqual(world.nodesOf(again), homes);
+    await world.lose(homes[0] ?? "", 30_000);
+    await world.update(again, scale(1n));
+    assert.equal(world.task(again).slot, 1n, "the highest slots are removed, also if they run and slot 1 does not");
+  });
+}
+
+test("stay: services that share a volume share its node, but the first one's further replicas do not", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY });
+  const { nodeId } = world.task(db);
+  const backup = await world.deploy({ name: "backup", labels: STAY, replicas: 2, mounts: [volume("data", true)] });
+  assert.deepEqual(world.nodesOf(backup), [nodeId, nodeId]);
+  await world.update(db, scale(3n));
+  assert.equal(new Set(world.nodesOf(db)).size, 3);
+});
+
+test("stay: volumes on different nodes, and constraints that exclude the node, are explained", async (t) => {
+  const world = await swarm(t);
+  const a = await world.deploy({ name: "a", labels: STAY, mounts: [volume("a")], constraints: ["node.id==n1"] });
+  await world.deploy({ name: "b", labels: STAY, mounts: [volume("b")], constraints: ["node.id==n2"] });
+  const both = await world.deploy({ labels: STAY, mounts: [volume("a"), volume("b")] });
+  assert.equal(
+    taskError(world.task(both)),
+    "waiting for node n1, which has volume a, and node n2, which has volume b: no node has them all",
+  );
+  await world.update(a, constrain("node.id==n3"));
+  assert.match(taskError(world.task(a)), /^waiting for node n1, which has volume a: .*constraints not satisfied/);
+  await world.control.releaseSlot(a.id, 1n);
+  await world.run(1_000);
+  assert.deepEqual(world.nodesOf(a), ["n3"]);
+});
+
+test("stay: the label pins a running service, also when the same update replaces its task or renames it", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ mounts: [bind] });
+  const old = world.task(db);
+  await world.deploy({ name: "load", replicas: 5, mounts: [], constraints: [`node.id==${old.nodeId}`] });
+  for (const name of ["db", "renamed"]) {
+    await world.update(db, (spec) => {
+      force(spec);
+      Object.assign(spec.annotations ?? {}, { name, labels: STAY });
+    });
+    assert.notEqual(world.task(db).id, old.id);
+    assert.deepEqual(world.nodesOf(db), [old.nodeId]);
+  }
+  const node = world.control.node(old.nodeId);
+  assert.ok(node?.spec);
+  const { steps } = world.control.previewNode(node.id, versionOf(node), { ...node.spec, availability: DRAIN });
+  const why = `waiting for node ${node.id}, which has bind mount /srv/db`;
+  assert.equal(steps.find(({ serviceId }) => serviceId === db.id)?.why, why);
+  await world.setNode(node.id, { availability: DRAIN });
+  await world.run(1_000);
+  assert.equal(taskError(world.task(db)), why);
+  await world.update(db, (spec) => Object.assign(spec.annotations ?? {}, { labels: {} }));
+  assert.equal(world.running(db.id).length, 1, "without the label it moves");
+});
+
+test("release: refused while the task runs; after the node's removal it moves with its sharers and stays there", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY });
+  const backup = await world.deploy({ name: "backup", labels: STAY });
+  const plain = await world.deploy({ name: "plain" });
+  const stateless = await world.deploy({ name: "web", labels: STAY, mounts: [nfs] });
+  const { nodeId } = world.task(db);
+  await assert.rejects(world.control.releaseSlot(db.id, 1n), /task db\.1\.\w+ is running with volume data on n\d/);
+  await assert.rejects(world.control.releaseSlot(db.id, 2n), /has no slot 2/);
+  await assert.rejects(world.control.releaseSlot(plain.id, 1n), /skein\.placement\.stay=true/);
+  await assert.rejects(world.control.releaseSlot(stateless.id, 1n), /web\.1 is not pinned/);
+  await world.lose(nodeId, 1_000);
+  await world.control.removeNode(nodeId, true);
+  await world.run(60_000);
+  assert.equal(taskError(world.task(db)), `waiting for removed node ${nodeId}, which has volume data`);
+  await world.control.releaseSlot(db.id, 1n);
+  await world.run(1_000);
+  const moved = world.running(db.id)[0]?.nodeId ?? "";
+  assert.deepEqual(world.nodesOf(backup), [moved]);
+  await world.lose(moved, 60_000);
+  assert.equal(taskError(world.task(db)), `waiting for node ${moved}, which has volume data`);
+});
+
+test("release during the failover delay: the old task does not resume when its node returns", async (t) => {
+  const world = await swarm(t);
+  const db = await world.deploy({ labels: STAY });
+  const old = world.task(db);
+  await world.lose(old.nodeId, 1_000);
+  await world.control.releaseSlot(db.id, 1n);
+  await world.run(1_000);
+  await world.regain(old.nodeId);
+  assert.equal(world.running(db.id).length, 1);
+  assert.match(taskError(world.task(db)), new RegExp(`^data left on ${old.nodeId} in volume data`));
+});
+
+test("at the limit, pins of removed services make room; pins of existing ones do not", async (t) => {
+  const world = await swarm(t);
+  const owner = await world.deploy({ name: "owner", mounts: [] });
+  const pins = Array.from({ length: MAX_PINS }, (_, n) =>
+    create(VolumePinSchema, { source: `v${n}`, serviceName: "owner" }),
+  );
+  await world.store.update((tx) => writePins(tx, pins));
+  const db = await world.deploy({ labels: STAY });
+  assert.match(taskError(world.task(db)), /too many pinned volumes/);
+  await world.control.removeService(owner.id);
+  await world.run(1_000);
+  assert.equal(world.running(db.id).length, 1);
+  const kept = world.control.cluster().volumePins;
+  assert.deepEqual([kept.length, kept[0]?.source, kept.at(-1)?.source], [MAX_PINS, "v1", "data"]);
+});
