@@ -76,3 +76,22 @@ export function bestFor<T>(wanted: Platform, all: readonly T[], platformOf: (one
   });
   return fitting.sort((a, b) => b.fits - a.fits)[0]?.one;
 }
+
+/** The 32-bit platform that a 64-bit CPU also runs. */
+const narrower: Readonly<Record<string, Omit<Platform, "os">>> = {
+  amd64: { architecture: "386", variant: "" },
+  arm64: { architecture: "arm", variant: "v8" },
+};
+
+/** Like `bestFor`, but falls back to 386 for amd64 and to arm for arm64, as Docker's pull does. */
+export function bestCompatible<T>(
+  wanted: Platform,
+  all: readonly T[],
+  platformOf: (one: T) => Platform,
+): T | undefined {
+  const fallback = narrower[wanted.architecture];
+  return bestFor(wanted, all, platformOf) ?? (fallback && bestFor({ os: wanted.os, ...fallback }, all, platformOf));
+}
+
+export const isCompatible = (wanted: Platform, have: Platform): boolean =>
+  bestCompatible(wanted, [have], (one) => one) !== undefined;

@@ -1,6 +1,7 @@
 /** The configuration of an image in the making: what each instruction that writes no files does to it. Pure. */
 import * as z from "zod";
 import { invalid } from "../../base/errors.ts";
+import { configJson } from "../../runtime/images/manifest.ts";
 import type { Platform } from "./platform.ts";
 
 const strings = z.array(z.string());
@@ -59,7 +60,7 @@ export const emptyDraft = (platform: Platform): Draft => ({
 });
 
 export function draftOf(bytes: Uint8Array): Draft {
-  const read = documentShape.safeParse(JSON.parse(Buffer.from(bytes).toString("utf8")));
+  const read = documentShape.safeParse(configJson(bytes));
   if (!read.success) throw invalid(`invalid image configuration: ${read.error.issues[0]?.message ?? "malformed"}`);
   const { os, architecture, variant, author, config, history, created } = read.data;
   return {

@@ -5,9 +5,10 @@
 import { isIP } from "node:net";
 import { deferred } from "../../base/async.ts";
 import { turnstile } from "../../base/breath.ts";
+import { cpuPlatform } from "../../base/cpu-level.ts";
 import { conflict, invalid, messageOf, notFound } from "../../base/errors.ts";
 import { hexId, shortId } from "../../base/id.ts";
-import { formatPlatform, hostPlatform, normalPlatform, parsePlatform, runsOn } from "../../base/platform.ts";
+import { formatPlatform, isCompatible, normalPlatform, parsePlatform } from "../../base/platform.ts";
 import { cgroupVersion } from "../../kernel/cgroup.ts";
 import { untilServed } from "../../kernel/file-servers.ts";
 import type { NetworkSpec } from "../../network/types.ts";
@@ -56,7 +57,7 @@ export async function createContainer(
   await turn();
   const image = await ctx.runtime.images.find(request.config.Image, platform);
   if (!image) throw notFound(`No such image: ${withTag(request.config.Image)}`);
-  requirePlatform(request.config.Image, image, platform);
+  requirePlatform(request.config.Image, image, platform, isCompatible);
   // Chosen and taken at once: others choose at the same time.
   const name = wanted || randomName((taken) => ctx.registry.nameTaken(taken));
   ctx.registry.reserve(name, id);
@@ -103,8 +104,8 @@ async function mountedImages(ctx: EngineContext, { Mounts }: HostConfig): Promis
 
 /** Docker's warning of an image that this machine may not be able to run, where nobody asked for its platform. */
 function platformWarning(request: ContainerCreate, image: Image): string[] {
-  const [host, actual] = [hostPlatform(), normalPlatform(image)];
-  if (request.platform || runsOn(host, actual)) return [];
+  const [host, actual] = [cpuPlatform(), normalPlatform(image)];
+  if (request.platform || isCompatible(host, actual)) return [];
   return [
     `The requested image's platform (${formatPlatform(actual)}) does not match the detected host platform ` +
       `(${formatPlatform(host)}) and no specific platform was requested`,

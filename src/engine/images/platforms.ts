@@ -4,9 +4,9 @@ import { formatPlatform, normalPlatform, type Platform, runsOn } from "../../bas
 import type { Image } from "../../runtime/types.ts";
 
 /** Throws Docker's words where the image is for another platform. */
-export function requirePlatform(reference: string, image: Image, wanted: Platform | undefined): void {
+export function requirePlatform(reference: string, image: Image, wanted: Platform | undefined, matches = runsOn): void {
   const actual = normalPlatform(image);
-  if (!wanted || runsOn(wanted, actual)) return;
+  if (!wanted || matches(wanted, actual)) return;
   throw notFound(
     `image with reference ${reference} was found but does not match the specified platform: ` +
       `wanted ${formatPlatform(wanted)}, actual: ${formatPlatform(actual)}`,

@@ -1,7 +1,8 @@
 /** Images that lie somewhere else, document by document: taken in from there, and sent there. */
 import { Readable } from "node:stream";
 import { notFound } from "../../base/errors.ts";
-import { bestFor, formatPlatform, hostPlatform, normalPlatform, parsePlatform } from "../../base/platform.ts";
+import { cpuPlatform } from "../../base/cpu-level.ts";
+import { bestCompatible, formatPlatform, hostPlatform, normalPlatform, parsePlatform } from "../../base/platform.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
 import { RegistryClient } from "../registry/client.ts";
 import type { RegistryRules } from "../registry/rules.ts";
@@ -18,10 +19,13 @@ import { writeBlob } from "./write.ts";
 export async function choose(source: BlobSource, top: Document, platform?: string): Promise<Document> {
   const document = JSON.parse(top.bytes.toString("utf8")) as { manifests?: unknown };
   if (!document.manifests) return top;
-  const wanted = platform ? parsePlatform(platform) : hostPlatform();
-  const found = bestFor(wanted, parseIndex(top.bytes).manifests, (one) => normalPlatform(one.platform ?? {}));
+  const wanted = platform ? parsePlatform(platform) : undefined;
+  const { manifests } = parseIndex(top.bytes);
+  const found =
+    bestCompatible(wanted ?? cpuPlatform(), manifests, (one) => normalPlatform(one.platform ?? {})) ??
+    manifests.find(({ platform }) => !platform?.os && !platform?.architecture && !platform?.variant);
   if (!found) {
-    throw notFound(`no matching manifest for ${formatPlatform(wanted)} in the manifest list entries`);
+    throw notFound(`no matching manifest for ${formatPlatform(wanted ?? hostPlatform())} in the manifest list entries`);
   }
   return await source.manifest(found.digest);
 }
@@ -66,7 +70,7 @@ interface Access {
 
 async function clientOf(name: string, access: Access, actions: string): Promise<[client: RegistryClient, tag: string]> {
   const reference = parseReference(name);
-  const client = new RegistryClient(reference, { ...access, actions });
+  const client = new RegistryClient(reference, { ...access, actions, patient: actions.includes("push") });
   await client.connect();
   return [client, reference.digest ?? reference.tag ?? "latest"];
 }

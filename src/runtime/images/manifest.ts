@@ -110,9 +110,44 @@ function withoutNulls(value: unknown): unknown {
   return Object.fromEntries(entries.map(([key, entry]) => [key, withoutNulls(entry)]));
 }
 
+/**
+ * Go's JSON decoder, and so Docker, matches keys without regard to case, and the last match wins. Gives the document with
+ * the schema's spelling of each key. A respelled key with an invalid value is left alone, so that a stored image stays readable.
+ */
+function withSchemaKeys(schema: z.core.$ZodType, value: unknown): unknown {
+  if (schema instanceof z.ZodOptional || schema instanceof z.ZodDefault) return withSchemaKeys(schema.unwrap(), value);
+  if (schema instanceof z.ZodArray && Array.isArray(value)) {
+    return value.map((entry) => withSchemaKeys(schema.element, entry));
+  }
+  if (!(schema instanceof z.ZodObject) || !isObject(value)) return value;
+  const fields = Object.entries<z.ZodType>(schema.shape);
+  const result = new Map<string, unknown>();
+  for (const [key, entry] of Object.entries(value)) {
+    const [name = key, field] = fields.find(([known]) => known.toLowerCase() === key.toLowerCase()) ?? [];
+    const respelled = field ? withSchemaKeys(field, entry) : entry;
+    if (entry === null && result.has(name)) continue;
+    if (name !== key && !field?.safeParse(withoutNulls(respelled) ?? undefined).success) {
+      result.set(key, entry);
+      continue;
+    }
+    // Go decodes a second object into the same struct or map.
+    const earlier = result.get(name);
+    result.set(name, isObject(earlier) && isObject(respelled) ? { ...earlier, ...respelled } : respelled);
+  }
+  return Object.fromEntries(result);
+}
+
+const isObject = (value: unknown): value is Record<string, unknown> =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
+
+const jsonOf = (bytes: Uint8Array): unknown => JSON.parse(Buffer.from(bytes).toString("utf8"));
+
+/** An image's configuration with all its fields, unchecked, and the known keys in their standard spelling. */
+export const configJson = (bytes: Uint8Array): unknown => withSchemaKeys(config, jsonOf(bytes));
+
 function parse<T>(schema: z.ZodType<T>, bytes: Uint8Array, what: string): T {
   try {
-    return schema.parse(withoutNulls(JSON.parse(Buffer.from(bytes).toString("utf8"))));
+    return schema.parse(withoutNulls(withSchemaKeys(schema, jsonOf(bytes))));
   } catch (error) {
     const reason = error instanceof z.ZodError ? (error.issues[0]?.message ?? "malformed") : messageOf(error);
     const where = error instanceof z.ZodError ? ` at ${error.issues[0]?.path.join(".") || "top"}` : "";

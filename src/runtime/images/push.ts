@@ -118,7 +118,7 @@ export async function pushImage(
   const tag = reference.tag ?? "latest";
   const bytes = index ? withOthers(index.bytes, "manifests", members) : withOthers(own.bytes, "layers", packed);
   const digest = sha256(bytes);
-  await put(client, tag, { bytes, digest, mediaType: index ? mediaTypes.ociIndex : own.mediaType });
+  await put(client, tag, { bytes, digest, mediaType: (index ?? own).mediaType });
   const target = { mediaType: own.mediaType, digest: own.digest, size: top.length };
   await records.changing.run(image.id, async () => {
     // One that was removed meanwhile does not come back.

@@ -62,14 +62,14 @@ async function writeAll(containerd: Containerd, wanted: readonly Saved[], tar: P
     let descriptor = { mediaType, digest: manifestDigest, size: bytes.length };
     await write([...manifest.layers, manifest.config, descriptor]);
     if (index !== undefined) {
-      const { bytes: whole, members } = await membersOf(containerd, index);
+      const { bytes: whole, mediaType: indexType, members } = await membersOf(containerd, index);
       for (const member of members) {
         const document = await readBytes(containerd, member.digest);
         if (!document) throw notFound(`the manifest ${member.digest} is gone`);
         const { config, layers } = parseManifest(document);
         await write([...layers, config, member]);
       }
-      descriptor = { mediaType: mediaTypes.ociIndex, digest: index, size: whole.length };
+      descriptor = { mediaType: indexType, digest: index, size: whole.length };
       await write([descriptor]);
     }
     if (names.length === 0) manifests.push(descriptor);

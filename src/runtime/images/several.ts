@@ -34,19 +34,21 @@ export async function writeIndex(
 
 /** An index as it is, byte for byte. */
 export async function keepIndex(containerd: Containerd, bytes: Uint8Array, lease: Lease): Promise<Descriptor> {
-  const labels = gcLabels.index(parseIndex(bytes).manifests.map(({ digest }) => digest));
+  const { manifests, mediaType = mediaTypes.ociIndex } = parseIndex(bytes);
+  const labels = gcLabels.index(manifests.map(({ digest }) => digest));
   const { digest } = await writeBytes(containerd, bytes, { lease, labels });
-  return { mediaType: mediaTypes.ociIndex, digest, size: bytes.length };
+  return { mediaType, digest, size: bytes.length };
 }
 
 /** The images of an index, and what else it names. */
 export async function membersOf(
   containerd: Containerd,
   index: string,
-): Promise<{ bytes: Buffer; members: readonly ManifestDescriptor[] }> {
+): Promise<{ bytes: Buffer; mediaType: string; members: readonly ManifestDescriptor[] }> {
   const bytes = await readBytes(containerd, index);
   if (!bytes) throw notFound(`the index ${index} is gone`);
-  return { bytes, members: parseIndex(bytes).manifests };
+  const { manifests, mediaType = mediaTypes.ociIndex } = parseIndex(bytes);
+  return { bytes, mediaType, members: manifests };
 }
 
 /** The image for a platform, of an image that is there for several; the image itself where it is the one, or there is none. */
