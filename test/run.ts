@@ -72,7 +72,7 @@ const LONGEST = [
 ];
 
 /** Unit tests that change their process, or measure it. */
-const APART = ["test/unit/engine/follow.", "test/unit/runtime/proxy."];
+const APART = ["test/unit/engine/follow.", "test/unit/runtime/proxy.", "test/unit/runtime/registry-"];
 
 interface Result {
   passed: number;

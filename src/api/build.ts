@@ -125,7 +125,9 @@ function limitsOf(query: Query): BuildLimits {
   };
 }
 
-const authShape = dict(struct({ username: str, password: str, identitytoken: str, serveraddress: str, auth: str }));
+const authShape = dict(
+  struct({ username: str, password: str, identitytoken: str, registrytoken: str, serveraddress: str, auth: str }),
+);
 
 /** Logins by registry, as the header X-Registry-Config has them. What cannot be read is none. */
 function registryAuths(header: string | string[] | undefined): Map<string, RegistryAuth> {
@@ -133,11 +135,11 @@ function registryAuths(header: string | string[] | undefined): Map<string, Regis
   if (typeof header !== "string" || header === "") return auths;
   try {
     const all = authShape(JSON.parse(Buffer.from(header, "base64url").toString("utf8")), "");
-    for (const [server, { username, password, identitytoken, serveraddress }] of Object.entries(all)) {
+    for (const [server, { username, password, identitytoken, registrytoken, serveraddress }] of Object.entries(all)) {
       const host = server.replace(/^https?:\/\//, "").replace(/\/.*$/, "");
-      if (!username && !identitytoken) continue;
+      if (!username && !identitytoken && !registrytoken) continue;
       const name = host === "index.docker.io" || host === "registry-1.docker.io" ? "docker.io" : host;
-      auths.set(name, { username, password, identitytoken, serveraddress });
+      auths.set(name, { username, password, identitytoken, serveraddress, ...(registrytoken && { registrytoken }) });
     }
   } catch {
     return auths;

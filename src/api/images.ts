@@ -14,18 +14,25 @@ import { type ApiRequest, parseJson } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 import { compareVersions } from "./http/version.ts";
 
-const authShape = struct({ username: str, password: str, identitytoken: str, serveraddress: str, auth: str });
+const authShape = struct({
+  username: str,
+  password: str,
+  identitytoken: str,
+  registrytoken: str,
+  serveraddress: str,
+  auth: str,
+});
 
 /** The X-Registry-Auth header: base64url of a JSON object. Docker ignores one that cannot be read. */
 export function registryAuth(header: string | string[] | undefined): RegistryAuth | undefined {
   if (typeof header !== "string" || header === "") return undefined;
   try {
-    const { username, password, identitytoken, serveraddress } = authShape(
+    const { username, password, identitytoken, registrytoken, serveraddress } = authShape(
       JSON.parse(Buffer.from(header, "base64url").toString("utf8")),
       "",
     );
-    if (!username && !identitytoken) return undefined;
-    return { username, password, identitytoken, serveraddress };
+    if (!username && !identitytoken && !registrytoken) return undefined;
+    return { username, password, identitytoken, serveraddress, ...(registrytoken && { registrytoken }) };
   } catch {
     return undefined;
   }

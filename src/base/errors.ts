@@ -48,6 +48,8 @@ export const notImplemented = (what: string) => new SkeinError("notImplemented",
 /** The text of anything thrown. */
 export function messageOf(thrown: unknown): string {
   const error = firstFailure(thrown);
+  // Node reports a host whose addresses all failed as an AggregateError without a message.
+  if (error instanceof AggregateError && error.message === "") return error.errors.map(messageOf).join("; ");
   return error instanceof Error ? error.message : String(error);
 }
 

@@ -88,6 +88,8 @@ export interface RegistryAuth {
   readonly username?: string;
   readonly password?: string;
   readonly identitytoken?: string;
+  /** A bearer token that is sent to the registry as it is. */
+  readonly registrytoken?: string;
   readonly serveraddress?: string;
 }
 
@@ -128,7 +130,13 @@ export interface BlobSource {
   /** Its bytes have the digest that was asked for. */
   manifest(digest: string): Promise<{ readonly bytes: Buffer; readonly digest: string; readonly mediaType: string }>;
   /** Whoever reads checks the digest. */
-  blob(digest: string, size: number): AsyncIterable<Uint8Array>;
+  blob(digest: string, size: number, download?: BlobDownload): AsyncIterable<Uint8Array>;
+}
+
+export interface BlobDownload {
+  readonly signal?: AbortSignal;
+  /** Called before the download waits to retry. */
+  readonly onRetry?: (delayMs: number) => void;
 }
 
 /** A place where images can be put. */

@@ -41,7 +41,8 @@ export function registryAuth(encoded: string): RegistryAuth | undefined {
       const entry = Object.entries(value).find(([name]) => name.toLowerCase() === key)?.[1];
       return typeof entry === "string" && entry !== "" ? { [key]: entry } : {};
     };
-    return { ...text("username"), ...text("password"), ...text("identitytoken"), ...text("serveraddress") };
+    const tokens = { ...text("identitytoken"), ...text("registrytoken") };
+    return { ...text("username"), ...text("password"), ...tokens, ...text("serveraddress") };
   } catch {
     return undefined;
   }

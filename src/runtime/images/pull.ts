@@ -35,7 +35,18 @@ export interface PullOptions {
 }
 
 /** Gives the image's id. */
-export async function pullImage(
+export function pullImage(
+  containerd: Containerd,
+  records: Records,
+  reference: Reference,
+  options: PullOptions,
+): Promise<string> {
+  // The whole pull moves to the next endpoint: a mirror may have an index and lack one of its layers.
+  return tryEndpoints(reference, options, (client) => pullFrom(client, containerd, records, reference, options));
+}
+
+async function pullFrom(
+  client: RegistryClient,
   containerd: Containerd,
   records: Records,
   reference: Reference,
@@ -45,14 +56,10 @@ export async function pullImage(
   const tag = reference.digest ?? reference.tag ?? "latest";
   const name = fullName(reference);
   const before = await records.get(name);
-  const { client, answer } = await askFirst(reference, options, async (client) => {
-    const digest = before && (await client.digestOf(tag));
-    const kept = digest && (await keptManifest(containerd, records, `${repositoryOf(reference)}@${digest}`, options));
-    if (digest && kept) return { top: kept, digest };
-    const top = await client.manifest(tag);
-    return { top, digest: top.digest };
-  });
-  const { top, digest } = answer;
+  const current = before && (await client.digestOf(tag));
+  const kept = current && (await keptManifest(containerd, records, `${repositoryOf(reference)}@${current}`, options));
+  const top = kept || (await client.manifest(tag));
+  const digest = kept ? current : top.digest;
   // Not before: an error up to here is an answer of its own.
   say({ status: `Pulling from ${reference.path}`, id: tag });
   if ((JSON.parse(top.bytes.toString("utf8")) as { schemaVersion?: unknown }).schemaVersion === 1) {
@@ -129,27 +136,26 @@ export async function takeImage(
 }
 
 /** What the image's name points at, and who has it. */
-export async function reach(reference: Reference, tag: string, options: PullOptions) {
-  const { client, answer } = await askFirst(reference, options, (client) => client.manifest(tag));
-  return { client, top: answer };
+export function reach(reference: Reference, tag: string, options: PullOptions) {
+  return tryEndpoints(reference, options, async (client) => ({ client, top: await client.manifest(tag) }));
 }
 
-export async function tagsOf(reference: Reference, options: PullOptions): Promise<string[]> {
-  return (await askFirst(reference, options, (client) => client.tags())).answer;
+export function tagsOf(reference: Reference, options: PullOptions): Promise<string[]> {
+  return tryEndpoints(reference, options, (client) => client.tags());
 }
 
-/** The first registry that has an answer: mirrors of Docker Hub, which are never told credentials, then the image's own. */
-async function askFirst<T>(
+/** Runs `job` on each mirror of Docker Hub, without credentials, until it succeeds; finally on the image's own registry. */
+async function tryEndpoints<T>(
   reference: Reference,
   { attempts, auth, log, patient = false, rules, signal }: PullOptions,
-  ask: (client: RegistryClient) => Promise<T>,
-): Promise<{ client: RegistryClient; answer: T }> {
+  job: (client: RegistryClient) => Promise<T>,
+): Promise<T> {
   const common = { rules, ...(signal && { signal }), ...(attempts && { attempts }) };
   for (const mirror of reference.domain === "docker.io" ? (rules?.mirrors ?? []) : []) {
     try {
       const client = new RegistryClient(reference, { ...common, mirror });
       await client.connect();
-      return { client, answer: await ask(client) };
+      return await job(client);
     } catch (error) {
       signal?.throwIfAborted();
       log?.warn("a mirror does not have an image", { mirror, image: reference.path, error: messageOf(error) });
@@ -157,7 +163,7 @@ async function askFirst<T>(
   }
   const client = new RegistryClient(reference, { ...common, patient, ...(auth && { auth }) });
   await client.connect();
-  return { client, answer: await ask(client) };
+  return await job(client);
 }
 
 interface Shared {
@@ -188,8 +194,12 @@ async function fetchBlob(shared: Shared, blob: ManifestDescriptor): Promise<void
   const { source, containerd, lease, say, signal } = shared;
   signal.throwIfAborted();
   let told = 0;
+  const onRetry = (delayMs: number) => {
+    const seconds = Math.ceil(delayMs / 1_000);
+    say({ status: `Retrying in ${seconds} second${seconds === 1 ? "" : "s"}`, id: short(blob) });
+  };
   // The download begins only when the content store asks for it: it does not for what it has.
-  await writeBlob(containerd, source.blob(blob.digest, blob.size), {
+  await writeBlob(containerd, source.blob(blob.digest, blob.size, { signal, onRetry }), {
     lease,
     expected: blob.digest,
     signal,

@@ -76,6 +76,8 @@ function build(dir: string, names: readonly string[], bundle: string | undefined
   try {
     return createSecureContext({
       ca: [...(bundle ? [readFileSync(bundle)] : rootCertificates), ...authorities],
+      // Like Go, trust an intermediate or the server's own certificate, not only a self-signed root.
+      allowPartialTrustChain: true,
       ...(certs.length > 0 && { cert: certs.map(read), key: certs.map((name) => read(name.replace(/cert$/, "key"))) }),
     });
   } catch (error) {

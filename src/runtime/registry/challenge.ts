@@ -1,17 +1,39 @@
-/** WWW-Authenticate, as registries use it (RFC 7235). Pure. */
+/** WWW-Authenticate (RFC 9110, section 11.6.1) and the scopes of registry tokens. Pure. */
 export interface Challenge {
   readonly scheme: string;
   readonly parameters: Record<string, string>;
 }
 
-/** The first challenge of a header; registries send one. */
-export function parseChallenge(header: string): Challenge | undefined {
-  const match = /^\s*([A-Za-z]+)\s*(.*)$/s.exec(header);
-  if (!match) return undefined;
-  const [, scheme = "", rest = ""] = match;
-  const parameters: Record<string, string> = {};
-  for (const [, name = "", quoted, plain] of rest.matchAll(/([\w-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]+))/g)) {
-    parameters[name.toLowerCase()] = quoted?.replace(/\\(.)/g, "$1") ?? plain ?? "";
+/** A parameter with its value, or a bare word. */
+const item = /([^\s,="]+)(?:\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]*)))?/g;
+
+/** All challenges of a header. Node joins repeated headers with commas. */
+export function parseChallenges(header: string): Challenge[] {
+  const challenges: Challenge[] = [];
+  for (const [, word = "", quoted, plain] of header.matchAll(item)) {
+    const value = quoted?.replace(/\\(.)/g, "$1") ?? plain;
+    const current = challenges.at(-1);
+    if (value === undefined) challenges.push({ scheme: word.toLowerCase(), parameters: {} });
+    else if (current) current.parameters[word.toLowerCase()] = value;
   }
-  return { scheme: scheme.toLowerCase(), parameters };
+  return challenges;
+}
+
+/** The challenge to respond to: Bearer, otherwise Basic. */
+export function parseChallenge(header: string): Challenge | undefined {
+  const challenges = parseChallenges(header);
+  return (
+    challenges.find(({ scheme, parameters }) => scheme === "bearer" && parameters.realm) ??
+    challenges.find(({ scheme }) => scheme === "basic")
+  );
+}
+
+/** One scope per resource, with the actions of all: "repository:a:pull" and "repository:a:push" give "repository:a:pull,push". */
+export function mergeScopes(scopes: readonly string[]): string[] {
+  const actions = new Map<string, Set<string>>();
+  for (const scope of scopes.filter(Boolean)) {
+    const [, resource = scope, list] = /^(.+:.+):([^:]+)$/.exec(scope) ?? [];
+    actions.set(resource, new Set([...(actions.get(resource) ?? []), ...(list?.split(",") ?? [])]));
+  }
+  return [...actions].map(([resource, all]) => (all.size > 0 ? `${resource}:${[...all].join(",")}` : resource));
 }

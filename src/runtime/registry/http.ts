@@ -1,16 +1,25 @@
 /** One HTTP request to a registry, or whoever else the engine fetches from, redirects followed, with a limit on silence. */
+import type { LookupAddress } from "node:dns";
 import { request as httpRequest, type IncomingMessage, type OutgoingHttpHeaders } from "node:http";
 import { request as httpsRequest } from "node:https";
 import type { Readable } from "node:stream";
+import { messageOf } from "../../base/errors.ts";
 import { agentFor, explainProxy } from "./agents.ts";
 import { explainTls } from "./certificates.ts";
+import { lookupWith, resolveHost } from "./resolver.ts";
 
 /** A registry that says nothing for this long has hung. */
 const SILENCE = 60_000;
-const MAX_REDIRECTS = 5;
+/** For name resolution, TCP, a proxy's tunnel and the TLS handshake together. */
+const CONNECT_TIMEOUT_MS = 30_000;
+/** Node abandons an address for the next one after this time. Its default, 250 ms, is less than a distant host's round trip. */
+const ADDRESS_TIMEOUT_MS = 1_500;
+const MAX_REDIRECTS = 10;
 const MAX_BODY = 8 * 1024 * 1024;
 
 export interface Response {
+  /** After redirects. */
+  readonly url: URL;
   readonly status: number;
   readonly headers: IncomingMessage["headers"];
   readonly body: IncomingMessage;
@@ -24,6 +33,11 @@ export interface RequestOptions {
   readonly signal?: AbortSignal;
   /** Loopback registries may have any certificate. */
   readonly insecure?: boolean;
+  /** Connect to these addresses of the URL's host instead of resolving it. */
+  readonly addresses?: readonly LookupAddress[];
+  /** Follow redirects from HTTPS to plain HTTP. */
+  readonly allowsDowngrade?: boolean;
+  readonly connectTimeoutMs?: number;
 }
 
 export async function send(url: URL, options: RequestOptions = {}, redirects = 0): Promise<Response> {
@@ -33,31 +47,68 @@ export async function send(url: URL, options: RequestOptions = {}, redirects = 0
   response.body.resume();
   if (redirects >= MAX_REDIRECTS) throw new Error(`${url.origin} redirects too often`);
   const next = new URL(location, url);
-  if (next.protocol !== "https:" && next.protocol !== url.protocol) {
-    throw new Error(`${url.origin} redirects from https to ${next.protocol}`);
+  const isDowngrade = url.protocol === "https:" && next.protocol === "http:";
+  if (!["https:", "http:"].includes(next.protocol) || (isDowngrade && !options.allowsDowngrade)) {
+    throw new Error(`${url.origin} redirects from ${url.protocol.slice(0, -1)} to ${next.protocol}`);
   }
+  const { addresses, ...rest } = options;
   const headers = { ...options.headers };
   // Our credentials are for the registry, not for whom it sends us to.
-  if (next.host !== url.host) delete headers.authorization;
-  return await send(next, { ...options, headers }, redirects + 1);
+  if (next.host !== url.host || isDowngrade) delete headers.authorization;
+  const pinned = addresses && next.hostname === url.hostname && { addresses };
+  return await send(next, { ...rest, ...pinned, headers }, redirects + 1);
 }
 
+const timeoutError = (message: string): Error => Object.assign(new Error(message), { code: "ETIMEDOUT" });
+
 function sendOnce(url: URL, options: RequestOptions): Promise<Response> {
-  const { method = "GET", headers = {}, body, signal, insecure = false } = options;
+  const { method = "GET", headers = {}, body, signal, insecure = false, addresses } = options;
+  const { connectTimeoutMs = CONNECT_TIMEOUT_MS } = options;
   return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
     const agent = agentFor(url, insecure);
     const settings = {
       method,
       headers: { "user-agent": "skein", ...headers },
+      // Without this, Node applies the agent's short idle timeout while it connects.
+      timeout: SILENCE,
+      lookup: lookupWith(async (name) => (name === url.hostname && addresses) || (await resolveHost(name))),
+      autoSelectFamily: true,
+      autoSelectFamilyAttemptTimeout: ADDRESS_TIMEOUT_MS,
       ...(signal ? { signal } : {}),
       ...(agent ? { agent } : {}),
     };
     const call = url.protocol === "https:" ? httpsRequest(url, settings) : httpRequest(url, settings);
-    call.setTimeout(SILENCE, () => call.destroy(new Error(`${url.host} does not answer`)));
-    call.on("error", (error) => reject(explainTls(explainProxy(error, url), url.host)));
-    call.on("response", (response) =>
-      resolve({ status: response.statusCode ?? 0, headers: response.headers, body: response }),
+    // A request that waits for a proxy's tunnel has no socket yet, and emits no error when it is destroyed.
+    const abandon = (error: Error) => {
+      stopConnectTimer();
+      reject(error);
+      call.destroy(error);
+    };
+    const onAbort = () => abandon(signal?.reason);
+    const connectTimer = setTimeout(
+      () => abandon(timeoutError(`timeout after ${connectTimeoutMs / 1_000} s while connecting to ${url.host}`)),
+      connectTimeoutMs,
     );
+    const stopConnectTimer = () => {
+      clearTimeout(connectTimer);
+      signal?.removeEventListener("abort", onAbort);
+    };
+    signal?.addEventListener("abort", onAbort);
+    call.once("socket", (socket) => {
+      if (socket.connecting) socket.once(url.protocol === "https:" ? "secureConnect" : "connect", stopConnectTimer);
+      else stopConnectTimer();
+    });
+    call.on("timeout", () => call.destroy(timeoutError(`${url.host} does not answer`)));
+    call.on("error", (error) => {
+      stopConnectTimer();
+      if (error instanceof AggregateError) error.message = messageOf(error);
+      reject(explainTls(explainProxy(error, url), url.host));
+    });
+    call.on("response", (response) => {
+      stopConnectTimer();
+      resolve({ url, status: response.statusCode ?? 0, headers: response.headers, body: response });
+    });
     if (typeof body !== "function") {
       call.end(body);
       return;

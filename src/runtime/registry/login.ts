@@ -1,33 +1,33 @@
-/** `docker login`: whether a registry takes the credentials. */
-import { SkeinError } from "../../base/errors.ts";
-import { parseReference } from "../images/reference.ts";
+/** `docker login`: whether a registry accepts the credentials. */
+import { STATUS_CODES } from "node:http";
+import { invalid, SkeinError } from "../../base/errors.ts";
 import type { RegistryAuth } from "../types.ts";
-import { RegistryClient } from "./client.ts";
+import { apiRootOf, RegistryConnection } from "./connection.ts";
 import type { RegistryRules } from "./rules.ts";
 
-/** The registry's host in what users and their configuration write: "https://index.docker.io/v1/", "localhost:5000". */
+/** The host in "https://index.docker.io/v1/", "localhost:5000" or "harbor". Unlike in an image name, a bare word is a host. */
 function registryHost(address: string): string {
-  const host = address.replace(/^https?:\/\//, "").replace(/\/.*$/, "");
-  return host === "" || host === "index.docker.io" ? "docker.io" : host;
+  if (address === "") return "docker.io";
+  const host = URL.parse(`https://${address.replace(/^https?:\/\//, "")}`)?.host;
+  if (!host || /^(?!https?:)[^/]*:\/\//.test(address)) {
+    throw invalid(`unable to parse server address ${JSON.stringify(address)}`);
+  }
+  return host === "index.docker.io" ? "docker.io" : host;
 }
 
-/** Throws unauthorized when the registry does not take them. */
+/** Throws `unauthorized` if the registry rejects them. */
 export async function login(auth: RegistryAuth, signal?: AbortSignal, rules?: RegistryRules): Promise<void> {
-  const host = registryHost(auth.serveraddress ?? "");
-  // Any repository's name does: only the registry itself is asked.
-  const client = new RegistryClient(parseReference(`${host}/library/login`), {
-    auth,
-    rules,
+  const denied = (reason: string) => new SkeinError("unauthorized", `Get "${connection.root.href}": ${reason}`);
+  const root = apiRootOf(registryHost(auth.serveraddress ?? ""));
+  const connection: RegistryConnection = new RegistryConnection(root, [], denied, {
+    ...{ auth, rules },
     ...(signal && { signal }),
   });
-  await client.connect();
-  const url = new URL("../../", client.url(""));
-  const response = await client.request(url).catch((error: unknown) => {
-    if (error instanceof SkeinError && error.code === "notFound") return undefined;
-    throw error;
-  });
-  response?.body.resume();
-  if (response?.status !== 200) {
-    throw new SkeinError("unauthorized", `Get ${JSON.stringify(url.href)}: unauthorized: authentication required`);
-  }
+  await connection.connect();
+  const { status, body } = await connection.request(connection.root);
+  body.resume();
+  if (status === 200) return;
+  if (status === 401 || status === 403) throw denied("unauthorized: authentication required");
+  const failure = `${status} ${STATUS_CODES[status] ?? ""}`.trim();
+  throw new SkeinError("internal", `login attempt to ${connection.root.href} failed with status: ${failure}`);
 }

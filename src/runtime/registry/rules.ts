@@ -36,15 +36,19 @@ function mirrorOf(text: string): string {
   return url.href.endsWith("/") ? url.href : `${url.href}/`;
 }
 
-/** `host`: "name", "name:port", "[::1]:5000". */
-export function isInsecure(host: string, { insecure }: RegistryRules): boolean {
+/** By the name alone, without resolving it. `host`: "name", "name:port", "[::1]:5000". */
+export function isInsecure(host: string, rules: RegistryRules): boolean {
   const name = host.replace(/:\d+$/, "");
-  if (isLoopback(name)) return true;
-  const ip = parseIp(name.replace(/^\[|\]$/g, ""));
-  return insecure.some((entry) => {
-    if (entry.toLowerCase() === host.toLowerCase()) return true;
+  if (isLoopback(name) || isInsecureAddress(name.replace(/^\[|\]$/g, ""), rules)) return true;
+  return rules.insecure.some((entry) => entry.toLowerCase() === host.toLowerCase());
+}
+
+/** Whether an IP address is on the loopback or in one of the insecure subnets. */
+export function isInsecureAddress(address: string, { insecure }: RegistryRules): boolean {
+  const ip = parseIp(address);
+  return ["127.0.0.0/8", "::1/128", ...insecure].some((entry) => {
     const subnet = entry.includes("/") ? parseCidr(entry)?.subnet : undefined;
-    return ip !== undefined && subnet !== undefined && contains(subnet, ip);
+    return ip !== undefined && subnet?.family === ip.family && contains(subnet, ip);
   });
 }
 

@@ -3,11 +3,14 @@ import type { Readable } from "node:stream";
 import { SkeinError } from "../../base/errors.ts";
 import type { Descriptor } from "../images/content.ts";
 import type { RegistryClient } from "./client.ts";
+import type { Response } from "./http.ts";
 
+const isSuccess = ({ status }: Response): boolean => status >= 200 && status <= 299;
+
+/** A denied check is no error: the repository may not exist yet, and the upload reports a real denial with its reason. */
 export async function hasBlob(client: RegistryClient, digest: string): Promise<boolean> {
-  const response = await client.request(client.url(`blobs/${digest}`), { method: "HEAD" });
+  const response = await client.request(client.url(`blobs/${digest}`), { method: "HEAD", verified: true });
   response.body.resume();
-  if (response.status === 401 || response.status === 403) throw await client.refusal(response, digest, "push");
   return response.status === 200;
 }
 
@@ -29,7 +32,7 @@ export async function mountBlob(client: RegistryClient, digest: string, from: st
 
 /** Uploads one blob in a single piece. `open` gives its bytes anew for each attempt. */
 export function putBlob(client: RegistryClient, blob: Descriptor, open: () => Readable): Promise<void> {
-  return client.persistently(() => upload(client, open, blob.digest, () => blob.digest, blob.size));
+  return client.retry(() => upload(client, open, blob.digest, () => blob.digest, blob.size));
 }
 
 /** The same for one that is only known when it was sent. `name`: for what is refused. */
@@ -39,7 +42,7 @@ export function putUnknown(
   open: () => Readable,
   digest: () => string,
 ): Promise<void> {
-  return client.persistently(() => upload(client, open, name, digest));
+  return client.retry(() => upload(client, open, name, digest));
 }
 
 async function upload(
@@ -66,13 +69,14 @@ async function upload(
       ...(size !== undefined && { "content-length": String(size) }),
     },
   });
-  if (sent.status !== 202 && sent.status !== 204) throw await client.refusal(sent, name, "push");
+  // The specification says 202; Amazon ECR responds with 201.
+  if (!isSuccess(sent)) throw await client.refusal(sent, name, "push");
   sent.body.resume();
   const last = client.follow(sent.headers.location ?? location.href);
   const digest = digestOf();
   last.searchParams.set("digest", digest);
   const done = await client.request(last, { method: "PUT", once: true, headers: { "content-length": "0" } });
-  if (done.status !== 201) throw await client.refusal(done, name, "push");
+  if (!isSuccess(done)) throw await client.refusal(done, name, "push");
   done.body.resume();
   const kept = done.headers["docker-content-digest"];
   if (kept !== undefined && kept !== digest) {
@@ -92,7 +96,7 @@ export async function putManifest(
     body: bytes,
     headers: { "content-type": mediaType, "content-length": String(bytes.length) },
   });
-  if (response.status !== 201 && response.status !== 200) throw await client.refusal(response, tag, "push");
+  if (!isSuccess(response)) throw await client.refusal(response, tag, "push");
   response.body.resume();
   const digest = response.headers["docker-content-digest"];
   return typeof digest === "string" ? digest : undefined;

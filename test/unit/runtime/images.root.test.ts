@@ -52,7 +52,8 @@ describe("images", () => {
   let b: Bench;
   let base: Buffer;
   before(async () => {
-    b = await bench();
+    // With the default of five attempts, a layer that always fails is retried for 50 s.
+    b = await bench(undefined, { transfers: { downloads: 3, uploads: 5, attempts: 2 } });
     base = await whole(busyboxTar({ "etc/motd": "base\n" }));
   });
   after(() => b[Symbol.asyncDispose]());

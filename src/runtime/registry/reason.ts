@@ -1,0 +1,20 @@
+/** The reason that a registry or token server gives for an error response. */
+import * as z from "zod";
+import { bodyOf, type Response } from "./http.ts";
+
+const errorBody = z.object({
+  errors: z.array(z.object({ code: z.string().nullish(), message: z.string().nullish() })).optional(),
+  /** Docker Hub's token server. */
+  details: z.string().optional(),
+});
+
+/** Consumes the body. "denied: the account is locked"; undefined if it has no reason. */
+export async function reasonOf(response: Response): Promise<string | undefined> {
+  try {
+    const { errors: [first] = [], details } = errorBody.parse(JSON.parse((await bodyOf(response)).toString("utf8")));
+    if (!first) return details && response.status === 401 ? `unauthorized: ${details}` : details;
+    return [first.code?.toLowerCase().replaceAll("_", " "), first.message].filter(Boolean).join(": ");
+  } catch {
+    return undefined;
+  }
+}
