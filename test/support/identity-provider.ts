@@ -14,12 +14,17 @@ export interface IdentityProvider extends AsyncDisposable {
   readonly issuer: string;
   readonly client: string;
   readonly secret: string;
+  /** How each token request so far carried the secret. */
+  readonly methods: SecretMethod[];
 }
 
-/** `backs`: where it may send people back to. */
+export type SecretMethod = "client_secret_basic" | "client_secret_post";
+
+/** `backs`: where it may send people back to. `registered`: the only method that it accepts, as Authelia enforces it. */
 export async function identityProvider(
   known: Readonly<Record<string, Known>>,
   backs: readonly string[],
+  registered?: SecretMethod,
 ): Promise<IdentityProvider> {
   const server = createServer();
   server.listen(0, "127.0.0.1");
@@ -44,7 +49,15 @@ export async function identityProvider(
   });
   // Its hints for those who deploy it are none for a test.
   const callback = provider.callback();
+  const methods: SecretMethod[] = [];
   server.on("request", async (request, response) => {
+    if (request.url === "/token") {
+      methods.push(request.headers.authorization ? "client_secret_basic" : "client_secret_post");
+      if (registered && methods.at(-1) !== registered) {
+        response.writeHead(401, { "content-type": "application/json" }).end('{"error":"invalid_client"}');
+        return;
+      }
+    }
     if (!request.url?.startsWith("/who/")) {
       callback(request, response);
       return;
@@ -61,12 +74,34 @@ export async function identityProvider(
     );
   });
   return {
-    ...{ issuer, client, secret },
+    ...{ issuer, client, secret, methods },
     async [Symbol.asyncDispose]() {
       server.closeAllConnections();
       await new Promise((resolve) => server.close(resolve));
     },
   };
+}
+
+/** What a browser does at the provider, from the authorization URL to the redirect that leaves it. */
+export async function authorize(start: string, name: string): Promise<URL> {
+  const jar = new Map<string, string>();
+  let at = new URL(start);
+  let post: string | undefined;
+  for (let steps = 0; steps < 10 && at.origin === new URL(start).origin; steps++) {
+    const response = await fetch(at, {
+      redirect: "manual",
+      headers: { cookie: [...jar].map((pair) => pair.join("=")).join("; ") },
+      ...(post !== undefined && { method: "POST", body: new URLSearchParams({ name: post }) }),
+    });
+    for (const cookie of response.headers.getSetCookie()) {
+      const [key = "", value = ""] = cookie.split(";")[0]?.split("=") ?? [];
+      jar.set(key, value);
+    }
+    const next = response.headers.get("location");
+    post = next ? undefined : name;
+    if (next) at = new URL(next, at);
+  }
+  return at;
 }
 
 async function textOf(request: IncomingMessage): Promise<string> {

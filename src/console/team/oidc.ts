@@ -17,6 +17,17 @@ interface Begun {
   readonly until: number;
 }
 
+type SecretMethod = NonNullable<OidcSettings["authentication"]>;
+
+interface KnownProvider {
+  readonly key: string;
+  readonly configs: Map<SecretMethod, Promise<client.Configuration>>;
+  /** The method that the provider last accepted. */
+  accepted?: SecretMethod;
+}
+
+const secretMethods = { client_secret_post: client.ClientSecretPost, client_secret_basic: client.ClientSecretBasic };
+
 const isLoopback = (url: URL) => /^(?:127\.\d+\.\d+\.\d+|\[::1\]|localhost)$/.test(url.hostname);
 
 export class Oidc {
@@ -24,22 +35,31 @@ export class Oidc {
   /** Where the provider sends people back to. */
   readonly #back: string;
   readonly #begun = new Map<string, Begun>();
-  #found: { readonly key: string; readonly config: Promise<client.Configuration> } | undefined;
+  /** What is known about the provider; discarded when the settings change. */
+  #provider: KnownProvider | undefined;
 
   constructor(back: string, clock: Clock) {
     this.#back = back;
     this.#clock = clock;
   }
 
-  /** What the provider says of itself: asked for once, and again after it failed or the settings changed. */
-  #config(settings: OidcSettings): Promise<client.Configuration> {
+  #known(settings: OidcSettings): KnownProvider {
     const key = JSON.stringify(settings);
-    if (this.#found?.key === key) return this.#found.config;
+    if (this.#provider?.key !== key) this.#provider = { key, configs: new Map() };
+    return this.#provider;
+  }
+
+  /** What the provider says of itself: asked for once, and again after it failed or the settings changed. */
+  #config(settings: OidcSettings, method: SecretMethod = "client_secret_post"): Promise<client.Configuration> {
+    const { configs } = this.#known(settings);
+    const cached = configs.get(method);
+    if (cached) return cached;
     const issuer = new URL(settings.issuer);
     if (issuer.protocol === "http:" && !isLoopback(issuer)) {
       throw forbidden("the identity provider's address is http: anybody on the way could sign in as anyone");
     }
-    const config = client.discovery(issuer, settings.client, settings.secret, undefined, {
+    const authentication = settings.secret === undefined ? undefined : secretMethods[method](settings.secret);
+    const config = client.discovery(issuer, settings.client, settings.secret, authentication, {
       timeout: TIMEOUT_S,
       // Signatures are checked although the token comes from the provider itself: that costs nothing here.
       execute: [
@@ -47,12 +67,38 @@ export class Oidc {
         ...(issuer.protocol === "http:" ? [client.allowInsecureRequests] : []),
       ],
     });
-    const found = { key, config };
-    this.#found = found;
-    config.catch(() => {
-      if (this.#found === found) this.#found = undefined;
-    });
+    configs.set(method, config);
+    config.catch(() => configs.delete(method));
     return config;
+  }
+
+  /**
+   * Discovery lists the methods of the provider, not the one that this client is registered for. So the other one is tried if
+   * the provider rejects the client, which it does before it consumes the code.
+   */
+  async #exchangeCode(settings: OidcSettings, query: URLSearchParams, begun: Begun) {
+    const known = this.#known(settings);
+    const exchange = async (method: SecretMethod) => {
+      const config = await this.#config(settings, method);
+      const tokens = await client.authorizationCodeGrant(config, new URL(`${this.#back}?${query}`), {
+        pkceCodeVerifier: begun.verifier,
+        expectedNonce: begun.nonce,
+        expectedState: begun.state,
+        idTokenExpected: true,
+      });
+      known.accepted = method;
+      return tokens;
+    };
+    const supported = (await this.#config(settings)).serverMetadata().token_endpoint_auth_methods_supported;
+    const isBasicOnly = supported?.includes("client_secret_basic") && !supported.includes("client_secret_post");
+    const first =
+      settings.authentication ?? known.accepted ?? (isBasicOnly ? "client_secret_basic" : "client_secret_post");
+    try {
+      return await exchange(first);
+    } catch (error) {
+      if (settings.authentication || settings.secret === undefined || !isClientRejected(error)) throw error;
+      return await exchange(first === "client_secret_post" ? "client_secret_basic" : "client_secret_post");
+    }
   }
 
   /** `ticket` is for this browser, and has to come back with it: nobody is signed in by a link of somebody else's. */
@@ -87,12 +133,7 @@ export class Oidc {
     }
     const config = await this.#config(settings);
     try {
-      const tokens = await client.authorizationCodeGrant(config, new URL(`${this.#back}?${query}`), {
-        pkceCodeVerifier: begun.verifier,
-        expectedNonce: begun.nonce,
-        expectedState: begun.state,
-        idTokenExpected: true,
-      });
+      const tokens = await this.#exchangeCode(settings, query, begun);
       const told = tokens.claims();
       if (!told) throw new Error("it gave no identity");
       // Some providers tell no more than the subject in the token.
@@ -107,9 +148,21 @@ export class Oidc {
   }
 }
 
+/** RFC 6749, section 5.2: `invalid_client`, with status 400 or 401. */
+function isClientRejected(error: unknown): boolean {
+  if (error instanceof client.WWWAuthenticateChallengeError) return true;
+  return error instanceof client.ResponseBodyError && (error.status === 401 || error.error === "invalid_client");
+}
+
 /** The library's own words are "unexpected …"; the cause has the reason. */
 function unreachable(error: unknown): SkeinError {
   if (error instanceof SkeinError) return error;
+  if (isClientRejected(error)) {
+    const advice = "check client, secret and authentication under oidc in the users file";
+    return new SkeinError("unauthorized", `the identity provider rejected the console's credentials: ${advice}`, {
+      cause: error,
+    });
+  }
   const cause = error instanceof Error && error.cause instanceof Error ? `: ${error.cause.message}` : "";
   return new SkeinError("unauthorized", `the identity provider did not sign you in: ${messageOf(error)}${cause}`, {
     cause: error,

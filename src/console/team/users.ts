@@ -23,6 +23,8 @@ const usersFile = z.strictObject({
       issuer: z.url({ protocol: /^https?$/ }),
       client: z.string().min(1),
       secret: z.string().min(1).optional(),
+      /** How the secret is sent to the provider. Detected if it is not set. */
+      authentication: z.enum(["client_secret_basic", "client_secret_post"]).optional(),
       scope: z.string().default("openid email profile"),
       /** The claim that has the groups. */
       groups: z.string().default("groups"),

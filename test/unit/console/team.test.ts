@@ -15,7 +15,7 @@ import { hashPassword, PasswordCheck, parseHash } from "../../../src/console/tea
 import { startTeamConsole, type TeamConsole } from "../../../src/console/team/team.ts";
 import { parseUsers, roleIn } from "../../../src/console/team/users.ts";
 import { type Credentials, writeCertificates } from "../../support/certificates.ts";
-import { type IdentityProvider, identityProvider } from "../../support/identity-provider.ts";
+import { authorize, type IdentityProvider, identityProvider } from "../../support/identity-provider.ts";
 import { freePort } from "../../support/team.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-team-"));
@@ -137,26 +137,7 @@ async function signIn(name: string, given = password): Promise<string> {
 async function byProvider(name: string): Promise<Answered> {
   const begun = await ask("/sign-in");
   assert.equal(begun.status, 303, begun.body);
-  const jar = new Map<string, string>();
-  let at = begun.location;
-  let post: string | undefined;
-  for (let steps = 0; steps < 10; steps++) {
-    const answer = await fetch(at, {
-      redirect: "manual",
-      headers: { cookie: [...jar].map((pair) => pair.join("=")).join("; ") },
-      ...(post !== undefined && { method: "POST", body: new URLSearchParams({ name: post }) }),
-    });
-    post = undefined;
-    for (const cookie of answer.headers.getSetCookie()) {
-      const [key = "", value = ""] = pairOf(cookie).split("=");
-      jar.set(key, value);
-    }
-    const next = answer.headers.get("location");
-    if (!next) post = name;
-    else at = new URL(next, at).href;
-    if (at.startsWith(team.origin)) break;
-  }
-  const back = new URL(at);
+  const back = await authorize(begun.location, name);
   return ask(back.pathname + back.search, { headers: { cookie: pairOf(begun.cookies[0]) } });
 }
 
