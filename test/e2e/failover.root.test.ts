@@ -56,7 +56,7 @@ async function resolved(): Promise<number> {
 
 /** Milliseconds from now until it is so. */
 async function since<T>(began: number, what: string, attempt: () => Promise<T | undefined | false>): Promise<number> {
-  await eventually(what, attempt, 20_000);
+  await eventually(what, attempt, 40_000);
   return Date.now() - began;
 }
 
@@ -129,7 +129,8 @@ async function lose(t: TestContext, victim: string, how: () => Promise<void> | v
   );
   assertWithin(2_000, withdrawn, "withdrawal from the balancers");
   if (cutsOff) assertWithin(2_000, dialler.lastFailure - began, "withdrawal from the mesh");
-  assertWithin(5_000, replaced, "replacement");
+  if (cutsOff) assertWithin(5_000, replaced, "replacement");
+  else assert.ok(down >= 13_000, `a host whose kernel responds has Docker's timeout, not ${down} ms`);
 }
 
 /** All hosts agree on three tasks, and three containers run. */

@@ -8,9 +8,11 @@ import { type AssignmentsMessage, Dispatcher, type SessionMessage } from "#proto
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { NodeDescription } from "#proto/docker/swarmkit/types_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
+import { orAbort } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/clock.ts";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
+import { responsiveLimit } from "../../base/responsive-time.ts";
 import type { Executor } from "../types.ts";
 import { answerManagers } from "./answering.ts";
 import { follows } from "./assignments.ts";
@@ -105,6 +107,17 @@ export async function runSession(options: SessionOptions): Promise<never> {
   }
 }
 
+/** A stall of this daemon does not count towards the timeout: a new session costs an overloaded host far more than a late response. */
+async function heartbeat(
+  dispatcher: GrpcClient<typeof Dispatcher>,
+  sessionId: string,
+  clock: Clock,
+  signal: AbortSignal,
+) {
+  using limit = responsiveLimit(clock, ANSWER_MS);
+  return await orAbort(dispatcher.heartbeat({ sessionId }, { signal }), limit.signal);
+}
+
 async function heartbeats(
   dispatcher: GrpcClient<typeof Dispatcher>,
   sessionId: string,
@@ -113,7 +126,7 @@ async function heartbeats(
 ): Promise<never> {
   for (;;) {
     const asked = clock.steady();
-    const { period } = await dispatcher.heartbeat({ sessionId }, { signal, timeoutMs: ANSWER_MS });
+    const { period } = await heartbeat(dispatcher, sessionId, clock, signal);
     const pause = period ? durationMs(period) : ANSWER_MS;
     const answered = clock.steady();
     const tell = (words: string, ms: number) => ms > pause / 2 && log.warn(words, { lateMs: Math.round(ms) });

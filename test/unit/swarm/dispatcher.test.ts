@@ -200,11 +200,13 @@ test("liveness: a host that says that only its engine is away has fifteen second
   await clock.advanceAsync(14_000);
   assert.deepEqual(lost, []);
   refuses = false;
-  await clock.advanceAsync(1_000);
-  assert.equal(lost.length, 1, "its host went, too");
+  await clock.advanceAsync(15_999);
+  assert.deepEqual(lost, [], "after an election a host that is up has Docker's 30 s");
+  await clock.advanceAsync(1);
+  assert.deepEqual(lost, ["60000 c"]);
 });
 
-test("liveness: an engine that stands still while its host answers has three periods and a half", async () => {
+test("liveness: a stalled daemon on a host that is up has fifteen seconds, and thirty if it is often late", async () => {
   const clock = new VirtualClock();
   const lost: string[] = [];
   const liveness = new Heartbeats(
@@ -215,10 +217,60 @@ test("liveness: an engine that stands still while its host answers has three per
     async () => "accepted",
   );
   const { id } = liveness.register("a");
-  await clock.advanceAsync(3_499);
+  await clock.advanceAsync(14_999);
   liveness.beat("a", id);
-  await clock.advanceAsync(5_000);
-  assert.deepEqual(lost, ["6999 a"]);
+  await clock.advanceAsync(15_000);
+  assert.deepEqual(lost.splice(0), ["29999 a"]);
+  const busy = liveness.register("b");
+  for (let i = 0; i < 3; i++) {
+    await clock.advanceAsync(2_000);
+    liveness.beat("b", busy.id);
+  }
+  await clock.advanceAsync(30_000);
+  assert.deepEqual(lost, ["65999 b"]);
+});
+
+test("liveness: a node that is often late, or whose manager stalled, has fifteen seconds even if its host does not respond", async () => {
+  const lostAfter = async (gapsMs: number[], stallMs = 0) => {
+    const clock = new VirtualClock();
+    let stalledMs = 0;
+    const lost: number[] = [];
+    const liveness = new Heartbeats(
+      Object.create(null, {
+        steady: { value: () => clock.steady() + stalledMs },
+        after: { value: clock.after.bind(clock) },
+      }),
+      () => 1000,
+      () => lost.push(clock.now()),
+      () => true,
+      async () => "nothing",
+    );
+    const { id } = liveness.register("a");
+    for (const gapMs of gapsMs) {
+      await clock.advanceAsync(gapMs);
+      liveness.beat("a", id);
+    }
+    const last = clock.now();
+    stalledMs = stallMs;
+    await clock.advanceAsync(60_000);
+    return lost.map((at) => at - last);
+  };
+  assert.deepEqual(await lostAfter([1_900, 1_900]), [2_000]);
+  assert.deepEqual(await lostAfter([1_900, 1_900, 1_900]), [15_000]);
+  assert.deepEqual(await lostAfter([1_900, 1_900, 1_900, ...Array(120).fill(1_000)]), [2_000], "it has recovered");
+  assert.deepEqual(await lostAfter([1_000], 20_000), [15_000], "the manager's own stall does not count");
+});
+
+test("a probe that was answered while this process stalled is not a timeout", async () => {
+  await using server = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as { port: number };
+  // Stalls in the check phase, which is followed by the timers and only then by I/O.
+  await new Promise(setImmediate);
+  const result = knock("127.0.0.1", port);
+  await new Promise(process.nextTick);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 400);
+  assert.equal(await result, "accepted");
 });
 
 test("liveness: nodes that fall silent together have fifteen seconds if they are most, also those who are heard again last", async () => {

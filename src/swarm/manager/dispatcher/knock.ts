@@ -1,6 +1,8 @@
 /** What the kernel of a host whose engine is silent says to a connection to gossip's port. */
 import { connect } from "node:net";
+import { systemClock } from "../../../base/clock.ts";
 import { errnoOf } from "../../../base/errors.ts";
+import { afterResponsive } from "../../../base/responsive-time.ts";
 
 const GOSSIP_PORT = 7946;
 const PATIENCE_MS = 300;
@@ -13,13 +15,14 @@ export type KnockAnswer = "refused" | "accepted" | "nothing";
 
 export function knock(host: string, port = GOSSIP_PORT): Promise<KnockAnswer> {
   return new Promise((resolve) => {
-    const socket = connect({ host, port, timeout: PATIENCE_MS });
+    const socket = connect({ host, port });
+    const cancel = afterResponsive(systemClock, PATIENCE_MS, () => finish("nothing"));
     const finish = (answer: KnockAnswer) => {
+      cancel();
       socket.destroy();
       resolve(answer);
     };
     socket.once("connect", () => finish("accepted"));
-    socket.once("timeout", () => finish("nothing"));
     socket.once("error", (error) => finish(errnoOf(error) === "ECONNREFUSED" ? "refused" : "nothing"));
   });
 }

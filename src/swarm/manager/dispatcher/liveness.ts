@@ -1,31 +1,21 @@
-/**
- * Which nodes have a session, and since when they were silent. A node that does not beat for three periods is lost.
- * Gossip gives a second opinion where it has one: two signals are enough after two periods; while gossip hears the
- * node, it has as long as with Docker. As long has one whose host says that only the engine is away (`knock.ts`), and
- * a little longer than two periods one whose engine stands still. Where most nodes fall silent together, it is rather this
- * manager that is cut off: they have as long as with Docker, too.
- */
+/** The sessions of nodes, and their heartbeat timers. `node-timeout.ts` decides when a node that misses heartbeats is down. */
 import type { Clock } from "../../../base/clock.ts";
 import { GrpcError, status } from "../../../base/grpc.ts";
 import { swarmId } from "../../../base/id.ts";
 import { ToldBalancers } from "./balancers.ts";
 import type { KnockAnswer } from "./knock.ts";
+import { type NodeEvidence, nodeTimeoutMs, shortestTimeoutMs } from "./node-timeout.ts";
 
-/** Periods of silence. */
-const GRACE = 3;
-const GRACE_SUSPECTED = 2;
-/** More for an engine that stands still, as one does on a busy host. One that is frozen is to be replaced within five seconds. */
-const GRACE_STILL = 1.5;
-/** A node's next beat is due within so many periods. */
-const DUE = 1.1;
-/** By then others have beaten since its beat was due, if they can be heard. */
-const GRACE_OTHERS = 2.6;
-/** Nodes may need longer to find us after this manager started. */
-const GRACE_UNKNOWN = 6;
-/** Docker's period times three: shorter periods do not make a busy host that gossip hears a lost one. */
-const LEAST_GRACE_MS = 15_000;
-/** A check that comes so late finds this process stalled, with beats that wait to be read. */
+/** A node's next heartbeat is due within this many periods. */
+const DUE_PERIODS = 1.1;
+/** After this many periods every node that can reach this manager has sent a heartbeat since the silent one's was due. */
+const OTHERS_HEARD_PERIODS = 2.6;
+/** A timer that fires this late means that this process was stalled, and heartbeats may be waiting to be read. */
 const STALL_MS = 500;
+/** A node is overloaded while this many of its heartbeats within the window came more than `LATE_PERIODS` after the previous one. */
+const LATE_BEATS = 3;
+const LATE_WINDOW_MS = 120_000;
+const LATE_PERIODS = 1.5;
 /** This host's node is lost with this manager or not at all, and each beat is 2 ms of an idle daemon's time. */
 const OWN_PERIOD_MS = 5_000;
 const RATE_LIMIT = 3;
@@ -49,6 +39,8 @@ export class Heartbeats {
   readonly #ownId: string | undefined;
   /** When each of the other hosts' nodes was last heard. */
   readonly #heard = new Map<string, number>();
+  /** When each node's latest late heartbeats arrived. */
+  readonly #lateBeats = new Map<string, number[]>();
   readonly #sessions = new Map<string, AgentSession>();
   readonly #timers = new Map<string, () => void>();
   readonly #registrations = new Map<string, number[]>();
@@ -74,7 +66,7 @@ export class Heartbeats {
 
   /** The node was known before this manager started: give it time to find us. */
   expect(nodeId: string): void {
-    this.#arm(nodeId, GRACE_UNKNOWN, 'heartbeat failure for node in "unknown" state');
+    this.#arm(nodeId);
   }
 
   /** A new session, which ends the node's former one. Throws UNAVAILABLE past three in eight seconds. */
@@ -88,7 +80,7 @@ export class Heartbeats {
     this.#sessions.get(nodeId)?.ended.abort(new GrpcError(status.INVALID_ARGUMENT, "session invalid"));
     const session = { nodeId, id: swarmId(), ended: new AbortController(), balancers: new ToldBalancers() };
     this.#sessions.set(nodeId, session);
-    this.#arm(nodeId, GRACE, "heartbeat failure");
+    this.#arm(nodeId);
     return session;
   }
 
@@ -109,7 +101,11 @@ export class Heartbeats {
   beat(nodeId: string, sessionId: string): number {
     this.check(nodeId, sessionId);
     const period = this.#periodOf(nodeId);
-    this.#arm(nodeId, GRACE, "heartbeat failure");
+    const now = this.#clock.steady();
+    if (now - (this.#heard.get(nodeId) ?? now) > period * LATE_PERIODS) {
+      this.#lateBeats.set(nodeId, [...(this.#lateBeats.get(nodeId) ?? []), now].slice(-LATE_BEATS));
+    }
+    this.#arm(nodeId);
     return period + (Math.random() * 2 - 1) * Math.min(JITTER_MS, period / 10);
   }
 
@@ -122,7 +118,7 @@ export class Heartbeats {
       const left = (this.#excused.get(nodeId) ?? 1) - 1;
       if (left > 0) this.#excused.set(nodeId, left);
       else this.#excused.delete(nodeId);
-      if (this.#sessions.has(nodeId)) this.#arm(nodeId, GRACE, "heartbeat failure");
+      if (this.#sessions.has(nodeId)) this.#arm(nodeId);
     }
   }
 
@@ -132,6 +128,7 @@ export class Heartbeats {
     this.#timers.delete(nodeId);
     this.#registrations.delete(nodeId);
     this.#heard.delete(nodeId);
+    this.#lateBeats.delete(nodeId);
     this.#sessions.get(nodeId)?.ended.abort(reason);
     this.#sessions.delete(nodeId);
   }
@@ -155,51 +152,58 @@ export class Heartbeats {
     return silent > 1 && 2 * silent > this.#heard.size;
   }
 
-  #arm(nodeId: string, periods: number, message: string): void {
-    const period = this.#periodOf(nodeId);
+  #isOverloaded(nodeId: string): boolean {
+    const oldest = this.#lateBeats.get(nodeId)?.at(-LATE_BEATS);
+    return oldest !== undefined && this.#clock.steady() - oldest < LATE_WINDOW_MS;
+  }
+
+  /** Restarts the node's timer. Once its heartbeat is overdue, the evidence is collected several times per period. */
+  #arm(nodeId: string): void {
+    const periodMs = this.#periodOf(nodeId);
     let since = this.#clock.steady();
     if (nodeId !== this.#ownId) this.#heard.set(nodeId, since);
-    let isWayAtFault = false;
-    let wasUnreachable = false;
-    const grace = periods === GRACE ? period * periods : Math.max(period * periods, LEAST_GRACE_MS);
-    const graceSuspected = period * (periods - GRACE + GRACE_SUSPECTED);
-    const graceHeard = Math.max(grace, LEAST_GRACE_MS);
-    const graceAfter: Record<KnockAnswer, number> = {
-      refused: graceHeard,
-      accepted: Math.min(graceSuspected + period * GRACE_STILL, graceHeard),
-      nothing: 0,
+    const silentMs = () => this.#clock.steady() - since;
+    const evidence: { -readonly [K in keyof NodeEvidence]: NodeEvidence[K] } = {
+      periodMs,
+      isUnregistered: !this.#sessions.has(nodeId),
+      isSuspected: undefined,
+      probe: undefined,
+      isOverloaded: this.#isOverloaded(nodeId),
+      isOwnViewUnreliable: false,
     };
-    const lose = () => {
-      if (this.#excused.has(nodeId)) return;
-      this.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not registered"));
-      this.#onLost(nodeId, message);
-    };
-    const look = (inMs: number) => {
+    const schedule = (inMs: number) => {
       this.#timers.get(nodeId)?.();
       const due = this.#clock.steady() + inMs;
-      const cancel = this.#clock.after(inMs, () => {
-        const now = this.#clock.steady();
-        if (now - due > STALL_MS) since += now - due;
-        const silent = this.#isSilent(nodeId);
-        const isAmongMost = this.#areMostSilent(since + period * DUE);
-        isWayAtFault ||= isAmongMost && now - since >= period * GRACE_OTHERS;
-        const limit = isWayAtFault || silent === false ? graceHeard : silent ? graceSuspected : grace;
-        if (now - since < limit) return look(Math.min(since + limit - now, period / 4));
-        if (!this.#knock || now - since >= graceHeard) return lose();
-        void this.#knock(nodeId).then((answer) => {
-          // It may have been heard, or forgotten, meanwhile.
-          if (this.#timers.get(nodeId) !== cancel) return;
-          // The way is back: its beat waits for TCP's next attempt.
-          isWayAtFault ||= wasUnreachable && answer !== "nothing";
-          wasUnreachable = answer === "nothing";
-          const left = since + graceAfter[answer] - this.#clock.steady();
-          if (isAmongMost || isWayAtFault) look(period / 10);
-          else if (left > 0) look(Math.min(left, period));
-          else lose();
-        });
-      });
-      this.#timers.set(nodeId, cancel);
+      this.#timers.set(
+        nodeId,
+        this.#clock.after(inMs, () => void check(this.#clock.steady() - due)),
+      );
     };
-    look(graceSuspected);
+    const check = async (lateMs: number) => {
+      if (lateMs > STALL_MS) {
+        since += lateMs;
+        evidence.isOwnViewUnreliable = true;
+      }
+      const isAmongMost = this.#areMostSilent(since + periodMs * DUE_PERIODS);
+      evidence.isOwnViewUnreliable ||= isAmongMost && silentMs() >= periodMs * OTHERS_HEARD_PERIODS;
+      evidence.isSuspected = this.#isSilent(nodeId);
+      if (this.#knock && silentMs() >= nodeTimeoutMs(evidence)) {
+        const timer = this.#timers.get(nodeId);
+        evidence.probe = await this.#knock(nodeId);
+        // A heartbeat arrived meanwhile, or the node was removed.
+        if (this.#timers.get(nodeId) !== timer) return;
+      }
+      const leftMs = nodeTimeoutMs(evidence) - silentMs();
+      if (leftMs > 0) schedule(Math.min(leftMs, periodMs / 4));
+      else if (this.#knock && isAmongMost && !evidence.isOwnViewUnreliable) schedule(periodMs / 10);
+      else this.#expire(nodeId, evidence);
+    };
+    schedule(shortestTimeoutMs(evidence));
+  }
+
+  #expire(nodeId: string, { isUnregistered }: NodeEvidence): void {
+    if (this.#excused.has(nodeId)) return;
+    this.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not registered"));
+    this.#onLost(nodeId, isUnregistered ? 'heartbeat failure for node in "unknown" state' : "heartbeat failure");
   }
 }
