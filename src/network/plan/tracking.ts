@@ -4,13 +4,18 @@
  * of every open connection would arrive untranslated and be reset. So this table comes with the first translation, and
  * stays until the namespace goes.
  *
+ * Likewise it applies the translations of open connections only while some NAT chain exists; an empty one is enough.
+ *
  * Without it a container's packets meet no rule at all.
  *
  * The rule is in a chain that no packet passes: that it is there is enough. The host's own namespace needs none: the
  * firewall of its bridges asks for connections' states whatever networks there are.
  */
-import { chain, type PlannedTable, tableId, tableOf } from "./table.ts";
+import { baseChain, chain, DSTNAT, type PlannedTable, tableId, tableOf } from "./table.ts";
 
-export const trackingTable: PlannedTable = tableOf("inet", "skein-tracking", [chain("on", ["ct state new"])]);
+export const trackingTable: PlannedTable = tableOf("inet", "skein-tracking", [
+  chain("on", ["ct state new"]),
+  baseChain("translating", "nat", "output", DSTNAT, []),
+]);
 
 export const TRACKING_ID = tableId(trackingTable);

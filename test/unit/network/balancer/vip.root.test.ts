@@ -230,6 +230,8 @@ test("an open connection stays where it is whatever becomes of the other tasks, 
   }
   nft.run(renderVips([with_("10.0.1.5")]));
   assert.equal(await ask(), "a 10.0.1.3", "the whole table replaced");
+  nft.run("delete table ip skein-vips");
+  assert.equal(await ask(), "a 10.0.1.3", "the last NAT table removed");
   socket.destroy();
 });
 
