@@ -29,7 +29,10 @@ export class Talk implements Disposable {
       this.#heard = resolve;
     });
     this.#socket.write(request);
-    const late = await Promise.race([heard.then(() => false), sleep(systemClock, timeoutMs).then(() => true)]);
+    const done = new AbortController();
+    const timeout = sleep(systemClock, timeoutMs, done.signal).then(() => true);
+    const late = await Promise.race([heard.then(() => false), timeout]);
+    done.abort();
     if (this.ended !== undefined) return this.ended;
     return late ? "silent" : "answered";
   }

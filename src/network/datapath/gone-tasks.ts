@@ -48,17 +48,17 @@ function takenAmong({ byAddress }: OfNetwork, everybody: readonly Participant[])
 
 export class GoneTasks {
   readonly #core: Core;
-  readonly #cluster: Pick<GossipCluster, "everybody" | "isMember">;
+  readonly #cluster: Pick<GossipCluster, "everybody" | "isFinal">;
   readonly #networks = new Map<string, OfNetwork>();
   readonly #closing = new AbortController();
 
-  constructor(core: Core, cluster: Pick<GossipCluster, "everybody" | "isMember">) {
+  constructor(core: Core, cluster: Pick<GossipCluster, "everybody" | "isFinal">) {
     this.#core = core;
     this.#cluster = cluster;
   }
 
   /**
-   * The network's tables are in the kernel. A suspected node's tasks are not gone; those of a node that left may only have a daemon
+   * The network's tables are in the kernel. The tasks of a suspected node are not gone, nor those of a host whose daemon is down; those of a node that left may only have a daemon
    * that is being restarted, which comes back under another name.
    */
   follow(id: string): void {
@@ -68,8 +68,8 @@ export class GoneTasks {
     const left = changesBetween(network.known, now).gone.filter(({ address }) => !isTaken(address));
     const gone = [...new Map(left.map(({ address, owner }) => [address, owner]))];
     network.known = now;
-    const dead = gone.filter(([, owner]) => this.#cluster.isMember(owner)).map(([address]) => address);
-    const lost = gone.filter(([, owner]) => !this.#cluster.isMember(owner)).map(([address]) => address);
+    const dead = gone.filter(([, owner]) => this.#cluster.isFinal(owner)).map(([address]) => address);
+    const lost = gone.filter(([, owner]) => !this.#cluster.isFinal(owner)).map(([address]) => address);
     this.#end(network, dead);
     if (lost.length === 0) return;
     void this.#after(RETURN_MS).then(() => {

@@ -17,6 +17,7 @@ import { attachedTo } from "../plan/world.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 import type { ClusterNetworking } from "../types.ts";
 import { EntryNodes } from "./entry-nodes.ts";
+import { HostProbes } from "./host-probes.ts";
 import { type HeardRecord, KeptRecords } from "./kept-records.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";
@@ -88,7 +89,8 @@ export class GossipCluster {
       gossip,
       tables: this.#tables,
       entryNodes: this.#entryNodes,
-      dropped: (networkId, key, changed) => this.#changed(networkId, key, changed),
+      probes: new HostProbes(clock),
+      changed: (networkId, key, changed) => this.#changed(networkId, key, changed),
       closed: () => {
         for (const { spec } of core.networks.values()) if (spec.ingress) this.#mark(spec.id, "peers", "endpoints");
       },
@@ -363,15 +365,19 @@ export class GossipCluster {
     ];
   }
 
-  /** As `participants`, with those of suspected nodes, and in IPv4 only. */
+  /** As `participants`, with those of suspected nodes and of hosts whose daemon is down, and in IPv4 only. */
   everybody(networkId: string): readonly Participant[] {
-    const remote = this.#tables.get(networkId)?.participants(new Set()) ?? [];
+    const remote = this.#tables.get(networkId)?.running() ?? [];
     return remote.concat(localParticipants(this.#core.world, networkId));
   }
 
-  /** Whether a node that was heard of is still there; one that is not may come back under a new name. */
-  isMember(owner: string): boolean {
-    return owner === "" || (this.#gossip?.peers().some((peer) => peer.name === owner) ?? false);
+  /** Whether the deletion of a node's records is final. One that left may be restarting, and come back under a new name. */
+  isFinal(owner: string): boolean {
+    return owner === "" || this.#stale.isLost(owner) || this.#isMember(owner);
+  }
+
+  #isMember(owner: string): boolean {
+    return this.#gossip?.peers().some((peer) => peer.name === owner) ?? false;
   }
 
   /** Addresses of the hosts that gossip knows. */
@@ -384,9 +390,9 @@ export class GossipCluster {
     return this.#tables.get(networkId)?.heard() ?? [];
   }
 
-  /** Whether gossip suspects a node just now. */
+  /** Whether gossip suspects a node just now, or has lost it. */
   isSuspended(owner: string): boolean {
-    return this.#suspended.has(owner);
+    return this.#suspended.has(owner) || (this.#stale.isLost(owner) && !this.#isMember(owner));
   }
 
   keyIds(): KeyId[] {

@@ -4,6 +4,7 @@
  *
  * A record is stale when nobody stands behind it any more but it is probably still true: this daemon or its
  * owner's was restarted. It counts until it is told anew, or until its host has told all it has without it.
+ * An endpoint record is withheld while its owner's daemon is down: the task keeps its connections and gets no new ones.
  *
  * A record is the same object for as long as it says the same, and a list for as long as nothing changes: what is made of them is
  * kept by that, so that one task of thousands costs little.
@@ -69,6 +70,7 @@ export class NetworkTables {
   /** By endpoint: the peers, and those participants that have one. */
   readonly #placed = new Listed<RemotePeer>();
   readonly #reachable = new Listed<Participant>();
+  readonly #withheld = new Set<string>();
   /** How many peers each host has. */
   readonly #hosts = new Map<string, number>();
 
@@ -101,7 +103,7 @@ export class NetworkTables {
     if (event.kind === "delete") return had?.owner === owner && this.#delete(table, key) ? changed : undefined;
     if (had?.owner === owner && had.ownerAddress === ownerAddress && Buffer.compare(had.bytes, bytes) === 0) {
       if (had.staleSince !== staleSince) table.set(key, { ...had, staleSince });
-      return undefined;
+      return changed === "endpoints" && this.#withheld.delete(key) ? changed : undefined;
     }
     // Deleted first, so that the newest claim to an address comes last.
     this.#delete(table, key);
@@ -114,6 +116,7 @@ export class NetworkTables {
 
   #delete(table: Map<string, unknown>, key: string): boolean {
     const was = table.delete(key);
+    if (table === this.#endpoints) this.#withheld.delete(key);
     if (was) this.#follow(key);
     return was;
   }
@@ -142,6 +145,14 @@ export class NetworkTables {
     };
     if (name === PEER_TABLE) mark(this.#peers);
     if (name === ENDPOINT_TABLE) mark(this.#endpoints);
+  }
+
+  /** Takes an endpoint record out of DNS and the balancers until it is announced again. */
+  withhold({ table, key, owner }: Pick<StaleRecord, "table" | "key" | "owner">): Changed | undefined {
+    if (table !== ENDPOINT_TABLE || this.#endpoints.get(key)?.owner !== owner || this.#withheld.has(key))
+      return undefined;
+    this.#withheld.add(key);
+    return "endpoints";
   }
 
   staleRecords(): StaleRecord[] {
@@ -189,12 +200,18 @@ export class NetworkTables {
   }
 
   /**
-   * Participants of other nodes, without those of suspended owners, and without those whose peer record is not here
+   * Participants of other nodes, without those that are withheld or of suspended owners, and without those whose peer record is not here
    * (yet): a name or a balancer that leads to an address nobody can reach is worse than none.
    */
   participants(suspended: ReadonlySet<string>): readonly Participant[] {
-    const all = this.#reachable.list();
-    return suspended.size === 0 ? all : all.filter(({ owner }) => !suspended.has(owner));
+    const all = this.running();
+    if (suspended.size + this.#withheld.size === 0) return all;
+    return all.filter(({ owner, endpointId }) => !suspended.has(owner) && !this.#withheld.has(endpointId));
+  }
+
+  /** Participants of other nodes that may have connections, whether or not they get new ones. */
+  running(): readonly Participant[] {
+    return this.#reachable.list();
   }
 
   /** Everything, joined by endpoint, whether it is used or not. */

@@ -24,7 +24,7 @@ test("tables go on changing while containers are swept, but lead to a gone addre
   let addresses: string[] = [];
   const cluster = {
     everybody: () => addresses.map((address) => ({ address, owner: "node" })),
-    isMember: () => true,
+    isFinal: () => true,
     participants: () => [],
   };
   const gone = new GoneTasks(core as never, cluster as never);

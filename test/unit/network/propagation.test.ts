@@ -37,7 +37,7 @@ function host(driver: "overlay" | "bridge") {
   const cluster = {
     participants: () => state.participants,
     everybody: () => state.participants,
-    ...{ taken: () => [], entryNodes: () => new Map(), isMember: () => true },
+    ...{ taken: () => [], entryNodes: () => new Map(), isFinal: () => true },
   };
   const names = { changed() {}, resolver() {} };
   const datapath = new Datapath(core as never, cluster as never, names as never, {} as never, {} as never);

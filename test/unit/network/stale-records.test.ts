@@ -3,13 +3,19 @@ import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/clock.ts";
 import type { TableEvent } from "../../../src/gossip/types.ts";
 import { EntryNodes } from "../../../src/network/discovery/entry-nodes.ts";
+import { HostProbes } from "../../../src/network/discovery/host-probes.ts";
 import { encodeEntryNode } from "../../../src/network/discovery/mesh-record.ts";
-import { encodePeer, PEER_TABLE } from "../../../src/network/discovery/records.ts";
+import { ENDPOINT_TABLE, encodeEndpoint, encodePeer, PEER_TABLE } from "../../../src/network/discovery/records.ts";
 import { StaleRecords } from "../../../src/network/discovery/stale-records.ts";
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
 import type { EndpointState } from "../../../src/network/state.ts";
 
-const endpoint = { ipv4: "10.0.1.5/24", mac: "02:42:0a:00:01:05" } as EndpointState;
+const endpoint = {
+  name: "web",
+  aliases: [] as string[],
+  ipv4: "10.0.1.5/24",
+  mac: "02:42:0a:00:01:05",
+} as EndpointState;
 const host = "192.0.2.2";
 const event = (kind: "create" | "delete", owner = "old"): TableEvent => ({
   kind,
@@ -20,6 +26,12 @@ const event = (kind: "create" | "delete", owner = "old"): TableEvent => ({
   owner,
   ownerAddress: host,
   local: false,
+});
+
+const named = (kind: "create" | "delete", owner = "old"): TableEvent => ({
+  ...event(kind, owner),
+  table: ENDPOINT_TABLE,
+  value: encodeEndpoint(endpoint, false),
 });
 
 /** This node ("self") and what it knows of one endpoint of the node "old" at `host`. */
@@ -38,6 +50,7 @@ function setUp() {
     owner: "old",
     value: encodeEntryNode({ address: "10.0.0.9", mac: "02:42:0a:00:00:09", returns: true }),
   });
+  const kernel = { responds: false };
   const stale = new StaleRecords({
     clock,
     gossip: () => ({
@@ -46,7 +59,8 @@ function setUp() {
     }),
     tables: new Map([["net", tables]]),
     entryNodes,
-    dropped: () => {},
+    probes: new HostProbes(clock, async () => kernel.responds),
+    changed: () => {},
     closed: () => {},
   });
   /** Milliseconds until the record is gone, at most ten minutes and a bit. */
@@ -55,7 +69,7 @@ function setUp() {
     while (tables.peers().length > 0 && clock.now() - began < 700_000) clock.advance(100);
     return clock.now() - began;
   };
-  return { clock, entryNodes, stale, lasts, members, peers, tables, told };
+  return { clock, entryNodes, kernel, stale, lasts, members, peers, tables, told };
 }
 
 test("the end of an entry is its owner's word as long as its node is there", () => {
@@ -69,10 +83,9 @@ test("the end of an entry is its owner's word as long as its node is there", () 
   assert.equal(stale.covers(event("delete")), false);
 });
 
-test("the way to a lost host's containers stays for ten minutes, what they are called does not", () => {
+test("the way to a lost host's containers stays for ten minutes", () => {
   const { stale, lasts, entryNodes } = setUp();
   stale.node({ kind: "failed", name: "old", address: host });
-  assert.equal(stale.covers({ ...event("delete"), table: "endpoint_table" }), false);
   assert.equal(stale.covers(event("delete")), true);
   stale.keep(event("delete"));
   const ms = lasts();
@@ -127,4 +140,78 @@ test("a record that is told anew is no longer stale", () => {
   tables.apply(event("create", "new"));
   clock.advance(700_000);
   assert.equal(tables.peers().length, 1);
+});
+
+/** Gossip has declared the node "old" failed. `state`: how many of its tasks get new connections, and how many keep theirs. */
+function failed(responds: boolean) {
+  const parts = setUp();
+  const { stale, tables, kernel } = parts;
+  kernel.responds = responds;
+  tables.apply(named("create"));
+  stale.node({ kind: "failed", name: "old", address: host });
+  for (const deletion of [named("delete"), event("delete")]) {
+    assert.ok(stale.covers(deletion));
+    stale.keep(deletion);
+  }
+  return {
+    ...parts,
+    state: () => ({ serving: tables.participants(new Set()).length, running: tables.running().length }),
+  };
+}
+
+test("a dead host's tasks get no new connections, and are gone after five seconds", async () => {
+  const { clock, state, entryNodes, tables } = failed(false);
+  assert.deepEqual(state(), { serving: 0, running: 1 });
+  await clock.advanceAsync(4_000);
+  assert.deepEqual(state(), { serving: 0, running: 1 });
+  await clock.advanceAsync(1_000);
+  assert.deepEqual(state(), { serving: 0, running: 0 });
+  assert.equal(entryNodes.byNode().size, 0);
+  assert.equal(tables.peers().length, 1);
+});
+
+test("while a host's kernel responds its tasks keep their connections; a short outage does not count, a death does", async () => {
+  const { clock, state, entryNodes, kernel } = failed(true);
+  await clock.advanceAsync(660_000);
+  kernel.responds = false;
+  await clock.advanceAsync(3_000);
+  kernel.responds = true;
+  await clock.advanceAsync(10_000);
+  assert.deepEqual(state(), { serving: 0, running: 1 });
+  assert.equal(entryNodes.byNode().size, 1, "clients of its published ports still get their responses");
+  kernel.responds = false;
+  await clock.advanceAsync(6_000);
+  assert.deepEqual(state(), { serving: 0, running: 0 });
+});
+
+test("a returning node's tasks serve again when it announces them, and are gone if it does not", async () => {
+  for (const name of ["old", "new"]) {
+    for (const announces of [true, false]) {
+      const { clock, state, stale, tables, peers, members, told } = failed(true);
+      await clock.advanceAsync(30_000);
+      for (const list of [peers, members]) list.push({ name, address: host });
+      stale.node({ kind: "join", name, address: host });
+      await clock.advanceAsync(1_000);
+      assert.deepEqual(state(), { serving: 0, running: 1 });
+      if (announces) {
+        tables.apply(event("create", name));
+        assert.equal(tables.apply(named("create", name)), "endpoints");
+      }
+      told.add(name);
+      await clock.advanceAsync(1_000);
+      assert.deepEqual(state(), announces ? { serving: 1, running: 1 } : { serving: 0, running: 0 });
+    }
+  }
+});
+
+test("a daemon that starts while another one is down keeps the connections to that host's tasks", async () => {
+  const { clock, stale, tables, members, kernel } = setUp();
+  kernel.responds = true;
+  members.push({ name: "other", address: "192.0.2.10" });
+  tables.apply(named("create"), clock.steady());
+  tables.markStale(PEER_TABLE, "endpoint", "old", clock.steady());
+  stale.begin();
+  await clock.advanceAsync(70_000);
+  assert.equal(tables.participants(new Set()).length, 0);
+  assert.equal(tables.running().length, 1);
 });

@@ -1,0 +1,84 @@
+/**
+ * Whether the kernel of a host that gossip has lost still responds. If it does, only its daemon is down, and its
+ * containers keep running.
+ */
+import { connect } from "node:net";
+import type { Clock } from "../../base/clock.ts";
+import { errnoOf } from "../../base/errors.ts";
+import { echo } from "../../kernel/echo.ts";
+import { tcpConnectIn } from "../../kernel/socket.ts";
+import type { NetNs } from "../../kernel/types.ts";
+
+const GOSSIP_PORT = 7946;
+const INTERVAL_MS = 1_000;
+const TIMEOUT_MS = 700;
+const ECHO_BYTES = 64;
+/** A host is down after this many failed probes in a row. A count, not a time: this process may itself have been stalled. */
+const MOST_FAILURES = 5;
+
+/** `unknown`: no probe has succeeded yet, and too few have failed. */
+export type HostStatus = "up" | "down" | "unknown";
+
+/**
+ * A connection to the gossip port, which every firewall between nodes allows, is accepted or refused. A stopped daemon's
+ * accept queue fills up and then drops SYNs, so an ICMP echo is the fallback. `ns`: where to send from; default the process's own.
+ */
+export async function probeHost(address: string, clock: Clock, ns?: NetNs): Promise<boolean> {
+  const from = address.includes(":") ? "::" : "0.0.0.0";
+  if (await respondsToTcp(address, ns).catch(() => false)) return true;
+  return await echo({ from, to: address, size: ECHO_BYTES, timeoutMs: TIMEOUT_MS, clock, ...(ns && { ns }) }).catch(
+    () => false,
+  );
+}
+
+function respondsToTcp(address: string, ns: NetNs | undefined): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = ns ? tcpConnectIn(ns, address, GOSSIP_PORT) : connect(GOSSIP_PORT, address);
+    socket.setTimeout(TIMEOUT_MS).unref();
+    const finish = (responded: boolean) => {
+      socket.destroy();
+      resolve(responded);
+    };
+    socket.once("connect", () => finish(true));
+    socket.once("timeout", () => finish(false));
+    socket.on("error", (error) => finish(errnoOf(error) === "ECONNREFUSED"));
+  });
+}
+
+interface Probed {
+  failures: number;
+  hasResponded: boolean;
+  nextAt: number;
+}
+
+/** Probes a host, once a second, for as long as its status is polled. */
+export class HostProbes {
+  readonly #clock: Clock;
+  readonly #probe: (address: string) => Promise<boolean>;
+  readonly #hosts = new Map<string, Probed>();
+
+  constructor(clock: Clock, probe = (address: string) => probeHost(address, clock)) {
+    this.#clock = clock;
+    this.#probe = probe;
+  }
+
+  status(address: string): HostStatus {
+    const host = this.#hosts.get(address) ?? { failures: 0, hasResponded: false, nextAt: 0 };
+    this.#hosts.set(address, host);
+    const now = this.#clock.steady();
+    if (now >= host.nextAt) {
+      host.nextAt = now + INTERVAL_MS;
+      void this.#probe(address).then((responded) => {
+        host.failures = responded ? 0 : host.failures + 1;
+        host.hasResponded ||= responded;
+      });
+    }
+    if (host.failures >= MOST_FAILURES) return "down";
+    return host.hasResponded ? "up" : "unknown";
+  }
+
+  /** Forgets all hosts but these. */
+  retain(addresses: ReadonlySet<string>): void {
+    for (const address of this.#hosts.keys()) if (!addresses.has(address)) this.#hosts.delete(address);
+  }
+}

@@ -1,0 +1,102 @@
+/** While a host's daemon is down, connections to its tasks and through its published ports stay open. A dead host's do not. */
+import assert from "node:assert/strict";
+import { connect } from "node:net";
+import { after, before, test } from "node:test";
+import { sleep, systemClock } from "../../src/base/clock.ts";
+import { openNetNs } from "../../src/kernel/netns.ts";
+import { tcpConnectIn } from "../../src/kernel/socket.ts";
+import { hostOf } from "../../src/lab/lab.ts";
+import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
+import { eventually, soonStable, TestLab } from "../support/lab.ts";
+import { Talk } from "../support/talks.ts";
+
+/** After the task has left DNS: gossip declares its node failed, and a dead host's connections would be reset. */
+const AWAY_MS = 16_000;
+
+let lab: TestLab;
+const talks = new Map<string, Talk>();
+
+const isResolved = async () =>
+  /10\.0\.1\./.test((await lab.try("manager", "exec", "manager-box", "nslookup", "tasks.there.")).stdout);
+
+function openIn(host: string, path: string, address: string, port: number): Talk {
+  using ns = openNetNs(`/proc/${hostOf(lab.lab, host).state.init.pid}/${path}`);
+  return new Talk(tcpConnectIn(ns, address, port));
+}
+
+async function assertAllOpen(): Promise<void> {
+  const results = await Promise.all([...talks].map(async ([name, talk]) => [name, await talk.ask(20_000)]));
+  assert.deepEqual(
+    results.filter(([, result]) => result !== "answered"),
+    [],
+  );
+}
+
+before(async () => {
+  lab = await TestLab.up("draw", "10.215.0.0/24", { images: ["web"] });
+  await lab.swarm();
+  await lab.ok("manager", "network", "create", "--driver", "overlay", "--attachable", "--subnet", "10.0.1.0/24", "net");
+  for (const [name, node, port] of [
+    ["there", "worker-1", 8080],
+    ["here", "manager", 8081],
+  ] as const) {
+    await lab.ok(
+      "manager",
+      ...["service", "create", "--quiet", "--name", name, "--network", "net", `--publish=${port}:80`, ...soonStable],
+      // The managers are not to replace the task, however slow the machine.
+      ...[`--constraint=node.hostname==${node}`, "--label=skein.failover.delay=1h", "nginx"],
+    );
+  }
+  const format = "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}";
+  const vip = /10\.0\.1\.\d+/.exec(await lab.ok("manager", "service", "inspect", "-f", format, "there"))?.[0] ?? "";
+  const task = await lab.ok("worker-1", "ps", "--quiet");
+  const address = await lab.ok("worker-1", "inspect", "-f", "{{.NetworkSettings.Networks.net.IPAddress}}", task);
+  for (const host of ["manager", "worker-2"]) {
+    const box = `${host}-box`;
+    await lab.ok(host, "run", "--detach", "--init", "--name", box, "--network", "net", "alpine/git", "sleep", "1d");
+    await eventually("reachable", async () => (await lab.try(host, "exec", box, "curl", "-sm2", vip)).code === 0);
+    const pin = `root${await lab.ok(host, "inspect", "--format", "{{.NetworkSettings.SandboxKey}}", box)}`;
+    talks.set(`VIP from ${host}`, openIn(host, pin, vip, 80));
+    talks.set(`task address from ${host}`, openIn(host, pin, address, 80));
+    talks.set(`mesh at ${host}`, new Talk(connect(8080, lab.host(host).address)));
+    talks.set(`mesh at localhost of ${host}`, openIn(host, "ns/net", "127.0.0.1", 8080));
+  }
+  talks.set("mesh over IPv6", openIn("manager", "ns/net", "::1", 8080));
+  talks.set("mesh at worker-1", new Talk(connect(8080, lab.host("worker-1").address)));
+  talks.set("mesh at worker-1 to another host's task", new Talk(connect(8081, lab.host("worker-1").address)));
+  await assertAllOpen();
+});
+after(async () => {
+  for (const talk of talks.values()) talk[Symbol.dispose]();
+  await lab?.[Symbol.asyncDispose]();
+});
+
+test("connections stay open while the daemon is down, also those of a host whose own daemon restarts meanwhile", async () => {
+  assert.ok(await isResolved());
+  await killDaemon(lab, "worker-1");
+  await eventually("the task gets no new connections", async () => !(await isResolved()));
+  await killDaemon(lab, "worker-2");
+  await ensureDaemon(lab, "worker-2");
+  for (let waited = 0; waited < AWAY_MS; waited += AWAY_MS / 4) {
+    await sleep(systemClock, AWAY_MS / 4);
+    await assertAllOpen();
+  }
+  assert.equal(await isResolved(), false);
+});
+
+test("they stay open when it returns, and the task gets new connections again", async () => {
+  await ensureDaemon(lab, "worker-1");
+  await eventually("the task is in DNS", isResolved);
+  await sleep(systemClock, 2_000);
+  await assertAllOpen();
+});
+
+test("a host that dies while its daemon is down is noticed: waiting clients get an error", async () => {
+  await assertAllOpen();
+  await killDaemon(lab, "worker-1");
+  await eventually("the task gets no new connections", async () => !(await isResolved()));
+  cable(lab, "worker-1", false);
+  const waiting = [...talks].filter(([name]) => /^(VIP|task address) /.test(name));
+  await eventually("aborted", async () => waiting.every(([, talk]) => talk.ended === "ECONNABORTED"));
+  assert.match((await talks.get("mesh at manager")?.ask(20_000)) ?? "", /^(ECONNRESET|closed)$/);
+});
