@@ -45,6 +45,7 @@ const WAITING = [
   "test/swarm/root-rotation.",
   "test/e2e/external-ca.",
   "test/e2e/logs.",
+  "test/e2e/daemon-away.",
   "test/unit/network/neighbours-of-skein.",
   "test/unit/runtime/output.",
 ];
@@ -56,6 +57,7 @@ const LONGEST = [
   "test/walk/003-",
   "test/e2e/promises.",
   "test/e2e/managers.",
+  "test/e2e/update-matrix.",
   "test/e2e/services.",
   "test/walk/",
   "test/e2e/churn.",

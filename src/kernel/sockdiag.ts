@@ -1,5 +1,6 @@
 /** TCP sockets of a namespace (sock_diag): who listens, what its connections are doing, and their end. */
 
+import { endianness } from "node:os";
 import { readFileIfAny } from "../base/file.ts";
 import { KernelError } from "./error.ts";
 import { fromBytes, toBytes } from "./inet.ts";
@@ -16,10 +17,18 @@ const INET_DIAG_INFO = 2;
 const ESTABLISHED = 1;
 const SYN_SENT = 2;
 const SYN_RECV = 3;
+const FIN_WAIT1 = 4;
+const FIN_WAIT2 = 5;
+const CLOSE_WAIT = 8;
+const LAST_ACK = 9;
 const LISTEN = 10;
+const CLOSING = 11;
 /** Sets of states. To look for connections, the kernel goes through a table for those of all namespaces: milliseconds. */
 const LISTENING = 1 << LISTEN;
 const CONNECTED = (1 << ESTABLISHED) | (1 << SYN_RECV);
+/** The peer's FIN has arrived, and with it all its data. */
+const PEER_CLOSED = (1 << CLOSE_WAIT) | (1 << LAST_ACK) | (1 << CLOSING);
+const HALF_CLOSED = PEER_CLOSED | (1 << FIN_WAIT1) | (1 << FIN_WAIT2);
 
 /** Offsets in struct inet_diag_msg: family, state, timer, retrans, then the ports and addresses, then the queues. */
 const fieldOffsets = {
@@ -32,8 +41,8 @@ const fieldOffsets = {
   sendQueue: 60,
   attributes: 72,
 } as const;
-/** Offsets in struct tcp_info; both milliseconds ago. */
-const infoOffsets = { sent: 44, received: 52 } as const;
+/** Offsets in struct tcp_info: three times in milliseconds ago, then two counts of segments with data. */
+const infoOffsets = { sent: 44, received: 52, acked: 56, segmentsIn: 152, segmentsOut: 156 } as const;
 
 /** Offsets of the socket's id in struct inet_diag_req_v2. */
 const idOffsets = { localPort: 8, remotePort: 10, local: 12, remote: 28, cookie: 48 } as const;
@@ -54,14 +63,14 @@ export function tcpListeners(ns: NetNs): TcpSocket[] {
   return used.flatMap(({ family }) => listed(socket, family, LISTENING));
 }
 
-/** Listening sockets, and the connections of each family in which one of them can be reached from outside. */
+/** Listening sockets, and the connections, half-closed ones included, of each family in which one of them can be reached from outside. */
 export function servingTcpSockets(ns: NetNs): TcpSocket[] {
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
   return families.flatMap((family) => {
     const listeners = listed(socket, family, LISTENING);
     return listeners.every(({ loopback }) => loopback)
       ? listeners
-      : [...listeners, ...listed(socket, family, CONNECTED)];
+      : [...listeners, ...listed(socket, family, CONNECTED | HALF_CLOSED)];
   });
 }
 
@@ -71,16 +80,20 @@ function listed(socket: NetlinkSocket, family: number, states: number): TcpSocke
     if (body.length < fieldOffsets.attributes) return [];
     const info = attributes(body, fieldOffsets.attributes).get(INET_DIAG_INFO);
     const state = body.readUInt8(fieldOffsets.state);
+    const field = (at: number) => (info && info.length >= at + 4 ? info.readUInt32LE(at) : 0);
     return [
       {
-        state: state === LISTEN ? "listen" : "connected",
+        state: state === LISTEN ? "listen" : (1 << state) & HALF_CLOSED ? "closing" : "connected",
         localPort: body.readUInt16BE(fieldOffsets.localPort),
         remote: addressAt(family, body, fieldOffsets.remote),
         loopback: isLoopback(family, body.subarray(fieldOffsets.local, fieldOffsets.local + 16)),
         receiveQueue: body.readUInt32LE(fieldOffsets.receiveQueue),
         sendQueue: body.readUInt32LE(fieldOffsets.sendQueue),
-        sentMsAgo: info && info.length >= infoOffsets.sent + 4 ? info.readUInt32LE(infoOffsets.sent) : 0,
-        receivedMsAgo: info && info.length >= infoOffsets.received + 4 ? info.readUInt32LE(infoOffsets.received) : 0,
+        sentMsAgo: field(infoOffsets.sent),
+        receivedMsAgo: field(infoOffsets.received),
+        ackedMsAgo: field(infoOffsets.acked),
+        segmentsIn: field(infoOffsets.segmentsIn),
+        segmentsOut: field(infoOffsets.segmentsOut),
       } as const,
     ];
   });
@@ -135,6 +148,7 @@ function addressAt(family: number, body: Buffer, at: number): string {
 /**
  * Ends connections of `ns` as if they had failed: their programs are told at once (ECONNABORTED), the other side gets a
  * reset. Gives their number; what is no socket here (any more) is none. Kernels without INET_DIAG_DESTROY end none.
+ * A connection that the peer has closed is left alone: its program may still be reading a complete response.
  */
 export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): number {
   if (connections.length === 0) return 0;
@@ -149,6 +163,8 @@ export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): numb
     remote.copy(bytes, idOffsets.remote);
     bytes.fill(0xff, idOffsets.cookie);
     try {
+      const [found] = socket.request("find a connection", SOCK_DIAG_BY_FAMILY, 0, new MessageBuilder(bytes));
+      if (found && (1 << found.body.readUInt8(fieldOffsets.state)) & PEER_CLOSED) continue;
       socket.request("end a connection", SOCK_DESTROY, 0, new MessageBuilder(bytes));
       ended++;
     } catch (error) {
@@ -158,6 +174,17 @@ export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): numb
     }
   }
   return ended;
+}
+
+/** Whether `ns` has an unconnected UDP socket that others can reach. From /proc: sock_diag for UDP is a separate module. */
+export function hasUdpServer(ns: NetNs): boolean {
+  const tables = ns.run(() => ["udp", "udp6"].map((name) => readFileIfAny(`/proc/thread-self/net/${name}`) ?? ""));
+  return [...tables.join("").matchAll(/^ *\d+: ([0-9A-F]+):[0-9A-F]{4} 0+:0000 /gm)].some(([, hex = ""]) => {
+    const address = Buffer.from(hex, "hex");
+    // Printed as 32-bit words in host byte order.
+    if (endianness() === "LE") address.swap32();
+    return !isLoopback(address.length === 4 ? AF_INET : AF_INET6, address);
+  });
 }
 
 /** struct inet_diag_req_v2 with an empty socket id. */

@@ -415,7 +415,8 @@ export interface TcpConnection {
 
 /** A TCP socket that listens or is connected (`tcpSockets`). */
 export interface TcpSocket {
-  readonly state: "listen" | "connected";
+  /** `closing`: at least one side has sent its FIN, and the connection is not in TIME_WAIT yet. */
+  readonly state: "listen" | "connected" | "closing";
   readonly localPort: number;
   /** Plain address of the other side; of a listener nobody's. */
   readonly remote: string;
@@ -428,4 +429,9 @@ export interface TcpSocket {
   /** Milliseconds since data last went out, or came in. */
   readonly sentMsAgo: number;
   readonly receivedMsAgo: number;
+  /** Milliseconds since an ACK came in, with or without data. All three times have the resolution of a kernel tick. */
+  readonly ackedMsAgo: number;
+  /** Segments that carried data. */
+  readonly segmentsIn: number;
+  readonly segmentsOut: number;
 }

@@ -7,14 +7,15 @@ import { isDeepStrictEqual } from "node:util";
 import { notFound } from "../base/errors.ts";
 import type { Unread } from "../base/unread.ts";
 import { hasFeature } from "../kernel/feature.ts";
-import { servingTcpSockets, tcpListeners } from "../kernel/sockdiag.ts";
+import { hasUdpServer, servingTcpSockets, tcpListeners } from "../kernel/sockdiag.ts";
 import { assemble, ensureUserChain, type Parts } from "./assembly.ts";
 import { Core } from "./core.ts";
 import { waysToEncrypt } from "./datapath/encryption.ts";
 import { explain } from "./plan/explain.ts";
 import { attachedTo } from "./plan/world.ts";
 import { Restore } from "./restore.ts";
-import { busyConnections, isListening } from "./sandboxes/connections.ts";
+import { busyConnections, hasClients, isListening } from "./sandboxes/connections.ts";
+import { hasSubstitute } from "./sandboxes/substitutes.ts";
 import { type Activity, INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "./state.ts";
 import type {
   ClusterNetworking,
@@ -211,6 +212,21 @@ class Controller implements NetworkController {
   busyConnections(sandboxId: string): number {
     const ns = this.#nsOf(sandboxId);
     return busyConnections(ns ? servingTcpSockets(ns) : []);
+  }
+
+  mayHaveClients(sandboxId: string): boolean {
+    const ns = this.#nsOf(sandboxId);
+    return ns !== undefined && (hasUdpServer(ns) || hasClients(servingTcpSockets(ns)));
+  }
+
+  hasSubstitute(sandboxId: string, hostname: string): boolean {
+    const { sandboxes, cluster } = this.#parts;
+    return sandboxes.get(sandboxId).endpoints.every((endpoint) => {
+      const spec = this.#core.networks.get(endpoint.networkId)?.spec;
+      if (!endpoint.service || spec?.driver !== "overlay") return true;
+      // The ingress network has no DNS.
+      return hasSubstitute(endpoint, cluster.participants(spec.id), spec.ingress ? "" : hostname);
+    });
   }
 
   countTraffic(asker: string, sandboxIds: ReadonlySet<string>): Promise<void> {

@@ -266,6 +266,10 @@ export interface NetworkController extends AsyncDisposable {
   isListening(sandboxId: string, ports: readonly number[]): boolean;
   /** Number of connections to the sandbox's programs that are in the middle of something. */
   busyConnections(sandboxId: string): number;
+  /** Whether it has an inbound TCP connection, idle or not, or a UDP server, whose clients cannot be seen. */
+  mayHaveClients(sandboxId: string): boolean;
+  /** Whether other tasks of its service take new connections in its place. `hostname`: from its spec, "" for none. */
+  hasSubstitute(sandboxId: string, hostname: string): boolean;
 
   /** Counts whom these sandboxes talk with, until the same asker names others; none ends it. */
   countTraffic(asker: string, sandboxIds: ReadonlySet<string>): Promise<void>;

@@ -162,7 +162,8 @@ export class ContainerController implements TaskController {
     const timeout = grace ? Math.ceil(Number(grace.seconds) + grace.nanos / 1e9) : DEFAULT_GRACE_SECONDS;
     // An ill task's connections are not waited for.
     const goesOn = () => this.#look(state.id)?.status === "running" && !this.#cause;
-    await withdraw(this.#host, this.#task, state.id, timeout * 1000, goesOn, signal);
+    const container = { id: state.id, hostname: this.#spec.hostname, graceMs: timeout * 1000 };
+    await withdraw(this.#host, this.#task, container, goesOn, signal);
     try {
       await orAbort(containers.stop(state.id, { timeout }), signal);
     } catch (error) {

@@ -1,6 +1,6 @@
 /**
  * The connections of one task: it gets its first one when it listens and everybody knows of it, and is told to stop when
- * nobody sends it another one and those that it has are done, or have had their grace.
+ * nobody sends it another one and those that it has are done, or have had their time.
  */
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -14,12 +14,16 @@ import { type Clock, sleep } from "../../base/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NetworkController } from "../../network/types.ts";
+import { serviceOptions } from "../../swarm/labels.ts";
 import type { Containers } from "../types.ts";
 import { isPredefined } from "./network-spec.ts";
 
 export interface TrafficHost {
   readonly containers: Pick<Containers, "setActivity">;
-  readonly network: Pick<NetworkController, "acknowledged" | "isListening" | "busyConnections" | "publishedPorts">;
+  readonly network: Pick<
+    NetworkController,
+    "acknowledged" | "isListening" | "busyConnections" | "mayHaveClients" | "hasSubstitute" | "publishedPorts"
+  >;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -28,8 +32,12 @@ export interface TrafficHost {
 const LISTEN_MS = 5_000;
 /** How often connections are looked at. */
 const LOOK_MS = 50;
+/** The same during a long drain: each poll walks the machine's socket table. */
+const DRAIN_POLL_MS = 200;
 /** A withdrawn task whose connections were quiet at so many looks in a row may stop: packets are still on their way. */
 const QUIET_LOOKS = 3;
+/** Docker signals a task this long after withdrawing it. No client gets less time here, and no outage gets longer. */
+const BRIEF_MS = 2_000;
 
 /** True when there is a network on which others can find this task; on the default bridge there are no names. */
 export const isNamed = (task: Task): boolean =>
@@ -53,26 +61,32 @@ export async function admit(
 }
 
 /**
- * Withdraws the task everywhere, then gives its connections up to `graceMs` to end; no longer than it `goesOn`. Does
- * nothing where nobody can have any.
+ * Withdraws the task everywhere, then drains its connections while it `goesOn`: for `BRIEF_MS` if it has any client, and up
+ * to the drain timeout while connections are busy and other tasks take the new ones. Does nothing where nobody can have any.
  */
 export async function withdraw(
   host: TrafficHost,
   task: Task,
-  id: string,
-  graceMs: number,
+  { id, hostname, graceMs }: { id: string; hostname: string; graceMs: number },
   goesOn: () => boolean,
   signal: AbortSignal,
 ): Promise<void> {
   if (!isBalanced(task)) return;
   const { containers, network, clock, log } = host;
   try {
+    const began = clock.steady();
     await containers.setActivity(id, "draining");
     await acknowledged(host, id, signal);
-    const until = clock.steady() + graceMs;
-    for (let quiet = 0; quiet < QUIET_LOOKS && clock.steady() < until && goesOn(); ) {
-      await sleep(clock, LOOK_MS, signal);
-      quiet = network.busyConnections(id) === 0 ? quiet + 1 : 0;
+    const timeoutMs =
+      serviceOptions(task.serviceAnnotations?.labels ?? {}).drainTimeoutMs ?? Math.max(graceMs, BRIEF_MS);
+    const elapsed = () => clock.steady() - began;
+    const isBrief = () => elapsed() < BRIEF_MS;
+    const mayWait = () => elapsed() < timeoutMs && goesOn() && (isBrief() || network.hasSubstitute(id, hostname));
+    for (let quiet = 0; quiet < QUIET_LOOKS && mayWait(); ) {
+      const pollMs = isBrief() || quiet > 0 ? LOOK_MS : DRAIN_POLL_MS;
+      await sleep(clock, Math.min(pollMs, timeoutMs - elapsed()), signal);
+      const isInUse = isBrief() ? network.mayHaveClients(id) : network.busyConnections(id) > 0;
+      quiet = isInUse ? 0 : quiet + 1;
     }
   } catch (error) {
     if (signal.aborted) throw error;

@@ -5,7 +5,7 @@
 import type { TcpSocket } from "../../kernel/types.ts";
 
 /** A connection that was quiet for so long and owes nothing is idle. */
-const QUIET_MS = 1_000;
+const QUIET_MS = 2_000;
 
 /** Whether each of these ports is listened on, at more than a loopback address. */
 export function isListening(sockets: readonly TcpSocket[], ports: readonly number[]): boolean {
@@ -13,23 +13,39 @@ export function isListening(sockets: readonly TcpSocket[], ports: readonly numbe
   return ports.every((port) => open.has(port));
 }
 
+/** Connections of clients to this sandbox's listeners. */
+function inbound(sockets: readonly TcpSocket[]): TcpSocket[] {
+  const ports = new Set(sockets.filter((one) => one.state === "listen").map((one) => one.localPort));
+  return sockets.filter((one) => one.state !== "listen" && !one.loopback && ports.has(one.localPort));
+}
+
+export const hasClients = (sockets: readonly TcpSocket[]): boolean => inbound(sockets).length > 0;
+
 /**
- * Connections of others to listeners of this sandbox that are in the middle of something: data is under way, the last
- * word was the other side's (an answer is owed), or words were exchanged just now. A connection kept open for later
- * use is not: its user expects it to be closed at any time.
+ * Inbound connections that are in use: one side is closing, data is queued or was exchanged just now, or a request may
+ * still be waiting for its response. An idle pooled connection is not: its client expects it to be closed at any time.
  */
 export function busyConnections(sockets: readonly TcpSocket[]): number {
-  const ports = new Set(sockets.filter((one) => one.state === "listen").map((one) => one.localPort));
-  return sockets.filter(
+  return inbound(sockets).filter(
     (one) =>
-      one.state === "connected" &&
-      !one.loopback &&
-      ports.has(one.localPort) &&
-      (one.receiveQueue > 0 ||
-        one.sendQueue > 0 ||
-        one.receivedMsAgo < one.sentMsAgo ||
-        Math.min(one.sentMsAgo, one.receivedMsAgo) < QUIET_MS),
+      one.state === "closing" ||
+      one.receiveQueue > 0 ||
+      one.sendQueue > 0 ||
+      Math.min(one.sentMsAgo, one.receivedMsAgo) < QUIET_MS ||
+      mayOweResponse(one),
   ).length;
+}
+
+/**
+ * Whether the client may have sent last. Within one kernel tick the timestamps show no order: a request can follow the
+ * handshake or the previous response that closely. Such a tie counts as a pending request unless something disproves it.
+ */
+function mayOweResponse({ sentMsAgo, receivedMsAgo, ackedMsAgo, segmentsIn, segmentsOut }: TcpSocket): boolean {
+  if (segmentsIn === 0) return false;
+  if (segmentsOut === 0) return true;
+  if (receivedMsAgo !== sentMsAgo) return receivedMsAgo < sentMsAgo;
+  // The only request has a response, or the client acknowledged data after it last sent any.
+  return !(segmentsIn === 1 || ackedMsAgo < receivedMsAgo);
 }
 
 /** Open connections with others, and which side opened them: whoever listens was called. */

@@ -99,9 +99,9 @@ test("busy connections are waited for, as long as the stop grace period", async 
   await fake.clock.advanceAsync(5_000);
   assert.equal(fake.calls.at(-1), "told");
   fake.busy = 0;
-  await fake.clock.advanceAsync(100);
+  await fake.clock.advanceAsync(250);
   fake.busy = 1;
-  await fake.clock.advanceAsync(4_800);
+  await fake.clock.advanceAsync(4_650);
   assert.equal(fake.calls.at(-1), "told", "it was not quiet for long enough");
   await fake.clock.advanceAsync(150);
   await shutdown;

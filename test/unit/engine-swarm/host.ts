@@ -65,6 +65,9 @@ export class FakeHost {
   /** Whether its programs listen on the published ports; connections in the middle of something. */
   listening = true;
   busy = 0;
+  /** Idle connections; whether other tasks take new ones. */
+  idle = 0;
+  substitute = true;
 
   readonly host: TaskHost = {
     clock: this.clock,
@@ -78,6 +81,8 @@ export class FakeHost {
       },
       isListening: () => this.listening,
       busyConnections: () => this.busy,
+      mayHaveClients: () => this.busy + this.idle > 0,
+      hasSubstitute: () => this.substitute,
     },
     networks: { attachments: async () => this.attachments, renew: () => this.renew() },
     images: {

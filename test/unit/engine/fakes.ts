@@ -289,6 +289,8 @@ export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<str
     isSilent: () => undefined,
     isListening: () => true,
     busyConnections: () => 0,
+    mayHaveClients: () => false,
+    hasSubstitute: () => false,
     countTraffic: async () => {},
     traffic: () => undefined,
     restore: async (alive: ReadonlySet<string>) => void fake.alive.push(...alive),

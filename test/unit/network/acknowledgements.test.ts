@@ -125,13 +125,20 @@ test("alone, nobody is waited for", async () => {
 });
 
 test("connections: busy, idle, owed an answer; listeners for others", () => {
-  const moment = { sentMsAgo: 60_000, receivedMsAgo: 60_001 };
+  const moment = { sentMsAgo: 60_000, receivedMsAgo: 60_001, ackedMsAgo: 60_000, segmentsIn: 3, segmentsOut: 3 };
   const quiet = { remote: "10.0.1.9", loopback: false, receiveQueue: 0, sendQueue: 0, ...moment } as const;
   const listener = { ...quiet, state: "listen", localPort: 80 } as const;
   const open = { ...quiet, state: "connected", localPort: 80 } as const;
   const busy = (...connections: Parameters<typeof busyConnections>[0]) => busyConnections([listener, ...connections]);
   assert.equal(busy(open), 0, "kept for later");
   assert.equal(busy({ ...open, receivedMsAgo: 50_000 }), 1, "an answer is owed");
+  const tie = { ...open, receivedMsAgo: 60_000 };
+  assert.equal(busy({ ...tie, segmentsIn: 1, segmentsOut: 0 }), 1, "a request in the tick of the handshake");
+  assert.equal(busy(tie), 1, "a request in the tick of the previous response");
+  assert.equal(busy({ ...tie, segmentsIn: 1 }), 0, "the only request has its response");
+  assert.equal(busy({ ...tie, ackedMsAgo: 59_960 }), 0, "the client acknowledged a response afterwards");
+  assert.equal(busy({ ...tie, segmentsIn: 0, segmentsOut: 0 }), 0, "opened in advance");
+  assert.equal(busy({ ...open, state: "closing" }), 1, "half-closed");
   assert.equal(busy({ ...open, sentMsAgo: 900 }), 1, "just now");
   assert.equal(busy({ ...open, receiveQueue: 1 }, { ...open, sendQueue: 1 }), 2);
   assert.equal(busy({ ...open, localPort: 43210, sentMsAgo: 1 }), 0, "its own call of somebody else");
