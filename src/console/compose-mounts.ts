@@ -8,7 +8,7 @@ import { valueAt } from "./edit.ts";
 export const STACK_LABEL = "com.docker.stack.namespace";
 
 /** A mount of the Engine API. */
-export type Mount = Readonly<Record<string, unknown>>;
+export type ApiMount = Readonly<Record<string, unknown>>;
 
 /** An entry of the file's top-level `volumes`. */
 export interface VolumeDeclaration {
@@ -18,22 +18,22 @@ export interface VolumeDeclaration {
 
 const shortSyntax = /^([^:]+):(\/[^:]*)(?::(ro|rw))?$/;
 
-export const shortForm = (mount: Mount, source = mount.Source): string =>
+export const shortForm = (mount: ApiMount, source = mount.Source): string =>
   `${source ?? ""}:${mount.Target}${mount.ReadOnly ? ":ro" : ""}`;
 
 const isSet = (value: unknown): boolean =>
   typeof value === "object" && value !== null ? Object.values(value).some(isSet) : Boolean(value);
 
 /** Whether the short syntax says everything about the mount. */
-export function isExpressible(mount: Mount): boolean {
+export function isExpressible(mount: ApiMount): boolean {
   const { Type, Source: _source, Target: _target, ReadOnly: _readOnly, VolumeOptions, ...options } = mount;
-  const { Labels, ...volumeOptions } = (VolumeOptions ?? {}) as Mount;
+  const { Labels, ...volumeOptions } = (VolumeOptions ?? {}) as ApiMount;
   const hasOwnLabels = Object.keys(Labels ?? {}).some((label) => label !== STACK_LABEL);
   const isPlain = !isSet(options) && !isSet(volumeOptions) && !hasOwnLabels;
   return (Type === "volume" || Type === "bind") && isPlain && shortSyntax.test(shortForm(mount));
 }
 
-export function parseMount(line: string, stack: string, volumes: ReadonlyMap<string, VolumeDeclaration>): Mount {
+export function parseMount(line: string, stack: string, volumes: ReadonlyMap<string, VolumeDeclaration>): ApiMount {
   const [, source, target, mode] = shortSyntax.exec(line) ?? [];
   if (!source || !target) throw invalid(`volume ${line} is not supported: use name:/path or /path:/path`);
   if (/^[.~]/.test(source)) throw invalid(`volume ${line}: relative paths are not supported`);
@@ -46,8 +46,12 @@ export function parseMount(line: string, stack: string, volumes: ReadonlyMap<str
 }
 
 /** The service's mounts after the file is applied. Mounts that do not change keep their options and their order. */
-export function mergeMounts(current: readonly Mount[], desired: readonly Mount[], stack: string): readonly Mount[] {
-  const at = (mounts: readonly Mount[], { Target }: Mount) => mounts.find((mount) => mount.Target === Target);
+export function mergeMounts(
+  current: readonly ApiMount[],
+  desired: readonly ApiMount[],
+  stack: string,
+): readonly ApiMount[] {
+  const at = (mounts: readonly ApiMount[], { Target }: ApiMount) => mounts.find((mount) => mount.Target === Target);
   const retained = current.flatMap((mount) => {
     const next = at(desired, mount);
     if (!next) return isExpressible(mount) ? [] : [mount];
