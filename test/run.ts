@@ -56,6 +56,7 @@ const LONGEST = [
   "test/interop/mixed-",
   "test/walk/003-",
   "test/e2e/promises.",
+  "test/history/",
   "test/e2e/managers.",
   "test/e2e/update-matrix.",
   "test/e2e/services.",
