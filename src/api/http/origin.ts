@@ -12,8 +12,11 @@ export function refuseForeignPages({ headers, socket }: IncomingMessage): void {
   if (socket.remoteAddress === undefined) return;
   const { origin, host } = headers;
   const site = headers["sec-fetch-site"];
-  const isForeign =
-    site === "cross-site" || site === "same-site" || (origin !== undefined && hostOf(origin) !== host?.toLowerCase());
+  // A panel such as Portainer forwards its own page's requests with their Origin. No page can forge either sign of that: browsers
+  // alone set Sec-Fetch-Site, and a header of the page's choice needs a preflight request, which never succeeds here.
+  const isForwarded = site === "same-origin" || (site === undefined && headers["x-forwarded-for"] !== undefined);
+  const isOtherHost = origin !== undefined && hostOf(origin) !== host?.toLowerCase();
+  const isForeign = site === "cross-site" || site === "same-site" || (isOtherHost && !isForwarded);
   if (isForeign) throw forbidden(`a page of ${origin ?? "another site"} may not ask this engine`);
 }
 
