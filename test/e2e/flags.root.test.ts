@@ -187,9 +187,7 @@ const table: Record<string, () => readonly Use[]> = {
     ...refused(["--isolation", "hyperv"], /isolation/i),
   ],
   // The newer command line takes it and does nothing, as it says.
-  "kernel-memory": () => [
-    { args: ["--kernel-memory", "64m"], refused: /KernelMemory/, cli: /version 20/, docker: { says: "" } },
-  ],
+  "kernel-memory": () => [{ args: ["--kernel-memory", "64m"], run: "true", says: "", cli: /version 20/ }],
   label: () => shown(["-l", "a=b"], "{{.Config.Labels.a}}", "b"),
   "label-file": () => {
     writeFileSync(file("labels"), "a=c\n");

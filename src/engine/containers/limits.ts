@@ -41,6 +41,15 @@ export function discardUnsupported(wanted: HostConfig, sys = "/sys"): { host: Ho
     );
     host.MemorySwappiness = undefined;
   }
+  for (const name of ["KernelMemory", "KernelMemoryTCP", "CpuCount", "CpuPercent"] as const) {
+    if (host[name] === 0) continue;
+    const why = name.startsWith("Cpu") ? "is for Windows only" : "is no longer supported by Linux";
+    warnings.push(`${name} ${why}. ${name} discarded.`);
+    host[name] = 0;
+  }
+  if (host.SecurityOpt.some((option) => /^label[=:](?!disable$)/.test(option))) {
+    warnings.push("Containers get no SELinux labels. --security-opt label has no effect.");
+  }
   if (host.NetworkMode === "host" && (Object.keys(host.PortBindings).length > 0 || host.PublishAllPorts)) {
     warnings.push("Published ports are discarded when using host network mode");
   }

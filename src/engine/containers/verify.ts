@@ -84,16 +84,7 @@ function refuseUnsupported(host: HostConfig): void {
       `DeviceRequests (--gpus): could not select device driver "${device.Driver}" with capabilities: [${kinds}]`,
     );
   }
-  for (const name of [
-    "KernelMemory",
-    "KernelMemoryTCP",
-    "CpuCount",
-    "CpuPercent",
-    "IOMaximumIOps",
-    "IOMaximumBandwidth",
-  ] as const) {
-    refuse(host[name] !== 0, name);
-  }
+  for (const name of ["IOMaximumIOps", "IOMaximumBandwidth"] as const) refuse(host[name] !== 0, name);
   refuse(Object.keys(host.StorageOpt).length > 0, "StorageOpt");
   refuse(!["", "host"].includes(host.UsernsMode), `UsernsMode ${host.UsernsMode}`);
   if (!["", "host", "private"].includes(host.CgroupnsMode)) {
@@ -151,7 +142,12 @@ export function securityOptions(options: readonly string[]): SecurityOptions {
         result.apparmorProfile = value;
         break;
       case "label":
-        if (value !== "disable") throw notImplemented(`--security-opt label=${value}`);
+        // Without effect, as in a Docker Engine without --selinux-enabled; `discardUnsupported` warns.
+        if (!/^(disable$|(user|role|type|level|filetype):)/.test(value)) {
+          throw invalid(
+            `bad label option ${JSON.stringify(value)}, valid options 'disable, user, role, level, type, filetype'`,
+          );
+        }
         break;
       default:
         throw invalid(`invalid --security-opt 2: ${JSON.stringify(option)}`);

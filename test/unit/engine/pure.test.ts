@@ -4,6 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/clock.ts";
+import { parseDuration } from "../../../src/base/duration.ts";
+import { applyChanges } from "../../../src/build/plan/changes.ts";
 import { fromFile } from "../../../src/daemon/config-file.ts";
 import { readSettings } from "../../../src/daemon/settings.ts";
 import { resolveInRoot } from "../../../src/engine/containers/copyup.ts";
@@ -18,11 +20,9 @@ import { netCounters, parsePs, systemCpuNs } from "../../../src/engine/container
 import { securityOptions } from "../../../src/engine/containers/verify.ts";
 import { createEvents, matchesEvent } from "../../../src/engine/events.ts";
 import { labels, pattern, withoutLabels } from "../../../src/engine/filters.ts";
-import { applyChanges } from "../../../src/build/plan/changes.ts";
 import { matchesReference } from "../../../src/engine/images/images.ts";
 import { familiar, parseReference, withDefaultTag } from "../../../src/engine/images/references.ts";
 import { containerConfig, hostConfig } from "../../../src/engine/shapes.ts";
-import { parseDuration } from "../../../src/base/duration.ts";
 import { humanDuration, parseRfc3339, parseTimestamp, rfc3339Nano } from "../../../src/engine/time.ts";
 import { parseSize } from "../../../src/engine/values.ts";
 
@@ -135,7 +135,7 @@ test("sizes and security options", () => {
   assert.equal(securityOptions(["no-new-privileges"]).noNewPrivileges, true);
   assert.equal(securityOptions(["seccomp=unconfined"]).seccompUnconfined, true);
   assert.equal(securityOptions(["apparmor=mine"]).apparmorProfile, "mine");
-  assert.throws(() => securityOptions(["label=type:x"]), /label=type:x/);
+  assert.throws(() => securityOptions(["label=colour:x"]), /bad label option "colour:x"/);
 });
 
 test("filters", () => {
