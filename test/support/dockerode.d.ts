@@ -3,6 +3,43 @@ declare module "dockerode" {
   interface Stats {
     State: { ExitCode: number };
     Name: string;
+    Config: { Labels: Record<string, string> };
+    NetworkSettings: { Networks: Record<string, { IPAddress: string; NetworkID: string }> };
+    LogPath: string;
+  }
+  export interface ServiceSpec {
+    Name: string;
+    Labels?: Record<string, string>;
+    TaskTemplate: {
+      ContainerSpec: { Image: string; Env?: string[]; Labels?: Record<string, string>; [field: string]: unknown };
+      ForceUpdate?: number;
+      [field: string]: unknown;
+    };
+    [field: string]: unknown;
+  }
+  interface SwarmObject<Spec> {
+    ID: string;
+    Version: { Index: number };
+    Spec: Spec;
+  }
+  interface Handle<T> {
+    inspect(): Promise<T>;
+    update(options: object): Promise<unknown>;
+    remove(): Promise<void>;
+  }
+  interface Service extends Handle<SwarmObject<ServiceSpec> & { UpdateStatus?: { State: string } }> {
+    logs(options: object): Promise<Buffer>;
+  }
+  type Node = SwarmObject<{ Name?: string; Labels: Record<string, string>; Role: string; Availability: string }> & {
+    Description: { Hostname: string; Resources: { NanoCPUs: number }; Engine: { EngineVersion: string } };
+    Status: { State: string; Addr: string };
+    ManagerStatus?: { Leader?: boolean };
+  };
+  export interface Task {
+    ID: string;
+    NodeID: string;
+    Spec: ServiceSpec["TaskTemplate"];
+    Status: { State: string; ContainerStatus?: { ContainerID: string } };
   }
   interface Exec {
     start(options: object): Promise<NodeJS.ReadWriteStream>;
@@ -16,6 +53,8 @@ declare module "dockerode" {
     logs(options: object): Promise<Buffer>;
     inspect(): Promise<Stats>;
     remove(options?: object): Promise<void>;
+    kill(options: object): Promise<void>;
+    stop(options: object): Promise<void>;
     pause(): Promise<void>;
     unpause(): Promise<void>;
     exec(options: object): Promise<Exec>;
@@ -36,6 +75,25 @@ declare module "dockerode" {
     version(): Promise<{ ApiVersion: string }>;
     info(): Promise<{ Swarm: { LocalNodeState: string } }>;
     listServices(): Promise<object[]>;
+    swarmInit(options: object): Promise<string>;
+    swarmInspect(): Promise<SwarmObject<object> & { JoinTokens: { Worker: string } }>;
+    swarmUpdate(options: object): Promise<unknown>;
+    createService(options: object): Promise<unknown>;
+    createService(auth: object, options: object): Promise<unknown>;
+    getService(name: string): Service;
+    listTasks(options: object): Promise<Task[]>;
+    listNodes(): Promise<Node[]>;
+    getNode(id: string): Handle<Node>;
+    createSecret(options: object): Promise<{ id: string }>;
+    getSecret(id: string): Handle<SwarmObject<{ Name: string; Labels: Record<string, string> }>>;
+    createNetwork(options: object): Promise<{ id: string }>;
+    getNetwork(name: string): {
+      inspect(): Promise<{ Id: string; Scope: string }>;
+      disconnect(options: object): Promise<void>;
+    };
+    buildImage(context: NodeJS.ReadableStream, options: object): Promise<NodeJS.ReadableStream>;
+    getImage(name: string): { tag(options: object): Promise<void> };
+    pruneContainers(): Promise<object>;
     df(): Promise<{ Images: object[] }>;
   }
 }
