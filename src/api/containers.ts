@@ -1,6 +1,6 @@
 /** /containers: create, lifecycle, inspection. Streams are in `streams.ts`, execs in `exec.ts`. */
 import { invalid, notImplemented } from "../base/errors.ts";
-import { type Shape, struct } from "../base/shape.ts";
+import { optional, type Shape, struct } from "../base/shape.ts";
 import {
   containerConfig,
   type HostConfig,
@@ -13,6 +13,7 @@ import type { Engine, WaitCondition } from "../engine/types.ts";
 import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import type { ApiRequest } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
+import { containerSince152 } from "./removed-fields.ts";
 
 /** The configuration lies at the top of the body, beside HostConfig and NetworkingConfig. */
 const createBody: Shape<{
@@ -28,7 +29,29 @@ const createBody: Shape<{
   };
 };
 
-const updateBody = struct({ ...resources, RestartPolicy: restartPolicy });
+const updateBody = struct({
+  ...resources,
+  RestartPolicy: restartPolicy,
+  // null keeps the rules of a kind, [] removes them.
+  BlkioWeightDevice: optional(resources.BlkioWeightDevice),
+  BlkioDeviceReadBps: optional(resources.BlkioDeviceReadBps),
+  BlkioDeviceWriteBps: optional(resources.BlkioDeviceWriteBps),
+  BlkioDeviceReadIOps: optional(resources.BlkioDeviceReadIOps),
+  BlkioDeviceWriteIOps: optional(resources.BlkioDeviceWriteIOps),
+});
+
+async function readUpdate(request: ApiRequest): Promise<Partial<HostConfig>> {
+  const counts = (name: string, value: unknown) => {
+    // Before 1.40 clients sent 0 for "as it was".
+    if (name === "PidsLimit" && !request.atLeast("1.40")) return false;
+    // Before 1.55 they sent [] for it.
+    const isEmptyList = Array.isArray(value) && value.length === 0;
+    return value !== undefined && !(isEmptyList && !request.optsInto("1.55"));
+  };
+  return Object.fromEntries(
+    Object.entries(await request.json(updateBody)).filter(([name, value]) => counts(name, value)),
+  );
+}
 
 function waitCondition(word: string): WaitCondition {
   if (word === "") return "not-running";
@@ -81,9 +104,11 @@ export function containerRoutes(engine: Engine): ApiRoute[] {
       return json(made, 201);
     }),
     route("POST", "/containers/prune", async ({ query }) => json(await containers.prune(query.filters()))),
-    route("GET", "/containers/:name*/json", async ({ params, query, version }) =>
-      json(await containers.inspect(params.name, { size: query.bool("size"), version })),
-    ),
+    route("GET", "/containers/:name*/json", async (request) => {
+      const { params, query, version } = request;
+      const document = await containers.inspect(params.name, { size: query.bool("size"), version });
+      return json(request.optsInto("1.52") ? containerSince152(document) : document);
+    }),
     route("GET", "/containers/:name*/top", async ({ params, query }) =>
       json(await containers.top(params.name, query.string("ps_args"))),
     ),
@@ -126,10 +151,7 @@ export function containerRoutes(engine: Engine): ApiRoute[] {
       return empty();
     }),
     route("POST", "/containers/:name*/update", async (request) => {
-      const { PidsLimit, ...change } = await request.json(updateBody);
-      // Before 1.40 clients sent 0 for "as it was".
-      const pids = PidsLimit !== undefined && request.atLeast("1.40") ? { PidsLimit } : {};
-      return json(await containers.update(request.params.name, { ...change, ...pids }));
+      return json(await containers.update(request.params.name, await readUpdate(request)));
     }),
     route("POST", "/containers/:name*/resize", async ({ params, query }) => {
       await containers.resize(params.name, query.int("w") ?? 0, query.int("h") ?? 0);

@@ -13,6 +13,7 @@ import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, parseJson } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 import { compareVersions } from "./http/version.ts";
+import { imageSince152 } from "./removed-fields.ts";
 
 const authShape = struct({
   username: str,
@@ -79,10 +80,10 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
   return jsonStream(source === "-" ? engine.images.importTar(request.body, options) : fromUrl(), { patient: true });
 }
 
-function save(engine: Engine, names: string[], platform?: Platform): Reply {
+function save(engine: Engine, names: string[], platforms: readonly Platform[]): Reply {
   if (names.length === 0) throw invalid("no images to save");
   const out = new PassThrough();
-  engine.images.save(names, out, platform).then(
+  engine.images.save(names, out, platforms).then(
     () => out.end(),
     (error) => out.destroy(error instanceof Error ? error : new Error(String(error))),
   );
@@ -107,9 +108,17 @@ const platformIn = ({ query }: ApiRequest): { platform?: Platform } => {
   return platform ? { platform } : {};
 };
 
+function platformsIn(request: ApiRequest): Platform[] {
+  const platforms = request.query.all("platform").flatMap((text) => platformOf(text) ?? []);
+  if (platforms.length > 1 && !request.atLeast("1.52")) {
+    throw invalid("multiple platform parameters are not supported in this API version; use API version 1.52 or later");
+  }
+  return platforms;
+}
+
 async function saveAll(engine: Engine, request: ApiRequest, names: string[]): Promise<Reply> {
-  const { platform } = platformIn(request);
-  return save(engine, await engine.images.toSave(names, platform), platform);
+  const platforms = platformsIn(request);
+  return save(engine, await engine.images.toSave(names, platforms), platforms);
 }
 
 /** Fields that later versions of the API dropped go to the clients that may read them. */
@@ -139,11 +148,15 @@ export function imageRoutes(engine: Engine): ApiRoute[] {
         sharedSize: query.bool("shared-size"),
         manifests: query.bool("manifests") && compareVersions(version, "1.47") >= 0,
       };
+      // No image has a verified identity, so the parameter adds nothing.
+      if (compareVersions(version, "1.54") >= 0 && query.bool("identity") && !options.manifests) {
+        throw invalid("conflicting options: identity requires manifests=1");
+      }
       return json((await images.list(options)).map((image) => sizesAsOf(version, image)));
     }),
     route("POST", "/images/create", (request) => createImage(engine, request)),
     route("POST", "/images/load", (request) => {
-      const options = { quiet: request.query.bool("quiet"), ...platformIn(request) };
+      const options = { quiet: request.query.bool("quiet"), platforms: platformsIn(request) };
       return jsonStream(images.load(request.body, options), { patient: true });
     }),
     route("POST", "/images/prune", async ({ query }) => json(await images.prune(query.filters()))),
@@ -158,7 +171,15 @@ export function imageRoutes(engine: Engine): ApiRoute[] {
         throw invalid("conflicting options: manifests and platform options cannot both be set");
       }
       const options = { manifests, ...(platform && { platform }) };
-      return json(asOf(request.version, await images.inspect(request.params.name, options)));
+      const document = asOf(request.version, await images.inspect(request.params.name, options));
+      return json(request.optsInto("1.52") ? imageSince152(document) : document);
+    }),
+    route("GET", "/images/:name*/attestations", async (request) => {
+      const { query } = request;
+      if (query.all("platform").length > 1) throw invalid("only one platform value is currently supported");
+      const types = query.all("type").flatMap((type) => type.trim() || []);
+      const options = { ...platformIn(request), types, bodies: query.bool("statement") };
+      return json(await images.attestations(request.params.name, options));
     }),
     route("GET", "/images/:name*/history", async (request) =>
       json(await images.history(request.params.name, platformIn(request).platform)),

@@ -19,9 +19,14 @@ export function networkRoutes(engine: Engine): ApiRoute[] {
       json(await networks.create(await request.json(networkCreate)), 201),
     ),
     route("POST", "/networks/prune", async ({ query }) => json(await networks.prune(query.filters()))),
-    route("GET", "/networks/:name*", async ({ params, query }) => {
-      const scope = query.string("scope");
-      return json(await networks.inspect(params.name, { verbose: query.bool("verbose"), ...(scope && { scope }) }));
+    route("GET", "/networks/:name*", async (request) => {
+      const scope = request.query.string("scope");
+      const options = {
+        verbose: request.query.bool("verbose"),
+        status: request.atLeast("1.52"),
+        ...(scope && { scope }),
+      };
+      return json(await networks.inspect(request.params.name, options));
     }),
     route("POST", "/networks/:name*/connect", async (request) => {
       const body = await request.json(connectBody);

@@ -3,11 +3,11 @@ import { readFileSync } from "node:fs";
 import { str, struct } from "../base/shape.ts";
 import type { Builder } from "../build/types.ts";
 import type { Engine, Json } from "../engine/types.ts";
-import { cacheDocument } from "./build.ts";
-import { json, jsonStream, text } from "./http/reply.ts";
+import { diskUsage } from "./disk-usage.ts";
+import { eventsReply } from "./events.ts";
+import { json, text } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 import { compareVersions } from "./http/version.ts";
-import { sizesAsOf } from "./images.ts";
 
 const credentials = struct({ username: str, password: str, serveraddress: str, identitytoken: str });
 
@@ -39,11 +39,6 @@ function infoAsOf(version: string, info: Json): Json {
   };
 }
 
-function usageAsOf(version: string, usage: Json): Json {
-  const images = Array.isArray(usage.Images) ? usage.Images.map((image: Json) => sizesAsOf(version, image)) : null;
-  return { ...usage, Images: images, ...(compareVersions(version, "1.42") < 0 && { BuilderSize: 0 }) };
-}
-
 export function systemRoutes(engine: Engine, builder: Builder): ApiRoute[] {
   return [
     route("GET", "/_ping", () => text("OK")),
@@ -54,23 +49,8 @@ export function systemRoutes(engine: Engine, builder: Builder): ApiRoute[] {
     }),
     route("GET", "/version", async () => json(await engine.system.version())),
     route("GET", "/info", async ({ version }) => json(infoAsOf(version, await engine.system.info()))),
-    route("GET", "/system/df", async ({ version, query }) => {
-      const types = query.all("type");
-      const usage = await engine.system.diskUsage(types);
-      const cache = types.length === 0 || types.includes("build-cache") ? await builder.cache.list() : undefined;
-      return json(usageAsOf(version, { ...usage, BuildCache: cache?.map(cacheDocument) ?? null }));
-    }),
-    route("GET", "/events", (request) => {
-      const { query, signal } = request;
-      return jsonStream(
-        engine.events.watch({
-          ...(query.has("since") && { since: query.string("since") }),
-          ...(query.has("until") && { until: query.string("until") }),
-          filters: query.filters(),
-          signal,
-        }),
-      );
-    }),
+    route("GET", "/system/df", async (request) => json(await diskUsage(engine, builder, request))),
+    route("GET", "/events", (request) => eventsReply(engine, request)),
     route("POST", "/auth", async (request) => {
       await engine.images.login(await request.json(credentials), request.signal);
       return json({ Status: "Login Succeeded", IdentityToken: "" });

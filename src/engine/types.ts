@@ -287,6 +287,11 @@ export interface Images {
   /** With `platform`, here and below, an image for another one is not found. */
   inspect(ref: string, options?: { platform?: Platform; manifests?: boolean }): Promise<Json>;
   history(ref: string, platform?: Platform): Promise<Json[]>;
+  /** In-toto statements of these predicate types, or of all; with `bodies` the statements themselves too. */
+  attestations(
+    ref: string,
+    options: { platform?: Platform; types: readonly string[]; bodies: boolean },
+  ): Promise<Json[]>;
   /** Progress documents; the last error is thrown. `patient` (default): a registry that is away for seconds is asked again. */
   pull(
     reference: string,
@@ -300,14 +305,14 @@ export interface Images {
   push(request: PushRequest): AsyncIterable<Json>;
   commit(request: CommitRequest): Promise<{ Id: string }>;
   login(auth: RegistryAuth, signal?: AbortSignal): Promise<void>;
-  load(archive: Readable, options: { quiet: boolean; platform?: Platform }): AsyncIterable<Json>;
+  load(archive: Readable, options: { quiet: boolean; platforms?: readonly Platform[] }): AsyncIterable<Json>;
   importTar(
     tar: Readable,
     options: { reference?: string; config: ImageConfig; comment?: string; platform?: string },
   ): AsyncIterable<Json>;
-  save(references: string[], out: Writable, platform?: Platform): Promise<void>;
+  save(references: string[], out: Writable, platforms?: readonly Platform[]): Promise<void>;
   /** What is saved for these: a repository without a tag stands for all its tags. Throws where one is not here. */
-  toSave(references: string[], platform?: Platform): Promise<string[]>;
+  toSave(references: string[], platforms?: readonly Platform[]): Promise<string[]>;
   tag(ref: string, repo: string, tag: string): Promise<void>;
   remove(ref: string, options: { force: boolean; platforms?: Platform[] }): Promise<Json[]>;
   prune(filters: Filters): Promise<Json>;
@@ -338,7 +343,7 @@ export interface Unwritten {
 export interface Networks {
   create(request: NetworkCreate): Promise<{ Id: string; Warning: string }>;
   list(filters: Filters): Promise<Json[]>;
-  inspect(ref: string, options?: { verbose?: boolean; scope?: string }): Promise<Json>;
+  inspect(ref: string, options?: { verbose?: boolean; scope?: string; status?: boolean }): Promise<Json>;
   remove(ref: string): Promise<void>;
   prune(filters: Filters): Promise<{ NetworksDeleted: string[] | null }>;
   /** Local or swarm-scoped, by name, id or id prefix; full name before id before prefix. */

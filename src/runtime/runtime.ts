@@ -23,6 +23,7 @@ import { clearIncoming } from "./images/blob-files.ts";
 import { roomAt } from "./images/disk-space.ts";
 import { ContainerdImages } from "./images/store.ts";
 import { viewOf } from "./images/view.ts";
+import { updateIoRules } from "./io-rules.ts";
 import { mountReadOnly, mountSnapshot } from "./layer-mount.ts";
 import { layerSize } from "./layer-size.ts";
 import { findRuntimes, type OciRuntime, oneCgroupVersion } from "./oci.ts";
@@ -31,8 +32,8 @@ import { ociResources } from "./spec/resources.ts";
 import { scopeAssignments, scopeProcessors } from "./spec/scope.ts";
 import { readStats } from "./stats.ts";
 import { TaskContainers } from "./tasks/containers.ts";
-import { resourcesAny } from "./tasks/encode.ts";
 import { EarlyShims } from "./tasks/early-shims.ts";
+import { resourcesAny } from "./tasks/encode.ts";
 import { Exits } from "./tasks/exits.ts";
 import { holdFifos, unmountRootfs } from "./tasks/leftovers.ts";
 import { Pace } from "./tasks/pace.ts";
@@ -321,7 +322,7 @@ class ContainerdRuntime implements Runtime {
     await this.#call((call) => this.#containerd.tasks.resume({ containerId: id }, call));
   }
 
-  async update(id: string, resources: Resources): Promise<void> {
+  async update(id: string, resources: Resources, former: Resources = {}): Promise<void> {
     const wanted = resourcesAny(ociResources(resources));
     await this.#call((call) => this.#containerd.tasks.update({ containerId: id, resources: wanted }, call));
     const { cgroupsPath } = (await this.#stored.specOf(id)).linux;
@@ -329,6 +330,7 @@ class ContainerdRuntime implements Runtime {
     // crun has no word for "no limit".
     if (pidsLimit < 0) liftPidsLimit(cgroupOf(cgroupsPath));
     if (cpuQuota < 0) liftCpuQuota(cgroupOf(cgroupsPath));
+    updateIoRules(cgroupOf(cgroupsPath), former, resources);
     const scope = scopeOf(cgroupsPath);
     if (scope) await this.#tellSystemd(scope, scopeAssignments(resources, cgroupTrees().unified));
   }

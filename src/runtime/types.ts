@@ -53,6 +53,13 @@ export interface IndexMember {
   readonly used?: { readonly id: string; readonly size: number };
 }
 
+/** An in-toto statement about an image, such as its provenance. */
+export interface AttestationStatement {
+  readonly descriptor: Layer["blob"];
+  readonly predicateType: string;
+  read(): Promise<Buffer>;
+}
+
 /** The `config` part of an OCI image configuration, with Docker's extensions. */
 export interface ImageConfig {
   readonly User?: string;
@@ -175,28 +182,30 @@ export interface ImageStore {
   remains(id: string): Promise<boolean>;
   /** For who asks about many. Empty for an image that is here for one platform only. */
   members(): (image: Image) => Promise<IndexMember[]>;
+  /** What an image's index attests of its manifest for this platform, or of the usual one. */
+  attestations(nameOrId: string, platform?: Platform): Promise<AttestationStatement[]>;
   /** One look at the images for who asks about many. */
   finder(): Promise<(nameOrId: string) => Image | undefined>;
   /** A repository that is named without tag or digest gives way to all its tags, where it has any. */
   withAllTags(references: readonly string[]): Promise<string[]>;
   /**
-   * Reads a docker or OCI archive. Gives the references (or ids where untagged) loaded. `platform`: this one of an image
+   * Reads a docker or OCI archive. Gives the references (or ids where untagged) loaded. `platforms`: these of an image
    * that is there for several, and no other.
    */
-  load(archive: Readable, onProgress?: (p: Progress) => void, platform?: Platform): Promise<string[]>;
+  load(archive: Readable, onProgress?: (p: Progress) => void, platforms?: readonly Platform[]): Promise<string[]>;
   /** A root file system tarball becomes a one-layer image. Gives its id. */
   importTar(
     tar: Readable,
     options: { reference?: string; config?: ImageConfig; comment?: string; platform?: Platform },
   ): Promise<string>;
   /**
-   * `names`: those that the archive gives to each, in place of the ones by which they were asked for. `platform`: only this
-   * one of images that are there for several.
+   * `names`: those that the archive gives to each, in place of the ones by which they were asked for. `platforms`: only
+   * these of images that are there for several.
    */
   save(
     references: string[],
     out: Writable,
-    options?: { readonly names?: readonly string[]; readonly platform?: Platform },
+    options?: { readonly names?: readonly string[]; readonly platforms?: readonly Platform[] },
   ): Promise<void>;
   tag(nameOrId: string, reference: string): Promise<void>;
   /** Gives Docker's list of what was untagged and deleted. Throws conflict when in use and not forced. */
@@ -570,7 +579,8 @@ export interface Runtime extends AsyncDisposable {
   resize(id: string, width: number, height: number, execId?: string): Promise<void>;
   pause(id: string): Promise<void>;
   unpause(id: string): Promise<void>;
-  update(id: string, resources: Resources): Promise<void>;
+  /** `former`: the limits that it had, whose rules for devices are removed unless `resources` has them too. */
+  update(id: string, resources: Resources, former?: Resources): Promise<void>;
   stats(id: string): Promise<ProcessStats>;
   pids(id: string): Promise<number[]>;
   /** Removes task, container and writable layer. Unknown ids are no error. */

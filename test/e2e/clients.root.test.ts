@@ -216,7 +216,7 @@ test("documents have the keys and types of Docker's, by the versions of the API"
 });
 
 /** The oldest and the newest version; with `SKEIN_CLIS=all` two between as well. */
-const newest = control ? "1.41" : "1.51";
+const newest = control ? "1.41" : "1.55";
 const versions = ["1.24", ...(process.env.SKEIN_CLIS === "all" ? ["1.30", "1.40"] : []), newest];
 
 test("the Python SDK by old and new versions of the API finds the same", async () => {
@@ -235,22 +235,23 @@ test("the Python SDK by old and new versions of the API finds the same", async (
       // Fields that were given up go to those who may look for them.
       image: [
         "Config",
-        ...(version === "1.51" ? [] : ["Container"]),
+        ...(version === "1.55" ? [] : ["Container"]),
         "Id",
         "RootFS",
-        ...(version === "1.51" ? [] : ["VirtualSize"]),
+        ...(version === "1.55" ? [] : ["VirtualSize"]),
       ],
       df:
         version === "1.24"
           ? []
           : [
               "BuildCache",
-              ...(version === "1.51" ? [] : ["BuilderSize"]),
+              ...(version === "1.55" ? [] : ["BuilderSize"]),
               "Containers",
               "Images",
               "LayersSize",
               "Volumes",
-            ],
+              ...(version === "1.55" ? ["BuildCacheUsage", "ContainerUsage", "ImageUsage", "VolumeUsage"] : []),
+            ].sort(),
     });
   }
 });

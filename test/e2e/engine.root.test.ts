@@ -403,10 +403,10 @@ test("version and info name what is there", async () => {
   assert.equal(info.Name, "host");
   if (control) return;
   // Clients compare it with the releases of Docker that they support.
-  assert.equal(info.ServerVersion, "28.5.2");
+  assert.equal(info.ServerVersion, "29.7.2");
   const own = (JSON.parse(readFileSync("package.json", "utf8")) as { version: string }).version;
   const format =
     "{{.Server.Version}} {{.Server.Platform.Name}}{{range .Server.Components}} {{.Name}}={{.Version}}{{end}}";
   const told = await host.ok("host", "version", "--format", format);
-  assert.ok(told.startsWith(`28.5.2 Skein ${own} Engine=28.5.2 Skein=${own} `), told);
+  assert.ok(told.startsWith(`29.7.2 Skein ${own} Engine=29.7.2 Skein=${own} `), told);
 });

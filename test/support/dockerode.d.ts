@@ -91,7 +91,7 @@ declare module "dockerode" {
       inspect(): Promise<{ Id: string; Scope: string }>;
       disconnect(options: object): Promise<void>;
     };
-    buildImage(context: NodeJS.ReadableStream, options: object): Promise<NodeJS.ReadableStream>;
+    buildImage(context: { pipe: unknown }, options: object): Promise<NodeJS.ReadableStream>;
     getImage(name: string): { tag(options: object): Promise<void> };
     pruneContainers(): Promise<object>;
     df(): Promise<{ Images: object[] }>;

@@ -22,10 +22,13 @@ export type Reply =
 export const empty = (status = 204): Reply => ({ kind: "empty", status });
 export const json = (value: unknown, status = 200): Reply => ({ kind: "json", status, value });
 export const text = (body: string, status = 200): Reply => ({ kind: "text", status, text: body });
-export const jsonStream = (items: AsyncIterable<unknown>, options: { patient?: boolean } = {}): Reply => ({
+export const jsonStream = (
+  items: AsyncIterable<unknown>,
+  options: { patient?: boolean; contentType?: string } = {},
+): Reply => ({
   kind: "jsonStream",
   items,
-  contentType: "application/json",
+  contentType: options.contentType ?? "application/json",
   patient: options.patient ?? false,
 });
 export const bytes = (

@@ -14,6 +14,7 @@ export class ApiRequest<P extends string = string> {
   readonly path: string;
   /** Negotiated API version, "1.47". */
   readonly version: string;
+  readonly #versioned: boolean;
   readonly params: Readonly<Record<P, string>>;
   readonly query: Query;
   readonly headers: IncomingHttpHeaders;
@@ -26,6 +27,8 @@ export class ApiRequest<P extends string = string> {
     method: string;
     path: string;
     version: string;
+    /** Whether the path named the version. */
+    versioned: boolean;
     params: Record<P, string>;
     query: URLSearchParams;
     headers: IncomingHttpHeaders;
@@ -35,6 +38,7 @@ export class ApiRequest<P extends string = string> {
     this.method = init.method;
     this.path = init.path;
     this.version = init.version;
+    this.#versioned = init.versioned;
     this.params = init.params;
     this.query = new Query(init.query);
     this.headers = init.headers;
@@ -44,6 +48,14 @@ export class ApiRequest<P extends string = string> {
 
   atLeast(version: string): boolean {
     return compareVersions(this.version, version) >= 0;
+  }
+
+  /**
+   * Whether the client named this version or a later one, and so accepts what it removed. dockerode by default, Portainer's
+   * agent and scripts name none: they get the newest version's additions and keep the fields that they have always read.
+   */
+  optsInto(version: string): boolean {
+    return this.#versioned && this.atLeast(version);
   }
 
   /** The body as one JSON document of this shape. An empty body is the zero value, unless one is `required`. */

@@ -126,7 +126,7 @@ function understand(
   // Proxies may send the whole address.
   const target = (message.url ?? "/").replace(/^https?:\/\/[^/?]*/i, "");
   const mark = target.indexOf("?");
-  const { version, path } = splitVersion(mark < 0 ? target : target.slice(0, mark));
+  const { version, path, versioned } = splitVersion(mark < 0 ? target : target.slice(0, mark));
   checkVersion(version);
   const match = router.match(method, path);
   if (!match) throw notFound("page not found");
@@ -134,6 +134,7 @@ function understand(
     method,
     path,
     version,
+    versioned,
     params: match.params,
     query: new URLSearchParams(mark < 0 ? "" : target.slice(mark + 1)),
     headers: message.headers,
@@ -223,6 +224,9 @@ async function sendJsonStream(
   response: ServerResponse,
   signal: AbortSignal,
 ): Promise<void> {
+  // RFC 7464 puts a record separator before each document.
+  const [before, after] = reply.contentType === "application/json-seq" ? ["\x1e", "\n"] : ["", "\r\n"];
+  const write = (document: unknown) => response.write(`${before}${JSON.stringify(document)}${after}`);
   const begin = () => {
     response.writeHead(200, { "Content-Type": reply.contentType });
     response.flushHeaders();
@@ -232,12 +236,12 @@ async function sendJsonStream(
     for await (const item of reply.items) {
       signal.throwIfAborted();
       if (!response.headersSent) begin();
-      if (!response.write(`${JSON.stringify(item)}\r\n`)) await drained(response, signal);
+      if (!write(item)) await drained(response, signal);
     }
   } catch (error) {
     if (signal.aborted || !response.headersSent) throw error;
     const message = messageOf(error);
-    response.write(`${JSON.stringify({ errorDetail: { message }, error: message })}\r\n`);
+    write({ errorDetail: { message }, error: message });
   }
   if (!response.headersSent) begin();
   response.end();

@@ -1,10 +1,10 @@
 import { invalid } from "../../base/errors.ts";
 
-/** The newest and oldest Engine API spoken here. CLI 28 speaks up to 1.51. */
-export const MAX_API = "1.51";
+/** The newest and oldest Engine API spoken here. CLI 29 speaks up to 1.55. */
+export const MAX_API = "1.55";
 export const MIN_API = "1.24";
 /** The release of Docker Engine whose API this is: what clients compare with the versions they support. */
-export const DOCKER_RELEASE = "28.5.2";
+export const DOCKER_RELEASE = "29.7.2";
 
 /** Compares "1.9" and "1.24" as versions: negative, zero or positive. */
 export function compareVersions(a: string, b: string): number {
@@ -14,10 +14,10 @@ export function compareVersions(a: string, b: string): number {
 }
 
 /** Splits "/v1.47/containers/json"; a path without prefix means the newest version. */
-export function splitVersion(path: string): { version: string; path: string } {
+export function splitVersion(path: string): { version: string; path: string; versioned: boolean } {
   const match = /^\/v(\d+\.\d+)(\/.*)$/.exec(path);
-  if (!match?.[1] || !match[2]) return { version: MAX_API, path };
-  return { version: match[1], path: match[2] };
+  if (!match?.[1] || !match[2]) return { version: MAX_API, path, versioned: false };
+  return { version: match[1], path: match[2], versioned: true };
 }
 
 /** Throws Docker's words for a client that is too old or too new. */

@@ -245,6 +245,10 @@ function summary(ctx: EngineContext, container: Container, around: Around, size:
     Labels: record.config.Labels,
     State: record.state.status,
     Status: statusText(container, ctx.clock.now()),
+    Health: {
+      Status: container.health?.status ?? "none",
+      FailingStreak: container.health?.document().FailingStreak ?? 0,
+    },
     HostConfig: {
       NetworkMode: record.hostConfig.NetworkMode,
       ...(Object.keys(record.hostConfig.Annotations).length > 0 && { Annotations: record.hostConfig.Annotations }),

@@ -85,6 +85,7 @@ function document(container: Container, sample: Sample | undefined, before: Samp
   return {
     name: `/${container.name}`,
     id: container.id,
+    os_type: "linux",
     read: stats?.read ?? NEVER,
     preread: before?.stats.read ?? NEVER,
     pids_stats: stats ? { current: stats.pids.current, ...(stats.pids.limit && { limit: stats.pids.limit }) } : {},

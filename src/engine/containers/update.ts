@@ -25,15 +25,27 @@ const limits = [
   "MemoryReservation",
 ] as const;
 
-const changed: ReadonlySet<string> = new Set([...limits, "CpusetCpus", "CpusetMems", "PidsLimit", "RestartPolicy"]);
+const deviceRules = [
+  "BlkioWeightDevice",
+  "BlkioDeviceReadBps",
+  "BlkioDeviceWriteBps",
+  "BlkioDeviceReadIOps",
+  "BlkioDeviceWriteIOps",
+] as const;
 
-/** What an update does not reach is refused, unless it is as it was: clients send whole documents back. */
-function refuseOthers(now: HostConfig, change: Partial<HostConfig>): void {
-  for (const [name, value] of Object.entries(change)) {
-    const asked = Array.isArray(value) ? value.length > 0 : Boolean(value);
-    if (!asked || changed.has(name) || isDeepStrictEqual(value, now[name as keyof HostConfig])) continue;
-    throw notImplemented(`changing ${name} of a container`);
-  }
+const changed: ReadonlySet<string> = new Set([
+  ...[...limits, ...deviceRules],
+  ...["CpusetCpus", "CpusetMems", "PidsLimit", "RestartPolicy"],
+]);
+
+/** Warnings for what an update does not reach, which Docker ignores silently. Clients send whole documents back. */
+function ignoredFields(now: HostConfig, change: Partial<HostConfig>): string[] {
+  return Object.entries(change).flatMap(([name, value]) => {
+    const isSet = Array.isArray(value) ? value.length > 0 : Boolean(value);
+    if (!isSet || changed.has(name) || isDeepStrictEqual(value, now[name as keyof HostConfig])) return [];
+    if (name.startsWith("CpuRealtime")) throw notImplemented(`changing ${name} of a container`);
+    return `${name} of an existing container cannot be changed. ${name} discarded.`;
+  });
 }
 
 /** Zero and "" mean "as it was", as the CLI sends them; but for the number of processes. */
@@ -47,7 +59,7 @@ export async function update(
     if (container.removal || record.state.status === "removing" || record.state.status === "dead") {
       throw conflict(`Cannot update container ${record.id}: container is marked for removal and cannot be "update"`);
     }
-    refuseOthers(record.hostConfig, change);
+    const ignored = ignoredFields(record.hostConfig, change);
     const wanted: HostConfig = { ...record.hostConfig };
     if (wanted.MemorySwap > 0 && (change.Memory ?? 0) > wanted.MemorySwap && !change.MemorySwap) {
       throw conflict(
@@ -55,6 +67,7 @@ export async function update(
       );
     }
     for (const name of limits) if (change[name]) wanted[name] = change[name];
+    for (const name of deviceRules) if (change[name]) Object.assign(wanted, { [name]: change[name] });
     if (change.CpusetCpus) wanted.CpusetCpus = change.CpusetCpus;
     if (change.CpusetMems) wanted.CpusetMems = change.CpusetMems;
     // 0 is a number of its own here: no limit.
@@ -68,12 +81,14 @@ export async function update(
     }
     verifyConfig(record.config, wanted);
     const { host, warnings } = discardUnsupported(wanted);
-    if (container.up)
-      await reach(ctx.runtime.update(record.id, { ...resourcesOf(host), pidsLimit: host.PidsLimit || -1 }));
+    if (container.up) {
+      const resources = { ...resourcesOf(host), pidsLimit: host.PidsLimit || -1 };
+      await reach(ctx.runtime.update(record.id, resources, resourcesOf(record.hostConfig)));
+    }
     record.hostConfig = host;
     await ctx.registry.save(container);
     emitContainer(ctx, container, "update");
-    return { Warnings: warnings };
+    return { Warnings: [...ignored, ...warnings] };
   });
 }
 

@@ -112,13 +112,26 @@ export function createImages(ctx: EngineContext): Images {
     },
 
     push: (request) => push(ctx, request),
+    async attestations(ref, { platform, types, bodies }) {
+      await get(ctx, ref, platform);
+      const all = await store.attestations(ref, platform);
+      const wanted = all.filter(({ predicateType }) => types.length === 0 || types.includes(predicateType));
+      return Promise.all(
+        wanted.map(async ({ descriptor, predicateType, read }) => ({
+          Descriptor: descriptor,
+          PredicateType: predicateType,
+          ...(bodies && { Statement: JSON.parse((await read()).toString("utf8")) }),
+        })),
+      );
+    },
+
     commit: (request) => commit(ctx, request),
     login: (auth, signal) => store.login(auth, signal),
 
-    async *load(archive, { quiet, platform }) {
+    async *load(archive, { quiet, platforms }) {
       let names: string[] = [];
       const progress = reported<Progress>(async (report) => {
-        names = await store.load(archive, quiet ? undefined : report, platform);
+        names = await store.load(archive, quiet ? undefined : report, platforms);
       });
       for await (const item of progress) yield { ...item };
       for (const name of names) {
@@ -143,21 +156,20 @@ export function createImages(ctx: EngineContext): Images {
       yield { status: id };
     },
 
-    async toSave(asked, platform) {
+    async toSave(asked, platforms = []) {
       const references = await store.withAllTags(asked);
       const find = await store.finder();
       for (const ref of references) {
-        const image = platform ? await store.find(ref, platform) : find(ref);
-        if (!image) throw notFound(`No such image: ${ref}`);
-        requirePlatform(ref, image, platform);
+        if (!find(ref)) throw notFound(`No such image: ${ref}`);
+        for (const platform of platforms) await get(ctx, ref, platform);
       }
       return references;
     },
 
-    async save(references, out, platform) {
+    async save(references, out, platforms = []) {
       const find = await store.finder();
       const images = references.map((ref) => find(ref));
-      await store.save(references, out, platform && { platform });
+      await store.save(references, out, { platforms });
       for (const [index, ref] of references.entries()) emit(ctx, "save", images[index]?.id ?? ref, ref, images[index]);
     },
 

@@ -9,6 +9,7 @@ import { exact, flag, knownFilters, labels, pattern, withoutLabels } from "../fi
 import type { NetworkCreate } from "../shapes.ts";
 import { parseRfc3339, parseTimestamp, rfc3339Nano } from "../time.ts";
 import type { Filters, Networks } from "../types.ts";
+import { addressUsage, allocatedOn } from "./address-usage.ts";
 import { containersMap, encryptionMap, networkDocument, servicesMap } from "./documents.ts";
 
 const predefinedNames = ["bridge", "host", "none"];
@@ -82,8 +83,10 @@ export function createNetworks(ctx: EngineContext): Networks {
       const here = ctx.network.get(spec.id) !== undefined;
       const encryption = here && spec.driver === "overlay" ? ctx.network.view.encryption(spec.id) : undefined;
       const peers = here && spec.scope === "swarm" ? ctx.network.peers(spec.id) : [];
+      const allocated = options.status ? allocatedOn(ctx, spec) : undefined;
       return {
         ...networkDocument(spec),
+        ...(allocated && { Status: addressUsage(spec, allocated) }),
         // Docker's own sign of a swarm network that this host does not take part in.
         Containers: here ? containersMap(ctx.network.endpoints(spec.id)) : spec.scope === "swarm" ? null : {},
         ...(peers.length > 0 && { Peers: peers.map(({ name, address }) => ({ Name: name, IP: address })) }),

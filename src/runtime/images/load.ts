@@ -12,6 +12,7 @@ import type { Progress } from "../types.ts";
 import { type ArchiveEntry, openArchive } from "./archive.ts";
 import { keepImage, type OriginalManifest } from "./assemble.ts";
 import { type Descriptor, gcLabels, sha256 } from "./content.ts";
+import { indexFor } from "./index-subset.ts";
 import { type Manifest, mediaTypes, parseConfig, parseIndex, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { normalise, parseReference } from "./reference.ts";
@@ -40,21 +41,21 @@ const dockerManifests = z.array(
   z.object({ Config: z.string(), RepoTags: z.array(z.string()).nullish(), Layers: z.array(z.string()).nullish() }),
 );
 
-/** Gives the full names of the images loaded, ids of those without. `platform`: of an image that is there for several. */
+/** Gives the full names of the images loaded, ids of those without. `platforms`: of an image that is there for several. */
 export async function loadArchive(
   containerd: Containerd,
   records: Records,
   archive: Readable,
   onProgress: (progress: Progress) => void,
-  platform?: Platform,
+  platforms: readonly Platform[] = [],
 ): Promise<string[]> {
   return await withLease(containerd, async (lease) => {
     const contents = await readContents(containerd, archive, lease, onProgress);
-    const keeper = new Keeper(containerd, records, contents, lease, platform);
+    const keeper = new Keeper(containerd, records, contents, lease, platforms);
     const docker = contents.documents.get("manifest.json");
     const index = contents.documents.get("index.json");
     // Docker's own format knows one platform alone.
-    if (docker && !(index && (platform || keeper.hasSeveral(index)))) return await keeper.docker(docker);
+    if (docker && !(index && (platforms.length > 0 || keeper.hasSeveral(index)))) return await keeper.docker(docker);
     if (index) return await keeper.oci(index);
     throw invalid("invalid archive: neither manifest.json nor index.json in it");
   });
@@ -122,15 +123,22 @@ class Keeper {
   readonly #records: Records;
   readonly #contents: Contents;
   readonly #lease: Lease;
-  /** The one that was asked for. */
-  readonly #platform: Platform | undefined;
+  /** Those that were requested, this host's first; none for all. */
+  readonly #platforms: readonly Platform[];
 
-  constructor(containerd: Containerd, records: Records, contents: Contents, lease: Lease, platform?: Platform) {
+  constructor(
+    containerd: Containerd,
+    records: Records,
+    contents: Contents,
+    lease: Lease,
+    platforms: readonly Platform[],
+  ) {
     this.#containerd = containerd;
     this.#records = records;
     this.#contents = contents;
     this.#lease = lease;
-    this.#platform = platform;
+    const rank = (platform: Platform) => (runsOn(hostPlatform(), platform) ? 0 : 1);
+    this.#platforms = platforms.toSorted((a, b) => rank(a) - rank(b));
   }
 
   async docker(manifest: Buffer): Promise<string[]> {
@@ -156,7 +164,7 @@ class Keeper {
     const bytes = documents.get(blobPath(digest));
     if (!bytes || !("manifests" in JSON.parse(bytes.toString("utf8")))) return undefined;
     const members: OriginalManifest[] = [];
-    for (const { digest: member, mediaType } of parseIndex(bytes).manifests) {
+    for (const { digest: member, mediaType } of parseIndex(this.#requested(bytes)).manifests) {
       const manifest = documents.get(blobPath(member));
       if (!manifest) return undefined;
       const { config, layers } = parseManifest(manifest);
@@ -167,9 +175,13 @@ class Keeper {
     return members;
   }
 
-  /** Puts the whole of an index into the content store. */
+  #requested(index: Buffer): Buffer {
+    return this.#platforms.length > 0 ? indexFor(index, this.#platforms) : index;
+  }
+
+  /** Puts an index, or its requested platforms, into the content store. */
   async #keepAll(digest: string): Promise<string | undefined> {
-    const members = this.#platform ? undefined : this.#members(digest);
+    const members = this.#platforms.length === 1 ? undefined : this.#members(digest);
     if (!members) return undefined;
     for (const { bytes } of members) {
       const { config, layers } = parseManifest(bytes);
@@ -183,7 +195,7 @@ class Keeper {
       );
       await writeBytes(this.#containerd, bytes, { lease: this.#lease, labels });
     }
-    return (await keepIndex(this.#containerd, this.#document(blobPath(digest)), this.#lease)).digest;
+    return (await keepIndex(this.#containerd, this.#requested(this.#document(blobPath(digest))), this.#lease)).digest;
   }
 
   async oci(index: Buffer): Promise<string[]> {
@@ -209,10 +221,12 @@ class Keeper {
     if (sha256(bytes) !== digest) throw invalid(`invalid archive: manifest ${digest} has another digest`);
     const document = JSON.parse(bytes.toString("utf8")) as { manifests?: unknown };
     if (!document.manifests) return { bytes, manifest: parseManifest(bytes) };
-    const wanted = this.#platform ?? hostPlatform();
+    const wanted = this.#platforms.length > 0 ? this.#platforms : [hostPlatform()];
     const here = parseIndex(bytes).manifests.filter((one) => this.#contents.documents.has(blobPath(one.digest)));
-    const chosen = bestFor(wanted, here, ({ platform }) => (platform ? normalPlatform(platform) : wanted));
-    if (!chosen) throw notFound(`no image for ${formatPlatform(wanted)} in the archive`);
+    const [chosen] = wanted.flatMap(
+      (one) => bestFor(one, here, ({ platform }) => (platform ? normalPlatform(platform) : one)) ?? [],
+    );
+    if (!chosen) throw notFound(`no image for ${wanted.map(formatPlatform).join(", ")} in the archive`);
     return this.#manifestFor(chosen.digest);
   }
 
@@ -225,10 +239,12 @@ class Keeper {
   ): Promise<string[]> {
     const document = parseConfig(config);
     const { os, rootfs } = document;
-    const asked = this.#platform;
-    if (asked && !runsOn(asked, normalPlatform(document))) {
+    const asked = this.#platforms;
+    if (asked.length > 0 && !asked.some((one) => runsOn(one, normalPlatform(document)))) {
       const actual = formatPlatform(normalPlatform(document));
-      throw notFound(`no image for ${formatPlatform(asked)} in the archive: ${names[0] ?? "it"} is for ${actual}`);
+      throw notFound(
+        `no image for ${asked.map(formatPlatform).join(", ")} in the archive: ${names[0] ?? "it"} is for ${actual}`,
+      );
     }
     if (os !== "" && os !== "linux") throw invalid(`cannot load ${os} image on linux`);
     const diffIds = rootfs.diff_ids ?? [];

@@ -4,21 +4,22 @@ import { Mutex, Slots } from "../../base/async.ts";
 import { invalid, messageOf, notFound, notImplemented } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
-import { type Containerd, collectGarbage, endLostLeases, withLease } from "../containerd/client.ts";
+import { type Containerd, collectGarbage, endLostLeases, type Lease, withLease } from "../containerd/client.ts";
 import { login } from "../registry/login.ts";
 import { noRules, type RegistryRules } from "../registry/rules.ts";
 import type {
+  AttestationStatement,
   BlobSink,
   BlobSource,
   CommitOptions,
   Distribution,
   Image,
   ImageConfig,
+  ImageRemoval,
   ImageStore,
   IndexMember,
   Layers,
   Progress,
-  ImageRemoval,
   PrunedImage,
   PushedTag,
   RegistryAuth,
@@ -31,6 +32,7 @@ import { commitContainer } from "./commit.ts";
 import { inspectDistribution } from "./distribution.ts";
 import { registrySink, registrySource } from "./elsewhere.ts";
 import { finderOf, withAllTags } from "./find.ts";
+import { indexFor, statementsOf } from "./index-subset.ts";
 import { ContainerdLayers } from "./layers.ts";
 import { loadArchive } from "./load.ts";
 import { mediaTypes } from "./manifest.ts";
@@ -40,7 +42,7 @@ import { Records, type StoredImage } from "./records.ts";
 import { familiar, normalise, parseReference } from "./reference.ts";
 import { LayerUsers, planRemoval, removalList } from "./remove.ts";
 import { saveArchive } from "./save.ts";
-import { imageFor, othersOf } from "./several.ts";
+import { imageFor, keepIndex, membersOf, othersOf } from "./several.ts";
 import { type Compression, sniff } from "./sniff.ts";
 import { writeBlob } from "./write.ts";
 
@@ -112,6 +114,14 @@ export class ContainerdImages implements ImageStore {
     return async (image) => await othersOf(this.#containerd, image, () => (all ??= this.#records.list()));
   }
 
+  async attestations(nameOrId: string, platform?: Platform): Promise<AttestationStatement[]> {
+    const found = await this.#must(nameOrId);
+    const index = found.image.indexes[found.name ?? found.image.id] ?? Object.values(found.image.indexes)[0];
+    if (index === undefined) return [];
+    const image = platform ? await this.#imageFor(found, platform) : found.image;
+    return await statementsOf(this.#containerd, index, image.manifestDigest);
+  }
+
   async finder(): Promise<(nameOrId: string) => Image | undefined> {
     const find = finderOf(await this.#records.list());
     return (nameOrId) => find(nameOrId)?.image;
@@ -160,20 +170,42 @@ export class ContainerdImages implements ImageStore {
     });
   }
 
-  async load(archive: Readable, onProgress?: (p: Progress) => void, platform?: Platform): Promise<string[]> {
-    const loaded = await loadArchive(this.#containerd, this.#records, archive, onProgress ?? (() => {}), platform);
+  async load(
+    archive: Readable,
+    onProgress?: (p: Progress) => void,
+    platforms?: readonly Platform[],
+  ): Promise<string[]> {
+    const loaded = await loadArchive(this.#containerd, this.#records, archive, onProgress ?? (() => {}), platforms);
     this.#log.info("images loaded", { images: loaded.join(",") });
     return loaded;
   }
 
   async save(references: string[], out: Writable, options: Parameters<ImageStore["save"]>[2] = {}): Promise<void> {
-    const { names, platform } = options;
+    const { names, platforms = [] } = options;
+    // The lease holds the indexes that are written for this archive.
+    if (platforms.length > 1)
+      await withLease(this.#containerd, (lease) => this.#save(references, out, names, platforms, lease));
+    else await this.#save(references, out, names, platforms);
+  }
+
+  async #save(
+    references: string[],
+    out: Writable,
+    names: readonly string[] | undefined,
+    platforms: readonly Platform[],
+    lease?: Lease,
+  ): Promise<void> {
+    const [platform] = platforms;
     const found = await Promise.all(references.map((reference) => this.#must(reference)));
     const images = await Promise.all(
       found.map(async (one) => {
         const { image, name } = one;
-        if (platform) return { name, image: await this.#imageFor(one, platform) };
-        return { name, image, index: image.indexes[name ?? image.id] };
+        const index = image.indexes[name ?? image.id];
+        if (!platform) return { name, image, index };
+        const first = await this.#imageFor(one, platform);
+        if (!lease || index === undefined) return { name, image: first };
+        const part = indexFor((await membersOf(this.#containerd, index)).bytes, platforms);
+        return { name, image: first, index: (await keepIndex(this.#containerd, part, lease)).digest };
       }),
     );
     const renamed = names?.map(normalise);

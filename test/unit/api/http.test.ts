@@ -151,12 +151,12 @@ test("a socket with a living daemon behind it is refused", async () => {
 test("version prefix is optional and bounded with Docker's words", async () => {
   assert.equal((await call("GET", "/_ping")).status, 200);
   const ok = await call("GET", "/v1.24/_ping");
-  assert.equal(ok.headers["api-version"], "1.51");
+  assert.equal(ok.headers["api-version"], "1.55");
   assert.equal(ok.headers.ostype, "linux");
   const old = await call("GET", "/v1.12/_ping");
   assert.equal(old.status, 400);
   assert.match(old.body, /client version 1\.12 is too old\. Minimum supported API version is 1\.24/);
-  assert.match((await call("GET", "/v1.99/_ping")).body, /too new\. Maximum supported API version is 1\.51/);
+  assert.match((await call("GET", "/v1.99/_ping")).body, /too new\. Maximum supported API version is 1\.55/);
 });
 
 test("a request's line and headers may be as long as Docker takes them", async () => {
@@ -477,6 +477,10 @@ test("a foreign page may not ask, whatever it asks for", async (t) => {
   }
   assert.equal(await ask("Sec-Fetch-Site: cross-site"), 403);
   assert.equal(await ask("Sec-Fetch-Site: same-site"), 403);
+  const [panel, forwarded] = ["Origin: https://portainer.example:9443", "X-Forwarded-For: 192.0.2.1"];
+  assert.equal(await ask(panel, "Sec-Fetch-Site: same-origin"), 200, "a panel forwards its own page's request");
+  assert.equal(await ask(panel, forwarded), 200, "over plain HTTP browsers send no Sec-Fetch-Site");
+  assert.equal(await ask(panel, forwarded, "Sec-Fetch-Site: cross-site"), 403);
   const upgrade = ["Connection: Upgrade", "Upgrade: tcp", "Content-Length: 0", "Origin: https://other.example"];
   const refused = await raw(["POST /shout HTTP/1.1", "Host: d", ...upgrade, "", ""].join("\r\n"), false, port);
   assert.match(refused, /^HTTP\/1\.1 403 [\s\S]*a page of https:\/\/other\.example may not ask this engine/);

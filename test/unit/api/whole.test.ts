@@ -1,5 +1,5 @@
 /**
- * Every parameter and body field of the Engine API 1.51 (`test/support/engine-api-1.51.json`, names only) is read by its
+ * Every parameter and body field of the Engine API 1.55 (`test/support/engine-api-1.55.json`, names only) is read by its
  * route, or refused by name. A parameter counts as read when its route looks at it, a field when a value of the wrong kind
  * in it is an error. What neither holds for stands below with the reason.
  */
@@ -14,7 +14,7 @@ import { createApi } from "../../../src/api/index.ts";
 import { conflict } from "../../../src/base/errors.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { execConfig } from "../../../src/engine/shapes.ts";
-import api from "../../support/engine-api-1.51.json" with { type: "json" };
+import api from "../../support/engine-api-1.55.json" with { type: "json" };
 import { FakeSwarm } from "../api-swarm/fake.ts";
 import { oneInterface } from "../api-swarm/server.ts";
 import { request as createRequest, fakeBuilder, fakeBuildkit, type TestHost, testHost } from "../engine/fakes.ts";
@@ -94,7 +94,7 @@ after(async () => {
 function call(method: string, path: string, body?: unknown): Promise<{ status: number; text: string }> {
   return new Promise((resolve) => {
     const headers = body === undefined ? {} : { "content-type": "application/json" };
-    const client = httpRequest({ socketPath, method, path: `/v1.51${path}`, headers });
+    const client = httpRequest({ socketPath, method, path: `/v1.55${path}`, headers });
     let text = "";
     const finish = (status: number) => {
       clearTimeout(timer);

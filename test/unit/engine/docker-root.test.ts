@@ -19,7 +19,7 @@ async function hostWith(files: readonly string[] = []) {
   /** The mounts of a new container, as "source target access". */
   const mounts = async (config: object) => {
     const { Id } = await host.engine.containers.create(request({ host: config }));
-    const { Mounts } = await host.engine.containers.inspect(Id, { size: false, version: "1.51" });
+    const { Mounts } = await host.engine.containers.inspect(Id);
     return (Mounts as Record<string, unknown>[])
       .filter(({ Type }) => Type === "bind")
       .map(({ Source, Destination, RW }) => `${short(Source)} ${short(Destination)} ${RW ? "rw" : "ro"}`);

@@ -86,6 +86,7 @@ export class FakeRuntime implements Runtime {
     finder: async () => (name) => (["alpine", "alpine:latest", busybox.id].includes(name) ? busybox : undefined),
     withAllTags: async (references) => [...references],
     members: () => async () => [],
+    attestations: async () => [],
     find: async (name) => (["alpine", "alpine:latest", busybox.id].includes(name) ? busybox : undefined),
     load: async () => [],
     importTar: async () => busybox.id,
@@ -352,7 +353,7 @@ export async function testHost(): Promise<TestHost> {
       log: nullLogger,
       clock,
       hostname: "host-1",
-      api: { max: "1.51", min: "1.24", release: "28.5.2" },
+      api: { max: "1.55", min: "1.24", release: "29.7.2" },
     });
   const host: TestHost = {
     engine: await make(),

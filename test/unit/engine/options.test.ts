@@ -177,16 +177,29 @@ test("another platform than the image's is not found; what a container needs mus
   assert.deepEqual(await containers.list({ all: true, size: false, filters: new Map() }), []);
 });
 
-test("an update changes what Docker's does; what it would not reach is refused, and may be sent back as it is", async () => {
+test("an update changes what Docker's does; what it does not reach is ignored with a warning, and may be sent back as it is", async () => {
   await using host = await testHost();
   const ulimits = [{ Name: "nofile", Soft: 10, Hard: 20 }];
   const { Id } = await host.engine.containers.create(request({ name: "web", host: { Ulimits: ulimits } }));
   const change = (fields: Partial<HostConfig>) => host.engine.containers.update(String(Id), fields);
-  await change({ PidsLimit: 5, Ulimits: ulimits });
-  await assert.rejects(change({ Ulimits: [{ Name: "nofile", Soft: 1, Hard: 1 }] }), /changing Ulimits of a container/);
-  await assert.rejects(change({ CgroupParent: "/x" }), /changing CgroupParent of a container/);
+  assert.deepEqual(await change({ PidsLimit: 5, Ulimits: ulimits }), { Warnings: [] });
+  const { Warnings } = await change({ Ulimits: [{ Name: "nofile", Soft: 1, Hard: 1 }], CgroupParent: "/x" });
+  assert.match(String(Warnings), /Ulimits discarded.*CgroupParent discarded/);
+  await assert.rejects(change({ CpuRealtimePeriod: 1000 }), /changing CpuRealtimePeriod of a container/);
   const { HostConfig: now } = (await host.engine.containers.inspect(String(Id))) as {
-    HostConfig: { PidsLimit: number };
+    HostConfig: HostConfig;
   };
-  assert.equal(now.PidsLimit, 5);
+  assert.deepEqual([now.PidsLimit, now.Ulimits, now.CgroupParent], [5, ulimits, ""]);
+});
+
+test("options that have no effect in Docker on Linux are accepted with a warning", async () => {
+  await using host = await testHost();
+  const options = {
+    KernelMemory: 1 << 26,
+    CpuCount: 2,
+    CpuPercent: 50,
+    SecurityOpt: ["label:type:container_runtime_t"],
+  };
+  const { Warnings } = await host.engine.containers.create(request({ host: options }));
+  assert.match(String(Warnings), /KernelMemory discarded.*CpuCount discarded.*CpuPercent discarded.*SELinux/);
 });

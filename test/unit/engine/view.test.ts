@@ -128,8 +128,8 @@ test("clients are told the release of Docker whose API this is, and Skein's own 
     Components: { Name: string; Version: string }[];
   };
   const info = await host.engine.system.info();
-  assert.deepEqual([version.Version, info.ServerVersion], ["28.5.2", "28.5.2"]);
+  assert.deepEqual([version.Version, info.ServerVersion], ["29.7.2", "29.7.2"]);
   assert.equal(version.Platform.Name, `Skein ${VERSION}`);
   const told = Object.fromEntries(version.Components.map(({ Name, Version }) => [Name, Version]));
-  assert.deepEqual([told.Engine, told.Skein], ["28.5.2", VERSION]);
+  assert.deepEqual([told.Engine, told.Skein], ["29.7.2", VERSION]);
 });
