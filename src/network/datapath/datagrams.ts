@@ -8,18 +8,24 @@ import { plainIp } from "../../base/address.ts";
 import { messageOf } from "../../base/errors.ts";
 import { openConntrack } from "../../kernel/conntrack.ts";
 import type { Core } from "../core.ts";
+import type { NamespaceKey } from "../plan/types.ts";
 import type { EndpointState } from "../state.ts";
 
 const IPPROTO_UDP = 17;
 /** To read about so many entries takes as long as the kernel's walk through its table. */
 const ENTRIES_PER_WALK = 2_000;
 
-/** Ports of this host that are published from now on. */
-export async function forgetUntranslated(core: Core, origDstPorts: ReadonlySet<number>): Promise<void> {
-  if (origDstPorts.size === 0) return;
+/** Ports that a namespace translates from now on. */
+export async function forgetUntranslated(
+  core: Core,
+  origDstPorts: ReadonlySet<number>,
+  key: NamespaceKey = "host",
+): Promise<void> {
+  const namespace = core.namespaces.find(key);
+  if (origDstPorts.size === 0 || !namespace) return;
   try {
-    using conntrack = openConntrack();
-    const addresses = core.namespaces.host.rtnl.addrs();
+    using conntrack = openConntrack(namespace.ns);
+    const addresses = namespace.rtnl.addrs();
     for (const family of [4, 6] as const) {
       const replySrc = addresses.filter((one) => one.family === family).map(({ address }) => address);
       if (replySrc.length === 0) continue;

@@ -19,7 +19,7 @@ import { tunnelTable } from "../plan/tunnels.ts";
 import type { NamespaceKey, SandboxExtras } from "../plan/types.ts";
 import { attachedTo } from "../plan/world.ts";
 import { resolverTable, translatingTable } from "../resolver/table.ts";
-import { type NetworkState, type SandboxState, sandboxKey } from "../state.ts";
+import { INGRESS_SANDBOX_ID, type NetworkState, type SandboxState, sandboxKey } from "../state.ts";
 import type { PublishedPort } from "../types.ts";
 import { AtConnect } from "./at-connect.ts";
 import { hostState, ingressOf, meshEntries, meshHost, meshPorts, meshSandbox, meshTask } from "./balancer-state.ts";
@@ -44,8 +44,8 @@ export class Datapath {
   #mesh: readonly MeshPort[] | undefined;
   /** A task's half of the mesh has lines for each node of the swarm, and its plan is asked for whenever any task comes or goes. */
   readonly #meshTasks = new WeakMap<SandboxState, { readonly task: MeshTask; readonly mesh: SandboxExtras }>();
-  /** UDP ports of the mesh at the last look. */
-  #datagrams: ReadonlySet<number> = new Set();
+  /** UDP ports of the mesh when its tables were last loaded, each with the addresses that it was published at. */
+  #datagrams: ReadonlyMap<number, MeshPort["bound"]> = new Map();
   readonly #reservations: MeshReservations;
   readonly #proxies: Proxies;
 
@@ -179,10 +179,18 @@ export class Datapath {
   /** The mesh's tables are in the kernel. */
   async forgetEarly(): Promise<void> {
     const ports = this.#meshPorts().filter(({ protocol }) => protocol === "udp");
-    const now = new Set(ports.map(({ publishedPort }) => publishedPort));
-    const added = new Set([...now].filter((port) => !this.#datagrams.has(port)));
-    this.#datagrams = now;
-    await forgetUntranslated(this.#core, added);
+    const before = this.#datagrams;
+    this.#datagrams = new Map(ports.map(({ publishedPort, bound }) => [publishedPort, bound]));
+    const added = ports
+      .filter(
+        ({ publishedPort, bound }) =>
+          !before.has(publishedPort) || !isDeepStrictEqual(before.get(publishedPort), bound),
+      )
+      .map(({ publishedPort }) => publishedPort);
+    // A flow that the host still translates to ingress_sbox has ended there while the port was unpublished.
+    for (const key of [sandboxKey(INGRESS_SANDBOX_ID), "host"] as const) {
+      await forgetUntranslated(this.#core, new Set(added), key);
+    }
   }
 
   close(): void {
@@ -196,6 +204,7 @@ export class Datapath {
     this.#core.forgetLeg();
     this.gone.forget(networkId);
     this.#mesh = undefined;
+    if (!ingressOf(this.#core.world)) this.#datagrams = new Map();
     this.reserve();
   }
 }
