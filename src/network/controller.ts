@@ -88,6 +88,7 @@ class Controller implements NetworkController {
   async create(spec: NetworkSpec, options: { lbAddress?: string } = {}): Promise<NetworkSpec> {
     if (spec.scope === "local") return (await this.#parts.networks.createLocal(spec)).spec;
     this.#parts.encryption.require(spec);
+    if (spec.ingress) await this.#parts.overlays.replaceIngress(spec);
     if (spec.driver === "overlay" && !spec.configOnly) await this.#parts.overlays.awaitIds(spec);
     using _ = await this.hold(spec.id);
     const state = await this.#parts.networks.createSwarm(spec, options.lbAddress);

@@ -80,6 +80,30 @@ export class Overlays {
     );
   }
 
+  /**
+   * A host has one `ingress_sbox` and one ingress veth, so an ingress network that the managers have replaced cannot stay until
+   * its last task has stopped: it is removed before its successor is set up.
+   */
+  async replaceIngress({ id, name }: NetworkSpec): Promise<void> {
+    const core = this.#core;
+    const others = this.#overlays().filter(({ spec }) => spec.ingress && spec.id !== id);
+    if (!this.#addresses.has(id)) {
+      const current = others.find(({ spec }) => this.#addresses.has(spec.id));
+      if (current) throw unavailable(`ingress network ${name} has been replaced by ${current.spec.name}`);
+      return;
+    }
+    for (const old of others.filter(({ spec }) => !this.#addresses.has(spec.id))) {
+      await this.#leaving.run(old.spec.id, async () => {
+        if (core.networks.get(old.spec.id) !== old) return;
+        for (const { sandbox, endpoint } of attachedTo(core.world, old.spec.id)) {
+          if (endpoint.role === "user") await this.#sandboxes.evict(sandbox.id, old.spec.id);
+        }
+        this.#vanished.delete(old.spec.id);
+        await this.#remove(old);
+      });
+    }
+  }
+
   /** The namespace with its switch. */
   async ensure(network: NetworkState): Promise<void> {
     const core = this.#core;

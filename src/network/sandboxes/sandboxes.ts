@@ -110,7 +110,8 @@ export class Sandboxes {
       await this.#hooks.sandboxGone(sandbox);
       const endpoints = sandbox.endpoints.splice(0);
       core.sandboxes.delete(id);
-      const unpublished = this.#unpublish(sandbox);
+      // The mesh's ports are translated to the address of ingress_sbox, and its successor may get another one.
+      const unpublished = this.#unpublish(sandbox) || sandbox.kind === "ingress";
       core.store.deleteSandbox(id);
       // With its last process gone the kernel takes the namespace apart, both halves of each pair included, without
       // anybody waiting for it. What is left after a while is deleted.
@@ -177,6 +178,15 @@ export class Sandboxes {
         }
       }
       await this.#detach(sandbox, gateway && !needs ? [endpoint, gateway] : [endpoint]);
+    });
+  }
+
+  /** Disconnects from a network that is being removed. The sandbox keeps its default route, which its open connections use. */
+  async evict(id: string, networkId: string): Promise<void> {
+    await this.#change(id, async () => {
+      const sandbox = this.#core.sandboxes.get(id);
+      const endpoint = sandbox?.endpoints.find((e) => e.networkId === networkId);
+      if (sandbox && endpoint) await this.#detach(sandbox, [endpoint]);
     });
   }
 
