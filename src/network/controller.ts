@@ -244,6 +244,9 @@ class Controller implements NetworkController {
 
   async restore(alive: ReadonlySet<string>): Promise<void> {
     const restore = new Restore(this.#core);
+    // The stored tasks are the ones that conntrack entries lead to: one that went meanwhile must be noticed as gone.
+    for (const { spec } of this.#core.networks.others())
+      if (spec.driver === "overlay") this.#parts.datapath.gone.follow(spec.id);
     for (const sandbox of [...this.#core.sandboxes.values()]) {
       if (sandbox.kind === "container" && !alive.has(sandbox.id)) await this.#parts.sandboxes.remove(sandbox.id);
       else this.#parts.ports.adopt(sandbox.id, sandbox.ports);
