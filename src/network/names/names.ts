@@ -16,6 +16,7 @@ import { A } from "../resolver/wire.ts";
 import { type SandboxState, sandboxKey } from "../state.ts";
 import { effectiveDns, hostsFile, isLoopback, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
+import { inSearchOrder } from "./search-order.ts";
 import { ServiceNames, type ServicePort } from "./service-names.ts";
 
 /** Where a server of `--dns` is asked from. One on a loopback address is the container's own, or else the host's. */
@@ -120,21 +121,18 @@ export class Names {
     this.#resolvers.set(sandbox.id, resolver);
   }
 
-  /** The networks whose names a sandbox sees: overlays first, then the others. */
+  /** The networks whose names a sandbox sees: in the order in which they are searched. */
   #view(sandboxId: string): NameNetwork[] {
     const core = this.#core;
     const seen = (core.sandboxes.get(sandboxId)?.endpoints ?? []).filter(({ networkId, role }) => {
       const spec = core.networks.get(networkId)?.spec;
       return role === "user" && spec !== undefined && spec.name !== "bridge" && !spec.ingress;
     });
-    const rank = (networkId: string) => (core.networks.get(networkId)?.spec.driver === "overlay" ? 0 : 1);
-    return seen
-      .sort((a, b) => rank(a.networkId) - rank(b.networkId))
-      .flatMap(({ networkId, links }) => {
-        const network = this.network(networkId);
-        if (!network || !links) return network ?? [];
-        return { ...network, alias: (asked: string) => links.findLast(({ alias }) => alias === asked)?.name };
-      });
+    return inSearchOrder(seen, core.networks).flatMap(({ networkId, links }) => {
+      const network = this.network(networkId);
+      if (!network || !links) return network ?? [];
+      return { ...network, alias: (asked: string) => links.findLast(({ alias }) => alias === asked)?.name };
+    });
   }
 
   /** What the resolver of a sandbox says to a name, in IPv4; undefined for what it would ask others. */
