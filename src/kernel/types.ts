@@ -184,6 +184,9 @@ export interface FdbEntry {
   readonly permanent: boolean;
 }
 
+/** The table of a rule that looks nothing up: `unreachable`, `goto` and the like. */
+export const NO_TABLE = 0;
+
 export interface Rule {
   readonly family: 4 | 6;
   readonly priority: number;

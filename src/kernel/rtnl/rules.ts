@@ -11,7 +11,7 @@ import {
   u32Of,
 } from "../netlink/codec.ts";
 import type { NetlinkSocket } from "../netlink/socket.ts";
-import type { Rule } from "../types.ts";
+import { NO_TABLE, type Rule } from "../types.ts";
 
 const RTM_NEWRULE = 32;
 const RTM_DELRULE = 33;
@@ -47,7 +47,7 @@ export function list(socket: NetlinkSocket): Rule[] {
 }
 
 function parse({ type, body }: NetlinkMessage): Rule | undefined {
-  if (type !== RTM_NEWRULE || body.readUInt8(7) !== FR_ACT_TO_TBL) return undefined;
+  if (type !== RTM_NEWRULE) return undefined;
   const attrs = attributes(body, 12);
   const mark = u32Of(attrs, FRA_FWMARK);
   const mask = u32Of(attrs, FRA_FWMASK);
@@ -56,7 +56,7 @@ function parse({ type, body }: NetlinkMessage): Rule | undefined {
     priority: u32Of(attrs, FRA_PRIORITY) ?? 0,
     ...(mark !== undefined && { mark }),
     ...(mask !== undefined && { mask }),
-    table: u32Of(attrs, FRA_TABLE) ?? body.readUInt8(4),
+    table: body.readUInt8(7) === FR_ACT_TO_TBL ? (u32Of(attrs, FRA_TABLE) ?? body.readUInt8(4)) : NO_TABLE,
     ...(u8Of(attrs, FRA_PROTOCOL) === RTPROT_KERNEL && { asKernel: true }),
   };
 }

@@ -106,6 +106,8 @@ export interface PlannedRule {
   readonly mask: number;
   readonly table: number;
   readonly asKernel?: boolean;
+  /** `priority` is the highest number that it may have: it gets a lower one where another program's rule would precede it. */
+  readonly first?: boolean;
 }
 
 export interface PlannedNeigh {

@@ -5,7 +5,16 @@
  * their names, a bridge before its ports, addresses before the routes that need them.
  */
 import { type ForwardPolicy, type Passage, passageChanges } from "../../kernel/forward-policy.ts";
-import type { Addr, FdbEntry, Link, Neigh, PortRange, Route, Rule } from "../../kernel/types.ts";
+import {
+  type Addr,
+  type FdbEntry,
+  type Link,
+  type Neigh,
+  NO_TABLE,
+  type PortRange,
+  type Route,
+  type Rule,
+} from "../../kernel/types.ts";
 import { type PlannedTable, tableId, TABLE_PREFIX } from "../plan/table.ts";
 import { TRACKING_ID } from "../plan/tracking.ts";
 import {
@@ -330,20 +339,33 @@ function diffRoutes(plan: NamespacePlan, actual: readonly Route[], nameOf: (inde
 
 function diffRules(plan: NamespacePlan, actual: readonly Rule[]): RepairStep[] {
   const key = (r: PlannedRule) => `${r.family} ${r.priority} ${r.mark}/${r.mask} ${r.table} ${r.asKernel ?? false}`;
-  const wanted = new Set(plan.rules.map(key));
+  const rules = plan.rules.map(({ first, ...rule }) => (first ? aheadOf(actual, rule) : rule));
+  const tables = new Set([plan.ownTable, ...plan.rules.flatMap(({ first, table }) => (first ? table : []))]);
+  const wanted = new Set(rules.map(key));
   const present = new Set<string>();
   const steps: RepairStep[] = [];
   for (const rule of actual) {
     const full = { ...rule, mark: rule.mark ?? 0, mask: rule.mask ?? 0 };
     present.add(key(full));
-    const ours = plan.ownership === "ours" || rule.table === plan.ownTable;
-    if (ours && rule.mark !== undefined && !wanted.has(key(full))) {
+    const ours = plan.ownership === "ours" || tables.has(rule.table);
+    if (ours && rule.table !== NO_TABLE && rule.mark !== undefined && !wanted.has(key(full))) {
       const { family, priority, mark, mask, table, asKernel } = full;
       steps.push({ do: "delete rule", family, priority, mark, mask, table, ...(asKernel && { asKernel }) });
     }
   }
-  for (const rule of plan.rules) if (!present.has(key(rule))) steps.push({ do: "add rule", ...rule });
+  for (const rule of rules) if (!present.has(key(rule))) steps.push({ do: "add rule", ...rule });
   return steps;
+}
+
+/**
+ * No fixed priority stays first: the kernel gives a rule that is added without one, as wg-quick's are, the number below the
+ * lowest above 0.
+ */
+function aheadOf(actual: readonly Rule[], rule: PlannedRule): PlannedRule {
+  const others = actual.filter(
+    ({ family, table, priority }) => family === rule.family && table !== rule.table && priority > 0,
+  );
+  return { ...rule, priority: others.reduce((lowest, { priority }) => Math.min(lowest, priority - 1), rule.priority) };
 }
 
 /** Neighbours are ours where we plan some: on VXLAN devices and the dummy next hop of the mesh. */

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Link } from "../../../src/kernel/types.ts";
+import { type Link, NO_TABLE } from "../../../src/kernel/types.ts";
 import { planOverlay } from "../../../src/network/plan/overlay.ts";
 import { chain, tableOf } from "../../../src/network/plan/table.ts";
 import { ALIAS_PREFIX, emptyPlan, type NamespacePlan, type PlannedLink } from "../../../src/network/plan/types.ts";
@@ -230,6 +230,22 @@ test("in a shared namespace a routing table of ours, and the rules that lead to 
     "delete rule fwmark 1342177280 lookup 5100",
     "delete rule fwmark 1073741824 lookup 5100",
   ]);
+});
+
+test("the mesh's rule in a task moves ahead of the task's own rules, and back when they are gone", () => {
+  const rule = { family: 4, priority: 5100, mark: 1, mask: 1, table: 5100 } as const;
+  const task: NamespacePlan = { ...emptyPlan("sandbox/a", "", "shared"), rules: [{ ...rule, first: true }] };
+  const other = (priority: number, table = 51820, family: 4 | 6 = 4) => ({ family, priority, table });
+  const steps = (...rules: Actual["rules"]) => diff(task, { ...nothing, rules: [other(0, 255), ...rules] });
+  const moved = (from: number, to: number) => [
+    { do: "delete rule", ...rule, priority: from },
+    { do: "add rule", ...rule, priority: to },
+  ];
+  assert.deepEqual(steps(rule, other(5270), other(100, 200, 6)), []);
+  assert.deepEqual(steps(other(5098, 254), other(5099), rule), moved(5100, 5097));
+  assert.deepEqual(steps({ ...other(99, NO_TABLE), mark: 7 }, rule), moved(5100, 98));
+  assert.deepEqual(steps({ ...rule, priority: 98 }, other(99)), []);
+  assert.deepEqual(steps({ ...rule, priority: 98 }), moved(98, 5100));
 });
 
 test("a rule that others would take away is made anew as one that they leave", () => {
