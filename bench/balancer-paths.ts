@@ -74,10 +74,12 @@ lab.apply(
     ingressAddress: "10.0.0.5",
     ingressSubnet: "10.0.0.0/24",
     defaultSource: "172.18.0.3",
+    defaultDevice: "eth1",
     ports,
     headed: [],
     entries: [{ address: "10.0.0.2", mac }],
     egressHook: true,
+    socketLookup: true,
   }),
 );
 lab.nft(caller, renderVips([{ id: "web", vip: "10.0.1.2", backends: ["10.0.1.5"] }]));

@@ -45,6 +45,9 @@ const probes = {
         ].join("\n"),
       );
     }),
+  /** Rules can look up the socket that a packet would be delivered to. */
+  nftSocket: (ns) =>
+    tryNft(ns, "table ip probe { chain c { type filter hook prerouting priority 0; socket wildcard 0 accept; }\n}"),
   /** Policies of IPsec, which ciphers may be missing to. */
   xfrm: (ns) => openXfrm(ns)[Symbol.dispose](),
   /** Encryption of overlay networks as Docker's nodes do it, and the filters that keep plain text out of them. */

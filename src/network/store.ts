@@ -65,6 +65,8 @@ const service = z.object({
       proxy: z.boolean().optional(),
     }),
   ),
+  masquerade: z.boolean().optional(),
+  localAddresses: z.array(z.string()).optional(),
 });
 
 const published = z.object({

@@ -92,6 +92,13 @@ export interface ServiceBinding {
   readonly aliases: string[];
   /** Only on the ingress network. */
   readonly ingressPorts: readonly IngressPort[];
+  /** Only on the ingress network: entry nodes masquerade every client of this task. */
+  readonly masquerade?: boolean | undefined;
+  /**
+   * Only on the ingress network: the task's own and the broadcast addresses on its other networks. The task cannot reply to
+   * a client that has one of them, so entry nodes masquerade such clients.
+   */
+  readonly localAddresses?: readonly string[] | undefined;
 }
 
 /** A port of the routing mesh, and how it is to be answered. */

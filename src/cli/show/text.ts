@@ -329,7 +329,7 @@ export function onePortText(port: PortView): string {
     `  host          DNAT to ${port.door.gateway}, over docker_gwbridge\n`,
     `  ingress_sbox  DNAT to ${oneOf}${serving.length === 0 ? ": refused" : ""}\n`,
     `  task          port ${port.port} redirected to ${port.target.join(" or ")}\n`,
-    `  back          ${hidden === 0 ? "through this host; the client's address is kept" : `${hidden} of them see ${port.door.ingress} in place of the client: their engine is Docker's`}\n`,
+    `  back          ${hidden === 0 ? "through this host; the client's address is kept" : `${hidden} of them see ${port.door.ingress} in place of the client: their engine is Docker's, or the service has skein.mesh=masquerade`}\n`,
     section(
       "who answers",
       ["TASK", "ADDRESS", "HOST", "STATE", "SHARE", "CLIENT'S ADDRESS"],

@@ -1,10 +1,12 @@
 /** From a task to the endpoints its container gets: addresses, names, VIPs, ingress ports. Pure. */
 import type { NetworkAttachment, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type PortConfig, PortConfig_Protocol, PortConfig_PublishMode } from "#proto/docker/swarmkit/types_pb.js";
+import { formatIp, lastOf, parseCidr } from "../../base/address.ts";
 import { invalid } from "../../base/errors.ts";
 import { type PublishOptions, publishOptions } from "../../base/publish.ts";
 import type { ServiceBinding } from "../../network/types.ts";
 import { taskContainerName } from "../../swarm/expand.ts";
+import { serviceOptions } from "../../swarm/labels.ts";
 import type { TaskAttachment } from "../types.ts";
 import { isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";
 
@@ -20,9 +22,19 @@ export const optionsOf = (task: Task, port: PortConfig): PublishOptions =>
 
 const plain = (cidr: string): string => cidr.split("/")[0] ?? "";
 
+/** See `ServiceBinding.localAddresses`. */
+function localAddressesOf(task: Task): string[] {
+  return task.networks
+    .flatMap(({ network, addresses }) => (network && !isIngress(network) ? addresses : []))
+    .flatMap((cidr) => parseCidr(cidr) ?? [])
+    .filter(({ ip }) => ip.family === 4)
+    .flatMap(({ ip, subnet }) => [ip, { ...ip, value: lastOf(subnet) }].map(formatIp));
+}
+
 function bindingOf(task: Task, attachment: NetworkAttachment, networkId: string, ingress: boolean): ServiceBinding {
   const vip = task.endpoint?.virtualIps.find((entry) => entry.networkId === networkId)?.addr ?? "";
   const ports = ingress ? (task.endpoint?.ports ?? []) : [];
+  const localAddresses = ingress ? [...new Set(localAddressesOf(task))] : [];
   return {
     id: task.serviceId,
     name: task.serviceAnnotations?.name ?? "",
@@ -37,6 +49,8 @@ function bindingOf(task: Task, attachment: NetworkAttachment, networkId: string,
         publishedPort: port.publishedPort,
         ...optionsOf(task, port),
       })),
+    ...(ingress && serviceOptions(task.serviceAnnotations?.labels).masquerade && { masquerade: true }),
+    ...(localAddresses.length > 0 && { localAddresses }),
   };
 }
 

@@ -21,7 +21,8 @@
  * By ingress_sbox (mesh-sandbox.ts), Docker's way:
  * 2. The destination becomes ingress_sbox's address on docker_gwbridge: for clients whose address means nothing beyond
  *    this host, or something else there (`near`: loopback, containers, who has an address like the ingress network's),
- *    for ports with tasks on real Docker nodes, who could not answer to a client's own address, and where there is no leg.
+ *    or that a task has itself (`local-to-tasks`), for ports with tasks that need the client masqueraded (those on real Docker
+ *    nodes, `skein.mesh=masquerade`), and where there is no leg.
  * 3. host -> docker_gwbridge -> ingress_sbox. Loopback clients, containers on docker_gwbridge itself and addresses of the
  *    ingress network are masqueraded.
  * 4. Answers come back the same way and are translated back by connection tracking.
@@ -36,6 +37,7 @@ import {
   intervalSet,
   MANGLE,
   namedSet,
+  ofAddresses,
   type PlannedTable,
   SRCNAT,
   tableOf,
@@ -90,11 +92,13 @@ function shortWay(leg: MeshLeg, toSandbox: string): TablePart[] {
   const tasks = dealingPorts("tasks", leg.ports);
   return [
     intervalSet("near", "ipv4_addr", leg.near),
+    ofAddresses(namedSet("local-to-tasks", "ipv4_addr", leg.localToTasks)),
     namedSet("short", "inet_proto . inet_service", leg.ports.map(portKey)),
     tasks.map,
     ...tasks.chains,
     chain("published", [
       `ip saddr @near ${toSandbox}`,
+      `ip saddr @local-to-tasks ${toSandbox}`,
       `meta l4proto . th dport != @short ${toSandbox}`,
       `ct mark set ct mark and ${others} or ${hex(leg.mark)}`,
       mark,

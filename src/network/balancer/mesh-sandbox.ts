@@ -5,14 +5,16 @@
  *    by its ingress address, port P kept: so do real Docker nodes, and so do tasks expect it. A port without tasks
  *    refuses.
  * 2. Over the ingress network to the task, here or on another host (mesh-task.ts). The client's address is kept,
- *    with two exceptions that get this sandbox's own:
- *    - tasks whose node cannot send answers back through the entry node (`hidden`: real Docker nodes);
+ *    with these exceptions that get this sandbox's own:
+ *    - tasks whose node cannot send answers back through the entry node (`hidden`: real Docker nodes), and tasks
+ *      of a service that asks for it;
+ *    - sources that a task has as an address of its own (`local-to-tasks`);
  *    - sources on docker_gwbridge, an address that every host has.
  *    Overlay packets are smaller than others: `clamping` tells both ends of TCP connections.
  * 3. The answer arrives here, is translated back and leaves by the default route, docker_gwbridge.
  */
-import { baseChain, DSTNAT, MANGLE, namedSet, type PlannedTable, SRCNAT, tableOf } from "../plan/table.ts";
-import { CLAMP_MSS, dealingPorts, quoted } from "./text.ts";
+import { baseChain, DSTNAT, MANGLE, namedSet, ofAddresses, type PlannedTable, SRCNAT, tableOf } from "../plan/table.ts";
+import { CLAMP_MSS, dealingPorts, localToTasks, quoted } from "./text.ts";
 import type { MeshSandbox } from "./types.ts";
 
 export function meshSandboxTable(state: MeshSandbox): PlannedTable {
@@ -25,6 +27,7 @@ export function meshSandboxTable(state: MeshSandbox): PlannedTable {
   return tableOf("ip", "skein-mesh", [
     services.map,
     namedSet("hidden", "ipv4_addr", [...hidden]),
+    ofAddresses(namedSet("local-to-tasks", "ipv4_addr", localToTasks(state.ports))),
     ...services.chains,
     baseChain("prerouting", "nat", "prerouting", DSTNAT, [
       `iifname ${quoted(state.gatewayDevice)} fib daddr type local meta l4proto . th dport vmap @services`,
@@ -32,6 +35,7 @@ export function meshSandboxTable(state: MeshSandbox): PlannedTable {
     baseChain("clamping", "filter", "forward", MANGLE, [CLAMP_MSS]),
     baseChain("postrouting", "nat", "postrouting", SRCNAT, [
       `${out} ip saddr ${state.gatewaySubnet} snat to ${state.ingressAddress}`,
+      `${out} ip saddr @local-to-tasks snat to ${state.ingressAddress}`,
       `${out} ip daddr @hidden snat to ${state.ingressAddress}`,
     ]),
   ]);

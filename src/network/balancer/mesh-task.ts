@@ -11,14 +11,13 @@
  *      second another source port.
  *      The packet gets the mark, too: a stream's socket takes it over (`tcp_fwmark_accept`) and knows the way back,
  *      where `output` would have to find it anew for each packet.
- *   b. `prerouting`: port P becomes the target port. The address stays, except for datagrams of marked connections
- *      (`outside`): theirs becomes that of the default route. A datagram server bound to no address answers from
- *      the address that the kernel finds by the route to the client, and only an answer from the address that was
- *      asked is recognised as one. Streams answer from where they were accepted.
+ *   b. `prerouting`: port P becomes the target port. TCP replies from the address that accepted the connection; UDP needs
+ *      more (mesh-udp.ts).
  * Out: the answer of a marked connection.
  *   c. `output`: the packet gets the connection's mark, unless its socket has it already (datagrams' have not, nor has a
  *      stream's that began with a SYN cookie, or whose namespace was given another `tcp_fwmark_accept`); by the rule and
  *      the route it leaves by the ingress device instead of the default route, towards a neighbour that does not exist.
+ *      The rule is kept ahead of the task's own, such as a VPN's catch-all.
  *      `clamping`: TCP would go by the default route's packet size, which is larger than an overlay's.
  *   d. Connection tracking restores ingress address and port P.
  *   e. netdev `egress`, the last thing before the wire: the mark's node becomes the frame's destination MAC.
@@ -41,8 +40,9 @@ import {
   tableOf,
 } from "../plan/table.ts";
 import type { SandboxExtras } from "../plan/types.ts";
-import { CLAMP_MSS, hex, quoted } from "./text.ts";
-import type { MeshEntry, MeshTask } from "./types.ts";
+import { udpParts } from "./mesh-udp.ts";
+import { CLAMP_MSS, hex, quoted, targetMap } from "./text.ts";
+import type { MeshEntry, MeshTask, MeshWay } from "./types.ts";
 
 const MARK = 0x50000000;
 /** One bit is left for which of a node's two ways it was. */
@@ -54,21 +54,14 @@ const TABLE = 5100;
 /** The neighbour that does not exist. */
 const nowhere = { address: "169.254.51.0", mac: "02:00:00:00:51:00" };
 
-/** One of the ways by which a client's packets come from a node, told by their frames' source MAC. */
-interface Way {
-  readonly mac: string;
-  readonly mark: number;
-  readonly zone: number;
-}
-
-function waysOf(entry: MeshEntry): Way[] {
+function waysOf(entry: MeshEntry): MeshWay[] {
   const mark = markOf(entry);
   const zone = zoneOf(entry);
-  const way = { mac: entry.mac, mark, zone };
+  const way = { address: entry.address, mac: entry.mac, mark, zone };
   // A sender of datagrams that changes over from one way to the other is two connections, as with two nodes.
   return entry.leg === undefined
     ? [way]
-    : [way, { mac: entry.leg, mark: (mark | LEG) >>> 0, zone: zone ^ 0x8000 || 1 }];
+    : [way, { ...way, mac: entry.leg, mark: (mark | LEG) >>> 0, zone: zone ^ 0x8000 || 1 }];
 }
 
 /** A node's mark: its sandbox's address on the ingress network, which no two nodes share. */
@@ -97,7 +90,7 @@ export function planMeshTask(state: MeshTask): SandboxExtras {
       // Linux 6.1 would choose the socket before the second of two connections from one port has its other port: the first one's.
       "net.ipv4.ip_early_demux": "0",
     },
-    rules: [{ family: 4, priority: TABLE, mark: MARK, mask: MARK_MASK, table: TABLE }],
+    rules: [{ family: 4, priority: TABLE, mark: MARK, mask: MARK_MASK, table: TABLE, first: true }],
     routes: [{ family: 4, dst: "default", gateway: nowhere.address, link: device, table: TABLE, onlink: true }],
     neighs: [{ link: device, ...nowhere }],
   };
@@ -106,25 +99,22 @@ export function planMeshTask(state: MeshTask): SandboxExtras {
 function portsTable(state: MeshTask, returning: boolean): PlannedTable {
   const device = quoted(state.ingressDevice);
   const arriving = `iifname ${device} ip daddr ${state.ingressAddress}`;
-  const datagrams = state.ports.filter(({ protocol }) => protocol === "udp");
-  const targetsAt = (address: string, ports = state.ports) =>
-    ports.map(
-      ({ protocol, publishedPort, targetPort }) => `${protocol} . ${publishedPort} : ${address} . ${targetPort}`,
-    );
-  const type = "inet_proto . inet_service : ipv4_addr . inet_service";
   const targets = new Set(state.ports.map(({ protocol, targetPort }) => `${protocol} . ${targetPort}`));
   const outside = `${arriving} ip saddr != ${state.ingressSubnet}`;
   const ways = state.entries.flatMap(waysOf);
   const entries = ways.map(({ mac, mark }) => `${mac} : ${hex(mark)}`);
   const zones = ways.map(({ mac, zone }) => `${mac} : ${zone}`);
   const marked = `ct mark and ${hex(MARK_MASK)} == ${hex(MARK)}`;
+  const udp = returning ? udpParts(state, ways) : undefined;
   return tableOf("ip", "skein-mesh", [
-    namedMap("ports", type, targetsAt(state.ingressAddress)),
+    targetMap("ports", state.ingressAddress, state.ports),
+    ...(udp?.parts ?? []),
     ...(returning
       ? [
-          namedMap("outside", type, targetsAt(state.defaultSource, datagrams)),
           namedMap("entries", "ether_addr : mark", entries),
           baseChain("zoning", "filter", "prerouting", RAW, [
+            // The first zone that is set counts.
+            ...(udp?.zoning ?? []),
             // An anonymous map: nft has no name for the type of a zone.
             ...(zones.length > 0 ? [`${outside} ct original zone set ether saddr map { ${zones.join(", ")} }`] : []),
           ]),
@@ -135,7 +125,7 @@ function portsTable(state: MeshTask, returning: boolean): PlannedTable {
       : []),
     namedSet("targets", "inet_proto . inet_service", [...targets]),
     baseChain("prerouting", "nat", "prerouting", DSTNAT, [
-      ...(returning ? [`${outside} dnat to meta l4proto . th dport map @outside`] : []),
+      ...(udp?.prerouting ?? []),
       `${arriving} dnat to meta l4proto . th dport map @ports`,
     ]),
     baseChain("input", "filter", "input", FILTER, [

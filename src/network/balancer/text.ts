@@ -4,6 +4,7 @@ import { familyOf } from "../../kernel/inet.ts";
 import { FEW_TO_DEAL } from "../../kernel/types.ts";
 import { chain, mapTypedAs, namedMap, type TablePart } from "../plan/table.ts";
 import { inSlots } from "./slots.ts";
+import type { MeshPort } from "./types.ts";
 
 interface Port {
   readonly protocol: string;
@@ -26,6 +27,19 @@ export const CLAMP_MSS = "tcp flags & (syn | rst) == syn tcp option maxseg size 
 export const refusalRules = ["meta l4proto tcp reject with tcp reset", "reject with icmp port-unreachable"];
 
 export const refusalRules6 = ["meta l4proto tcp reject with tcp reset", "reject with icmpv6 port-unreachable"];
+
+/** From published ports to their target ports at one address. */
+export const targetMap = (name: string, address: string, ports: readonly (Port & { targetPort: number })[]) =>
+  namedMap(
+    name,
+    "inet_proto . inet_service : ipv4_addr . inet_service",
+    ports.map((port) => `${portKey(port)} : ${address} . ${port.targetPort}`),
+  );
+
+/** The addresses that tasks of these ports cannot reply to, each once. */
+export const localToTasks = (ports: readonly MeshPort[]): string[] => [
+  ...new Set(ports.flatMap(({ backends }) => backends.flatMap(({ localAddresses }) => localAddresses ?? []))),
+];
 
 /** A mark, or a mask of one. */
 export const hex = (value: number): string => `0x${value.toString(16).padStart(8, "0")}`;

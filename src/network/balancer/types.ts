@@ -34,6 +34,8 @@ export interface MeshBackend {
   readonly returnsToLeg?: boolean;
   /** The task expects the PROXY protocol; here our entry nodes say the header themselves. */
   readonly headedPort?: number;
+  /** See `ServiceBinding.localAddresses`. */
+  readonly localAddresses?: readonly string[];
 }
 
 /** The host's half of the mesh. */
@@ -59,6 +61,8 @@ export interface MeshLeg {
   readonly mask: number;
   /** Subnets of clients that do not: CIDR, none within another. */
   readonly near: readonly string[];
+  /** Nor do clients with these addresses, which are local to a task. */
+  readonly localToTasks: readonly string[];
   /** Those of the published ports that do, and their tasks' addresses, one at least. */
   readonly ports: readonly {
     readonly protocol: Protocol;
@@ -97,17 +101,25 @@ export interface MeshEntry {
   readonly leg?: string;
 }
 
+/** One of the ways by which a client's packets come from a node, told by their frames' source MAC. */
+export interface MeshWay {
+  /** The node's address on the ingress network. */
+  readonly address: string;
+  readonly mac: string;
+  readonly mark: number;
+  readonly zone: number;
+}
+
 /** A task's half of the mesh. */
 export interface MeshTask {
   readonly ingressDevice: string;
   readonly ingressAddress: string;
   /** CIDR of the ingress network. */
   readonly ingressSubnet: string;
-  /**
-   * The source address that the kernel chooses by the default route: the task's address on the gateway bridge.
-   * Datagram servers bound to no address answer from it.
-   */
+  /** The source address that the kernel chooses by the default route, usually the task's address on the gateway bridge. */
   readonly defaultSource: string;
+  /** The device of the default route. */
+  readonly defaultDevice: string;
   readonly ports: readonly {
     readonly protocol: Protocol;
     readonly publishedPort: number;
@@ -119,6 +131,8 @@ export interface MeshTask {
   readonly entries: readonly MeshEntry[];
   /** Feature "nftEgress" of the kernel. Without it entry nodes must hide clients (`returnsToEntry: false`). */
   readonly egressHook: boolean;
+  /** Feature "nftSocket" of the kernel. Without it a UDP server that is bound to its ingress address is not reached. */
+  readonly socketLookup: boolean;
 }
 
 /** A bridge network of the host. */

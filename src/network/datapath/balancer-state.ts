@@ -2,6 +2,7 @@
 import { plainIp } from "../../base/address.ts";
 import { lastPer } from "../../base/memo.ts";
 import { subnetsOf } from "../../base/publish.ts";
+import { localToTasks } from "../balancer/text.ts";
 import type {
   HostState,
   MeshBackend,
@@ -83,15 +84,17 @@ export function meshPorts(
       ports.set(key, port);
       if (bound) port.bound = [...(port.bound ?? []), ...bound];
       if (onlyLocal) port.local = true;
-      for (const { address, local, owner, headed } of serving(service)) {
+      for (const { address, local, owner, headed, masquerade, localAddresses } of serving(service)) {
         if (port.backends.has(address)) continue;
         const headedPort = headed.get(publishedPort);
         const entry = entryNodes.get(owner);
+        const returnsToEntry = !masquerade && (local ? returnsHere : (entry?.returns ?? false));
         port.backends.set(address, {
           address,
           local,
-          returnsToEntry: local ? returnsHere : (entry?.returns ?? false),
-          ...((local ? returnsHere : entry?.returns && entry.leg !== undefined) && { returnsToLeg: true }),
+          returnsToEntry,
+          ...(returnsToEntry && (local || entry?.leg !== undefined) && { returnsToLeg: true }),
+          ...(returnsToEntry && localAddresses && { localAddresses }),
           ...(headedPort !== undefined && { headedPort }),
         });
       }
@@ -165,6 +168,7 @@ function meshLeg(world: NetworkWorld, { routing, subnet }: Leg, ports: readonly 
     mark: routing.mark,
     mask: routing.mask,
     near: subnetsOf(["127.0.0.0/8", subnet, ...bridges], 4),
+    localToTasks: localToTasks(ports),
     ports: ports
       .filter(({ backends }) => backends.length > 0 && backends.every(({ returnsToLeg }) => returnsToLeg === true))
       .map(({ protocol, publishedPort, backends }) => ({
@@ -223,19 +227,20 @@ export function meshTask(
   world: NetworkWorld,
   sandbox: SandboxState,
   entries: readonly MeshEntry[],
-  egressHook: boolean,
+  kernel: Pick<MeshTask, "egressHook" | "socketLookup">,
   proxyOf: (publishedPort: number) => number | undefined,
 ): MeshTask | undefined {
   const network = ingressOf(world);
   const endpoint = sandbox.endpoints.find(({ networkId, role }) => role === "user" && networkId === network?.spec.id);
   const ports = endpoint?.service?.ingressPorts ?? [];
   if (!network || !endpoint || ports.length === 0) return undefined;
-  const gateway = sandbox.endpoints.find((e) => e.role === "gateway");
+  const out = wayOut(world, sandbox)?.endpoint ?? endpoint;
   return {
     ingressDevice: endpoint.ifName,
     ingressAddress: plainIp(endpoint.ipv4),
     ingressSubnet: network.spec.ipam.config[0]?.subnet ?? "",
-    defaultSource: plainIp(gateway?.ipv4 ?? endpoint.ipv4),
+    defaultSource: plainIp(out.ipv4 || endpoint.ipv4),
+    defaultDevice: out.ipv4 ? out.ifName : endpoint.ifName,
     ports: ports.flatMap(({ protocol, publishedPort, targetPort, proxy }) => {
       // Where a header is expected, nothing comes without one.
       const leadsTo = proxy ? (protocol === "tcp" ? proxyOf(publishedPort) : undefined) : targetPort;
@@ -243,7 +248,7 @@ export function meshTask(
     }),
     headed: ports.flatMap(({ headedPort }) => headedPort ?? []),
     entries,
-    egressHook,
+    ...kernel,
   };
 }
 

@@ -87,7 +87,8 @@ export class Datapath {
     }
     tables.push(...this.#vips.tablesOf(sandbox));
     const entries = meshEntries(core.world, this.#cluster.entryNodes());
-    const task = meshTask(core.world, sandbox, entries, this.returns, (port) => this.#proxies.port(sandbox.id, port));
+    const kernel = { egressHook: this.returns, socketLookup: hasFeature("nftSocket") };
+    const task = meshTask(core.world, sandbox, entries, kernel, (port) => this.#proxies.port(sandbox.id, port));
     if (!task) return { tables };
     const known = this.#meshTasks.get(sandbox);
     const mesh = known && isDeepStrictEqual(known.task, task) ? known.mesh : planMeshTask(task);

@@ -22,6 +22,8 @@ export interface ServiceBackends {
     readonly owner: string;
     /** `headedPort` by published port. */
     readonly headed: ReadonlyMap<number, number>;
+    readonly masquerade?: boolean;
+    readonly localAddresses?: readonly string[];
   }[];
 }
 
@@ -54,6 +56,8 @@ function taskOf({ service, address, address6, local, draining, owner }: Particip
     draining,
     owner,
     headed: headed.length > 0 ? new Map(headed) : noHeaded,
+    ...(service?.masquerade && { masquerade: true }),
+    ...(service?.localAddresses && { localAddresses: service.localAddresses }),
   };
   return { key: `${service?.vip} ${JSON.stringify(ports)}`, ports, backend };
 }

@@ -77,6 +77,8 @@ export function encodeEndpoint(endpoint: EndpointState, draining: boolean): Uint
             proxiedPorts: ports.flatMap(({ publishedPort, proxy, headedPort = 0 }) =>
               proxy ? [{ publishedPort, headedPort }] : [],
             ),
+            masquerade: service.masquerade ?? false,
+            localAddresses: [...(service.localAddresses ?? [])],
           }
         : {}),
     }),
@@ -96,6 +98,7 @@ export function decodeEndpoint(
     return undefined;
   }
   if (!record.name || parseIp(record.endpointIp)?.family !== 4) return undefined;
+  const localAddresses = record.localAddresses.filter((address) => parseIp(address)?.family === 4);
   return {
     endpointId,
     name: record.name,
@@ -123,6 +126,8 @@ export function decodeEndpoint(
               })),
             ),
           ].map((port) => ({ ...port, ...proxiedOf(record.proxiedPorts, port) })),
+          ...(record.masquerade && { masquerade: true }),
+          ...(localAddresses.length > 0 && { localAddresses }),
         }
       : undefined,
   };

@@ -37,6 +37,14 @@ test("endpoints of a task: the user's network first, VIPs plain, ingress ports o
   assert.equal(own?.network.options["com.docker.network.driver.overlay.vxlanid_list"], "4097");
 });
 
+test("the ingress endpoint names the task's other addresses, and whether its service is masqueraded", () => {
+  const onIngress = (labels: Record<string, string>) =>
+    taskAttachments(makeTask({ serviceAnnotations: { name: "web", labels } }), new Map()).at(-1)?.request.service;
+  assert.deepEqual(onIngress({})?.localAddresses, ["10.0.1.5", "10.0.1.255"]);
+  assert.equal(onIngress({ "skein.mesh": "direct" })?.masquerade, undefined);
+  assert.equal(onIngress({ "skein.mesh": "masquerade" })?.masquerade, true);
+});
+
 test("a network named twice is one", () => {
   const { networks } = makeTask();
   const twice = makeTask({ networks: [...networks, ...networks] });

@@ -209,23 +209,25 @@ test("mesh: a task's half is there only where it has ports", () => {
   const plain = sandbox("t2", [endpoint({ networkId: "gw", role: "gateway" })]);
   const w = world([ingress, gwbridge], [door, served, plain]);
   const none = () => undefined;
-  assert.equal(meshTask(w, plain, [], true, none), undefined);
-  assert.deepEqual(meshTask(w, served, [], true, none), {
+  const kernel = { egressHook: true, socketLookup: true };
+  assert.equal(meshTask(w, plain, [], kernel, none), undefined);
+  assert.deepEqual(meshTask(w, served, [], kernel, none), {
     ingressDevice: "eth1",
     ingressAddress: "10.0.0.11",
     ingressSubnet: "10.0.0.0/24",
     defaultSource: "172.18.0.9",
+    defaultDevice: "eth2",
     ports: [{ protocol: "tcp", publishedPort: 8080, targetPort: 80 }],
     headed: [],
     entries: [],
-    egressHook: true,
+    ...kernel,
   });
   const proxied = [{ ...port(8080), proxy: true }, port(8081), { ...port(53, 53, "udp"), proxy: true }];
   const asked = sandbox("t3", [
     endpoint({ networkId: "ing", ipv4: "10.0.0.12/24", service: { ...service, ingressPorts: proxied } }),
   ]);
   const leads = (proxyOf: (port: number) => number | undefined) =>
-    meshTask(w, asked, [], true, proxyOf)?.ports.map((p) => [p.publishedPort, p.targetPort]);
+    meshTask(w, asked, [], kernel, proxyOf)?.ports.map((p) => [p.publishedPort, p.targetPort]);
   assert.deepEqual(
     leads(() => 40000),
     [

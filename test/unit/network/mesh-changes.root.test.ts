@@ -40,16 +40,20 @@ async function assign(hosts: readonly TestHost[], network: NetworkSpec) {
   }
 }
 
+async function join(host: TestHost) {
+  const place = { bindAddress: host.address, advertiseAddress: host.address, dataPathAddress: host.address };
+  await host.call("startCluster", { ...place, dataPathPort: 4789 });
+  await host.call("setKeys", keys);
+  await host.call("setManagers", ["10.98.0.1"]);
+}
+
 async function swarm(tag: string): Promise<TestLab & { entry: TestHost; worker: TestHost }> {
   const lab = await testLab(["h1", "h2"], tag);
   const [entry, worker] = lab.hosts;
   assert.ok(entry && worker);
   for (const host of lab.hosts) {
     await host.call("restore", []);
-    const place = { bindAddress: host.address, advertiseAddress: host.address, dataPathAddress: host.address };
-    await host.call("startCluster", { ...place, dataPathPort: 4789 });
-    await host.call("setKeys", keys);
-    await host.call("setManagers", [entry.address]);
+    await join(host);
   }
   await assign(lab.hosts, ingress);
   return {
@@ -131,4 +135,56 @@ test("a new ingress network with the same subnet works while tasks are still sto
   await assert.rejects(worker.call("create", ingress), /ingress network ingress has been replaced by in-same-vni/);
   for (const letter of ["a", "b"]) await worker.call("removeSandbox", id(letter));
   for (const host of lab.hosts) await replies(lab.client, tcp(host.address), `c ${CLIENT}`);
+});
+
+test("published ports work behind wg-quick's policy rules, which keep their order", async () => {
+  await using lab = await swarm("rules");
+  const { entry, worker } = lab;
+  await task(worker, "a", "10.0.0.11");
+  await worker.call("handOver", id("a"));
+  await replies(lab.client, tcp(entry.address), `a ${CLIENT}`);
+  await replies(lab.client, udp(entry.address), `a ${CLIENT}`);
+  const ip = async (...commands: string[]) => {
+    const { code, out } = await worker.run(commands.map((command) => `ip ${command}`).join(" && "), pin("a"));
+    assert.equal(code, 0, out);
+    return out;
+  };
+  // A veth pair stands for wg0.
+  await ip("link add wg0 up arp off type veth peer name sink", "link set sink up", "addr add 10.8.0.2/32 dev wg0");
+  await ip("route add default dev wg0 table 51820");
+  const rules = ["not fwmark 51820 table 51820", "table main suppress_prefixlength 0"];
+  for (const _ of ["up", "down and up"]) {
+    await ip(...rules.map((rule) => `rule add ${rule}`));
+    await replies(lab.client, tcp(entry.address), `a ${CLIENT}`);
+    await replies(lab.client, udp(entry.address), "a 10.0.0.2");
+    assert.match(await ip(`route get ${CLIENT}`), / dev wg0 /, "the task's own connections use the tunnel");
+    assert.match(await ip("route get 10.0.0.2"), / dev eth0 /, "but not those to its networks");
+    await ip(...rules.map((rule) => `rule del ${rule}`));
+  }
+  await replies(lab.client, udp(entry.address), `a ${CLIENT}`);
+});
+
+test("entry nodes masquerade where the service asks for it, and clients with an address of the task", async () => {
+  await using lab = await swarm("masquerade");
+  const { entry, worker } = lab;
+  const assertSeenAs = async (letter: string, seenAs: (host: TestHost) => string) => {
+    for (const host of lab.hosts) {
+      for (const request of [tcp, udp]) await replies(lab.client, request(host.address), `${letter} ${seenAs(host)}`);
+    }
+  };
+  const entryAddress = (host: TestHost) => (host === entry ? "10.0.0.2" : "10.0.0.3");
+
+  await task(worker, "a", "10.0.0.11", ingress, { ...service, masquerade: true });
+  await assertSeenAs("a", entryAddress);
+  await worker.kill();
+  await worker.start();
+  await worker.call("restore", [id("a")]);
+  await join(worker);
+  assert.equal((await lab.client(tcp(worker.address))).out.trim(), "a 10.0.0.3", "also after a daemon restart");
+  await worker.call("removeSandbox", id("a"));
+
+  await task(worker, "b", "10.0.0.12", ingress, { ...service, localAddresses: [CLIENT] });
+  await worker.run(`ip addr add ${CLIENT}/32 dev lo`, pin("b"));
+  await assertSeenAs("b", entryAddress);
+  await replies(worker.run, tcp(entry.address), `b ${worker.address}`);
 });

@@ -241,7 +241,7 @@ test("a port of the mesh: who answers, and who is told the client's address", ()
     none?.kind === "mesh" && none.backends.every(({ share }) => share === 0),
     "published, but not answered here",
   );
-  const leg = { device: "veth-ingress", mark: 1, mask: 1, near: [] };
+  const leg = { device: "veth-ingress", mark: 1, mask: 1, near: [], localToTasks: [] };
   const byLeg = [{ protocol: "tcp" as const, publishedPort: 8080, tasks: ["10.0.1.4"] }];
   assert.deepEqual(
     [byLeg, []].map((ports) => {

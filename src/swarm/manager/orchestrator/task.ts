@@ -17,6 +17,7 @@ import { sameList } from "../../../base/list.ts";
 import { oncePer } from "../../../base/memo.ts";
 import { publishLabels } from "../../../base/publish.ts";
 import { taskWithDefaults } from "../../defaults.ts";
+import { serviceOptions } from "../../labels.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";
 import { timestampMs } from "../defaults.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
@@ -100,8 +101,9 @@ function hasItsImage({ status }: Task): boolean {
 
 /** Labels of a service concern its tasks no further than that some say how their ports are published. */
 function hasSameLabels({ spec }: Service, { serviceAnnotations }: Task): boolean {
-  const wanted = publishLabels(spec?.annotations?.labels ?? {});
-  return JSON.stringify(wanted) === JSON.stringify(publishLabels(serviceAnnotations?.labels ?? {}));
+  const relevant = (labels: Record<string, string> = {}) =>
+    JSON.stringify([publishLabels(labels), serviceOptions(labels).masquerade]);
+  return relevant(spec?.annotations?.labels) === relevant(serviceAnnotations?.labels);
 }
 
 const noEndpoint = create(EndpointSpecSchema);

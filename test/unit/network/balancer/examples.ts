@@ -31,6 +31,7 @@ const meshHostWithLeg: MeshHost = {
     mark: 0x50000000,
     mask: 0xf0000000,
     near: ["10.0.0.0/24", "127.0.0.0/8", "172.17.0.0/16", "172.18.0.0/16"],
+    localToTasks: ["10.0.1.5"],
     ports: [
       { protocol: "tcp", publishedPort: 8080, tasks: ["10.0.0.5", "10.0.0.6"] },
       { protocol: "udp", publishedPort: 53, tasks: ["10.0.0.7"] },
@@ -48,7 +49,7 @@ const meshSandbox: MeshSandbox = {
       protocol: "tcp",
       publishedPort: 8080,
       backends: [
-        { address: "10.0.0.5", returnsToEntry: true },
+        { address: "10.0.0.5", returnsToEntry: true, localAddresses: ["10.0.1.5"] },
         { address: "10.0.0.6", returnsToEntry: false },
       ],
     },
@@ -62,6 +63,7 @@ const meshTask: MeshTask = {
   ingressAddress: "10.0.0.5",
   ingressSubnet: "10.0.0.0/24",
   defaultSource: "172.18.0.3",
+  defaultDevice: "eth1",
   ports: [
     { protocol: "tcp", publishedPort: 8080, targetPort: 80 },
     { protocol: "tcp", publishedPort: 8081, targetPort: 80 },
@@ -73,6 +75,7 @@ const meshTask: MeshTask = {
     { address: "10.0.0.3", mac: "02:5b:00:17:c4:99" },
   ],
   egressHook: true,
+  socketLookup: true,
 };
 
 const host: HostState = {
