@@ -1,12 +1,13 @@
 /** Three managers recover from accidents to their etcd without an operator, and report what they cannot repair. */
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
+import { closeSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { isAlive, signal } from "../../src/base/process.ts";
 import { eventually } from "../support/lab.ts";
 import { ManagerLab, managerNames } from "../support/manager-lab.ts";
 
+const DAMAGE = "damage".repeat(50);
 let lab: ManagerLab;
 
 before(async () => {
@@ -57,4 +58,73 @@ test("a leader that cannot reach its etcd restarts it, and the swarm accepts wri
   } finally {
     await lab.in(leader, "nft", "delete table inet drop-etcd");
   }
+});
+
+const etcdDir = (host: string) => `${lab.swarmDir(host)}/etcd`;
+const damagedDirs = (host: string) => readdirSync(etcdDir(host)).filter((name) => name.startsWith("damaged-"));
+const keyFile = (host: string) => readFileSync(`${lab.swarmDir(host)}/certificates/swarm-node.key`, "utf8");
+
+async function reports(hosts: readonly string[], cause: RegExp): Promise<void> {
+  for (const host of hosts) {
+    await eventually(`docker info on ${host} names the cause`, async () => {
+      const { stdout, stderr } = await lab.try(host, "info");
+      return cause.test(stdout + stderr);
+    });
+  }
+}
+
+/** Overwrites records at the start of the write-ahead log and kills etcd. Returns the file's path in etcd's directory. */
+function damageLog(host: string): string {
+  const path = "data/member/wal/0000000000000000-0000000000000000.wal";
+  const fd = openSync(`${etcdDir(host)}/${path}`, "r+");
+  writeSync(fd, DAMAGE, 2_000);
+  closeSync(fd);
+  signal(lab.etcd(host), "SIGKILL");
+  return path;
+}
+
+test("a manager whose etcd cannot start is unreachable, and a demotion that needs it for the quorum is refused", async () => {
+  const { leader, followers } = await lab.healthy();
+  const [broken, healthy] = followers;
+  writeFileSync(`${etcdDir(broken)}/version`, "3.9.1\n");
+  signal(lab.etcd(broken), "SIGKILL");
+  // Immediately: the periodic probes have not noticed yet.
+  assert.match((await lab.try(leader, "node", "demote", healthy)).stderr, /would result in a loss of quorum/);
+  await eventually("it is unreachable", async () => (await lab.statuses(healthy))[broken] === "Unreachable");
+  await reports(managerNames, /written by etcd 3\.9\.1 and is too new for etcd 3\./);
+  assert.match((await lab.try(healthy, "node", "demote", leader)).stderr, /would result in a loss of quorum/);
+  assert.match((await lab.try(leader, "node", "rm", "--force", healthy)).stderr, /must be demoted/);
+  assert.match((await lab.try(healthy, "swarm", "leave")).stderr, /leaves 1 managers out of 3\. Without a Raft quorum/);
+  rmSync(`${etcdDir(broken)}/version`);
+  await lab.healthy();
+  assert.deepEqual(damagedDirs(broken), []);
+  assert.doesNotMatch(await lab.ok(leader, "info", "--format", "{{.Swarm.Warnings}}"), /unreachable/);
+});
+
+test("a damaged member waits for a quorum of the others, then rebuilds itself and stays locked", async () => {
+  const { leader, followers } = await lab.healthy();
+  const [broken, absent] = followers;
+  await lab.ok(leader, "swarm", "update", "--autolock");
+  await lab.ok(leader, "network", "create", "-d", "overlay", "before");
+  await eventually("its keys are locked", async () => keyFile(broken).includes("LOCKED"));
+  const suspended = lab.daemon(absent);
+  let path: string;
+  signal(suspended, "SIGSTOP");
+  try {
+    await eventually("the quorum depends on it", async () => (await lab.statuses(leader))[absent] === "Unreachable");
+    path = damageLog(broken);
+    await reports([broken, leader], /etcd exits, probably because its data is damaged: .*wal/i);
+    assert.deepEqual(damagedDirs(broken), [], "without a quorum the data stays in place");
+  } finally {
+    signal(suspended, "SIGCONT");
+  }
+  const aside = await eventually("the data is moved aside", async () => damagedDirs(broken)[0], 90_000);
+  assert.match(keyFile(broken), /LOCKED/);
+  await lab.healthy();
+  assert.match(keyFile(broken), /LOCKED/);
+  assert.ok(readFileSync(`${etcdDir(broken)}/${aside}/${path}`).includes(DAMAGE));
+  assert.match(await lab.ok(broken, "network", "ls"), /before/);
+  // It votes: the quorum now consists of it and one other.
+  await lab.stopDaemon(absent);
+  await writes(broken, "after=rebuild");
 });

@@ -3,19 +3,20 @@
  * and other managers talk to (`port.ts`). The one that leads (`leadership/standing.ts`, `leadership/lead.ts`) also runs
  * what keeps the swarm true (`reign.ts`); the others pass calls on to it (`leadership/forward.ts`).
  */
-import { Health } from "#proto/docker/swarmkit/health_pb.js";
+import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { deferred, Emitter } from "../../base/async.ts";
 import { sleep } from "../../base/clock.ts";
 import { type SkeinError, unavailable } from "../../base/errors.ts";
+import { GrpcError, status } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
-import { responsiveLimit } from "../../base/responsive-time.ts";
 import { MANAGER_OU } from "../ca/certificates.ts";
-import { dropRootKey, type NodeCredentials, readCredentials, writeCredentials } from "../ca/files.ts";
+import { dropRootKey, heldUnlockKey, type NodeCredentials, readCredentials, writeCredentials } from "../ca/files.ts";
 import { nodeConnection } from "../ca/transport.ts";
 import { DataKeys } from "../store/data-keys.ts";
 import type { EtcdBackend } from "../store/etcd/backend.ts";
-import { hasEtcdData } from "../store/etcd/supervisor.ts";
+import { etcdDir, hasEtcdData } from "../store/etcd/supervisor.ts";
+import { supportedVersionOf } from "../store/etcd/version.ts";
 import type { ObjectStore } from "../store/store.ts";
 import type { ControlApi } from "../types.ts";
 import { createFirstObjects } from "./bootstrap.ts";
@@ -24,7 +25,7 @@ import { askForKey, bringKey, receivedKeys } from "./key-exchange.ts";
 import { KeyPurge } from "./key-purge.ts";
 import { AddressBook } from "./leadership/address-book.ts";
 import { createAnyControl } from "./leadership/any-control.ts";
-import { noLeader } from "./leadership/errors.ts";
+import { noLeader, noLeaderNow } from "./leadership/errors.ts";
 import { forgetOtherManagers } from "./leadership/force-new.ts";
 import { FreshKeys } from "./leadership/fresh-key.ts";
 import { askToJoin } from "./leadership/join.ts";
@@ -34,6 +35,8 @@ import { LeadershipLooks } from "./leadership/looks.ts";
 import { Members } from "./leadership/members.ts";
 import type { ProbeLink } from "./leadership/probes.ts";
 import type { StandingWatch } from "./leadership/standing.ts";
+import { healthProbe, PeerFaults, STORE_SERVICE } from "./leadership/store-health.ts";
+import { MemberRebuild } from "./rebuild.ts";
 import { openPort, type Port } from "./port.ts";
 import { type Resignation, resign } from "./leadership/resign.ts";
 import { type Reign, startReign } from "./reign.ts";
@@ -52,7 +55,6 @@ const RESTART_PATIENCE_MS = 4_000;
 const QUORUM_PATIENCE_MS = 7_000;
 /** After this long without a leader, this node's agent tries the other managers. */
 const SERVES_MS = 4_000;
-const PROBE_MS = 2_000;
 
 export { bootstrapCluster } from "./bootstrap.ts";
 
@@ -108,6 +110,8 @@ class HostManager implements Manager {
   readonly #looks: LeadershipLooks;
   readonly #link: LeaderLink;
   readonly #lead: Lead;
+  readonly #rebuild: MemberRebuild;
+  readonly #peerFaults: PeerFaults;
   #port: Port | undefined;
   #member: StoreMember | undefined;
   #open: Open | undefined;
@@ -151,6 +155,18 @@ class HostManager implements Manager {
       alone: () => this.#alone,
       onChange: () => this.#changes.emit(),
     });
+    this.#rebuild = new MemberRebuild({
+      ...{ dir: etcdDir(options.stateDir), closing, clock: options.clock, log: options.log },
+      replaceMember: (signal) => this.#askToJoin(() => this.#others().map(({ addr }) => addr), signal),
+      stopEtcd: async () => await this.#member?.close(),
+      onReady: () => this.#changes.emit(),
+    });
+    this.#peerFaults = new PeerFaults({
+      suspects: () => this.#others().filter(({ suspect }) => suspect),
+      probe: (addr) => this.#probe(addr, STORE_SERVICE),
+      clock: options.clock,
+    });
+    this.#undo.defer(this.#peerFaults.close);
   }
 
   async start(): Promise<void> {
@@ -174,7 +190,7 @@ class HostManager implements Manager {
   }
 
   get control(): ControlApi {
-    if (!this.#open) throw noLeader();
+    if (!this.#open) throw this.refusal();
     return this.#open.control;
   }
 
@@ -206,18 +222,52 @@ class HostManager implements Manager {
   }
 
   trouble(): SkeinError | undefined {
-    return this.#outdated ? outdated() : undefined;
+    const fault = this.#fault;
+    if (fault === undefined) return undefined;
+    return unavailable(this.#outdated ? fault : `This manager cannot use the swarm's store: ${fault}`);
+  }
+
+  get #fault(): string | undefined {
+    if (this.#outdated) return outdated().message;
+    return this.#rebuild.isReady ? "etcd's damaged data is being rebuilt from the other managers" : this.#member?.fault;
   }
 
   refusal(): SkeinError | undefined {
-    if (this.#outdated) return outdated();
-    if (!this.#open) return noLeader();
-    return this.#open.standing.leaderlessMs > QUORUM_PATIENCE_MS ? noLeader() : undefined;
+    const leaderless = !this.#open || this.#open.standing.leaderlessMs > QUORUM_PATIENCE_MS;
+    if (!leaderless && !this.#outdated && !this.#rebuild.isReady) return undefined;
+    return this.trouble() ?? noLeader(this.#peerFaults.messages);
+  }
+
+  needsRestart(): boolean {
+    return this.#rebuild.isReady;
+  }
+
+  #others(): { name: string; addr: string; suspect: boolean }[] {
+    const leaderless = !this.#open || this.#open.standing.leaderlessMs > 0;
+    return this.#book.nodes.flatMap((id) => {
+      const [node, addr] = [this.#open?.store.view.get("node", id), this.#book.addrOf(id)];
+      if (id === this.nodeId || !addr) return [];
+      const unreachable = node?.managerStatus?.reachability === RaftMemberStatus_Reachability.UNREACHABLE;
+      return { name: node?.description?.hostname || id, addr, suspect: leaderless || unreachable };
+    });
+  }
+
+  /** For the other managers (`leadership/store-health.ts`). */
+  async #checkStore(): Promise<void> {
+    const fault = this.#fault;
+    if (fault !== undefined) throw new GrpcError(status.FAILED_PRECONDITION, fault);
+    // A new member gets no vote before it has caught up, so the quorum does not depend on it yet.
+    if (this.#member && !this.#hadData && !this.#open) return;
+    if (!(await this.#member?.hasLeader())) throw noLeaderNow();
   }
 
   serves(): boolean {
     return (
-      this.#open !== undefined && !this.#removed && !this.#outdated && this.#open.standing.leaderlessMs < SERVES_MS
+      this.#open !== undefined &&
+      !this.#removed &&
+      !this.#outdated &&
+      !this.#rebuild.isReady &&
+      this.#open.standing.leaderlessMs < SERVES_MS
     );
   }
 
@@ -272,6 +322,7 @@ class HostManager implements Manager {
     this.#port = await openPort({
       ...{ listenAddr, nodeId: this.nodeId, clusterId: this.clusterId, credentials: this.#credentials },
       peerPort: () => this.#member?.peerPort,
+      checkStore: () => this.#checkStore(),
       dataKeys: this.#dataKeys,
       addr: () => this.#addr,
       view: () => this.#open?.store.view,
@@ -301,26 +352,21 @@ class HostManager implements Manager {
   async #openStore(): Promise<void> {
     const { bootstrap, clock, remotes, stateDir } = this.#options;
     const { signal } = this.#closing;
-    const join =
-      !bootstrap && !this.#hadData
-        ? await askToJoin({
-            addr: this.#addr,
-            remotes: () => remotes?.() ?? [],
-            connect: (addr) => nodeConnection(addr, this.#credentials),
-            clock,
-            log: this.#log,
-            signal,
-          })
-        : undefined;
+    const etcdBinary = this.#options.etcdBinary ?? "etcd";
+    const joins = !bootstrap && !this.#hadData;
+    // Before the others add a member that could never start.
+    if (joins) await supportedVersionOf(etcdBinary);
+    const join = joins ? await this.#askToJoin(() => remotes?.() ?? [], signal) : undefined;
     if (join) {
       const first = join.dataKey.length > 0 ? [{ generation: 0, key: join.dataKey }] : [];
       this.#dataKeys.add([...first, ...receivedKeys(join.dataKeys)]);
-      this.#dataKeys.save();
+      // A rebuilt manager's keys may be locked with a former unlock key; they are saved once the current one is known.
+      if (!heldUnlockKey(stateDir)) this.#dataKeys.save();
     }
     if (join) this.#book.set(Object.fromEntries(join.members.map(({ addr, nodeId }) => [nodeId, addr])));
     signal.throwIfAborted();
     const member = new StoreMember({
-      ...{ stateDir, nodeId: this.nodeId, etcdBinary: this.#options.etcdBinary ?? "etcd", clock, log: this.#log },
+      ...{ stateDir, nodeId: this.nodeId, etcdBinary, clock, log: this.#log },
       forceNewCluster: bootstrap?.forceNewCluster ?? false,
       join: join?.members.map(({ nodeId }) => nodeId),
       addrOf: (nodeId) => this.#book.addrOf(nodeId),
@@ -329,7 +375,11 @@ class HostManager implements Manager {
       alone: () => this.#alone,
       fence: () => this.#lead.fence,
       onLead: (revision) => this.#lead.taken(revision),
+      onDamaged: () => {
+        if (!this.#alone && (this.#open || (this.#hadData && !bootstrap))) void this.#rebuild.onDamaged();
+      },
       onRemoved: () => {
+        if (this.#rebuild.onRemoved()) return;
         this.#removed = true;
         this.#link.forget("this manager was removed");
         this.#changes.emit();
@@ -354,6 +404,7 @@ class HostManager implements Manager {
       alone: () => this.#alone,
       ...{ store, clusterId: this.clusterId, lead: this.#lead, link: this.#link, looks: this.#looks, clock },
       refusal: () => this.refusal(),
+      faults: () => this.#peerFaults.messages,
     });
     this.#open = { backend, store, standing, control };
     this.#undo.defer(
@@ -383,6 +434,11 @@ class HostManager implements Manager {
       address: this.#port?.server.address,
       leads: this.#lead.reign !== undefined,
     });
+  }
+
+  #askToJoin(remotes: () => readonly string[], signal: AbortSignal) {
+    const connect = (addr: string) => nodeConnection(addr, this.#credentials);
+    return askToJoin({ addr: this.#addr, remotes, connect, clock: this.#options.clock, log: this.#log, signal });
   }
 
   #followLock(store: ObjectStore): void {
@@ -444,6 +500,7 @@ class HostManager implements Manager {
   }
 
   #onStanding(): void {
+    if (this.#open?.standing.leaderlessMs === 0 && !this.#member?.fault) this.#rebuild.onRecovered();
     this.#changes.emit();
     this.#link.follow();
     this.#lead.follow();
@@ -473,7 +530,7 @@ class HostManager implements Manager {
       dataKeys: this.#dataKeys,
       freshKeys: () => this.#freshKeys(store, backend),
       credentials: () => this.#credentials,
-      probe: (addr) => this.#probe(addr),
+      probe: (addr, service) => this.#probe(addr, service),
       confirmLead: () => this.#lead.confirm(),
       isSilent: this.#options.isSilent,
       clock: this.#options.clock,
@@ -481,13 +538,7 @@ class HostManager implements Manager {
     });
   }
 
-  #probe(addr: string): ProbeLink {
-    const channel = nodeConnection(addr, this.#credentials);
-    const health = channel.client(Health);
-    const ask = async () => {
-      using limit = responsiveLimit(this.#options.clock, PROBE_MS);
-      return await health.check({}, { signal: limit.signal });
-    };
-    return { ask, close: () => channel.close() };
+  #probe(addr: string, service: string): ProbeLink {
+    return healthProbe(nodeConnection(addr, this.#credentials), service, this.#options.clock);
   }
 }

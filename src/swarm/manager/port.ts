@@ -21,6 +21,7 @@ import { noLeaderNow } from "./leadership/errors.ts";
 import { addRoutedService, type Destination } from "./leadership/forward.ts";
 import type { LeaderLink } from "./leadership/leader-link.ts";
 import type { LeadershipLooks } from "./leadership/looks.ts";
+import { STORE_SERVICE } from "./leadership/store-health.ts";
 import { refusalLog } from "./refusals.ts";
 import { type Reign, type ReignHandlers, services } from "./reign.ts";
 import { listenManager, type ManagerServer } from "./server.ts";
@@ -44,6 +45,8 @@ export interface PortOptions {
   readonly clusterId: string;
   /** Where this host's etcd lets other members in, once it runs. */
   readonly peerPort: () => number | undefined;
+  /** Throws unless this host's etcd works. */
+  readonly checkStore: () => Promise<void>;
   readonly credentials: NodeCredentials;
   readonly dataKeys: DataKeys;
   /** The store's objects, once it is open. */
@@ -136,8 +139,9 @@ function addServices(options: PortOptions, served: Served, grpc: Server): void {
     addRoutedService(grpc, service, (context) => destination(options, served, context, pick), refusals);
   }
   const health: Handlers<typeof Health> = {
-    check: ({ service }, context) => {
+    check: async ({ service }, context) => {
       authority.require(context, managersOnly);
+      if (service === STORE_SERVICE) await options.checkStore();
       const serving = service !== "Raft" || options.reign() !== undefined;
       const { NOT_SERVING, SERVING } = HealthCheckResponse_ServingStatus;
       return { status: serving ? SERVING : NOT_SERVING };

@@ -69,7 +69,7 @@ export interface ReignOptions {
   readonly freshKeys: () => FreshKeys;
   /** This manager's own certificate and key, as they are now. */
   readonly credentials: () => { certPem: string; keyPem: string };
-  readonly probe: (addr: string) => ProbeLink;
+  readonly probe: (addr: string, service: string) => ProbeLink;
   /** Asked before what a user wants is written: false when a quorum does not say that this manager leads. */
   readonly confirmLead: () => Promise<boolean>;
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
@@ -122,6 +122,7 @@ export function startReign(options: ReignOptions): Reign {
     allocated: () => allocator.state,
     logs: broker,
     connect: (id) => switchboard.call(id),
+    checkManagers: (except) => keeper.checkManagers(except),
     underFreshKey: (work) => freshKeys.use(work),
   });
   return {

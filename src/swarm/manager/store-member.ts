@@ -16,7 +16,7 @@ import type { NodeCredentials } from "../ca/files.ts";
 import type { DataKeys } from "../store/data-keys.ts";
 import { EtcdBackend } from "../store/etcd/backend.ts";
 import { connectEtcd, type EtcdClient } from "../store/etcd/client.ts";
-import { EtcdSupervisor } from "../store/etcd/supervisor.ts";
+import { EtcdSupervisor, hasEtcdData } from "../store/etcd/supervisor.ts";
 import { EtcdWatchdog } from "../store/etcd/watchdog.ts";
 import { ObjectStore } from "../store/store.ts";
 import { ALONE_MS, StandingWatch } from "./leadership/standing.ts";
@@ -51,6 +51,8 @@ export interface StoreMemberOptions {
   readonly onRemoved: () => void;
   /** This member's data is older than the others may count on. */
   readonly onOutdated: () => void;
+  /** etcd keeps failing because of its data. */
+  readonly onDamaged: () => void;
   /** Another one leads, or none. */
   readonly onStanding: () => void;
   readonly clock: Clock;
@@ -71,6 +73,11 @@ export class StoreMember {
   /** With what the client proves itself. */
   #clientAs: NodeCredentials | undefined;
   #clientAddress = "";
+  #standing: StandingWatch | undefined;
+  /** The etcd processes that last responded and last timed out. A new one serves nothing until it has found a quorum. */
+  #respondedPid: number | undefined;
+  #timedOutPid: number | undefined;
+  #closed: Promise<void> | undefined;
 
   constructor(options: StoreMemberOptions) {
     this.#options = options;
@@ -79,6 +86,7 @@ export class StoreMember {
   /** Starts or adopts etcd, waits until it votes and knows who leads, and reads everything. */
   async open(peers: readonly string[], signal: AbortSignal): Promise<OpenStore> {
     const { alone, clock, credentials, fence, log, nodeId, onLead, onStanding } = this.#options;
+    const mustStart = this.#options.forceNewCluster || !hasEtcdData(this.#options.stateDir);
     const etcd = await this.#startEtcd();
     if (this.#undo.disposed) {
       await etcd.stop();
@@ -99,8 +107,11 @@ export class StoreMember {
     const status = (given: AbortSignal) => this.#status(etcd, watchdog, given);
     const standing = new StandingWatch({ status, alone, clock, onChange: onStanding });
     this.#undo.defer(() => standing.close());
+    this.#standing = standing;
     while (standing.current.leader === 0n || standing.current.learner) {
       signal.throwIfAborted();
+      // A user is waiting for `swarm init` or `swarm join`.
+      if (mustStart && etcd.crashLoop) throw unavailable(etcd.crashLoop.message);
       await sleep(clock, LOOK_MS / 2, signal);
     }
     const keys = this.#options.dataKeys;
@@ -117,6 +128,19 @@ export class StoreMember {
     if (moved && this.#clientAs && !this.#undo.disposed) this.#connect(this.#clientAs);
     if (!this.#client) throw unavailable("the swarm store is not open");
     return this.#client;
+  }
+
+  /** What is wrong with this manager's etcd. A missing quorum is not its fault. */
+  get fault(): string | undefined {
+    const pid = this.#etcd?.pid;
+    const hangs = pid !== undefined && pid === this.#respondedPid && pid === this.#timedOutPid;
+    return this.#etcd?.failure?.message ?? (hangs ? "etcd does not respond" : undefined);
+  }
+
+  /** Whether etcd responds right now and knows a leader. */
+  async hasLeader(): Promise<boolean> {
+    await this.#standing?.look();
+    return (this.#standing?.current.leader ?? 0n) !== 0n;
   }
 
   /** The nodes that are members, as far as is known. */
@@ -138,7 +162,8 @@ export class StoreMember {
   }
 
   close(): Promise<void> {
-    return this.#undo.disposeAsync();
+    this.#closed ??= this.#undo.disposeAsync();
+    return this.#closed;
   }
 
   #connect(credentials: NodeCredentials): void {
@@ -162,12 +187,13 @@ export class StoreMember {
       join,
       log,
       nodeId,
+      onDamaged,
       onOutdated,
       onRemoved,
       stateDir,
     } = this.#options;
     return EtcdSupervisor.start({
-      ...{ stateDir, name: nodeId, binary: etcdBinary, forceNewCluster, onOutdated, onRemoved, clock, log },
+      ...{ stateDir, name: nodeId, binary: etcdBinary, forceNewCluster, onDamaged, onOutdated, onRemoved, clock, log },
       peers: { addrOf, credentials },
       ...(join ? { join } : {}),
     });
@@ -183,9 +209,13 @@ export class StoreMember {
         const timeoutMs = alone() ? ALONE_MS : ATTEMPT_MS;
         const status = await orAbort(client.maintenance.status({}, { signal: closing, timeoutMs }), limit.signal);
         watchdog.responded();
+        etcd.responded();
+        this.#timedOutPid = undefined;
+        this.#respondedPid = etcd.pid;
         if (status.leader !== 0n || !etcd.settling) return status;
       } catch (error) {
         watchdog.failed();
+        if (limit.signal.aborted) this.#timedOutPid = etcd.pid;
         // A timeout may be this process's own stall, and a replaced client says nothing about etcd.
         const timedOut = grpcCodeOf(error) === grpcStatus.DEADLINE_EXCEEDED || isUnresponsive(error);
         const inconclusive = timedOut || client !== this.#client || etcd.settling;

@@ -68,7 +68,9 @@ export interface Manager extends AsyncDisposable {
   serves(): boolean;
   /** True when the others took this manager out of their number: it serves no more, and has to be begun anew to be one again. */
   removed(): boolean;
-  /** Why this manager will not serve again by itself; undefined while it may. */
+  /** True when this manager has moved damaged data aside: it must be closed, and a new one started with the same keys. */
+  needsRestart?(): boolean;
+  /** What is wrong with this manager itself; undefined when nothing is, or when only a quorum is missing. */
   trouble?(): SkeinError | undefined;
   /** Called when one of these changes. */
   onChange(listener: () => void): () => void;

@@ -52,6 +52,8 @@ export class SwarmMember implements AsyncDisposable {
   #closing = new AbortController();
   /** A change of the role under way; one at a time. */
   #changing: Promise<void> = Promise.resolve();
+  /** Aborted when the node is demoted while its manager restarts. */
+  #restart: AbortController | undefined;
   #shown = "";
 
   constructor(options: MemberOptions) {
@@ -141,6 +143,7 @@ export class SwarmMember implements AsyncDisposable {
     }
     if (node.role === this.#role) return;
     this.#role = node.role;
+    if (node.role === NodeRole.WORKER) this.#restart?.abort(new Error("the node was demoted"));
     if (this.#misplaced()) void this.#changeRole();
   }
 
@@ -247,6 +250,18 @@ export class SwarmMember implements AsyncDisposable {
     if (!this.#manager) this.#options.onRole(undefined);
   }
 
+  /** The node remains a manager throughout, with its keys as locked as they are. */
+  async #restartManager(old: Manager): Promise<void> {
+    if (this.#manager !== old) return;
+    this.#restart = new AbortController();
+    await old.close();
+    const manager = await this.#startManager(AbortSignal.any([this.#closing.signal, this.#restart.signal]));
+    if (!manager) return;
+    this.#use(manager);
+    this.#options.onRole(manager);
+    this.agent.restartSession();
+  }
+
   async #endManager(): Promise<void> {
     const { stateDir } = this.#options;
     const last = this.#manager;
@@ -258,8 +273,15 @@ export class SwarmMember implements AsyncDisposable {
 
   #use(manager: Manager): void {
     this.#manager = manager;
-    let removed = false;
+    let [removed, restarts] = [false, false];
+    const restartIfNeeded = () => {
+      if (restarts || !manager.needsRestart?.()) return;
+      restarts = true;
+      this.#changing = this.#changing.then(() => this.#restartManager(manager));
+    };
+    restartIfNeeded();
     manager.onChange(() => {
+      restartIfNeeded();
       if (removed || this.#manager !== manager || !manager.removed()) return;
       removed = true;
       // Another manager tells first of all what this node is to be now.

@@ -13,6 +13,7 @@ import { certificatePaths } from "../../../src/swarm/ca/files.ts";
 import { leadAlone } from "../../../src/swarm/store/etcd/campaign.ts";
 import { connectEtcd } from "../../../src/swarm/store/etcd/client.ts";
 import { EtcdSupervisor } from "../../../src/swarm/store/etcd/supervisor.ts";
+import { eventually } from "../../support/lab.ts";
 import { managerState } from "./support/manager-state.ts";
 
 /** A peers' port with so many members: first none, as long as it reads its log. Gives what it was sent. */
@@ -73,6 +74,7 @@ test("only a member that never had others counts as alone, also after a new star
   const start = async (peers: readonly string[], more = {}) => {
     const etcd = await EtcdSupervisor.start({ ...options, ...more, clock: systemClock, log: nullLogger });
     etcd.setPeers(peers);
+    await eventually("it has created its log", async () => existsSync(join(stateDir, "etcd/data/member/wal")));
     await etcd.stop();
   };
   await start(["node1"]);

@@ -98,7 +98,7 @@ test("what users create is refused while the store is full; what is there can be
   const upkeep = { refusal: full, warning: "WARNING: full" };
   const lead = { reign: { control: world.control }, confirm: async () => true };
   const parts = { store: world.store, clusterId: CLUSTER, clock: world.clock, refusal: () => undefined, lead, upkeep };
-  const control = createAnyControl(parts as unknown as AnyControlOptions);
+  const control = createAnyControl({ ...parts, faults: () => [] } as unknown as AnyControlOptions);
   assert.deepEqual(control.warnings(), ["WARNING: full"]);
   await assert.rejects(control.createService(service(1)), full);
   const known = control.service(id);

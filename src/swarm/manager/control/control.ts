@@ -58,6 +58,8 @@ interface ControlOptions {
   readonly logs: LogBroker;
   readonly connect: (nodeId: string) => Promise<Duplex>;
   readonly authorities: Authorities;
+  /** The managers, other than this node, whose etcd works right now. */
+  readonly checkManagers?: (except: string) => Promise<ReadonlySet<string>>;
   /** Does this when everything is written under a data key that was on no disk before, and nothing is encrypted anew yet. */
   readonly underFreshKey: (work: () => Promise<void>) => Promise<void>;
 }
@@ -107,7 +109,9 @@ export function createControl(options: ControlOptions): ControlApi {
     node: (id) => store.view.get("node", id),
     updateNode: async (id, version, given) => {
       const spec = canonical(NodeSpecSchema, given);
-      await store.update((tx) => updateNode(tx, id, version, spec));
+      const demotes = spec.desiredRole !== NodeRole.MANAGER && store.view.get("node", id)?.managerStatus !== undefined;
+      const working = demotes ? await options.checkManagers?.(id) : undefined;
+      await store.update((tx) => tx.update("node", changedNode(atVersion(tx, "node", id, version), spec, tx, working)));
       return current("node", id);
     },
     previewNode: (id, version, given) => {
@@ -195,15 +199,11 @@ export function createControl(options: ControlOptions): ControlApi {
   };
 }
 
-function updateNode(tx: Transaction, id: string, version: bigint, spec: NodeSpec): void {
-  tx.update("node", changedNode(atVersion(tx, "node", id, version), spec, tx));
-}
-
 /** The node with this spec; throws where it may not have it. */
-function changedNode(node: Node, spec: NodeSpec, view: Reader): Node {
+function changedNode(node: Node, spec: NodeSpec, view: Reader, working?: ReadonlySet<string>): Node {
   if (spec.desiredRole !== node.spec?.desiredRole) {
     if (spec.desiredRole === NodeRole.MANAGER) checkPromotable(node);
-    else checkDemotable(node, view);
+    else checkDemotable(node, view, working);
   }
   if (node.spec?.membership === NodeSpec_Membership.ACCEPTED && spec.membership !== NodeSpec_Membership.ACCEPTED) {
     throw rpcError("InvalidArgument", "the membership of an accepted node cannot be taken back");

@@ -21,14 +21,16 @@ export function checkPromotable(node: Node): void {
   );
 }
 
-export function checkDemotable(node: Node, view: Reader): void {
+/** `working`: the managers that have just passed a health check, which is newer than their stored reachability. */
+export function checkDemotable(node: Node, view: Reader, working?: ReadonlySet<string>): void {
   const managers = view.all("node").filter((other) => other.spec?.desiredRole === NodeRole.MANAGER);
   if (managers.length === 1) {
     throw rpcError("FailedPrecondition", "attempting to demote the last manager of the swarm");
   }
   const rest = managers.filter(({ id, managerStatus }) => id !== node.id && managerStatus);
   const active = rest.filter(
-    ({ managerStatus }) => managerStatus?.reachability === RaftMemberStatus_Reachability.REACHABLE,
+    ({ id, managerStatus }) =>
+      working?.has(id) ?? managerStatus?.reachability === RaftMemberStatus_Reachability.REACHABLE,
   );
   if (node.managerStatus && active.length < Math.floor(rest.length / 2) + 1) {
     throw rpcError("FailedPrecondition", "can't remove member from the raft: this would result in a loss of quorum");

@@ -34,6 +34,8 @@ export interface AnyControlOptions extends CatchUpOptions {
   readonly link: LeaderLink;
   readonly standing: Pick<StandingWatch, "look">;
   readonly upkeep: Pick<StoreUpkeep, "refusal" | "warning">;
+  /** What is wrong with other managers. */
+  readonly faults: () => string[];
   readonly clock: Clock;
 }
 
@@ -58,7 +60,7 @@ export function createAnyControl(options: AnyControlOptions): ControlApi {
     ...writes,
     catchUp: (signal) => catchUp(options, signal),
     isLeader: () => options.lead.reign !== undefined,
-    warnings: () => [options.upkeep.warning ?? []].flat(),
+    warnings: () => [options.upkeep.warning ?? [], options.faults().map((fault) => `WARNING: ${fault}`)].flat(),
     logs: (selector, wanted, signal) => logs(options, selector, wanted, signal),
     connect: (nodeId, signal) => connect(options, nodeId, signal),
   };

@@ -6,8 +6,9 @@ import { rpcText } from "../../../base/rpc-error.ts";
 const NO_LEADER =
   "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.";
 
-/** For users, as Docker's CLI shows it. */
-export const noLeader = () => unavailable(rpcText("Unknown", NO_LEADER));
+/** For users, as Docker's CLI shows it, followed by the causes that are known. */
+export const noLeader = (causes: readonly string[] = []) =>
+  unavailable(rpcText("Unknown", causes.length > 0 ? `${NO_LEADER} Cause: ${causes.join("; ")}` : NO_LEADER));
 
 /** For nodes: try again, or elsewhere. */
 export const noLeaderNow = () => new GrpcError(status.UNAVAILABLE, NO_LEADER);

@@ -11,8 +11,9 @@ import type { Logger } from "../../../base/log.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 import type { Members } from "./members.ts";
-import { type EtcdMember, type MembershipStep, planMembership } from "./plan.ts";
+import { type EtcdMember, type MembershipStep, planMembership, removable } from "./plan.ts";
 import { type ProbeLink, Probes } from "./probes.ts";
+import { probeOnce, STORE_SERVICE } from "./store-health.ts";
 
 const TICK_MS = 1_000;
 /** A single manager has nobody to probe, and whoever joins it says so. */
@@ -28,7 +29,8 @@ export interface KeeperOptions {
   readonly nodeId: string;
   /** Where this manager is reached. */
   readonly addr: string;
-  readonly probe: (addr: string) => ProbeLink;
+  /** See `healthProbe`. */
+  readonly probe: (addr: string, service: string) => ProbeLink;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -45,7 +47,7 @@ export class MembershipKeeper {
   constructor(options: KeeperOptions) {
     this.#options = options;
     const { clock, log, store } = options;
-    this.#probes = new Probes(options.probe);
+    this.#probes = new Probes((addr) => options.probe(addr, STORE_SERVICE));
     this.#loop = new ReconcileLoop({
       name: "keeping the managers",
       clock,
@@ -78,17 +80,14 @@ export class MembershipKeeper {
     if (node?.spec?.desiredRole !== NodeRole.MANAGER) {
       throw new GrpcError(status.FAILED_PRECONDITION, `node ${nodeId} is not to be a manager`);
     }
-    const link = probe(addr);
     try {
-      await link.ask();
+      await probeOnce(probe(addr, ""));
     } catch (error) {
       const reason = grpcMessageOf(error);
       throw new GrpcError(
         status.FAILED_PRECONDITION,
         `could not connect to prospective new cluster member using its advertised address: ${reason}`,
       );
-    } finally {
-      link.close();
     }
     for (const [id, since] of this.#learners) {
       if (clock.steady() - since > LEARNER_PATIENCE_MS) await members.remove(id);
@@ -105,6 +104,20 @@ export class MembershipKeeper {
     log.info("a manager joins", { node: nodeId, addr });
     this.#loop.mark();
     return list;
+  }
+
+  /** The managers, other than `except`, whose etcd works right now. The periodic probes can be seconds behind. */
+  async checkManagers(except: string): Promise<Set<string>> {
+    const { nodeId: self, probe, store } = this.#options;
+    const working = new Set([self]);
+    const checks = store.view.all("node").map(async ({ id, managerStatus }) => {
+      if (id === self || id === except || !managerStatus?.addr) return;
+      await probeOnce(probe(managerStatus.addr, STORE_SERVICE));
+      working.add(id);
+    });
+    await Promise.allSettled(checks);
+    working.delete(except);
+    return working;
   }
 
   /** Makes a manager a worker; resolves when it is no member any more. */
@@ -159,6 +172,7 @@ export class MembershipKeeper {
         }
         return true;
       case "removeMember":
+        if (!(await this.#isStillRemovable(step.member))) return this.#do({ kind: "wait", nodeId: step.member.nodeId });
         log.info("a manager is no member any more", { node: step.member.nodeId });
         await members.remove(step.member.id);
         return true;
@@ -176,6 +190,13 @@ export class MembershipKeeper {
         log.warn("a manager cannot leave now: too few of the others answer", { node: step.nodeId });
         return false;
     }
+  }
+
+  async #isStillRemovable(member: EtcdMember): Promise<boolean> {
+    const { members, nodeId: self } = this.#options;
+    const working = await this.checkManagers(member.nodeId);
+    const state = { nodes: [], members: await members.list(), self, reachable: (id: string) => working.has(id) };
+    return !this.#closed && removable(member, state);
   }
 
   async #setRole(nodeId: string, role: NodeRole): Promise<void> {

@@ -22,14 +22,15 @@ export class Members {
   }
 
   /**
-   * Takes a node's member in, without a vote. One that was there already without ever having voted is the same; one that
-   * voted has lost what it knew, and must not come back under its old number.
+   * Takes a node's member in, without a vote. A learner that has never started is reused. Any other member of the node has lost
+   * its log, and must not return under its old id.
    */
   async add(nodeId: string): Promise<EtcdMember[]> {
-    const before = await this.list();
-    const same = before.find((member) => member.nodeId === nodeId);
-    if (same?.learner) return before;
-    if (same) await this.remove(same.id);
+    const { members } = await this.#client().cluster.memberList({}, { timeoutMs: CALL_MS });
+    const same = members.find((member) => view(member).nodeId === nodeId);
+    // A member publishes its name when it starts.
+    if (same?.isLearner && same.name === "") return members.map(view);
+    if (same) await this.remove(same.ID);
     const request = { peerURLs: [peerUrl(nodeId)], isLearner: true };
     return (await this.#client().cluster.memberAdd(request, { timeoutMs: CALL_MS })).members.map(view);
   }

@@ -8,18 +8,22 @@ import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { join } from "node:path";
 import * as z from "zod";
-import { ChildDaemon, endSurely } from "../../../base/child-daemon.ts";
+import { ChildDaemon, endSurely, type Launched } from "../../../base/child-daemon.ts";
 import { type Clock, sleep } from "../../../base/clock.ts";
 import { messageOf, unavailable } from "../../../base/errors.ts";
 import { readFileIfAny, syncDirectory, writeFileAtomic } from "../../../base/file.ts";
 import type { Logger } from "../../../base/log.ts";
 import { isAlive, isStopped, type ProcessRef } from "../../../base/process.ts";
+import { removeTree } from "../../../base/remove-tree.ts";
 import { responsiveLimit } from "../../../base/responsive-time.ts";
 import { verifyChain } from "../../ca/certificates.ts";
 import { certificatePaths, type NodeCredentials } from "../../ca/files.ts";
 import { leadAlone } from "./campaign.ts";
+import { diagnoseExit, type EtcdFailure } from "./failure.ts";
+import { lacksLog, logSize, outputSince, readDataVersion, writeDataVersion } from "./files.ts";
 import { TlsFiles } from "./tls-files.ts";
 import { PeerSockets, type PeerSocketsOptions, peerUrl } from "./tunnel.ts";
+import { checkDataVersion, type EtcdVersion, skipSanFlag, supportedVersionOf } from "./version.ts";
 
 export interface EtcdOptions {
   /** The swarm's state directory. */
@@ -38,6 +42,8 @@ export interface EtcdOptions {
   readonly onRemoved?: () => void;
   /** The others have what this member once had and has no more: etcd would end each time it is started. */
   readonly onOutdated?: () => void;
+  /** etcd has failed again because of its data. It is still restarted. */
+  readonly onDamaged?: () => void;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -70,11 +76,21 @@ const HEARTBEAT_MS = 250;
 const ELECTION_MS = 3_000;
 const READY_TIMEOUT_MS = 15_000;
 const CONNECT_MS = 250;
+/** Bytes of the log in which an adopted process's reason to exit is expected: a panic is followed by its stack. */
+const ADOPTED_OUTPUT = 16_000;
 /** 4 GiB for users, and as much in reserve: beyond its quota etcd refuses removals, too (`manager/store-upkeep.ts`). */
 export const QUOTA_BYTES = 8 * 2 ** 30;
 const STOP_TIMEOUT_MS = 5_000;
 /** As long as other managers are given. */
 const SETTLING_MS = 5_000;
+/** So many failures in a row are a crash loop. */
+const CRASH_LOOP = 3;
+/** A process that has run for this long has not failed like the one before it, even if it is still waiting for a quorum. */
+const RECOVERED_MS = 10_000;
+/** A response from a process that has run for this long ends a crash loop. */
+const STABLE_MS = 30_000;
+
+class MissingLog extends Error {}
 
 export class EtcdSupervisor {
   readonly #options: EtcdOptions;
@@ -95,14 +111,26 @@ export class EtcdSupervisor {
   #believed: string | undefined;
   #settledAt = 0;
   #needsNewPort = false;
+  /** The latest process that this supervisor started; undefined for an adopted one. */
+  #launched: { process: Launched; version: EtcdVersion; at: number; logOffset: number; responded: boolean } | undefined;
+  #failure: EtcdFailure | undefined;
+  #failures = 0;
+  #wasDamaged = false;
+  /** The data directory is not one that a first start left half-made. */
+  #hasServed: boolean;
 
   private constructor(options: EtcdOptions) {
     this.#options = options;
     this.#dir = etcdDir(options.stateDir);
+    this.#hasServed = hasEtcdData(options.stateDir);
     const { clock, log, name, peers } = options;
     this.#daemon = new ChildDaemon({
       ...{ name: "etcd", stopTimeoutMs: STOP_TIMEOUT_MS, clock, log },
-      start: () => this.#launch(),
+      start: (signal) =>
+        this.#launch(signal).catch((error) => {
+          this.#failed({ message: messageOf(error), damaged: error instanceof MissingLog });
+          throw error;
+        }),
       worthwhile: () => !this.#isOver(),
     });
     if (!peers) return;
@@ -110,9 +138,13 @@ export class EtcdSupervisor {
     this.#tls = new TlsFiles(name, this.#dir);
   }
 
-  /** Adopts the etcd left by a crash, or starts one; resolves when its client port is open. */
+  /**
+   * Adopts the etcd left by a crash, or starts one; resolves when its client port is open. An existing member that fails to
+   * start is retried in the background instead, so that the manager stays up to report the `failure`.
+   */
   static async start(options: EtcdOptions): Promise<EtcdSupervisor> {
     const supervisor = new EtcdSupervisor(options);
+    const isExisting = hasEtcdData(options.stateDir) && !options.forceNewCluster;
     mkdirSync(supervisor.#dir, { recursive: true, mode: 0o700 });
     if (options.peers) supervisor.setCertificates(options.peers.credentials());
     if (options.join) supervisor.setPeers(options.join);
@@ -120,10 +152,51 @@ export class EtcdSupervisor {
       if (!(await supervisor.#adopt())) await supervisor.#daemon.start();
       await supervisor.#waitReady();
     } catch (error) {
-      await supervisor.stop();
-      throw error;
+      if (!isExisting) {
+        const exited = supervisor.pid === undefined ? (supervisor.#failure ?? supervisor.#diagnose()) : undefined;
+        await supervisor.stop();
+        throw exited ? unavailable(exited.message) : error;
+      }
+      if (supervisor.pid === undefined) void supervisor.#daemon.restart();
     }
     return supervisor;
+  }
+
+  /** Why etcd last exited by itself or could not be started, until it works again. */
+  get failure(): EtcdFailure | undefined {
+    return this.#uptimeMs > RECOVERED_MS ? undefined : this.#failure;
+  }
+
+  /** The `failure`, if it keeps happening. */
+  get crashLoop(): EtcdFailure | undefined {
+    return this.#failures >= CRASH_LOOP ? this.failure : undefined;
+  }
+
+  /** To be called when etcd has responded to a request. */
+  responded(): void {
+    this.#failure = undefined;
+    this.#hasServed = true;
+    if (this.#uptimeMs > STABLE_MS) this.#failures = 0;
+    const launched = this.#launched;
+    if (!launched || launched.responded) return;
+    launched.responded = true;
+    try {
+      writeDataVersion(this.#dir, launched.version);
+    } catch (error) {
+      this.#options.log.warn("failed to record etcd's version", { error });
+    }
+  }
+
+  get #uptimeMs(): number {
+    return this.pid === undefined || !this.#launched ? 0 : this.#options.clock.steady() - this.#launched.at;
+  }
+
+  #failed(failure: EtcdFailure): void {
+    // Only failures of the same kind count towards a rebuild.
+    this.#failures = this.#wasDamaged === failure.damaged ? this.#failures + 1 : 1;
+    this.#wasDamaged = failure.damaged;
+    this.#failure = failure;
+    if (this.crashLoop?.damaged && !this.#stopping) this.#options.onDamaged?.();
   }
 
   /** "ip:port" of the client side. */
@@ -231,6 +304,8 @@ export class EtcdSupervisor {
     await this.#daemon.stop();
     if (this.#running) rmSync(this.#stateFile, { force: true });
     this.#running = undefined;
+    // A join that failed early leaves an empty database, which must not pass for a member's data.
+    if (this.#options.join && lacksLog(this.#dir)) removeTree(join(this.#dir, "data"));
     this.#peers?.close();
     this.#tls?.remove();
   }
@@ -256,13 +331,20 @@ export class EtcdSupervisor {
   }
 
   /** On the previous client port, unless another process has taken it. */
-  async #launch(): Promise<void> {
+  async #launch(signal: AbortSignal): Promise<void> {
+    const { name, binary, forceNewCluster } = this.#options;
+    // Each time: a package upgrade may have replaced the binary.
+    const version = await supportedVersionOf(binary);
+    checkDataVersion(version, readDataVersion(this.#dir));
+    if (this.#hasServed && lacksLog(this.#dir)) {
+      throw new MissingLog("etcd's data is damaged: its write-ahead log is missing");
+    }
     const previous = this.#running?.clientPort;
     const reuse = previous !== undefined && !this.#needsNewPort && (await bindPort(previous).catch(() => 0)) !== 0;
     const clientPort = reuse ? previous : await freePort(previous);
     this.#needsNewPort = false;
     const peerPort = await freePort(clientPort);
-    const { name, binary, forceNewCluster } = this.#options;
+    signal.throwIfAborted();
     const paths = this.#tlsPaths;
     const client = `https://127.0.0.1:${clientPort}`;
     const joining = this.#options.join;
@@ -284,8 +366,7 @@ export class EtcdSupervisor {
       ...["--peer-client-cert-auth", "--peer-trusted-ca-file", paths.root],
       ...["--peer-cert-file", paths.cert, "--peer-key-file", paths.key],
       ...["--peer-cert-allowed-hostname", "swarm-manager"],
-      // Peers come through a tunnel: their certificate names no address.
-      "--experimental-peer-skip-client-san-verification",
+      skipSanFlag(version),
       ...["--max-txn-ops", "20000", "--max-request-bytes", String(16 << 20)],
       // Its log holds former values until a segment of 64 MB is dropped: not for longer than etcd needs it.
       ...["--snapshot-count", "10000", "--max-wals", "2", "--max-snapshots", "2"],
@@ -295,7 +376,8 @@ export class EtcdSupervisor {
       ...(forceNewCluster && !this.#forced ? ["--force-new-cluster"] : []),
     ];
     this.#forced = true;
-    const { pid } = this.#daemon.launch(
+    const logOffset = logSize(this.#dir);
+    const launched = this.#daemon.launch(
       [binary, ...args],
       // It collects when half as much again is garbage, and not only at twice its size.
       { logFile: join(this.#dir, "etcd.log"), cwd: this.#dir, env: { GOGC: "50", ...process.env } },
@@ -305,7 +387,8 @@ export class EtcdSupervisor {
         this.#running = running;
       },
     );
-    if (pid === undefined) throw unavailable(`etcd (${binary}) could not be started: is it installed?`);
+    if (launched.pid === undefined) throw unavailable(`etcd (${binary}) could not be started: is it installed?`);
+    this.#launched = { process: launched, version, at: this.#options.clock.steady(), logOffset, responded: false };
     this.#believed = readFileIfAny(paths.root);
     if (existsSync(this.#aloneFile)) this.#leadAlone(peerPort);
   }
@@ -323,7 +406,8 @@ export class EtcdSupervisor {
   /** It ended by itself: whether for a reason that stays. */
   #isOver(): boolean {
     const { log, onRemoved, onOutdated } = this.#options;
-    const words = lastWords(this.#dir);
+    const launched = this.#launched;
+    const words = outputSince(this.#dir, launched?.logOffset ?? logSize(this.#dir) - ADOPTED_OUTPUT);
     if (words.includes("permanently removed")) {
       this.#over = true;
       log.warn("this host's etcd is no member any more");
@@ -332,14 +416,25 @@ export class EtcdSupervisor {
       this.#over = true;
       log.error("etcd is not started again: its data is older than what the other managers had from it");
       onOutdated?.();
+    } else if (launched && /exit code [1-9]|SIG(ABRT|BUS|SEGV)/.test(launched.process.failure?.message ?? "")) {
+      // Other signals come from outside, such as from the OOM killer.
+      const failure = this.#diagnose();
+      if (failure) this.#failed(failure);
     }
     return this.#over;
+  }
+
+  #diagnose(): EtcdFailure | undefined {
+    if (!this.#launched) return undefined;
+    const { logOffset, version } = this.#launched;
+    return diagnoseExit(outputSince(this.#dir, logOffset), version, readDataVersion(this.#dir));
   }
 
   async #waitReady(): Promise<void> {
     const { clock } = this.#options;
     using limit = responsiveLimit(clock, READY_TIMEOUT_MS);
     while (!limit.signal.aborted) {
+      if (this.crashLoop) throw unavailable(this.crashLoop.message);
       if (this.#over || (this.#running && (await answers(this.#running.clientPort)))) return;
       await sleep(clock, 10);
     }
@@ -348,9 +443,6 @@ export class EtcdSupervisor {
     );
   }
 }
-
-/** Why etcd ended: a panic is followed by its stack. */
-const lastWords = (dir: string): string => readFileIfAny(join(dir, "etcd.log"))?.slice(-16_000) ?? "";
 
 function parseJson(text: string): unknown {
   try {

@@ -1,0 +1,72 @@
+/**
+ * Whether another manager's etcd works. Its health check for the service "Store" fails with FAILED_PRECONDITION and the cause when
+ * its etcd has a fault, and with UNAVAILABLE when its etcd knows no leader. Older managers always pass.
+ */
+import { Health } from "#proto/docker/swarmkit/health_pb.js";
+import type { Clock } from "../../../base/clock.ts";
+import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc.ts";
+import { responsiveLimit } from "../../../base/responsive-time.ts";
+import type { ProbeLink } from "./probes.ts";
+
+export const STORE_SERVICE = "Store";
+const PROBE_MS = 2_000;
+const POLL_MS = 3_000;
+
+/** `service`: `STORE_SERVICE`, or "" for the manager's port alone. */
+export function healthProbe(channel: Channel, service: string, clock: Clock): ProbeLink {
+  const health = channel.client(Health);
+  const ask = async () => {
+    using limit = responsiveLimit(clock, PROBE_MS);
+    return await health.check({ service }, { signal: limit.signal });
+  };
+  return { ask, close: () => channel.close() };
+}
+
+/** One check on a connection of its own. */
+export async function probeOnce(link: ProbeLink): Promise<void> {
+  try {
+    await link.ask();
+  } finally {
+    link.close();
+  }
+}
+
+export interface PeerFaultsOptions {
+  /** The managers that are unreachable, or all others while there is no leader. */
+  readonly suspects: () => { readonly name: string; readonly addr: string }[];
+  readonly probe: (addr: string) => ProbeLink;
+  readonly clock: Clock;
+}
+
+/** The other managers' faults, for `docker info`. They are polled and not stored, because they matter most without a quorum. */
+export class PeerFaults {
+  readonly #options: PeerFaultsOptions;
+  readonly close: () => void;
+  #faults = new Map<string, string | undefined>();
+
+  constructor(options: PeerFaultsOptions) {
+    this.#options = options;
+    this.close = options.clock.every(POLL_MS, () => this.#poll());
+  }
+
+  get messages(): string[] {
+    return this.#options.suspects().flatMap(({ addr, name }) => {
+      const fault = this.#faults.get(addr);
+      return fault === undefined ? [] : [`manager ${name} (${addr}) is unreachable: ${fault}`];
+    });
+  }
+
+  #poll(): void {
+    const { probe, suspects } = this.#options;
+    const faults = new Map(suspects().map(({ addr }) => [addr, this.#faults.get(addr)]));
+    this.#faults = faults;
+    for (const addr of faults.keys()) {
+      const check = async () => await probeOnce(probe(addr));
+      check().then(
+        () => faults.set(addr, undefined),
+        (error) =>
+          faults.set(addr, grpcCodeOf(error) === status.FAILED_PRECONDITION ? grpcMessageOf(error) : undefined),
+      );
+    }
+  }
+}

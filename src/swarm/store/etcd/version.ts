@@ -1,0 +1,55 @@
+/** Which etcd versions are supported, which flags each takes, and which data it can open. */
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
+import { errnoOf, messageOf, unavailable } from "../../../base/errors.ts";
+
+export interface EtcdVersion {
+  readonly major: number;
+  readonly minor: number;
+  /** "3.5.21". */
+  readonly text: string;
+}
+
+/** Of major version 3. 3.3 lacks the flags that restrict clients to managers' certificates; 3.8 drops `--max-snapshots`. */
+const OLDEST_MINOR = 4;
+const NEWEST_MINOR = 7;
+const TIMEOUT_MS = 30_000;
+
+export function parseEtcdVersion(text: string): EtcdVersion | undefined {
+  const match = /^(?:etcd Version: )?((\d+)\.(\d+)\.\S+)$/m.exec(text);
+  return match ? { text: match[1] ?? "", major: Number(match[2]), minor: Number(match[3]) } : undefined;
+}
+
+/** Throws unless the binary runs and has a supported version. */
+export async function supportedVersionOf(binary: string): Promise<EtcdVersion> {
+  const { stdout } = await promisify(execFile)(binary, ["--version"], { timeout: TIMEOUT_MS }).catch((error) => {
+    const reason = errnoOf(error) === "ENOENT" ? "is it installed?" : messageOf(error).trim();
+    throw unavailable(`etcd (${binary}) could not be started: ${reason}`);
+  });
+  const version = parseEtcdVersion(stdout);
+  if (version?.major === 3 && version.minor >= OLDEST_MINOR && version.minor <= NEWEST_MINOR) return version;
+  const found = version ? `etcd ${version.text} is not supported` : `"${binary} --version" reports no etcd version`;
+  throw unavailable(`${found}: install etcd 3.${OLDEST_MINOR} to 3.${NEWEST_MINOR}`);
+}
+
+/** Peers come through a tunnel, so their certificates name no address. 3.6 knows both spellings, 3.7 only the new one. */
+export const skipSanFlag = ({ minor }: EtcdVersion): string =>
+  minor < 6 ? "--experimental-peer-skip-client-san-verification" : "--peer-skip-client-san-verification";
+
+/** etcd is upgraded and downgraded one minor version at a time. Whether a single step down is possible is etcd's decision. */
+export function checkDataVersion(version: EtcdVersion, data: EtcdVersion | undefined): void {
+  if (!data) return;
+  if (data.minor > version.minor + 1) throw unavailable(tooNew(version, data));
+  if (version.minor > data.minor + 1) {
+    throw unavailable(
+      `etcd ${version.text} cannot upgrade data of etcd ${data.text}: run etcd 3.${data.minor + 1} on every manager first`,
+    );
+  }
+}
+
+/** `data`: the version that last served from the data directory, if it is known. */
+export function tooNew(version: EtcdVersion, data: EtcdVersion | undefined): string {
+  return data && data.minor > version.minor
+    ? `the swarm's data was written by etcd ${data.text} and is too new for etcd ${version.text}: install etcd 3.${data.minor}`
+    : `the swarm's data is too new for etcd ${version.text}: install the etcd version that the other managers run`;
+}
