@@ -13,13 +13,15 @@ import {
   NodeRole,
   NodeStatus_State,
 } from "#proto/docker/swarmkit/types_pb.js";
+import type { ReadmitRequest } from "#proto/skein/swarm/nodes_pb.js";
 import type { Clock } from "../../base/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import { GrpcError, status } from "../../base/grpc.ts";
 import type { CallContext, Handlers } from "../../base/grpc-server.ts";
 import { swarmId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
-import { checkCsr, MANAGER_OU, WORKER_OU } from "../ca/certificates.ts";
+import { checkCsr, identityOf, MANAGER_OU, WORKER_OU } from "../ca/certificates.ts";
+import { provesPossession } from "../ca/possession.ts";
 import { isSameSecret } from "../../base/secret.ts";
 import type { ObjectStore } from "../store/store.ts";
 import { type Authority, managersOnly } from "./auth.ts";
@@ -30,6 +32,14 @@ const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
 
 function isFinal(state: IssuanceStatus | undefined): boolean {
   return state !== undefined && [ISSUED, FAILED, ROTATE].includes(state.state);
+}
+
+async function requireCsr(csr: Uint8Array): Promise<void> {
+  try {
+    await checkCsr(text(csr));
+  } catch (error) {
+    throw new GrpcError(status.INVALID_ARGUMENT, messageOf(error));
+  }
 }
 
 export class CaServer {
@@ -79,16 +89,9 @@ export class CaServer {
         if (csr.length === 0) throw new GrpcError(status.INVALID_ARGUMENT, "InvalidArgument");
         const member = this.#member(context);
         const role = member === undefined ? this.#roleOf(token) : undefined;
-        if (member === undefined && role === undefined) {
-          this.#refused.tell({ peer: context.peer });
-          throw new GrpcError(status.INVALID_ARGUMENT, "A valid join token is necessary to join this cluster");
-        }
+        if (member === undefined && role === undefined) throw this.#badToken(context);
         // Looked into only now: what a stranger sends is not even parsed.
-        try {
-          await checkCsr(text(csr));
-        } catch (error) {
-          throw new GrpcError(status.INVALID_ARGUMENT, messageOf(error));
-        }
+        await requireCsr(csr);
         if (member !== undefined) return this.#renew(csr, member);
         return this.#enroll(csr, role ?? NodeRole.WORKER, availability);
       },
@@ -104,6 +107,31 @@ export class CaServer {
         }
       },
     };
+  }
+
+  /** Renews for a node whose certificate has expired. The token authorizes it; the old key says which node it is. */
+  async readmit({ certificate, csr, signature, token }: ReadmitRequest, context: CallContext) {
+    const role = this.#roleOf(token);
+    if (role === undefined) throw this.#badToken(context);
+    const refused = (why: string) => new GrpcError(status.INVALID_ARGUMENT, why);
+    const rootPem = text(this.#cluster()?.rootCa?.caCert ?? new Uint8Array());
+    const identity = provesPossession(text(certificate), rootPem, csr, signature)
+      ? identityOf(text(certificate))
+      : undefined;
+    if (identity?.o !== this.#clusterId) throw refused("the request is not signed by a node of this swarm");
+    await requireCsr(csr);
+    const node = this.#store.view.get("node", identity.cn);
+    if (!node) throw refused(`node ${identity.cn} was removed from swarm`);
+    if (role !== NodeRole.MANAGER && [node.role, node.spec?.desiredRole].includes(NodeRole.MANAGER)) {
+      throw refused(`node ${node.id} is a manager: readmitting it requires the manager token`);
+    }
+    this.#log.info("readmitting a node", { node: node.id, peer: context.peer });
+    return { nodeId: (await this.#renew(csr, node.id)).nodeId };
+  }
+
+  #badToken({ peer }: CallContext): GrpcError {
+    this.#refused.tell({ peer });
+    return new GrpcError(status.INVALID_ARGUMENT, "A valid join token is necessary to join this cluster");
   }
 
   #cluster() {

@@ -5,6 +5,7 @@
 import { Health, HealthCheckResponse_ServingStatus } from "#proto/docker/swarmkit/health_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { DataKeys as DataKeysService } from "#proto/skein/swarm/managers_pb.js";
+import { Directory } from "#proto/skein/swarm/nodes_pb.js";
 import type { Clock } from "../../base/clock.ts";
 import { errnoOf, messageOf, SkeinError } from "../../base/errors.ts";
 import { addService, type CallContext, type Handlers, type Server } from "../../base/grpc-server.ts";
@@ -15,6 +16,7 @@ import type { DataKeys } from "../store/data-keys.ts";
 import { acceptTunnel, TUNNEL_ALPN } from "../store/etcd/tunnel.ts";
 import type { Reader } from "../store/memory.ts";
 import { type Authority, createAuthority, managersOnly, type Revocations } from "./auth.ts";
+import { ipOf } from "./dispatcher/claims.ts";
 import { keyHandlers } from "./key-exchange.ts";
 import { Callers, forwardingMetadata, isForwarded, refuseSecondHop } from "./leadership/callers.ts";
 import { noLeaderNow } from "./leadership/errors.ts";
@@ -119,15 +121,18 @@ function standingIn({ clusterId, view }: PortOptions): Revocations {
 }
 
 function servedBy(
-  { clock, closing, clusterId, log }: PortOptions,
+  { clock, closing, clusterId, log, view }: PortOptions,
   standing: Revocations,
   identityOf: IdentityOf,
 ): Served {
   const callers = new Callers(identityOf);
+  // A removed node's blacklist entry ends with its last recorded certificate; a manager may have signed itself a later one.
+  const isUnknown = (id: string) => view()?.get("cluster", clusterId) !== undefined && !view()?.get("node", id);
+  const revocations = { ...standing, demoted: (id: string) => standing.demoted(id) || isUnknown(id) };
   return {
     callers,
-    authority: createAuthority(callers.identityOf, clusterId, standing),
-    direct: createAuthority(identityOf, clusterId, standing),
+    authority: createAuthority(callers.identityOf, clusterId, revocations),
+    direct: createAuthority(identityOf, clusterId, revocations),
     refusals: refusalLog(log, clock, closing, identityOf),
   };
 }
@@ -148,13 +153,22 @@ function addServices(options: PortOptions, served: Served, grpc: Server): void {
     },
   };
   addService(grpc, Health, health, refusals);
+  const directory: Handlers<typeof Directory> = {
+    locate: (_request, context) => {
+      const { cn } = served.direct.require(context, managersOnly);
+      const view = options.view();
+      if (!view) throw noLeaderNow();
+      return { addr: view.get("node", cn)?.managerStatus?.addr ?? "" };
+    },
+  };
+  addService(grpc, Directory, directory, refusals);
   const open = () => options.view() !== undefined && !options.removed() && !options.closing.aborted;
   addService(grpc, DataKeysService, keyHandlers(options.dataKeys, served.direct, open), refusals);
 }
 
 /** Where a call is answered: here, or by the manager that leads. Waits a while for one. */
 async function destination<H>(
-  { addr, clock, closing, link, looks, nodeId, reign, removed }: PortOptions,
+  { addr, clock, closing, link, listenAddr, looks, nodeId, reign, removed }: PortOptions,
   { callers, direct }: Served,
   context: CallContext,
   pick: (handlers: ReignHandlers) => H,
@@ -168,7 +182,9 @@ async function destination<H>(
     const leader = isForwarded(context) ? undefined : await link.answering();
     if (leader) {
       const caller = callers.identityOf(context);
-      const from = caller?.cn === nodeId ? addr() : context.peer;
+      // A clone of this host has its certificate, too.
+      const isLocal = ["127.0.0.1", "::1", ipOf(listenAddr)].includes(ipOf(context.peer));
+      const from = caller?.cn === nodeId && isLocal ? addr() : context.peer;
       return { channel: leader.channel, metadata: forwardingMetadata(caller, from), signal: leader.gone };
     }
     if (clock.steady() > deadline) {

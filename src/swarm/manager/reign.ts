@@ -9,6 +9,7 @@ import { RaftMembership } from "#proto/docker/swarmkit/raftmember_pb.js";
 import { ResourceAllocator } from "#proto/docker/swarmkit/resource_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
+import { Nodes } from "#proto/skein/swarm/nodes_pb.js";
 import type { Clock } from "../../base/clock.ts";
 import { GrpcError, status } from "../../base/grpc.ts";
 import type { Handlers } from "../../base/grpc-server.ts";
@@ -53,6 +54,7 @@ export const services = {
   raft: RaftMembership,
   managers: Managers,
   hosts: Hosts,
+  nodes: Nodes,
 } as const;
 
 export type ReignHandlers = { readonly [K in keyof typeof services]: Handlers<(typeof services)[K]> };
@@ -137,6 +139,13 @@ export function startReign(options: ReignOptions): Reign {
       raft: raftRefusal(authority, store),
       managers: managerHandlers(options, dispatcher, keeper, control),
       hosts: switchboard.handlers(),
+      nodes: {
+        readmit: (request, context) => ca.readmit(request, context),
+        reportDuplicate: (_request, context) => {
+          dispatcher.duplicate(authority.require(context, anyNode).cn, context.peer);
+          return {};
+        },
+      },
     },
     close() {
       for (const loop of loops) loop.close();
@@ -169,7 +178,7 @@ function managerHandlers(
     },
     leave: async ({ node }, context) => {
       if (node) {
-        dispatcher.left(authority.require(context, anyNode).cn);
+        dispatcher.left(authority.require(context, anyNode).cn, context.peer);
         return {};
       }
       await keeper.leave(authority.require(context, managersOnly).cn, context.signal);

@@ -7,17 +7,13 @@ import {
   type AssignmentsMessage,
   type Dispatcher as DispatcherService,
   type SessionMessage,
+  type SessionRequest,
   SessionMessageSchema,
   type WireguardHosts,
   WireguardHostsSchema,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Node, NodeSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
-import {
-  type NodeDescription,
-  NodeDescriptionSchema,
-  NodeStatus_State,
-  TaskState,
-} from "#proto/docker/swarmkit/types_pb.js";
+import { NodeDescriptionSchema, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/clock.ts";
 import { sleep } from "../../../base/clock.ts";
 import { GrpcError, status } from "../../../base/grpc.ts";
@@ -29,9 +25,11 @@ import { isOurs } from "../control/roles.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../defaults.ts";
 import { concernsWireguard, wireguardHosts } from "../wireguard.ts";
 import { AssignmentSet } from "./assignments.ts";
+import { claimantOf, SessionClaims } from "./claims.ts";
 import { Feeds } from "./feeds.ts";
 import type { KnockAnswer } from "./knock.ts";
-import { Heartbeats, type AgentSession } from "./liveness.ts";
+import { Heartbeats, type AgentSession, OWN_PERIOD_MS } from "./liveness.ts";
+import { NodeRecords } from "./node-records.ts";
 import { bounded, isKnown, StatusWriter } from "./status.ts";
 
 const MANAGER_WEIGHT = 10n;
@@ -69,6 +67,8 @@ export class Dispatcher {
   readonly #log: Logger;
   readonly #liveness: Heartbeats;
   readonly #statuses: StatusWriter;
+  readonly #claims: SessionClaims;
+  readonly #records: NodeRecords;
   readonly #stopWatching: () => void;
   readonly #sessionFeeds = new Feeds();
   readonly #assignmentFeeds = new Feeds();
@@ -104,6 +104,18 @@ export class Dispatcher {
         }),
       managerId,
     );
+    this.#records = new NodeRecords(store, clock, log);
+    this.#claims = new SessionClaims({
+      clock,
+      periodMs: (nodeId) => (nodeId === managerId ? Math.max(period(), OWN_PERIOD_MS) : period()),
+      expectedHost: (nodeId) => {
+        const isDown = store.view.get("node", nodeId)?.status?.state === NodeStatus_State.DOWN;
+        return isDown || nodeId === managerId ? undefined : addrOf(nodeId);
+      },
+      own: { nodeId: managerId, host: managerHost },
+      excuse: (nodeId, until) => this.#liveness.excuse(nodeId, until),
+      onDuplicate: (nodeId, holder, refused) => this.#records.duplicate(nodeId, holder, refused),
+    });
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
     this.#expectNodes();
   }
@@ -111,9 +123,12 @@ export class Dispatcher {
   handlers(): Handlers<typeof DispatcherService> {
     const nodeOf = (context: CallContext) => this.#authority.require(context, anyNode).cn;
     return {
-      session: (request, context) => this.#session(nodeOf(context), request.sessionId, request.description, context),
+      session: (request, context) => this.#session(nodeOf(context), request, context),
       heartbeat: ({ sessionId }, context) => {
-        const ms = this.#liveness.beat(nodeOf(context), sessionId);
+        const nodeId = nodeOf(context);
+        const ms = this.#liveness.beat(nodeId, sessionId);
+        const addr = this.#claims.beat(nodeId)?.addr;
+        if (addr) this.#records.managerAddress(nodeId, addr);
         return { period: { seconds: BigInt(Math.floor(ms / 1000)), nanos: Math.floor((ms % 1000) * 1e6) } };
       },
       updateTaskStatus: async ({ sessionId, updates }, context) => {
@@ -146,6 +161,7 @@ export class Dispatcher {
     this.#closing.abort(new GrpcError(status.ABORTED, "node must disconnect"));
     this.#liveness.close(new GrpcError(status.ABORTED, "node must disconnect"));
     this.#statuses.close();
+    this.#records.close();
     for (const cancel of this.#orphans.values()) cancel();
   }
 
@@ -169,12 +185,21 @@ export class Dispatcher {
   }
 
   /** The node says that it leaves the swarm: nobody needs to wait for it. */
-  left(nodeId: string): void {
+  left(nodeId: string, peer: string): void {
+    // A clone that has not been refused yet cannot sign the original off.
+    if (this.#claims.isHeldElsewhere(nodeId, peer)) return;
     this.#liveness.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not registered"));
     this.#lost(nodeId, "node went down or left the swarm");
   }
 
+  /** The host at `peer` stays out of the swarm because another one has its identity. */
+  duplicate(nodeId: string, peer: string): void {
+    const holder = this.#claims.holderOf(nodeId);
+    if (holder) this.#records.duplicate(nodeId, holder.host, claimantOf(peer, undefined).host);
+  }
+
   #lost(nodeId: string, message: string): void {
+    this.#claims.release(nodeId);
     if (!this.#store.view.get("node", nodeId)) return;
     this.#log.warn("a node is lost", { node: nodeId, reason: message });
     void this.#statuses.node(nodeId, { state: NodeStatus_State.DOWN, message });
@@ -205,8 +230,7 @@ export class Dispatcher {
 
   async *#session(
     nodeId: string,
-    sessionId: string,
-    description: NodeDescription | undefined,
+    { description, instance, sessionId }: SessionRequest,
     context: CallContext,
   ): AsyncIterable<SessionMessage> {
     // A node that comes back while this manager goes would have timers made that nobody stops.
@@ -215,7 +239,10 @@ export class Dispatcher {
     if (description && toBinary(NodeDescriptionSchema, description).length > MAX_DESCRIPTION) {
       throw new GrpcError(status.INVALID_ARGUMENT, "the node's description is too large");
     }
-    const session = this.#liveness.find(nodeId, sessionId) ?? this.#liveness.register(nodeId);
+    const stream = AbortSignal.any([context.signal, this.#closing.signal]);
+    const session = await this.#claims.admit(nodeId, claimantOf(context.peer, instance), stream, (resumes) => {
+      return (resumes && this.#liveness.find(nodeId, sessionId)) || this.#liveness.register(nodeId);
+    });
     this.#orphans.get(nodeId)?.();
     this.#orphans.delete(nodeId);
     using feed = this.#sessionFeeds.open(nodeId);
@@ -362,6 +389,7 @@ export class Dispatcher {
     this.#orphans.get(nodeId)?.();
     const forget = () => {
       this.#orphans.delete(nodeId);
+      this.#claims.release(nodeId);
       this.#liveness.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not found"));
     };
     this.#orphans.set(nodeId, this.#clock.after(FAREWELL_MS, forget));

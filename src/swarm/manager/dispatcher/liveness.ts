@@ -17,7 +17,7 @@ const LATE_BEATS = 3;
 const LATE_WINDOW_MS = 120_000;
 const LATE_PERIODS = 1.5;
 /** This host's node is lost with this manager or not at all, and each beat is 2 ms of an idle daemon's time. */
-const OWN_PERIOD_MS = 5_000;
+export const OWN_PERIOD_MS = 5_000;
 const RATE_LIMIT = 3;
 const RATE_WINDOW_MS = 8_000;
 const JITTER_MS = 500;

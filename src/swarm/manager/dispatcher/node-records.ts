@@ -1,0 +1,73 @@
+/** What sessions change in a node's object besides its state: the notice of a duplicate, and a manager's address. */
+import { isIP } from "node:net";
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+import type { Clock } from "../../../base/clock.ts";
+import type { Logger } from "../../../base/log.ts";
+import { duplicateText, isDuplicateText } from "../../duplicates.ts";
+import type { ObjectStore } from "../../store/store.ts";
+
+/** A refused host reports itself every 30 s, and Docker's agents retry more often. */
+const NOTICE_MS = 75_000;
+
+export class NodeRecords {
+  readonly #store: ObjectStore;
+  readonly #clock: Clock;
+  readonly #log: Logger;
+  readonly #notices = new Map<string, { readonly text: string; readonly cancel: () => void }>();
+
+  constructor(store: ObjectStore, clock: Clock, log: Logger) {
+    this.#store = store;
+    this.#clock = clock;
+    this.#log = log;
+  }
+
+  /** Shows the conflict in the node's status until it is no longer reported. */
+  duplicate(nodeId: string, holderHost: string, refusedHost: string): void {
+    const text = duplicateText(nodeId, holderHost, refusedHost);
+    const last = this.#notices.get(nodeId);
+    last?.cancel();
+    if (last?.text !== text) this.#log.error(text);
+    const cancel = this.#clock.after(NOTICE_MS, () => {
+      this.#notices.delete(nodeId);
+      this.#setMessage(nodeId, "");
+    });
+    this.#notices.set(nodeId, { text, cancel });
+    this.#setMessage(nodeId, text);
+  }
+
+  /** `addr` is what the holder of the node's session advertises. The leader's own is written by the membership keeper. */
+  managerAddress(nodeId: string, addr: string): void {
+    this.#change(nodeId, (node) => {
+      const { managerStatus } = node;
+      if (!managerStatus || managerStatus.leader || managerStatus.addr === addr) return undefined;
+      const [, host = ""] = /^\[?(.+?)\]?:[1-9]\d{0,4}$/.exec(addr) ?? [];
+      return isIP(host) === 0 ? undefined : { ...node, managerStatus: { ...managerStatus, addr } };
+    });
+  }
+
+  close(): void {
+    for (const { cancel } of this.#notices.values()) cancel();
+  }
+
+  #setMessage(nodeId: string, message: string): void {
+    this.#change(nodeId, (node) => {
+      const { status } = node;
+      if (status?.state !== NodeStatus_State.READY || status.message === message) return undefined;
+      return message || isDuplicateText(status.message) ? { ...node, status: { ...status, message } } : undefined;
+    });
+  }
+
+  /** A failed write is repeated by the next heartbeat or report. */
+  #change(nodeId: string, change: (node: Node) => Node | undefined): void {
+    const current = this.#store.view.get("node", nodeId);
+    if (!current || !change(current)) return;
+    this.#store
+      .update((tx) => {
+        const node = tx.get("node", nodeId);
+        const next = node && change(node);
+        if (next) tx.update("node", next);
+      })
+      .catch((error) => this.#log.warn("failed to update a node", { node: nodeId, error }));
+  }
+}
