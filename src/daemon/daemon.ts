@@ -18,6 +18,7 @@ import { waitFor } from "../base/waiting.ts";
 import { createBuilder } from "../build/builder.ts";
 import { createBuildkit } from "../build/buildkit/buildkit.ts";
 import { createEngine } from "../engine/engine.ts";
+import { systemAddress } from "../engine/swarm/address.ts";
 import { createSwarmHost } from "../engine/swarm/host.ts";
 import { hostInterfaces } from "../engine/swarm/interfaces.ts";
 import type { Engine } from "../engine/types.ts";
@@ -299,6 +300,14 @@ async function joinSwarm(
   const node = createSwarmNode({
     stateDir: join(config.dataRoot, "swarm"),
     executor: host.executor,
+    hostAddresses: {
+      all() {
+        using rtnl = openRtnl();
+        return rtnl.addrs().map(({ address }) => address);
+      },
+      only: () => systemAddress(interfaces()),
+      lastBound: () => engine.network.cluster()?.bindAddress,
+    },
     log,
     // Only managers pay for loading these.
     managers: {

@@ -102,6 +102,8 @@ export interface InitRequest {
   readonly listenAddr: string;
   readonly advertiseAddr: string;
   readonly dataPathAddr: string;
+  /** The user named no address to advertise, so the node may follow a change of the host's. */
+  readonly autoAddress?: boolean;
   readonly dataPathPort: number;
   readonly forceNewCluster: boolean;
   readonly autoLock: boolean;
@@ -134,6 +136,10 @@ export interface LocalNode {
   /** A manager after a start, which takes up its part for the first time: who waits a moment is answered. */
   readonly preparing?: boolean;
   readonly error: string;
+  /** For `docker info`: addresses of the node that the host has lost. */
+  readonly warning?: string;
+  /** In a swarm, but possibly in a state that `join` repairs. */
+  readonly mayRejoin?: boolean;
   readonly remoteManagers: { nodeId: string; addr: string }[];
   /** Life of this node's certificate, milliseconds since the epoch. */
   readonly certificate?: { readonly notBefore: number; readonly notAfter: number };
@@ -148,7 +154,8 @@ export interface SwarmNode extends AsyncDisposable {
   init(request: InitRequest): Promise<string>;
   /**
    * Resolves, as `init` does, when the node is registered and its host has the swarm's own networks. Without a registration it
-   * throws Docker's time-out message after 20 s and goes on trying.
+   * throws Docker's time-out message after 20 s and goes on trying. A member that cannot work rejoins with its ID and data
+   * (`node/rejoin.ts`).
    */
   join(request: JoinRequest): Promise<void>;
   leave(force: boolean): Promise<void>;

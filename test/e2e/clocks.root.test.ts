@@ -11,7 +11,8 @@ import { SkeinError } from "../../src/base/errors.ts";
 import { hasOwnClock, setClock } from "../../src/lab/clock.ts";
 import { setCable } from "../../src/lab/switch.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
-import { eventually, TestLab } from "../support/lab.ts";
+import { eventually, soonStable, TestLab } from "../support/lab.ts";
+import { powerOff, powerOn } from "../support/machines.ts";
 
 const hosts = ["manager", "worker"] as const;
 type Host = (typeof hosts)[number];
@@ -113,9 +114,8 @@ test("a node whose certificate ended while it was off says so, and comes back wh
   await restart("worker");
   assert.match(
     await info("worker"),
-    /"LocalNodeState":"error".*Swarm certificates have expired. To replace them, leave the swarm/,
+    /"LocalNodeState":"error".*Swarm certificates have expired. To get a new certificate, run/,
   );
-  assert.match((await join("worker")).stderr, /already part of a swarm/);
   // An hour ahead, it takes up its part as well.
   await jump({ worker: "+1h" });
   await eventually("it is back", async () => (await info("worker")).includes('"LocalNodeState":"active"'), 15_000);
@@ -140,7 +140,7 @@ test("certificates that hold for an hour", { skip: steps === 0 }, async (t) => {
     await eventually("it has another certificate", async () => (await certificate("worker")) !== before, 60_000);
     await eventually("both are ready", both, 15_000);
   }
-  // Cut off beyond its end: managers refuse it, it says what to do, and joins anew.
+  // Cut off beyond its end: managers refuse it, it says what to do, and is readmitted.
   setCable(lab.host("worker"), false);
   await step(80);
   setCable(lab.host("worker"), true);
@@ -148,8 +148,34 @@ test("certificates that hold for an hour", { skip: steps === 0 }, async (t) => {
     eventually(`${host} says so`, async () => logged(host).some((line) => words.test(line)), 120_000);
   await says("manager", /refused.*certificate has expired/);
   assert.match(await info("worker"), /Swarm certificates have expired/);
-  await says("worker", /this node's certificate has expired: leave the swarm and join again/);
-  await lab.ok("worker", "swarm", "leave");
+  await says("worker", /this node's certificate has expired\. To get a new certificate/);
   assert.equal((await join("worker")).code, 0);
   await eventually("it is back", both, 15_000);
+});
+
+test("after 120 days the manager renews its own certificate, and a readmitted worker has lost nothing", async (t) => {
+  if (without) return t.skip(without);
+  const id = await lab.ok("worker", "info", "--format", "{{.Swarm.NodeID}}");
+  await lab.ok("manager", "node", "update", "--label-add", "disk=ssd", id);
+  const db = ["--name", "db", "--constraint", "node.labels.disk==ssd", "--mount", "source=data,target=/data"];
+  await lab.ok(
+    "manager",
+    "service",
+    "create",
+    ...soonStable,
+    ...db,
+    "alpine",
+    "sh",
+    "-c",
+    "echo start >>/data/log; exec sleep 1d",
+  );
+  for (const host of hosts) await powerOff(lab, host);
+  for (const host of hosts) setClock(lab.host(host), "+120d");
+  await Promise.all(hosts.map((host) => powerOn(lab, host)));
+  await eventually("the manager serves", async () => (await lab.try("manager", "node", "ls")).code === 0, 60_000);
+  assert.match(await info("worker"), /Swarm certificates have expired/);
+  assert.equal((await join("worker")).stdout, "This node joined a swarm as a worker.\n");
+  assert.equal(await lab.ok("worker", "info", "--format", "{{.Swarm.NodeID}}"), id);
+  const log = () => lab.ok("worker", "run", "--rm", "-v", "data:/data", "alpine", "cat", "/data/log");
+  await eventually("the task runs again on its volume", async () => (await log()) === "start\nstart", 60_000);
 });

@@ -1,4 +1,5 @@
 /** The swarm's part of `docker info` and of the `Swarm` header. */
+import { duplicateWarnings } from "../../swarm/duplicates.ts";
 import { passedOver } from "../../swarm/manager/encryption.ts";
 import { nodesAlone } from "../../swarm/manager/tunnels.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
@@ -23,6 +24,7 @@ export function swarmInfo(node: SwarmNode | undefined) {
     RemoteManagers: local?.remoteManagers.length
       ? local.remoteManagers.map((peer) => ({ NodeID: peer.nodeId, Addr: peer.addr }))
       : null,
+    ...(local?.warning !== undefined && { Warnings: [`WARNING: ${local.warning}`] }),
   };
   if (!node || local?.state !== "active" || !local.isManager) return base;
   try {
@@ -38,7 +40,8 @@ export function swarmInfo(node: SwarmNode | undefined) {
       Cluster: clusterInfoToJson(control.cluster()),
       Warnings: nz([
         ...(managers === 2 ? [TWO_MANAGERS] : []),
-        ...lacking.map((words) => `WARNING: ${words}`),
+        ...(base.Warnings ?? []),
+        ...[...lacking, ...duplicateWarnings(nodes)].map((words) => `WARNING: ${words}`),
         ...control.warnings(),
       ]),
     };

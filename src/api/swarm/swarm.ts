@@ -47,6 +47,7 @@ export function swarmRoutes(api: SwarmApi): ApiRoute[] {
       if (spec.encryptionConfig) spec.encryptionConfig.autoLockManagers = autoLock;
       const id = await nodeOf(api).init({
         ...addresses,
+        autoAddress: !body.AdvertiseAddr && !api.advertise,
         dataPathPort: checkDataPathPort(request.atLeast("1.40") ? body.DataPathPort : 0),
         forceNewCluster: body.ForceNewCluster,
         autoLock,
@@ -60,7 +61,7 @@ export function swarmRoutes(api: SwarmApi): ApiRoute[] {
 
     swarmRoute("POST", "/swarm/join", async (request) => {
       const body = await request.json(joinRequest);
-      refuseWhenIn(api);
+      if (!nodeOf(api).local().mayRejoin) refuseWhenIn(api);
       const addresses = resolveJoin(api.interfaces(), body);
       await nodeOf(api).join({
         ...addresses,

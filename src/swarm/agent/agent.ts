@@ -2,14 +2,16 @@
  * The agent: keeps a session with some manager, and through it does what the swarm wants of this node.
  * It goes on with its tasks while no manager answers.
  */
-import { equals } from "@bufbuild/protobuf";
-import type { SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import { create, equals } from "@bufbuild/protobuf";
+import { AgentInstanceSchema, type SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type NodeDescription, NodeDescriptionSchema, type NodeTLSInfo } from "#proto/docker/swarmkit/types_pb.js";
 import { type Deferred, deferred } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/clock.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc.ts";
+import { swarmId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
+import { isDuplicateText } from "../duplicates.ts";
 import type { Executor } from "../types.ts";
 import { Attachments } from "./attachments.ts";
 import { HostUpdates } from "./host-updates.ts";
@@ -26,6 +28,8 @@ const backoffMs = { step: 100, factor: 2, max: 8_000 };
 
 export interface AgentOptions {
   readonly nodeId: string;
+  /** The advertised "host:port". */
+  readonly addr?: string;
   readonly executor: Executor;
   /** Shared with the node, which persists it. */
   readonly remotes: Remotes;
@@ -56,6 +60,11 @@ export class Agent implements AsyncDisposable {
   #restart = new AbortController();
   #closing = new AbortController();
   #registered = deferred<void>();
+  #refused = deferred<string>();
+  readonly #instanceId = swarmId();
+  /** Steady time of the first registration. */
+  #registeredAt: number | undefined;
+  #connected = false;
   #lastError: unknown;
   #loop: Promise<void> | undefined;
   /**
@@ -92,6 +101,16 @@ export class Agent implements AsyncDisposable {
   /** Resolves at the first registration. */
   get registered(): Promise<void> {
     return this.#registered.promise;
+  }
+
+  /** Resolves with the managers' reason if another host holds this node's identity. No further session is opened. */
+  get refused(): Promise<string> {
+    return this.#refused.promise;
+  }
+
+  /** Whether it has a session now. */
+  get connected(): boolean {
+    return this.#connected;
   }
 
   /** See `HostUpdates.configured`. */
@@ -219,6 +238,7 @@ export class Agent implements AsyncDisposable {
         connection,
         description,
         sessionId: this.#sessionId,
+        instance: this.#instance(),
         nodeId,
         worker: this.worker,
         ...(executor.answer && { answer: (connection) => executor.answer?.(connection) }),
@@ -242,12 +262,14 @@ export class Agent implements AsyncDisposable {
         else remotes.observeKnown(peer, BAD_EXPERIENCE);
         log.warn("the session with a manager ended", { manager: peer.addr, registered, error });
         this.#endIfRemoved(error);
+        this.#endIfDuplicate(error);
       }
     } finally {
       if (this.#kept?.connection !== connection) connection?.close();
       // Ends the watch of the description too.
       this.#restart.abort(new Error("the session is over"));
       this.#reporter.connect(undefined);
+      this.#connected = false;
       if (registered) this.#session = deferred();
     }
     return registered;
@@ -265,6 +287,18 @@ export class Agent implements AsyncDisposable {
     void this.worker.removeAll();
   }
 
+  #endIfDuplicate(error: unknown): void {
+    if (grpcCodeOf(error) !== status.ALREADY_EXISTS || !isDuplicateText(grpcMessageOf(error))) return;
+    this.#closing.abort(error);
+    this.#refused.resolve(grpcMessageOf(error));
+  }
+
+  #instance() {
+    const { addr = "", clock } = this.#options;
+    const age = this.#registeredAt === undefined ? 0 : Math.max(1, Math.round(clock.steady() - this.#registeredAt));
+    return create(AgentInstanceSchema, { id: this.#instanceId, addr, registeredMs: BigInt(age) });
+  }
+
   #onRegistered(session: RegisteredSession, peer: ManagerPeer, description: NodeDescription): void {
     const { log } = this.#options;
     const plugins = (description.engine?.plugins ?? []).map((plugin) => `${plugin.type}/${plugin.name}`);
@@ -273,6 +307,8 @@ export class Agent implements AsyncDisposable {
       log.warn("the host reports no overlay driver: no task with an overlay network will be placed here");
     }
     this.#sessionId = session.id;
+    this.#registeredAt ??= this.#options.clock.steady();
+    this.#connected = true;
     // The managers may have forgotten, or never heard, how our tasks are.
     for (const task of this.worker.tasks()) {
       if (task.status) this.#reporter.report(task.id, task.status);

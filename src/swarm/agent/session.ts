@@ -4,7 +4,12 @@
  */
 import type { DescService } from "@bufbuild/protobuf";
 import { durationMs } from "@bufbuild/protobuf/wkt";
-import { type AssignmentsMessage, Dispatcher, type SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
+import {
+  type AgentInstance,
+  type AssignmentsMessage,
+  Dispatcher,
+  type SessionMessage,
+} from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { NodeDescription } from "#proto/docker/swarmkit/types_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
@@ -36,6 +41,7 @@ interface SessionOptions {
   readonly description: NodeDescription;
   /** The last session's id, "" at first. */
   readonly sessionId: string;
+  readonly instance?: AgentInstance;
   readonly nodeId: string;
   readonly worker: Worker;
   /** Takes what managers ask of this host. */
@@ -66,7 +72,10 @@ export async function runSession(options: SessionOptions): Promise<never> {
   const dispatcher = connection.client(Dispatcher);
   try {
     const messages = dispatcher
-      .session({ description: options.description, sessionId: options.sessionId }, { signal })
+      .session(
+        { description: options.description, sessionId: options.sessionId, instance: options.instance },
+        { signal },
+      )
       [Symbol.asyncIterator]();
     const first = await within(clock, messages.next(), "the manager did not answer the session in time");
     if (first.done) throw new Error("the manager ended the session at once");

@@ -7,7 +7,7 @@ import type { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
 import { type Clock, sleep } from "../../base/clock.ts";
 import { SkeinError } from "../../base/errors.ts";
-import { type Channel, grpcCodeOf, status } from "../../base/grpc.ts";
+import { type CallOptions, type Channel, grpcCodeOf, status } from "../../base/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { rpcErrorText } from "../../base/rpc-error.ts";
 import { createCsr, keyMatches, splitPem, verifyChain } from "../ca/certificates.ts";
@@ -68,6 +68,8 @@ export interface CertificateRequest extends Common {
   readonly availability?: NodeSpec_Availability;
   /** A new connection, to any manager; closed here. */
   connect(): Channel;
+  /** Sends the signing request instead of `IssueNodeCertificate`; returns the node's ID. */
+  submit?(channel: Channel, csr: Uint8Array, call: CallOptions): Promise<string>;
 }
 
 /** A new key and a certificate for it. Waits as long as the managers take. */
@@ -78,6 +80,7 @@ export async function requestCertificate(request: CertificateRequest): Promise<I
   const nodeId = await severalTimes("the certificate request was not taken", request, async () => {
     const channel = request.connect();
     try {
+      if (request.submit) return await request.submit(channel, csr, { timeoutMs: CALL_MS, signal });
       const { token, availability } = request;
       const issue = { csr, token, ...(availability === undefined ? {} : { availability }) };
       return (await channel.client(NodeCA).issueNodeCertificate(issue, { timeoutMs: CALL_MS, signal })).nodeId;
@@ -137,7 +140,8 @@ async function severalTimes<T>(what: string, { clock, log, signal }: Common, job
     } catch (error) {
       signal.throwIfAborted();
       const code = grpcCodeOf(error);
-      if (attempt === ATTEMPTS || (code !== undefined && final.has(code))) throw asDocker(error);
+      if (attempt === ATTEMPTS || error instanceof SkeinError || (code !== undefined && final.has(code)))
+        throw asDocker(error);
       log.warn(what, { attempt, error });
     }
     await sleep(clock, ATTEMPT_PAUSE_MS, signal);

@@ -5,6 +5,7 @@ import { type NodeTLSInfo, NodeTLSInfoSchema } from "#proto/docker/swarmkit/type
 import type { Channel } from "../../base/grpc.ts";
 import { identityOf, issuerOf, MANAGER_OU, splitPem, validityOf, verifyChain } from "../ca/certificates.ts";
 import { type NodeCredentials, readCredentials, writeCredentials } from "../ca/files.ts";
+import { signRequest } from "../ca/possession.ts";
 import { nodeConnection } from "../ca/transport.ts";
 import { checkRoots, type IssuedCertificate } from "./certificate-client.ts";
 
@@ -68,6 +69,17 @@ export class NodeIdentity {
   replaceCertificate({ certPem, keyPem }: IssuedCertificate): void {
     writeCredentials(this.#stateDir, { certPem, keyPem });
     this.#credentials = { ...this.#credentials, certPem, keyPem, identity: identityOf(certPem) };
+  }
+
+  /** A new certificate for the same key. */
+  extendCertificate(certPem: string): void {
+    writeCredentials(this.#stateDir, { certPem });
+    this.#credentials = { ...this.#credentials, certPem };
+  }
+
+  /** Signs a certificate request with the current key. */
+  sign(csr: Uint8Array): Uint8Array {
+    return signRequest(csr, this.#credentials.keyPem);
   }
 
   /** Takes a new root bundle only if this node's own certificate is good under it; says whether it changed. */

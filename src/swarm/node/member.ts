@@ -25,6 +25,10 @@ export interface MemberOptions {
   readonly stateDir: string;
   readonly identity: NodeIdentity;
   readonly remotes: readonly ManagerPeer[];
+  /** The advertised "host:port". */
+  readonly addr: string;
+  /** See `StoredNode`. */
+  readonly selfSigned?: { readonly at: number; readonly notAfter: number } | undefined;
   /** Already started. */
   readonly manager?: Manager | undefined;
   /** For a node that is promoted: starts a manager that asks `remotes` to take it in. */
@@ -63,6 +67,7 @@ export class SwarmMember implements AsyncDisposable {
     this.remotes = new Remotes(remotes);
     this.agent = new Agent({
       nodeId: identity.nodeId,
+      addr: options.addr,
       executor,
       remotes: this.remotes,
       localManager: () => {
@@ -78,7 +83,10 @@ export class SwarmMember implements AsyncDisposable {
       onMessage: (message) => this.#onMessage(message),
     });
     this.#renewer = new Renewer({
-      validity: () => identity.validity,
+      validity: () => {
+        const { notAfter, notBefore } = identity.validity;
+        return { notAfter, notBefore: options.selfSigned?.notAfter === notAfter ? options.selfSigned.at : notBefore };
+      },
       renew: (signal) => this.#renew(signal),
       unsatisfied: () => this.#misplaced(),
       clock,

@@ -1,5 +1,5 @@
-/** Docker's own words for what a node's state does not allow. (moby: daemon/cluster/errors.go, swarm.go) */
-import { conflict, type SkeinError, unavailable } from "../../base/errors.ts";
+/** What a node's state does not allow, in Docker's words where it has the same state. (moby: daemon/cluster/errors.go, swarm.go) */
+import { conflict, SkeinError, unavailable } from "../../base/errors.ts";
 
 export const alreadyInSwarm = () =>
   unavailable(
@@ -21,8 +21,35 @@ export const notManagerButWorker = () =>
 export const managerNotReady = () =>
   unavailable("This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.");
 
-export const certificatesExpired = () =>
-  unavailable("Swarm certificates have expired. To replace them, leave the swarm and join again.");
+export const READMISSION =
+  'To get a new certificate, run "docker swarm join-token" with this node\'s role on a manager, then run the command that it prints on this host. The node keeps its ID and data.';
+
+export const certificatesExpired = () => unavailable(`Swarm certificates have expired. ${READMISSION}`);
+
+export const selfRenewalFailed = (reason: string) =>
+  unavailable(`Swarm certificates have expired. This manager failed to renew them and will retry: ${reason}`);
+
+export const cannotReadmit = () =>
+  new SkeinError(
+    "notImplemented",
+    "this swarm's managers cannot renew an expired certificate: they run Docker or an earlier version of Skein",
+  );
+
+export const duplicate = (reason: string) =>
+  unavailable(
+    `${reason}. This host runs no tasks. If it is a copy, run "docker swarm leave --force" here and join it as a new node. ` +
+      'If it replaces the other host, shut that one down, then run the command from "docker swarm join-token" here.',
+  );
+
+export function addressGone(addresses: readonly string[], isManager: boolean, isOnlyManager: boolean): string {
+  const command = isOnlyManager
+    ? '"docker swarm init --force-new-cluster --advertise-addr ADDRESS"'
+    : `the command from "docker swarm join-token ${isManager ? "manager" : "worker"}" with "--advertise-addr ADDRESS"`;
+  return (
+    `this node uses ${addresses.join(" and ")} in the swarm, but the host no longer has that address, so other nodes cannot reach it. ` +
+    `Restore the address, or run ${command} on this host; the node keeps its ID and data`
+  );
+}
 
 export const notLocked = () => conflict("swarm is not locked");
 

@@ -2,22 +2,22 @@
  * This host's part in a swarm: none, joining, or member. Start reading here.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { Emitter, Mutex } from "../../base/async.ts";
-import { type Clock, sleep, systemClock } from "../../base/clock.ts";
+import { type Clock, systemClock } from "../../base/clock.ts";
 import { messageOf, SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { forgetUnlockKey, Locked, unlockKeys } from "../ca/files.ts";
 import { invalidUnlockKey, parseUnlockKey } from "../ca/seal.ts";
 import { parseToken } from "../ca/token.ts";
-import type { Manager } from "../manager/types.ts";
 import type { ControlApi, Executor, InitRequest, JoinRequest, LocalNode, SwarmNode } from "../types.ts";
 import { type HostPort, sourceAddressTo } from "./addresses.ts";
 import { enrol } from "./enrol.ts";
 import { NodeIdentity } from "./identity.ts";
-import { SwarmMember } from "./member.ts";
+import { LEAVE_MS, limited, Membership, type MembershipOptions } from "./membership.ts";
 import * as messages from "./messages.ts";
-import { type ManagerFactory, type ManagerStart, managerCounts, ownManagers, startOwnManager } from "./own-manager.ts";
-import { inactive, localNode, type Phase } from "./phase.ts";
+import type { HostAddresses } from "./own-address.ts";
+import { type ManagerFactory, managerCounts, ownManagers } from "./own-manager.ts";
+import { inactive, type Phase } from "./phase.ts";
+import { followRole, namesNewManager, readmit, stateOfRejoin } from "./rejoin.ts";
 import { checkNewCluster, stateOfInit, stateOfJoin } from "./requests.ts";
 import { clearState, readState, type StoredNode, writeState } from "./state-file.ts";
 
@@ -25,16 +25,10 @@ import { clearState, readState, type StoredNode, writeState } from "./state-file
 const REGISTRATION_MS = 20_000;
 /** And then for this host's networks. */
 const NETWORKS_MS = 10_000;
-/** Removing the tasks of a node that leaves takes no longer than this. */
-const LEAVE_MS = 30_000;
 /** A manager that leaves waits this long for the others to take it out of their number. */
 const RESIGN_MS = 6_000;
 /** The managers need not hear that this node leaves. */
 const GOODBYE_MS = 1_000;
-/** Looks at the clock so often while this node's certificate is over by it. */
-const CLOCK_LOOK_MS = 2_000;
-/** A member that could not start tries again after this, doubling. */
-const comeBackMs = { first: 200, max: 30_000 };
 
 export interface SwarmNodeOptions {
   /** Everything that a membership leaves on disk; removed on leaving. */
@@ -48,6 +42,8 @@ export interface SwarmNodeOptions {
   readonly managers?: ManagerFactory;
   /** This host's address towards another; default: the kernel's choice of route. */
   readonly sourceAddressTo?: (remote: HostPort) => Promise<string>;
+  /** Without it the node's addresses never change. */
+  readonly hostAddresses?: HostAddresses;
 }
 
 export function createSwarmNode(options: SwarmNodeOptions): SwarmNode {
@@ -55,36 +51,25 @@ export function createSwarmNode(options: SwarmNodeOptions): SwarmNode {
 }
 
 class HostNode implements SwarmNode {
-  #options: Required<SwarmNodeOptions>;
-  #phase: Phase = inactive;
-  #state: StoredNode | undefined;
-  /** Found at the start: nobody will talk to this node any more. */
-  #expired = false;
-  /** Ends the wait for another clock. */
-  #stopWatching: () => void = () => {};
-  #changes = new Emitter<LocalNode>();
-  #mutex = new Mutex();
+  readonly #options: MembershipOptions;
+  readonly #membership: Membership;
 
   constructor(options: SwarmNodeOptions) {
-    this.#options = {
-      clock: systemClock,
-      random: Math.random,
-      sourceAddressTo,
-      managers: ownManagers,
-      ...options,
-    };
+    this.#options = { clock: systemClock, random: Math.random, sourceAddressTo, managers: ownManagers, ...options };
+    this.#membership = new Membership(this.#options);
   }
 
   local(): LocalNode {
-    return localNode(this.#phase, this.#state, this.#options.clock.now());
+    return this.#membership.local();
   }
 
   onChange(listener: (local: LocalNode) => void): () => void {
-    return this.#changes.on(listener);
+    return this.#membership.onChange(listener);
   }
 
   restore(): Promise<void> {
-    return this.#mutex.run(async () => {
+    const membership = this.#membership;
+    return membership.mutex.run(async () => {
       const { log, stateDir } = this.#options;
       try {
         const state = readState(stateDir);
@@ -92,44 +77,45 @@ class HostNode implements SwarmNode {
           await this.#options.executor.left?.();
           return;
         }
-        this.#state = state;
+        membership.state = state;
         const identity = NodeIdentity.read(stateDir);
-        this.#expired = identity?.expired(this.#options.clock.now()) ?? false;
-        if (this.#expired) {
-          this.#watchClock();
-          throw messages.certificatesExpired();
-        }
-        if (identity) await this.#comeBack(identity, state);
+        if (identity) await membership.resume(identity, state);
         else if (state.join) this.#startJoin(state, true);
-        else this.#set({ kind: "inactive", error: "the node's certificate is missing" });
+        else membership.set({ kind: "inactive", error: "the node's certificate is missing" });
       } catch (error) {
         if (error instanceof Locked) {
           log.warn("this manager is locked: it waits for its unlock key");
-          this.#set({ kind: "locked" });
+          membership.set({ kind: "locked" });
           return;
         }
         log.error("this node's part in the swarm could not be restored", { error });
-        this.#set({ kind: "inactive", error: messageOf(error) });
+        membership.set({ kind: "inactive", error: messageOf(error) });
       }
     });
   }
 
   init(request: InitRequest): Promise<string> {
-    return this.#mutex.run(async () => {
+    const membership = this.#membership;
+    return membership.mutex.run(async () => {
       const { clock, managers, stateDir } = this.#options;
-      const old = this.#phase.kind === "member" ? this.#phase.member : undefined;
-      const forced = request.forceNewCluster && old?.manager !== undefined;
+      const old = membership.phase.kind === "member" ? membership.phase.member : undefined;
+      const isManager = old
+        ? old.manager !== undefined
+        : membership.state?.manager && !membership.expired && membership.needsRepair();
+      const forced = request.forceNewCluster && isManager;
       if (this.#isTaken() && !forced) throw messages.alreadyInSwarm();
       checkNewCluster(request.spec);
-      const state = stateOfInit(request);
-      if (forced) await old?.close();
+      const selfSigned = forced ? membership.state?.selfSigned : undefined;
+      const state = { ...stateOfInit(request), ...(selfSigned && { selfSigned }) };
+      if (forced) await membership.stop();
       else clearState(stateDir);
+      membership.address.reset();
       try {
         if (!forced) await managers.bootstrapCluster(stateDir, clock);
         const identity = NodeIdentity.read(stateDir);
         if (!identity) throw new SkeinError("internal", "the new swarm's certificates are missing");
         writeState(stateDir, state);
-        const member = await this.#startMember(identity, state, { restored: false, init: request });
+        const member = await membership.startMember(identity, state, { restored: false, init: request });
         await limited(clock, REGISTRATION_MS, member.agent.registered, () => {
           throw new SkeinError("internal", "Timeout was reached before the new swarm's first node was ready", {
             cause: member.agent.lastError,
@@ -139,15 +125,15 @@ class HostNode implements SwarmNode {
         return member.identity.nodeId;
       } catch (error) {
         // A swarm that could not be begun leaves nothing; one that was forced anew is not thrown away.
-        if (!forced) await this.#abandon();
+        if (!forced) await membership.abandon();
         throw error;
       }
     });
   }
 
   async join(request: JoinRequest): Promise<void> {
-    const { joined } = await this.#mutex.run(async () => {
-      if (this.#isTaken()) throw messages.alreadyInSwarm();
+    const { joined } = await this.#membership.mutex.run(async () => {
+      if (this.#isTaken()) return this.#rejoin(request);
       parseToken(request.joinToken);
       const state = await stateOfJoin(request, this.#options.sourceAddressTo);
       clearState(this.#options.stateDir);
@@ -160,21 +146,54 @@ class HostNode implements SwarmNode {
     await this.#awaitNetworks();
   }
 
+  /** See `rejoin.ts`. Nothing changes until the named manager has proved to be of this swarm. */
+  async #rejoin(request: JoinRequest): Promise<{ joined: Promise<void> }> {
+    const membership = this.#membership;
+    const { clock, log, stateDir } = this.#options;
+    const member = membership.phase.kind === "member" ? membership.phase.member : undefined;
+    const isLost = () =>
+      member &&
+      membership.state &&
+      !member.manager &&
+      !member.agent.connected &&
+      namesNewManager(request, member.identity, membership.state);
+    const identity =
+      membership.needsRepair() || isLost() ? (member?.identity ?? NodeIdentity.read(stateDir)) : undefined;
+    if (!identity || !membership.state) throw messages.alreadyInSwarm();
+    const asked = await stateOfJoin(request, this.#options.sourceAddressTo);
+    const late = new AbortController();
+    const cancel = clock.after(REGISTRATION_MS, () => late.abort(unavailable("timed out waiting for the managers")));
+    const manager = { addr: asked.join?.remoteAddrs[0] ?? "", token: request.joinToken };
+    await readmit(identity, manager, { clock, log, signal: late.signal }).finally(cancel);
+    await membership.stop();
+    await membership.followAddress(identity);
+    const state = followRole(stateDir, stateOfRejoin(membership.state, asked, membership.address.gone), identity);
+    membership.keep(state);
+    await membership.resume(identity, state);
+    const phase = membership.phase;
+    if (phase.kind !== "member") throw unavailable(this.local().error);
+    const { refused, registered } = phase.member.agent;
+    return { joined: Promise.race([registered, refused.then((reason) => Promise.reject(messages.duplicate(reason)))]) };
+  }
+
   /** A script's next command finds ingress and docker_gwbridge. The node is a member with or without them. */
   async #awaitNetworks(): Promise<void> {
-    if (this.#phase.kind !== "member") return;
+    if (this.#membership.phase.kind !== "member") return;
     const { clock, log } = this.#options;
-    await limited(clock, NETWORKS_MS, this.#phase.member.agent.hostConfigured(), () =>
+    await limited(clock, NETWORKS_MS, this.#membership.phase.member.agent.hostConfigured(), () =>
       log.warn("this host is in the swarm, and is still making its networks"),
     );
   }
 
   leave(force: boolean): Promise<void> {
-    return this.#mutex.run(async () => {
+    const membership = this.#membership;
+    return membership.mutex.run(async () => {
       const { clock, log } = this.#options;
-      const phase = this.#phase;
-      if (phase.kind === "inactive" && phase.error === "" && !this.#state) throw messages.notInSwarm();
+      const phase = membership.phase;
+      if (phase.kind === "inactive" && phase.error === "" && !membership.state) throw messages.notInSwarm();
       if (phase.kind === "locked" && !force) throw messages.leavingLocked();
+      // Its copy of the swarm's state may be the only one.
+      if (membership.state?.manager && !force && membership.needsRepair()) throw messages.leavingManager(undefined);
       if (phase.kind === "pending") {
         phase.abort.abort(new Error("the node leaves the swarm"));
         await phase.done.catch(() => {});
@@ -194,14 +213,14 @@ class HostNode implements SwarmNode {
         );
         await phase.member.sayGoodbye(GOODBYE_MS).catch((error) => log.debug("leaving without a word", { error }));
       }
-      await this.#abandon();
+      await membership.abandon();
     });
   }
 
   async powerOff(): Promise<void> {
     // Not in turn: a manager that looks for its quorum may take for ever, and has no tasks to stop.
-    if (this.#phase.kind !== "member") return;
-    const { member } = this.#phase;
+    if (this.#membership.phase.kind !== "member") return;
+    const { member } = this.#membership.phase;
     await member.agent.stopTasks();
     await member
       .sayGoodbye(GOODBYE_MS)
@@ -209,26 +228,28 @@ class HostNode implements SwarmNode {
   }
 
   unlock(key: string): Promise<void> {
-    return this.#mutex.run(async () => {
-      if (this.#phase.kind === "inactive") throw messages.notInSwarm();
+    const membership = this.#membership;
+    return membership.mutex.run(async () => {
+      if (membership.phase.kind === "inactive") throw messages.notInSwarm();
       const { stateDir } = this.#options;
-      if (this.#phase.kind !== "locked" || !this.#state) throw messages.notLocked();
+      if (membership.phase.kind !== "locked" || !membership.state) throw messages.notLocked();
       if (!unlockKeys(stateDir, parseUnlockKey(key))) throw invalidUnlockKey();
       const identity = NodeIdentity.read(stateDir);
       if (!identity) throw new SkeinError("internal", "the node's certificate is missing");
-      this.#expired = identity.expired(this.#options.clock.now());
-      if (this.#expired) throw messages.certificatesExpired();
-      await this.#comeBack(identity, this.#state);
+      await membership.resume(identity, membership.state);
+      const { error, state } = this.local();
+      if (state === "error") throw unavailable(error);
     });
   }
 
   control(): ControlApi {
-    if (this.#phase.kind === "locked") throw messages.locked();
-    if (this.#phase.kind !== "member") {
-      if (this.#phase.kind === "inactive" && this.#expired) throw messages.certificatesExpired();
-      throw this.#state?.manager ? messages.managerNotReady() : messages.notManager();
+    const membership = this.#membership;
+    if (membership.phase.kind === "locked") throw messages.locked();
+    if (membership.phase.kind !== "member") {
+      if (membership.phase.kind === "inactive" && membership.needsRepair()) throw unavailable(membership.phase.error);
+      throw membership.state?.manager ? messages.managerNotReady() : messages.notManager();
     }
-    const { manager } = this.#phase.member;
+    const { manager } = membership.phase.member;
     if (!manager) throw messages.notManagerButWorker();
     const refusal = manager.refusal();
     if (refusal) throw refusal;
@@ -246,48 +267,30 @@ class HostNode implements SwarmNode {
 
   async detachNetwork(attachmentId: string): Promise<void> {
     // A node that left has nothing to give back.
-    if (this.#phase.kind === "member") await this.#phase.member.agent.detachNetwork(attachmentId);
+    if (this.#membership.phase.kind === "member") await this.#membership.phase.member.agent.detachNetwork(attachmentId);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#stopWatching();
-    const phase = this.#phase;
+    const phase = this.#membership.phase;
     if (phase.kind === "pending") {
       phase.abort.abort(new Error("the daemon stops"));
       await phase.done.catch(() => {});
     }
-    await this.#mutex.run(async () => {
-      if (this.#phase.kind === "member") await this.#phase.member.close();
-      this.#phase = inactive;
+    await this.#membership.mutex.run(async () => {
+      await this.#membership.stop();
+      this.#membership.phase = inactive;
       forgetUnlockKey(this.#options.stateDir);
     });
   }
 
   /** In a swarm, or in one that cannot be taken up: what is on disk of it may be all that there is. */
   #isTaken(): boolean {
-    return this.#phase.kind !== "inactive" || this.#phase.error !== "";
-  }
-
-  /** A host without a clock of its own starts at some date until somebody tells it: then it begins again. */
-  #watchClock(): void {
-    const { clock, log } = this.#options;
-    this.#stopWatching();
-    this.#stopWatching = clock.every(CLOCK_LOOK_MS, () => {
-      if (NodeIdentity.read(this.#options.stateDir)?.expired(clock.now()) !== false) return;
-      this.#stopWatching();
-      log.info("the clock was set: this node's certificate is good");
-      void this.restore();
-    });
+    return this.#membership.phase.kind !== "inactive" || this.#membership.phase.error !== "";
   }
 
   #agent(otherwise: string) {
-    if (this.#phase.kind !== "member") throw unavailable(otherwise);
-    return this.#phase.member.agent;
-  }
-
-  #set(phase: Phase): void {
-    this.#phase = phase;
-    this.#changes.emit(this.local());
+    if (this.#membership.phase.kind !== "member") throw unavailable(otherwise);
+    return this.#membership.phase.member.agent;
   }
 
   /**
@@ -298,7 +301,7 @@ class HostNode implements SwarmNode {
     const { clock, log, random, stateDir } = this.#options;
     const abort = new AbortController();
     const phase: Phase & { kind: "pending" } = { kind: "pending", abort, error: "", done: Promise.resolve() };
-    this.#state = state;
+    this.#membership.state = state;
     const join = async () => {
       const began = clock.steady();
       const enrolled = await enrol(stateDir, state, {
@@ -309,176 +312,26 @@ class HostNode implements SwarmNode {
         giveUp: () => !patient && clock.steady() - began < REGISTRATION_MS,
         onFailure: (error) => {
           phase.error = messageOf(error);
-          if (this.#phase === phase) this.#changes.emit(this.local());
+          if (this.#membership.phase === phase) this.#membership.set(phase);
         },
       });
-      this.#state = enrolled.state;
+      this.#membership.state = enrolled.state;
       const how = { restored: false, signal: abort.signal };
-      return this.#startMember(enrolled.identity, enrolled.state, how);
+      return this.#membership.startMember(enrolled.identity, enrolled.state, how);
     };
     const done = join().then(
       (member) => member.agent.registered,
       async (error) => {
         if (!abort.signal.aborted) {
           log.warn("joining the swarm failed", { error });
-          await this.#abandon();
+          await this.#membership.abandon();
         }
         throw error;
       },
     );
     phase.done = done.then(() => {});
     phase.done.catch(() => {});
-    this.#set(phase);
+    this.#membership.set(phase);
     return done;
   }
-
-  /**
-   * Becomes a member again, after a restart or after its manager failed. What hinders that may pass (a port in use,
-   * a store without quorum): the first attempt is waited for, the others go on in the background.
-   */
-  async #comeBack(identity: NodeIdentity, state: StoredNode): Promise<void> {
-    const { clock, log } = this.#options;
-    const abort = new AbortController();
-    const phase: Phase & { kind: "pending" } = { kind: "pending", abort, error: "", done: Promise.resolve() };
-    this.#state = state;
-    const once = async () => {
-      try {
-        await this.#startMember(identity, state, { restored: true, signal: abort.signal });
-        return true;
-      } catch (error) {
-        log.error("this node could not take up its part in the swarm", { error });
-        phase.error = messageOf(error);
-        if (!abort.signal.aborted) this.#set(phase);
-        return false;
-      }
-    };
-    if (await once()) return;
-    const again = async () => {
-      let wait = comeBackMs.first;
-      do {
-        await sleep(clock, wait, abort.signal);
-        wait = Math.min(2 * wait, comeBackMs.max);
-      } while (!(await once()));
-    };
-    phase.done = again();
-    phase.done.catch(() => {});
-  }
-
-  /** The manager of this node cannot serve any more: begins again from what is on disk. */
-  #onManagerFailed(member: SwarmMember, error: unknown): Promise<void> {
-    this.#options.log.error("the manager on this node failed", { error });
-    return this.#mutex.run(async () => {
-      if (this.#phase.kind !== "member" || this.#phase.member !== member || !this.#state) return;
-      await member.close();
-      await this.#comeBack(member.identity, this.#state);
-    });
-  }
-
-  async #startMember(
-    identity: NodeIdentity,
-    state: StoredNode,
-    how: { restored: boolean; init?: InitRequest; signal?: AbortSignal },
-  ): Promise<SwarmMember> {
-    const { clock, executor, log, random, stateDir } = this.#options;
-    this.#state = state;
-    const remotes = () => state.remotes.map(({ addr }) => addr);
-    const { init, signal } = how;
-    const manager = state.manager ? await this.#startManager(state, { init, remotes, signal }) : undefined;
-    if (how.signal?.aborted) {
-      await manager?.close();
-      throw how.signal.reason;
-    }
-    const member = new SwarmMember({
-      stateDir,
-      identity,
-      remotes: state.remotes,
-      manager,
-      startManager: (known, given) => this.#startManager(this.#state ?? state, { remotes: known, signal: given }),
-      onRole: (current) => this.#onRole(member, current),
-      executor,
-      clock,
-      log: log.with({ node: identity.nodeId }),
-      random,
-      onChange: () => this.#onMemberChange(member),
-    });
-    const phase: Phase & { kind: "member" } = { kind: "member", member, settled: how.restored };
-    this.#set(phase);
-    try {
-      await member.start();
-    } catch (error) {
-      await member.close();
-      throw error;
-    }
-    void member.agent.registered.then(() => {
-      phase.settled = true;
-      if (this.#phase === phase) this.#changes.emit(this.local());
-    });
-    this.#watchManager(member, manager);
-    return member;
-  }
-
-  #watchManager(member: SwarmMember, manager: Manager | undefined): void {
-    manager?.failed.catch((error) => this.#onManagerFailed(member, error));
-    manager?.onChange(() => {
-      if (this.#phase.kind === "member" && this.#phase.member === member) this.#changes.emit(this.local());
-    });
-  }
-
-  /** The node was promoted or demoted, and is a manager or not from now on. */
-  #onRole(member: SwarmMember, manager: Manager | undefined): void {
-    if (this.#phase.kind !== "member" || this.#phase.member !== member || !this.#state) return;
-    this.#keep({ ...this.#state, manager: manager !== undefined });
-    this.#watchManager(member, manager);
-    this.#changes.emit(this.local());
-  }
-
-  #startManager(state: StoredNode, how: ManagerStart): Promise<Manager> {
-    return startOwnManager(this.#options, state, how);
-  }
-
-  #onMemberChange(member: SwarmMember): void {
-    if (this.#phase.kind !== "member" || this.#phase.member !== member || !this.#state) return;
-    this.#keep({ ...this.#state, remotes: member.remotes.peers() });
-    this.#changes.emit(this.local());
-  }
-
-  /** A full disk does not end a session: what is new is written with the next change. */
-  #keep(state: StoredNode): void {
-    this.#state = state;
-    try {
-      writeState(this.#options.stateDir, state);
-    } catch (error) {
-      this.#options.log.warn("this host's place in the swarm is not on disk", { error });
-    }
-  }
-
-  /** Ends the membership and forgets it. */
-  async #abandon(): Promise<void> {
-    const phase = this.#phase;
-    if (phase.kind === "member") await phase.member.close();
-    const { executor, log, stateDir } = this.#options;
-    this.#stopWatching();
-    try {
-      clearState(stateDir);
-    } catch (error) {
-      log.error("this host left its swarm; some of its files there could not be removed, and mean nothing", { error });
-    }
-    forgetUnlockKey(stateDir);
-    this.#state = undefined;
-    this.#expired = false;
-    await executor
-      .left?.()
-      .catch((error) =>
-        log.error("this host left its swarm, and some of its networks or containers could not be removed", { error }),
-      );
-    this.#set(inactive);
-  }
-}
-
-/** Waits for `promise` no longer than `ms`, then does what `late` says. */
-async function limited(clock: Clock, ms: number, promise: Promise<unknown>, late: () => void): Promise<void> {
-  const done = new AbortController();
-  const timer = sleep(clock, ms, done.signal).then(late);
-  timer.catch(() => {});
-  await Promise.race([promise, timer]).finally(() => done.abort());
 }

@@ -2,6 +2,7 @@
 import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
+import type { SelfRenewalOptions } from "../manager/self-renewal.ts";
 import type { BootstrapCluster, Manager, StartManager } from "../manager/types.ts";
 import type { Executor, InitRequest } from "../types.ts";
 import type { StoredNode } from "./state-file.ts";
@@ -17,6 +18,10 @@ export const ownManagers: ManagerFactory = {
   bootstrapCluster: async (...given) => (await import("../manager/manager.ts")).bootstrapCluster(...given),
   startManager: async (options) => (await import("../manager/manager.ts")).startManager(options),
 };
+
+/** See `manager/self-renewal.ts`. */
+export const signOwnCertificate = async (options: SelfRenewalOptions): Promise<string | undefined> =>
+  (await import("../manager/self-renewal.ts")).signOwnCertificate(options);
 
 /** Of what a manager on this host is made. */
 export interface ManagerParts {

@@ -1,6 +1,7 @@
 /** Renews the node's certificate well before it ends, and at once when asked. (SwarmKit: ca/renewer.go) */
 import { type Clock, sleep } from "../../base/clock.ts";
 import type { Logger } from "../../base/log.ts";
+import { READMISSION } from "./messages.ts";
 
 const MINUTE_MS = 60_000;
 /**
@@ -105,7 +106,7 @@ export class Renewer {
         const { notAfter } = this.#options.validity();
         const until = new Date(notAfter).toISOString();
         if (clock.now() <= notAfter) log.warn("renewing the certificate failed; it is tried again", { error, until });
-        else log.error("this node's certificate has expired: leave the swarm and join again", { error, until });
+        else log.error(`this node's certificate has expired. ${READMISSION}`, { error, until });
       }
     }
   }

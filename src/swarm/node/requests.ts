@@ -29,6 +29,7 @@ export function stateOfInit(request: InitRequest): StoredNode {
     listenAddr: formatHostPort(listening(listen, advertise)),
     advertiseAddr: formatHostPort(advertise),
     dataPathAddr: request.dataPathAddr,
+    autoAddress: request.autoAddress ?? false,
     manager: true,
     remotes: [],
   };
@@ -50,6 +51,7 @@ export async function stateOfJoin(
     listenAddr: formatHostPort(listening(listen, advertise)),
     advertiseAddr: formatHostPort(advertise),
     dataPathAddr: request.dataPathAddr,
+    autoAddress: !request.advertiseAddr,
     manager: false,
     remotes: [],
     join: {

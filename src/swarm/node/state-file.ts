@@ -15,6 +15,16 @@ const schema = z.looseObject({
   advertiseAddr: z.string(),
   /** "" = as advertiseAddr. */
   dataPathAddr: z.string(),
+  /** The advertised address was detected, not given by the user. Earlier versions did not record that. */
+  autoAddress: z.boolean().optional(),
+  /** Those of the three addresses above that this host has had, without ports. The others are behind NAT. */
+  localAddrs: z.array(z.string()).optional(),
+  /** `advertiseAddr` before the host lost it. */
+  previousAddr: z.string().optional(),
+  /** Another host has this node's identity: the refusal's text. */
+  duplicate: z.string().optional(),
+  /** When this manager signed its own certificate that ends at `notAfter`; its validity starts long before. Wall milliseconds. */
+  selfSigned: z.object({ at: z.number(), notAfter: z.number() }).optional(),
   /** Whether this host runs a manager. A promoted node's certificate says so before it is true. */
   manager: z.boolean(),
   /** Managers to come back to. */

@@ -162,12 +162,14 @@ describe("joining", () => {
     await first.node[Symbol.asyncDispose]();
     const late = startNode(first.stateDir, new VirtualClock(Date.now() + 100 * 24 * 3_600_000));
     await late.node.restore();
-    const expired = "Swarm certificates have expired. To replace them, leave the swarm and join again.";
+    const expired = late.node.local().error;
+    assert.match(expired, /^Swarm certificates have expired\. .*docker swarm join-token/);
+    assert.doesNotMatch(expired, /leave/);
     assert.equal(late.node.local().state, "error");
-    assert.equal(late.node.local().error, expired);
     assert.throws(() => late.node.control(), { message: expired });
     // What it has of the swarm is thrown away by `leave` only.
-    await assert.rejects(late.joinAt(manager.addr, manager.token), /already part of a swarm/);
+    await assert.rejects(late.joinAt(manager.addr, manager.token), /managers cannot renew an expired certificate/);
+    assert.equal(late.node.local().error, expired);
     await late.node.leave(false);
     assert.equal(late.node.local().state, "inactive");
   });

@@ -1,0 +1,90 @@
+/**
+ * A host that has another host's identity, as a cloned machine does. A worker learns it from the dispatcher. A manager must
+ * know before its etcd starts, because two etcd processes with one member ID could vote twice.
+ */
+import { connect } from "node:tls";
+import { Directory, Nodes } from "#proto/skein/swarm/nodes_pb.js";
+import type { Clock } from "../../base/clock.ts";
+import type { Logger } from "../../base/log.ts";
+import { chainOf, identityOf } from "../ca/certificates.ts";
+import { wasIssuedUnder } from "../ca/possession.ts";
+import { duplicateText } from "../duplicates.ts";
+import { parseHostPort } from "./addresses.ts";
+import type { NodeIdentity } from "./identity.ts";
+import { otherManagers } from "./own-address.ts";
+import type { StoredNode } from "./state-file.ts";
+
+/** Delays the start of a manager whose peers are all down. */
+const LOCATE_MS = 1_000;
+const PROBE_MS = 2_000;
+const REPORT_EVERY_MS = 30_000;
+const REPORT_MS = 5_000;
+
+/**
+ * Looks for a running manager with this node's ID at the addresses that the node had, and at the one that the other managers
+ * have for it. This host's own manager must not be listening. Returns the refusal's text.
+ */
+export async function findDuplicateManager(
+  identity: NodeIdentity,
+  state: StoredNode,
+  isForeign: (addr: string) => boolean,
+): Promise<string | undefined> {
+  const located = await locate(identity, otherManagers(state, identity.nodeId));
+  const listed = state.remotes.find(({ nodeId }) => nodeId === identity.nodeId)?.addr;
+  const candidates = new Set([state.advertiseAddr, state.previousAddr, listed, located]);
+  const probes = [...candidates].flatMap((addr) => (addr && isForeign(addr) ? [probe(identity, addr)] : []));
+  return Promise.any(probes).catch(() => undefined);
+}
+
+async function locate(identity: NodeIdentity, managers: readonly string[]): Promise<string | undefined> {
+  const channels = managers.map((addr) => identity.connect(addr));
+  try {
+    const requests = channels.map((channel) => channel.client(Directory).locate({}, { timeoutMs: LOCATE_MS }));
+    return (await Promise.any(requests)).addr;
+  } catch {
+    return undefined;
+  } finally {
+    for (const channel of channels) channel.close();
+  }
+}
+
+/** The TLS handshake proves that the peer has the key of its certificate. */
+function probe({ nodeId, rootPem }: NodeIdentity, addr: string): Promise<string> {
+  const { host, port } = parseHostPort(addr);
+  return new Promise((resolve, reject) => {
+    const socket = connect({ host, port, rejectUnauthorized: false, ALPNProtocols: ["h2"], timeout: PROBE_MS }, () => {
+      const chain = chainOf(socket);
+      if (chain[0] && identityOf(chain[0]).cn === nodeId && wasIssuedUnder(chain, rootPem)) {
+        resolve(duplicateText(nodeId, host, socket.localAddress ?? ""));
+      }
+      socket.destroy();
+    });
+    socket.once("timeout", () => socket.destroy());
+    socket.on("error", reject).once("close", () => reject(new Error(`no duplicate at ${addr}`)));
+  });
+}
+
+/** Keeps the conflict visible on the managers while this host stays out. The result stops that. */
+export function reportDuplicate(identity: NodeIdentity, state: StoredNode, clock: Clock, log: Logger): () => void {
+  const stopped = new AbortController();
+  const report = async () => {
+    for (const { addr } of state.remotes) {
+      if (stopped.signal.aborted) return;
+      const channel = identity.connect(addr);
+      try {
+        await channel.client(Nodes).reportDuplicate({}, { timeoutMs: REPORT_MS, signal: stopped.signal });
+        return;
+      } catch (error) {
+        log.debug("failed to report the duplicate identity", { manager: addr, error });
+      } finally {
+        channel.close();
+      }
+    }
+  };
+  void report();
+  const cancel = clock.every(REPORT_EVERY_MS, () => void report());
+  return () => {
+    cancel();
+    stopped.abort();
+  };
+}

@@ -1,0 +1,370 @@
+/**
+ * Keeps this host's membership running: starts the member from what is on disk, and restarts it when its manager fails, its
+ * address changes or its certificate expires. The user's commands are in `node.ts`.
+ */
+import { Emitter, Mutex } from "../../base/async.ts";
+import { type Clock, sleep } from "../../base/clock.ts";
+import { messageOf } from "../../base/errors.ts";
+import { validityOf } from "../ca/certificates.ts";
+import { forgetUnlockKey } from "../ca/files.ts";
+import type { Manager } from "../manager/types.ts";
+import type { InitRequest, LocalNode } from "../types.ts";
+import { type HostPort, parseHostPort } from "./addresses.ts";
+import { findDuplicateManager, reportDuplicate } from "./duplicate.ts";
+import type { NodeIdentity } from "./identity.ts";
+import { SwarmMember } from "./member.ts";
+import * as messages from "./messages.ts";
+import { type HostAddresses, OwnAddress } from "./own-address.ts";
+import { type ManagerParts, type ManagerStart, signOwnCertificate, startOwnManager } from "./own-manager.ts";
+import { inactive, localNode, type Phase } from "./phase.ts";
+import { clearState, type StoredNode, writeState } from "./state-file.ts";
+
+/** Removing the tasks of a node that leaves takes no longer than this. */
+export const LEAVE_MS = 30_000;
+/** Looks at the clock so often while this node's certificate is over by it. */
+const CLOCK_LOOK_MS = 2_000;
+/** A member checks this often that its host still has its address, and a manager that its certificate has not expired. */
+const CHECK_MS = 3_000;
+const SELF_RENEWAL_RETRY_MS = 30_000;
+/** A member that could not start tries again after this, doubling. */
+const comeBackMs = { first: 200, max: 30_000 };
+
+export interface MembershipOptions extends ManagerParts {
+  readonly random: () => number;
+  readonly sourceAddressTo: (remote: HostPort) => Promise<string>;
+  readonly hostAddresses?: HostAddresses;
+}
+
+export class Membership {
+  #options: MembershipOptions;
+  readonly address: OwnAddress;
+  /** The host's source address towards the node's lost address, at the last check. */
+  #route = "";
+  phase: Phase = inactive;
+  state: StoredNode | undefined;
+  /** The certificate had expired at the last `resume`. */
+  expired = false;
+  /** Stops the current phase's periodic work. */
+  #stopWatching: () => void = () => {};
+  #changes = new Emitter<LocalNode>();
+  /** Held for every change of the phase. */
+  readonly mutex = new Mutex();
+
+  constructor(options: MembershipOptions) {
+    this.#options = options;
+    this.address = new OwnAddress({ host: options.hostAddresses, log: options.log });
+  }
+
+  local(): LocalNode {
+    const { warning } = this.address;
+    const isDisconnected = this.phase.kind === "member" && !this.phase.member.agent.connected;
+    return {
+      ...localNode(this.phase, this.state, this.#options.clock.now()),
+      ...(warning !== undefined && { warning }),
+      ...((this.needsRepair() || isDisconnected) && { mayRejoin: true }),
+    };
+  }
+
+  onChange(listener: (local: LocalNode) => void): () => void {
+    return this.#changes.on(listener);
+  }
+
+  /** In a state that only the operator can end. */
+  needsRepair(): boolean {
+    const phase = this.phase;
+    if (phase.kind === "locked") return false;
+    const expired = phase.kind === "member" ? phase.member.identity.expired(this.#options.clock.now()) : this.expired;
+    return expired || this.state?.duplicate !== undefined || this.address.gone.length > 0;
+  }
+
+  /** Continues the membership that is on disk. No member is running. */
+  async resume(identity: NodeIdentity, state: StoredNode): Promise<void> {
+    const { clock, log } = this.#options;
+    this.#stopWatching();
+    if (state.duplicate !== undefined) return this.#stayOut(identity, state, state.duplicate);
+    let failure: unknown;
+    if (identity.expired(clock.now()) && state.manager) {
+      await this.#renewOwnCertificate(identity, state).catch((error) => {
+        failure = error;
+      });
+    }
+    this.expired = identity.expired(clock.now());
+    if (!this.expired) return this.#comeBack(identity, this.state ?? state);
+    const { message } = failure ? messages.selfRenewalFailed(messageOf(failure)) : messages.certificatesExpired();
+    log.error(message);
+    this.set({ kind: "inactive", error: message });
+    this.#watchClock(identity, failure ? clock.steady() + SELF_RENEWAL_RETRY_MS : Number.POSITIVE_INFINITY);
+  }
+
+  async #renewOwnCertificate(identity: NodeIdentity, state: StoredNode): Promise<void> {
+    const { clock, log } = this.#options;
+    const certPem = await signOwnCertificate(this.#options);
+    if (certPem === undefined) return;
+    const { notAfter } = validityOf(certPem);
+    this.keep({ ...state, selfSigned: { at: clock.now(), notAfter } });
+    identity.extendCertificate(certPem);
+    log.warn("this manager's certificate had expired; it signed a new one with the swarm's root key", {
+      until: new Date(notAfter).toISOString(),
+    });
+  }
+
+  /** A host without a real-time clock may start at a wrong date. Resumes when that is corrected, or at `retryAt` (steady). */
+  #watchClock(identity: NodeIdentity, retryAt: number): void {
+    const { clock } = this.#options;
+    const phase = this.phase;
+    this.#stopWatching = clock.every(CLOCK_LOOK_MS, () => {
+      if (identity.expired(clock.now()) && clock.steady() < retryAt) return;
+      this.#stopWatching();
+      void this.#restart(phase, identity);
+    });
+  }
+
+  /** Stops the member, or the attempts to start one. Its tasks keep running. */
+  async stop(): Promise<void> {
+    const phase = this.phase;
+    if (phase.kind === "pending") {
+      phase.abort.abort(new Error("the node stops"));
+      await phase.done.catch(() => {});
+    }
+    this.#stopWatching();
+    if (this.phase.kind === "member") await this.phase.member.close();
+  }
+
+  /** Does nothing if `phase` is over by the time it is this call's turn. */
+  #restart(phase: Phase, identity: NodeIdentity): Promise<void> {
+    return this.mutex
+      .run(async () => {
+        if (this.phase !== phase || !this.state) return;
+        await this.stop();
+        await this.resume(identity, this.state);
+      })
+      .catch((error) => this.#options.log.error("failed to restart this node", { error }));
+  }
+
+  /** Restarts the member when it cannot continue with its address or certificate. */
+  #watchMember(phase: Phase & { kind: "member" }): void {
+    const { clock, hostAddresses, log } = this.#options;
+    const { identity } = phase.member;
+    this.#stopWatching();
+    if (!hostAddresses) return;
+    let busy = false;
+    const check = async () => {
+      const moved = await this.mutex.run(async () => this.phase === phase && (await this.followAddress(identity)));
+      if (moved || (phase.member.manager && identity.expired(clock.now()))) await this.#restart(phase, identity);
+    };
+    this.#stopWatching = clock.every(CHECK_MS, () => {
+      if (busy) return;
+      busy = true;
+      void check()
+        .catch((error) => log.warn("failed to check this node's address", { error }))
+        .finally(() => {
+          busy = false;
+        });
+    });
+  }
+
+  /** Updates the state for the host's addresses; true if a running member has to restart for that. */
+  async followAddress({ nodeId }: NodeIdentity): Promise<boolean> {
+    const before = this.state;
+    if (!before) return false;
+    const next = await this.address.follow(before, nodeId);
+    const { manager, remotes } = this.state ?? before;
+    if (next !== before) this.keep({ ...next, manager, remotes });
+    // A cloned manager that started before its network did has not yet been able to look for the original.
+    const lost = parseHostPort(next.advertiseAddr);
+    const isGone = manager && this.address.gone.includes(lost.host);
+    const route = isGone ? await this.#options.sourceAddressTo(lost).catch(() => "") : "";
+    const isReachable = route !== "" && route !== this.#route;
+    this.#route = route;
+    return next.advertiseAddr !== before.advertiseAddr || isReachable;
+  }
+
+  /**
+   * Another host has this node's identity. The refusal is stored, so that this host cannot take the identity over while the
+   * other one reboots. Volumes stay, and nothing is sent in the node's name except the report.
+   */
+  async #stayOut(identity: NodeIdentity, state: StoredNode, reason: string, member?: SwarmMember): Promise<void> {
+    const { clock, executor, log } = this.#options;
+    const { message } = messages.duplicate(reason);
+    log.error(message);
+    this.#stopWatching();
+    this.keep({ ...state, duplicate: reason });
+    if (member) {
+      await limited(clock, LEAVE_MS, member.agent.removeTasks(), () => log.warn("some tasks are not removed in time"));
+      await member.close();
+    }
+    await executor.left?.().catch((error) => log.error("failed to remove the tasks of a duplicate node", { error }));
+    this.address.reset();
+    this.set({ kind: "inactive", error: message });
+    this.#stopWatching = reportDuplicate(identity, state, clock, log);
+  }
+
+  set(phase: Phase): void {
+    this.phase = phase;
+    this.#changes.emit(this.local());
+  }
+
+  /**
+   * Becomes a member again, after a restart or after its manager failed. What hinders that may pass (a port in use,
+   * a store without quorum): the first attempt is waited for, the others go on in the background.
+   */
+  async #comeBack(identity: NodeIdentity, state: StoredNode): Promise<void> {
+    const { clock, log } = this.#options;
+    const abort = new AbortController();
+    const phase: Phase & { kind: "pending" } = { kind: "pending", abort, error: "", done: Promise.resolve() };
+    this.state = state;
+    const once = async () => {
+      try {
+        await this.followAddress(identity);
+        const current = this.state ?? state;
+        const isForeign = (addr: string) => this.address.isForeign(addr);
+        const duplicate = current.manager ? await findDuplicateManager(identity, current, isForeign) : undefined;
+        if (duplicate !== undefined) await this.#stayOut(identity, current, duplicate);
+        else await this.startMember(identity, current, { restored: true, signal: abort.signal });
+        return true;
+      } catch (error) {
+        log.error("this node could not take up its part in the swarm", { error });
+        phase.error = messageOf(error);
+        if (!abort.signal.aborted) this.set(phase);
+        return false;
+      }
+    };
+    if (await once()) return;
+    const again = async () => {
+      let wait = comeBackMs.first;
+      do {
+        await sleep(clock, wait, abort.signal);
+        wait = Math.min(2 * wait, comeBackMs.max);
+      } while (!(await once()));
+    };
+    phase.done = again();
+    phase.done.catch(() => {});
+  }
+
+  /** The manager of this node cannot serve any more: begins again from what is on disk. */
+  #onManagerFailed(member: SwarmMember, error: unknown): Promise<void> {
+    this.#options.log.error("the manager on this node failed", { error });
+    return this.mutex.run(async () => {
+      if (this.phase.kind !== "member" || this.phase.member !== member || !this.state) return;
+      await this.stop();
+      await this.resume(member.identity, this.state);
+    });
+  }
+
+  async startMember(
+    identity: NodeIdentity,
+    state: StoredNode,
+    how: { restored: boolean; init?: InitRequest; signal?: AbortSignal },
+  ): Promise<SwarmMember> {
+    const { clock, executor, log, random, stateDir } = this.#options;
+    this.state = state;
+    const remotes = () => state.remotes.map(({ addr }) => addr);
+    const { init, signal } = how;
+    const manager = state.manager ? await this.#startManager(state, { init, remotes, signal }) : undefined;
+    if (how.signal?.aborted) {
+      await manager?.close();
+      throw how.signal.reason;
+    }
+    const member = new SwarmMember({
+      stateDir,
+      identity,
+      remotes: state.remotes,
+      addr: state.advertiseAddr,
+      selfSigned: state.selfSigned,
+      manager,
+      startManager: (known, given) => this.#startManager(this.state ?? state, { remotes: known, signal: given }),
+      onRole: (current) => this.#onRole(member, current),
+      executor,
+      clock,
+      log: log.with({ node: identity.nodeId }),
+      random,
+      onChange: () => this.#onMemberChange(member),
+    });
+    const phase: Phase & { kind: "member" } = { kind: "member", member, settled: how.restored };
+    this.set(phase);
+    try {
+      await member.start();
+    } catch (error) {
+      await member.close();
+      throw error;
+    }
+    void member.agent.registered.then(() => {
+      phase.settled = true;
+      if (this.phase === phase) this.#changes.emit(this.local());
+    });
+    void member.agent.refused.then((reason) =>
+      this.mutex.run(async () => {
+        if (this.phase === phase && this.state) await this.#stayOut(identity, this.state, reason, member);
+      }),
+    );
+    this.#watchManager(member, manager);
+    this.#watchMember(phase);
+    return member;
+  }
+
+  #watchManager(member: SwarmMember, manager: Manager | undefined): void {
+    manager?.failed.catch((error) => this.#onManagerFailed(member, error));
+    manager?.onChange(() => {
+      if (this.phase.kind === "member" && this.phase.member === member) this.#changes.emit(this.local());
+    });
+  }
+
+  /** The node was promoted or demoted, and is a manager or not from now on. */
+  #onRole(member: SwarmMember, manager: Manager | undefined): void {
+    if (this.phase.kind !== "member" || this.phase.member !== member || !this.state) return;
+    this.keep({ ...this.state, manager: manager !== undefined });
+    this.#watchManager(member, manager);
+    this.#changes.emit(this.local());
+  }
+
+  #startManager(state: StoredNode, how: ManagerStart): Promise<Manager> {
+    return startOwnManager(this.#options, state, how);
+  }
+
+  #onMemberChange(member: SwarmMember): void {
+    if (this.phase.kind !== "member" || this.phase.member !== member || !this.state) return;
+    this.keep({ ...this.state, remotes: member.remotes.peers() });
+    this.#changes.emit(this.local());
+  }
+
+  /** A full disk does not end a session: what is new is written with the next change. */
+  keep(state: StoredNode): void {
+    this.state = state;
+    try {
+      writeState(this.#options.stateDir, state);
+    } catch (error) {
+      this.#options.log.warn("this host's place in the swarm is not on disk", { error });
+    }
+  }
+
+  /** Ends the membership and forgets it. */
+  async abandon(): Promise<void> {
+    const phase = this.phase;
+    if (phase.kind === "member") await phase.member.close();
+    const { executor, log, stateDir } = this.#options;
+    this.#stopWatching();
+    try {
+      clearState(stateDir);
+    } catch (error) {
+      log.error("this host left its swarm; some of its files there could not be removed, and mean nothing", { error });
+    }
+    forgetUnlockKey(stateDir);
+    this.state = undefined;
+    this.expired = false;
+    this.address.reset();
+    await executor
+      .left?.()
+      .catch((error) =>
+        log.error("this host left its swarm, and some of its networks or containers could not be removed", { error }),
+      );
+    this.set(inactive);
+  }
+}
+
+/** Waits for `promise` no longer than `ms`, then does what `late` says. */
+export async function limited(clock: Clock, ms: number, promise: Promise<unknown>, late: () => void): Promise<void> {
+  const done = new AbortController();
+  const timer = sleep(clock, ms, done.signal).then(late);
+  timer.catch(() => {});
+  await Promise.race([promise, timer]).finally(() => done.abort());
+}

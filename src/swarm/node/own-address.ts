@@ -1,0 +1,126 @@
+/**
+ * Keeps the node's addresses in step with the host's. An address that was detected is detected again when the host loses
+ * it; one that the user gave is reported. An address that the host never had is behind NAT, and is left alone.
+ */
+import { connect, isIP } from "node:net";
+import type { Logger } from "../../base/log.ts";
+import { formatHostPort, type HostPort, parseHostPort } from "./addresses.ts";
+import * as messages from "./messages.ts";
+import type { StoredNode } from "./state-file.ts";
+
+const CONNECT_MS = 1_500;
+
+export interface HostAddresses {
+  /** Every IP address that the host has now. */
+  all(): readonly string[];
+  /** The one that `swarm init` would choose; throws if there is none or several. */
+  only(): string;
+  /** The one that gossip was last bound to, also before a restart. */
+  lastBound(): string | undefined;
+}
+
+export interface OwnAddressOptions {
+  /** Without it the addresses never change. */
+  readonly host: HostAddresses | undefined;
+  readonly log: Logger;
+  /** The local address of a TCP connection to a manager. */
+  readonly dial?: (manager: HostPort) => Promise<string>;
+}
+
+const ipOf = (addr: string) => parseHostPort(addr).host;
+
+/** The other managers that a node knows, "host:port". */
+export const otherManagers = (state: StoredNode, nodeId: string): string[] =>
+  state.remotes.flatMap((peer) => (peer.nodeId === nodeId || peer.addr === state.advertiseAddr ? [] : [peer.addr]));
+
+export class OwnAddress {
+  readonly #options: OwnAddressOptions;
+  #gone: readonly string[] = [];
+  #warning: string | undefined;
+
+  constructor(options: OwnAddressOptions) {
+    this.#options = options;
+  }
+
+  /** Addresses of the node that the host had and has lost, as of the last `follow`. */
+  get gone(): readonly string[] {
+    return this.#gone;
+  }
+
+  get warning(): string | undefined {
+    return this.#warning;
+  }
+
+  /** Whether another host could be using this "host:port". */
+  isForeign(addr: string): boolean {
+    return this.#options.host?.all().includes(ipOf(addr)) === false;
+  }
+
+  /** The state for the host's current addresses; the same object if nothing changed. */
+  async follow(state: StoredNode, nodeId: string): Promise<StoredNode> {
+    const { host, log } = this.#options;
+    if (!host) return state;
+    const present = host.all();
+    const others = otherManagers(state, nodeId);
+    let next = withLocalAddrs(state, [...present, ...(state.localAddrs ?? [host.lastBound()])]);
+    const from = parseHostPort(state.advertiseAddr);
+    const to = await this.#choose(next, present, others);
+    if (to !== undefined && to !== from.host && isIP(to) === isIP(from.host)) {
+      log.warn("the host's address changed; this node advertises the new one", { from: from.host, to });
+      const { previousAddr, ...rest } = next;
+      const moved = { ...rest, advertiseAddr: formatHostPort({ host: to, port: from.port }) };
+      const isReturn = previousAddr === moved.advertiseAddr && present.includes(from.host);
+      next = withLocalAddrs(isReturn ? moved : { ...moved, previousAddr: state.advertiseAddr }, [
+        ...(next.localAddrs ?? []),
+        to,
+      ]);
+    }
+    this.#gone = (next.localAddrs ?? []).filter((address) => !present.includes(address) && address !== to);
+    const isOnlyManager = state.manager && others.length === 0;
+    const warning = this.#gone.length > 0 ? messages.addressGone(this.#gone, state.manager, isOnlyManager) : undefined;
+    if (warning !== undefined && warning !== this.#warning) log.error(warning);
+    this.#warning = warning;
+    return next;
+  }
+
+  reset(): void {
+    this.#gone = [];
+    this.#warning = undefined;
+  }
+
+  async #choose(state: StoredNode, present: readonly string[], others: readonly string[]): Promise<string | undefined> {
+    const { dial = localAddressTo, host } = this.#options;
+    if (state.autoAddress === false || !["0.0.0.0", "::"].includes(ipOf(state.listenAddr))) return undefined;
+    // An interface that came up late at boot gets the node back.
+    const previous = state.previousAddr && ipOf(state.previousAddr);
+    if (previous && present.includes(previous)) return previous;
+    const current = ipOf(state.advertiseAddr);
+    if (present.includes(current) || !state.localAddrs?.includes(current)) return undefined;
+    try {
+      // A connection, not only a route: without its VPN a host has a default route that leads to no manager.
+      if (others.length > 0) return await Promise.any(others.map((addr) => dial(parseHostPort(addr))));
+      // Nothing confirms the choice of an only manager, so an address of unknown origin stays.
+      return state.autoAddress ? host?.only() : undefined;
+    } catch {
+      return undefined;
+    }
+  }
+}
+
+/** Records which of the node's addresses are among `known`. */
+function withLocalAddrs(state: StoredNode, known: readonly (string | undefined)[]): StoredNode {
+  const named = new Set([ipOf(state.advertiseAddr), state.dataPathAddr, ipOf(state.listenAddr)]);
+  const localAddrs = [...named].filter((address) => known.includes(address));
+  return localAddrs.join() === state.localAddrs?.join() ? state : { ...state, localAddrs };
+}
+
+function localAddressTo({ host, port }: HostPort): Promise<string> {
+  return new Promise((resolve, reject) => {
+    const socket = connect({ host, port, timeout: CONNECT_MS }, () => {
+      resolve(socket.localAddress ?? "");
+      socket.destroy();
+    });
+    socket.once("timeout", () => socket.destroy(new Error("connection timed out")));
+    socket.once("error", reject);
+  });
+}

@@ -1,0 +1,94 @@
+/**
+ * `docker swarm join` on a node that is already in the swarm and cannot work: its certificate has expired, its address or
+ * its managers' have changed, or it was refused as a duplicate. The node keeps its ID and everything on its disk.
+ */
+import { Nodes } from "#proto/skein/swarm/nodes_pb.js";
+import type { Clock } from "../../base/clock.ts";
+import { grpcCodeOf, status } from "../../base/grpc.ts";
+import type { Logger } from "../../base/log.ts";
+import { forgetDataKeys } from "../ca/files.ts";
+import { wasIssuedUnder } from "../ca/possession.ts";
+import { parseToken, rootDigest } from "../ca/token.ts";
+import { anonymousConnection } from "../ca/transport.ts";
+import { removeManagerData } from "../manager/types.ts";
+import type { JoinRequest } from "../types.ts";
+import { formatHostPort, parseHostPort } from "./addresses.ts";
+import { downloadRoot, requestCertificate } from "./certificate-client.ts";
+import type { NodeIdentity } from "./identity.ts";
+import * as messages from "./messages.ts";
+import type { StoredNode } from "./state-file.ts";
+
+/** Whether the request names a manager of this node's swarm at an address that the node does not know. */
+export function namesNewManager(request: JoinRequest, identity: NodeIdentity, state: StoredNode): boolean {
+  try {
+    const isNew = (addr: string) => !state.remotes.some((peer) => peer.addr === formatHostPort(parseHostPort(addr)));
+    return parseToken(request.joinToken).digest === rootDigest(identity.rootPem) && request.remoteAddrs.some(isNew);
+  } catch {
+    return false;
+  }
+}
+
+/** Checks that the manager at `addr` is of this node's swarm, and replaces an expired certificate. */
+export async function readmit(
+  identity: NodeIdentity,
+  { addr, token }: { readonly addr: string; readonly token: string },
+  options: { readonly clock: Clock; readonly log: Logger; readonly signal: AbortSignal },
+): Promise<void> {
+  const rootPem = await downloadRoot(addr, token, options);
+  if (!wasIssuedUnder(identity.certPem, rootPem)) throw messages.alreadyInSwarm();
+  if (identity.expired(options.clock.now())) {
+    const issued = await requestCertificate({
+      ...{ ...options, rootPem, token },
+      connect: () => anonymousConnection(addr, rootPem),
+      submit: async (channel, csr, call) => {
+        const request = { token, csr, certificate: Buffer.from(identity.certPem), signature: identity.sign(csr) };
+        try {
+          return (await channel.client(Nodes).readmit(request, call)).nodeId;
+        } catch (error) {
+          throw grpcCodeOf(error) === status.UNIMPLEMENTED ? messages.cannotReadmit() : error;
+        }
+      },
+    });
+    identity.replaceCertificate(issued);
+    options.log.info("this node was readmitted with a new certificate");
+  }
+  identity.replaceRoot(rootPem);
+}
+
+/**
+ * The state to continue with. `asked` is what a first join would store; addresses that the request does not name stay as
+ * they are, unless they are `gone`.
+ */
+export function stateOfRejoin(state: StoredNode, asked: StoredNode, gone: readonly string[]): StoredNode {
+  const isGone = (addr: string) => addr !== "" && gone.includes(parseHostPort(addr).host);
+  const keepsAddress = asked.autoAddress && !isGone(state.advertiseAddr);
+  const { duplicate: _duplicate, previousAddr: _previous, localAddrs: _local, ...rest } = state;
+  const given = asked.join?.remoteAddrs ?? [];
+  const known = state.remotes.filter(({ addr }) => !given.includes(addr));
+  const listen = parseHostPort(state.listenAddr);
+  const advertiseAddr = asked.autoAddress
+    ? formatHostPort({ ...parseHostPort(state.advertiseAddr), host: parseHostPort(asked.advertiseAddr).host })
+    : asked.advertiseAddr;
+  const listenAddr = asked.autoAddress
+    ? formatHostPort({ ...listen, host: parseHostPort(asked.listenAddr).host })
+    : asked.listenAddr;
+  return {
+    ...rest,
+    ...(!keepsAddress && { advertiseAddr, listenAddr, autoAddress: asked.autoAddress ?? false }),
+    ...(keepsAddress && isGone(state.listenAddr) && { listenAddr }),
+    dataPathAddr: asked.dataPathAddr || (isGone(state.dataPathAddr) ? "" : state.dataPathAddr),
+    remotes: [
+      ...given.map((addr) => state.remotes.find((peer) => peer.addr === addr) ?? { nodeId: "", addr }),
+      ...known,
+    ],
+  };
+}
+
+/** A node may have been promoted or demoted while it was off; its new certificate has the current role. */
+export function followRole(stateDir: string, state: StoredNode, identity: NodeIdentity): StoredNode {
+  if (state.manager && !identity.isManager) {
+    removeManagerData(stateDir);
+    forgetDataKeys(stateDir);
+  }
+  return { ...state, manager: identity.isManager };
+}
