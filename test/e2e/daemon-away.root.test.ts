@@ -6,18 +6,33 @@ import { sleep, systemClock } from "../../src/base/clock.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
 import { tcpConnectIn } from "../../src/kernel/socket.ts";
 import { hostOf } from "../../src/lab/lab.ts";
+import { run } from "../../src/lab/process.ts";
 import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { Talk } from "../support/talks.ts";
 
-/** After the task has left DNS: gossip declares its node failed, and a dead host's connections would be reset. */
+/** After the suspicion: gossip declares its node failed, and a dead host's connections would be reset. */
 const AWAY_MS = 16_000;
 
 let lab: TestLab;
 const talks = new Map<string, Talk>();
 
-const isResolved = async () =>
-  /10\.0\.1\./.test((await lab.try("manager", "exec", "manager-box", "nslookup", "tasks.there.")).stdout);
+/** How the manager's gossip sees worker-1's task. */
+async function taskState(): Promise<string | undefined> {
+  const url = "http://localhost/skein/v1/networks/net";
+  const { stdout } = await run(["curl", "-s", "--unix-socket", lab.host("manager").socket, url]);
+  const { elsewhere } = JSON.parse(stdout) as { elsewhere: { service: string; state: string }[] };
+  return elsewhere.find(({ service }) => service === "there")?.state;
+}
+
+/** New connections to the only task of the service: by name, and by the mesh. */
+async function assertReachable(): Promise<void> {
+  for (const host of ["manager", "worker-2"]) {
+    await lab.ok(host, "exec", `${host}-box`, "curl", "-sSf", "-m", "20", "http://there./");
+    using talk = new Talk(connect(8080, lab.host(host).address));
+    assert.equal(await talk.ask(20_000), "answered", host);
+  }
+}
 
 function openIn(host: string, path: string, address: string, port: number): Talk {
   using ns = openNetNs(`/proc/${hostOf(lab.lab, host).state.init.pid}/${path}`);
@@ -71,30 +86,31 @@ after(async () => {
   await lab?.[Symbol.asyncDispose]();
 });
 
-test("connections stay open while the daemon is down, also those of a host whose own daemon restarts meanwhile", async () => {
-  assert.ok(await isResolved());
+test("while the daemon is down its task keeps its connections and gets new ones, also from a host that restarts its own", async () => {
   await killDaemon(lab, "worker-1");
-  await eventually("the task gets no new connections", async () => !(await isResolved()));
+  await eventually("gossip suspects the node", async () => (await taskState()) === "suspended");
   await killDaemon(lab, "worker-2");
   await ensureDaemon(lab, "worker-2");
   for (let waited = 0; waited < AWAY_MS; waited += AWAY_MS / 4) {
     await sleep(systemClock, AWAY_MS / 4);
     await assertAllOpen();
+    await assertReachable();
   }
-  assert.equal(await isResolved(), false);
+  assert.equal(await taskState(), "suspended");
 });
 
-test("they stay open when it returns, and the task gets new connections again", async () => {
+test("they stay open when it returns", async () => {
   await ensureDaemon(lab, "worker-1");
-  await eventually("the task is in DNS", isResolved);
+  await eventually("the task is announced", async () => (await taskState()) === "active");
   await sleep(systemClock, 2_000);
   await assertAllOpen();
+  await assertReachable();
 });
 
 test("a host that dies while its daemon is down is noticed: waiting clients get an error", async () => {
   await assertAllOpen();
   await killDaemon(lab, "worker-1");
-  await eventually("the task gets no new connections", async () => !(await isResolved()));
+  await eventually("gossip suspects the node", async () => (await taskState()) === "suspended");
   cable(lab, "worker-1", false);
   const waiting = [...talks].filter(([name]) => /^(VIP|task address) /.test(name));
   await eventually("aborted", async () => waiting.every(([, talk]) => talk.ended === "ECONNABORTED"));

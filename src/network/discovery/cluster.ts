@@ -17,8 +17,9 @@ import { attachedTo } from "../plan/world.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 import type { ClusterNetworking } from "../types.ts";
 import { EntryNodes } from "./entry-nodes.ts";
-import { HostProbes } from "./host-probes.ts";
+import { HostProbes, probeHost } from "./host-probes.ts";
 import { type HeardRecord, KeptRecords } from "./kept-records.ts";
+import { LastResort } from "./last-resort.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";
 import { localParticipants, participantsOf } from "./participants.ts";
@@ -48,6 +49,7 @@ export class GossipCluster {
   /** Nodes that gossip suspects: their names and backends are withdrawn until they answer or are given up. */
   readonly #suspended = new Set<string>();
   readonly #stale: StaleRecords;
+  readonly #lastResort: LastResort;
   readonly #kept: KeptRecords;
   /** What this node tells of its own endpoints. */
   readonly own: OwnRecords;
@@ -83,6 +85,11 @@ export class GossipCluster {
       count: (networkId) => this.#tables.get(networkId)?.size ?? 0,
       clock,
       log,
+    });
+    this.#lastResort = new LastResort({
+      clock,
+      probe: (address) => probeHost(address, clock),
+      changed: (networkId) => this.#mark(networkId, "endpoints"),
     });
     this.#stale = new StaleRecords({
       clock,
@@ -143,6 +150,7 @@ export class GossipCluster {
     this.own.clear();
     this.#suspended.clear();
     this.#stale.clear();
+    this.#lastResort.clear();
     await gossip[Symbol.asyncDispose]();
     const now = this.#core.clock.steady();
     for (const tables of this.#tables.values()) {
@@ -208,6 +216,7 @@ export class GossipCluster {
   async close(): Promise<void> {
     this.#cancelFlush?.();
     this.#stale.close();
+    this.#lastResort.clear();
     this.#kept.close();
     await this.#gossip?.[Symbol.asyncDispose]();
   }
@@ -230,6 +239,7 @@ export class GossipCluster {
     this.#tables.delete(networkId);
     this.#dirty.delete(networkId);
     this.#kept.forget(networkId);
+    this.#lastResort.forget(networkId);
     try {
       this.#gossip?.leaveNetwork(networkId);
     } catch (error) {
@@ -352,7 +362,12 @@ export class GossipCluster {
 
   /** Everybody that takes part in discovery on a network: the others' endpoints, then this node's active ones. */
   participants(networkId: string): Participant[] {
-    const remote = this.#tables.get(networkId)?.participants(this.#suspended) ?? [];
+    const tables = this.#tables.get(networkId);
+    const healthy = tables?.participants(this.#suspended) ?? [];
+    const kept = this.#lastResort.select(networkId, tables?.doubtful(this.#suspended) ?? [], () =>
+      healthy.concat(localParticipants(this.#core.world, networkId)),
+    );
+    const remote = kept.length === 0 ? healthy : healthy.concat(kept);
     const entryNodes = this.#entryNodes.byNode();
     return participantsOf(this.#core.world, networkId, remote, (node) => entryNodes.has(node));
   }

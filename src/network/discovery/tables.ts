@@ -206,7 +206,18 @@ export class NetworkTables {
   participants(suspended: ReadonlySet<string>): readonly Participant[] {
     const all = this.running();
     if (suspended.size + this.#withheld.size === 0) return all;
-    return all.filter(({ owner, endpointId }) => !suspended.has(owner) && !this.#withheld.has(endpointId));
+    return all.filter((one) => !this.#isDoubtful(one, suspended));
+  }
+
+  /** The reachable ones that `participants` leaves out. */
+  doubtful(suspended: ReadonlySet<string>): readonly Participant[] {
+    return suspended.size + this.#withheld.size === 0
+      ? []
+      : this.running().filter((one) => this.#isDoubtful(one, suspended));
+  }
+
+  #isDoubtful({ owner, endpointId }: Participant, suspended: ReadonlySet<string>): boolean {
+    return suspended.has(owner) || this.#withheld.has(endpointId);
   }
 
   /** Participants of other nodes that may have connections, whether or not they get new ones. */

@@ -153,10 +153,13 @@ export class View implements NetworkView {
       .filter(({ spec }) => spec.driver === "overlay")
       .map(({ spec: { id, name, ingress } }) => {
         const counting = cluster.participants(id);
+        const inUse = new Set(counting.flatMap(({ service, endpointId }) => (service ? [endpointId] : [])));
         const suspended = cluster
           .heard(id)
           .flatMap(({ participant, peer }) =>
-            participant && peer && cluster.isSuspended(participant.owner) ? [participant] : [],
+            participant && peer && cluster.isSuspended(participant.owner) && !inUse.has(participant.endpointId)
+              ? [participant]
+              : [],
           );
         return { networkId: id, name, ingress, counting, suspended };
       });

@@ -1,0 +1,104 @@
+/**
+ * Endpoints of a node that gossip suspects or has lost leave DNS and the balancers. Where nothing takes their place, that
+ * would turn a stalled daemon into an outage. So they remain in use for as long as their host's kernel responds.
+ */
+import type { Clock } from "../../base/clock.ts";
+import { lastPer } from "../../base/memo.ts";
+import type { Participant } from "./records.ts";
+
+const PROBE_INTERVAL_MS = 1_000;
+
+export interface LastResortOptions {
+  readonly clock: Clock;
+  readonly probe: (address: string) => Promise<boolean>;
+  /** A host of this network has stopped responding, or responds again. */
+  readonly changed: (networkId: string) => void;
+}
+
+/** What clients reach a task by, other than its own names. The managers may have given a port or VIP to another service. */
+function serviceKeys({ service }: Participant): string[] {
+  if (!service) return [];
+  const ports = service.ingressPorts.map(({ protocol, publishedPort }) => `${protocol}/${publishedPort}`);
+  return [service.id, service.name, service.vip, ...ports].filter(Boolean);
+}
+
+const namesOnly = lastPer(
+  (participant: Participant, ...aliases: string[]): Participant => ({ ...participant, service: undefined, aliases }),
+);
+
+interface Doubts {
+  readonly hosts: ReadonlySet<string>;
+  /** Endpoints whose service has had another backend. They stay out: the managers may have replaced them. */
+  readonly displaced: ReadonlySet<string>;
+}
+
+export class LastResort {
+  readonly #options: LastResortOptions;
+  readonly #networks = new Map<string, Doubts>();
+  /** A host counts as responding until a probe fails. */
+  readonly #hosts = new Map<string, { responds: boolean; cancel?: () => void }>();
+
+  constructor(options: LastResortOptions) {
+    this.#options = options;
+  }
+
+  /** Those of a network's `doubtful` participants that stay in use. A displaced one keeps only the names that no `healthy` one has. */
+  select(networkId: string, doubtful: readonly Participant[], healthy: () => readonly Participant[]): Participant[] {
+    if (doubtful.length === 0) {
+      this.forget(networkId);
+      return [];
+    }
+    const others = healthy();
+    const serving = others.filter(({ draining }) => !draining);
+    const served = new Set(serving.flatMap(serviceKeys));
+    const names = new Set(serving.flatMap(({ aliases }) => aliases));
+    const addresses = new Set(others.map(({ address }) => address));
+    const before = this.#networks.get(networkId)?.displaced;
+    const isDisplaced = (one: Participant) =>
+      before?.has(one.endpointId) || serviceKeys(one).some((key) => served.has(key));
+    const displaced = new Set(doubtful.filter(isDisplaced).map(({ endpointId }) => endpointId));
+    this.#networks.set(networkId, { hosts: new Set(doubtful.map(({ hostAddress }) => hostAddress)), displaced });
+    this.#followHosts();
+    return doubtful
+      .filter(({ hostAddress, address }) => this.#hosts.get(hostAddress)?.responds && !addresses.has(address))
+      .map((one) =>
+        one.service && !displaced.has(one.endpointId)
+          ? one
+          : namesOnly(one, ...one.aliases.filter((alias) => !names.has(alias))),
+      );
+  }
+
+  forget(networkId: string): void {
+    if (this.#networks.delete(networkId)) this.#followHosts();
+  }
+
+  clear(): void {
+    this.#networks.clear();
+    this.#followHosts();
+  }
+
+  #followHosts(): void {
+    const wanted = new Set([...this.#networks.values()].flatMap(({ hosts }) => [...hosts]));
+    for (const [address, { cancel }] of this.#hosts) {
+      if (wanted.has(address)) continue;
+      cancel?.();
+      this.#hosts.delete(address);
+    }
+    for (const address of wanted) {
+      if (this.#hosts.has(address)) continue;
+      this.#hosts.set(address, { responds: true });
+      void this.#probe(address);
+    }
+  }
+
+  async #probe(address: string): Promise<void> {
+    const { clock, probe, changed } = this.#options;
+    const host = this.#hosts.get(address);
+    const responds = await probe(address);
+    if (!host || this.#hosts.get(address) !== host) return;
+    host.cancel = clock.after(PROBE_INTERVAL_MS, () => void this.#probe(address));
+    if (host.responds === responds) return;
+    host.responds = responds;
+    for (const [networkId, { hosts }] of this.#networks) if (hosts.has(address)) changed(networkId);
+  }
+}
