@@ -89,8 +89,8 @@ export async function startRuntime(options: RuntimeOptions, log: Logger): Promis
   if (supervisor) clearIncoming(paths);
   try {
     await supervisor?.start(options.signal);
-    const { version } = await containerd.version.version({}, containerd.call({ timeoutMs: 10_000 }));
-    const early = supervisor && new EarlyShims(paths, containerd.namespace, version, log);
+    await containerd.version.version({}, containerd.call({ timeoutMs: 10_000 }));
+    const early = supervisor && new EarlyShims(paths, containerd.namespace, () => supervisor.version, log);
     return new ContainerdRuntime(options, containerd, supervisor, early, log);
   } catch (error) {
     containerd.close();
@@ -159,7 +159,11 @@ class ContainerdRuntime implements Runtime {
       log,
     );
     this.#log = log;
-    if (supervisor) supervisor.onRestart = () => this.sweep();
+    if (!supervisor) return;
+    supervisor.onRestart = () => {
+      this.#version = undefined;
+      this.sweep();
+    };
   }
 
   get cgroupDriver(): CgroupDriver {
@@ -230,6 +234,7 @@ class ContainerdRuntime implements Runtime {
   }
 
   async start(spec: ContainerSpec): Promise<StartedProcess> {
+    await this.#supervisor?.upToDate();
     const started = await this.#containers.start(spec);
     const processors = scopeProcessors(spec.resources ?? {}, cgroupTrees().unified);
     if (this.#cgroups.driver === "systemd" && processors.length > 0)

@@ -41,8 +41,16 @@ export function ownPaths(options: { root: string; run: string }): OwnPaths {
   };
 }
 
-/** Everything Skein does not use: CRI and its servers, other snapshotters, tracing, metrics. */
+/** Everything Skein does not use: CRI and its servers, other snapshotters, tracing, metrics. Each version ignores the other's names. */
 const disabled = [
+  // containerd 2 split CRI into these, and renamed the two monitors.
+  "io.containerd.cri.v1.images",
+  "io.containerd.cri.v1.runtime",
+  "io.containerd.podsandbox.controller.v1.podsandbox",
+  "io.containerd.grpc.v1.sandbox-controllers",
+  "io.containerd.nri.v1.nri",
+  "io.containerd.monitor.container.v1.restart",
+  "io.containerd.monitor.task.v1.cgroups",
   "io.containerd.grpc.v1.cri",
   // Its LD_LIBRARY_PATH would have every shim and runtime look for its libraries in a dozen wrong places, the current one too.
   "io.containerd.internal.v1.opt",

@@ -15,10 +15,15 @@ import { findProgram } from "../oci.ts";
 import { type Containerd, SNAPSHOTTER } from "./client.ts";
 import { containerdConfig, containerdEnvironment, type OwnPaths } from "./config.ts";
 import { SHIM, writeShimStarter } from "./shim-starter.ts";
+import { fileIdentity, installedVersion, Upgrades } from "./upgrades.ts";
 
 /** On a machine that has just started with much to do it may well take half a minute; whoever ends it then never gets one. */
 const READY_TIMEOUT = 120_000;
 const STOP_TIMEOUT = 10_000;
+/** The longest that a container's start waits for containerd's restart after an upgrade. */
+const UPGRADE_WAIT_MS = 60_000;
+
+const installedBinary = () => fileIdentity(findProgram("containerd"));
 
 export class Supervisor implements AsyncDisposable {
   #paths: OwnPaths;
@@ -26,7 +31,11 @@ export class Supervisor implements AsyncDisposable {
   #log: Logger;
   #clock: Clock;
   #daemon: ChildDaemon;
-  /** containerd had died and answers again. */
+  #upgrades: Upgrades | undefined;
+  /** The identity of the file that containerd was started from. */
+  #binary: string | undefined;
+  #version = "";
+  /** containerd had died or was upgraded, and responds again. */
   onRestart: (() => void) | undefined;
 
   constructor(paths: OwnPaths, client: Containerd, log: Logger, clock: Clock = systemClock) {
@@ -45,11 +54,38 @@ export class Supervisor implements AsyncDisposable {
     return this.#daemon.pid ?? 0;
   }
 
+  /** Of the containerd that responded last. */
+  get version(): string {
+    return this.#version;
+  }
+
   /** Resolves when containerd answers, adopted or started. */
   async start(signal?: AbortSignal): Promise<void> {
+    await this.#adoptOrStart(signal);
+    this.#upgrades = new Upgrades({
+      running: () => (this.#daemon.pid === undefined ? undefined : { binary: this.#binary, version: this.#version }),
+      installed: installedBinary,
+      installedVersion,
+      restart: () => this.#daemon.restart(),
+      clock: this.#clock,
+      log: this.#log,
+    });
+  }
+
+  /** Before a shim is started: waits while an upgrade of containerd is pending. */
+  async upToDate(): Promise<void> {
+    const pending = this.#upgrades?.check();
+    if (!pending) return;
+    const done = new AbortController();
+    await Promise.race([pending, sleep(this.#clock, UPGRADE_WAIT_MS, done.signal).catch(() => {})]);
+    done.abort();
+  }
+
+  async #adoptOrStart(signal?: AbortSignal): Promise<void> {
     const old = running(this.#paths);
     if (old) {
       if (await this.#answers(3_000)) {
+        this.#binary = fileIdentity(`/proc/${old.pid}/exe`);
         this.#daemon.adopt(old);
         return;
       }
@@ -68,6 +104,7 @@ export class Supervisor implements AsyncDisposable {
     writeFileSync(paths.config, containerdConfig(paths), { mode: 0o600 });
     const shim = findProgram(SHIM);
     if (shim) writeShimStarter(shim, paths, this.#client.namespace);
+    this.#binary = installedBinary();
     const command = ["containerd", "--config", paths.config];
     const options = { logFile: paths.log, env: containerdEnvironment(paths) };
     const launched = this.#daemon.launch(command, options, ({ pid }) =>
@@ -98,7 +135,7 @@ export class Supervisor implements AsyncDisposable {
 
   async #answers(timeoutMs: number): Promise<boolean> {
     try {
-      await this.#client.version.version({}, this.#client.call({ timeoutMs }));
+      this.#version = (await this.#client.version.version({}, this.#client.call({ timeoutMs }))).version;
       return true;
     } catch {
       return false;
@@ -124,6 +161,7 @@ export class Supervisor implements AsyncDisposable {
 
   /** Stops containerd; containers go on under their shims. */
   async [Symbol.asyncDispose](): Promise<void> {
+    this.#upgrades?.[Symbol.dispose]();
     await this.#daemon.stop();
     rmSync(this.#paths.pidFile, { force: true });
     rmSync(this.#paths.socket, { force: true });

@@ -50,18 +50,23 @@ export class EarlyShims {
   readonly #log: Logger;
   readonly #program = findProgram(SHIM);
   readonly #environment: readonly string[];
-  /** A later containerd wants to be told more than an address. */
-  readonly #answersAddress: boolean;
+  /** Of the running containerd, which may be upgraded. */
+  readonly #version: () => string;
   /** This containerd starts its own all the same. */
   #inVain = false;
 
-  constructor(paths: OwnPaths, namespace: string, version: string, log: Logger) {
+  constructor(paths: OwnPaths, namespace: string, version: () => string, log: Logger) {
     this.#paths = paths;
     this.#namespace = namespace;
     this.#log = log;
-    this.#answersAddress = /^v?1\./.test(version);
+    this.#version = version;
     const environment = Object.entries(shimEnvironment(paths, namespace));
     this.#environment = environment.flatMap(([name, value]) => (value === undefined ? [] : `${name}=${value}`));
+  }
+
+  /** A later containerd wants to be told more than an address. */
+  get #answersAddress(): boolean {
+    return /^v?1\./.test(this.#version());
   }
 
   /** Undefined where containerd starts it. */

@@ -48,7 +48,7 @@ test("a start that fails leaves no shim behind", async () => {
 test("a shim is ended only for another shim of its container, not for a first process of unknown parent", async () => {
   await using b = await bench();
   const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
-  const early = new EarlyShims(paths, "skein", "1.6.20", nullLogger);
+  const early = new EarlyShims(paths, "skein", () => "1.6.20", nullLogger);
   const has = (id: string) => shims(paths.socket, "skein").filter((one) => one.id === id).length;
   const shim = early.start("brief");
   assert.equal(parentOf(1), 0, "as of a process that is just being reaped");
@@ -98,7 +98,7 @@ test("what a shim logged is kept, also where it ended while no daemon ran", (t) 
     writeFileSync(`${paths.shims}/${id}/log`, `level=info msg=usual\nlevel=error msg="of ${id}"\n`);
   }
   mkdirSync(`${dir}/root`);
-  new EarlyShims(paths, "skein", "1.6.20", nullLogger).tidy(new Set(["runs"]));
+  new EarlyShims(paths, "skein", () => "1.6.20", nullLogger).tidy(new Set(["runs"]));
   assert.deepEqual(readdirSync(paths.shims), ["runs"]);
   assert.equal(readFileSync(paths.log, "utf8"), 'level=error msg="of ended"\n');
 });
