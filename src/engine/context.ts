@@ -7,6 +7,7 @@ import type { Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import type { ContainerRegistry } from "./containers/registry.ts";
 import type { ContainerDefaults } from "./defaults.ts";
+import type { DiskPressure } from "./disk-pressure.ts";
 import type { Leftovers } from "./leftovers.ts";
 import type { Tally } from "./metrics/tally.ts";
 import type { NetworkDirectory } from "./networks/directory.ts";
@@ -43,6 +44,7 @@ export interface EngineContext {
   readonly registry: ContainerRegistry;
   /** What could not be removed. */
   readonly leftovers: Leftovers;
+  readonly diskPressure: DiskPressure;
   readonly volumes: VolumeStore;
   readonly networks: NetworkDirectory;
   /** Changes of one container come one after another. */

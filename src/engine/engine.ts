@@ -25,6 +25,7 @@ import { restoreContainers } from "./containers/restore.ts";
 import { adoptTaskFiles } from "./containers/task-files.ts";
 import type { ConnectedSwarm, EngineContext, EnginePaths } from "./context.ts";
 import { type ContainerDefaults, containerDefaults } from "./defaults.ts";
+import { DiskPressure } from "./disk-pressure.ts";
 import { createEvents } from "./events.ts";
 import type { HostResource } from "./generic-resources.ts";
 import { History } from "./history.ts";
@@ -104,6 +105,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     tally: new Tally(),
     registry,
     leftovers,
+    diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log),
     volumes: new VolumeStore(paths.volumes, clock, log, (name) => volumeUsers(ctx, name)),
     networks: new NetworkDirectory(network, () => swarm?.networks),
     locks: new ContainerLocks(registry),
@@ -123,6 +125,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   forwarding.load();
   await restoreContainers(ctx);
   runtime.sweep();
+  await ctx.diskPressure.check();
   const views = createViews(ctx);
   const id = engineId(options.root);
   return {
@@ -145,6 +148,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     metrics: () => exposition(metricsOf(ctx, id)),
     events: ctx.events,
     defaults: ctx.defaults,
+    diskPressure: ctx.diskPressure,
     history,
     views,
     watch: new Gathering(ctx, async () => (await views.status()).warnings),
@@ -158,6 +162,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     powerOff: () => powerOff(ctx),
     async [Symbol.asyncDispose]() {
       stopTelling();
+      ctx.diskPressure[Symbol.dispose]();
       for (const container of ctx.registry.all()) {
         container.cancelRestart?.();
         container.health?.stop();

@@ -11,6 +11,7 @@ import type { EndpointRequest, NetworkController, NetworkSpec } from "../network
 import type { ImageConfig, OutputChunk, Progress, RegistryAuth, Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
 import type { ContainerDefaults } from "./defaults.ts";
+import type { DiskPressure } from "./disk-pressure.ts";
 import type {
   ContainerConfig,
   ExecConfig,
@@ -59,6 +60,7 @@ export interface Engine extends AsyncDisposable {
   readonly events: Events;
   /** The daemon's settings for containers, as they are now. */
   readonly defaults: ContainerDefaults;
+  readonly diskPressure: Pick<DiskPressure, "problem" | "onChange">;
   /** What happened within the last days. */
   readonly history: {
     read(asked: HappeningsAsked): Promise<Happening[]>;

@@ -26,6 +26,8 @@ export interface Dependencies {
 /** What the agent asks of its host. Implemented by the engine. */
 export interface Executor {
   describe(): Promise<NodeDescription>;
+  /** For changes of the description that should not wait for the next poll. */
+  onDescriptionChange?(listener: () => void): () => void;
   /** The node object changed: load balancer addresses, labels, ingress network. */
   configure(node: Node): Promise<void>;
   /** Gossip and IPsec keys, each time the set changes. */

@@ -49,8 +49,9 @@ export async function killProgram(lab: TestLab, host: string, program: "containe
 
 /** Puts a host's state on a disk of its own, of this size; for a host that has nothing yet but images. */
 export async function onSmallDisk(lab: TestLab, host: string, megabytes: number): Promise<void> {
-  await killDaemon(lab, host);
-  await killProgram(lab, host, "containerd");
+  // A daemon that stops takes its containerd with it.
+  const { daemon } = hostOf(lab.lab, host).state;
+  if (daemon) assert.ok(await end(daemon, "SIGTERM", 60_000));
   const dir = lab.host(host).stateDir;
   const script = `set -e
 cp -a ${dir} /run/small-disk

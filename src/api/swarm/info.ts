@@ -1,4 +1,5 @@
 /** The swarm's part of `docker info` and of the `Swarm` header. */
+import { conditionWarnings } from "../../swarm/conditions.ts";
 import { duplicateWarnings } from "../../swarm/duplicates.ts";
 import { passedOver } from "../../swarm/manager/encryption.ts";
 import { nodesAlone } from "../../swarm/manager/tunnels.ts";
@@ -41,7 +42,7 @@ export function swarmInfo(node: SwarmNode | undefined) {
       Warnings: nz([
         ...(managers === 2 ? [TWO_MANAGERS] : []),
         ...(base.Warnings ?? []),
-        ...[...lacking, ...duplicateWarnings(nodes)].map((words) => `WARNING: ${words}`),
+        ...[...lacking, ...duplicateWarnings(nodes), ...conditionWarnings(nodes)].map((words) => `WARNING: ${words}`),
         ...control.warnings(),
       ]),
     };

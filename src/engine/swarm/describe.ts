@@ -8,6 +8,7 @@ import {
   NodeDescriptionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { DriverName } from "../../network/types.ts";
+import { diskPressurePlugin } from "../../swarm/conditions.ts";
 import { tunnelPlugins } from "../../swarm/manager/tunnels.ts";
 import { wireguardPlugin } from "../../swarm/manager/wireguard.ts";
 import type { HostResource } from "../generic-resources.ts";
@@ -25,6 +26,7 @@ export interface HostFacts {
   readonly dataPathAddress?: string;
   /** Of its WireGuard: key, and where others reach it. */
   readonly wireguard?: Parameters<typeof wireguardPlugin>[0] | undefined;
+  readonly hasDiskPressure?: boolean;
   /** Node's name of the architecture; default this machine's. */
   readonly arch?: string;
   readonly nanoCpus?: bigint;
@@ -57,6 +59,7 @@ export function describeHost(facts: HostFacts): NodeDescription {
       engineVersion: facts.engineVersion,
       labels: { ...facts.labels },
       plugins: [
+        ...(facts.hasDiskPressure ? [diskPressurePlugin] : []),
         // By this the managers know which tasks to keep away.
         ...named("Encryption", facts.encryption),
         ...named("Log", logDrivers),

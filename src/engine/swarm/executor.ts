@@ -75,10 +75,15 @@ export class HostExecutor implements Executor {
       networkDrivers: engine.network.drivers(),
       encryption: engine.network.encryption(address),
       dataPathAddress: address,
+      hasDiskPressure: engine.diskPressure.problem !== undefined,
       wireguard: wireguard && { ...wireguard, address },
     });
     this.#description = description;
     return description;
+  }
+
+  onDescriptionChange(listener: () => void): () => void {
+    return this.#options.engine.diskPressure.onChange(listener);
   }
 
   configure(node: Node): Promise<void> {

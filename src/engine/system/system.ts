@@ -275,6 +275,7 @@ function warnings(ctx: EngineContext): string[] {
     );
   }
   texts.push(...ctx.network.obstacles().map((words) => `WARNING: ${words}`));
+  if (ctx.diskPressure.problem) texts.push(`WARNING: ${ctx.diskPressure.problem}`);
   const { profile, missing } = ctx.runtime.appArmor;
   if (profile === "") texts.push(`WARNING: containers run without an AppArmor profile: ${missing}`);
   texts.push(...keptAside(ctx).map((words) => `WARNING: ${words}`));

@@ -2,6 +2,7 @@
 import { release } from "node:os";
 import { invalid, notFound } from "../../base/errors.ts";
 import type { NetworkLook, PortLook, ServiceLook } from "../../network/view/types.ts";
+import { conditionWarnings } from "../../swarm/conditions.ts";
 import type { EngineContext } from "../context.ts";
 import { controlIfAny } from "../swarm/control.ts";
 import { keptAside } from "../system/system.ts";
@@ -101,7 +102,11 @@ export function createViews(ctx: EngineContext): Views {
         paths: ctx.network.paths().map(({ host, mtu, expected }) => ({ host, mtu: mtu ?? null, expected })),
         refusedTunnels: view.refusedTunnels(),
       };
-      return { ...status, warnings: [...warningsOf(status, gossip), ...ctx.network.obstacles(), ...keptAside(ctx)] };
+      const conditions = [ctx.diskPressure.problem ?? [], conditionWarnings(control()?.nodes() ?? [])].flat();
+      return {
+        ...status,
+        warnings: [...warningsOf(status, gossip), ...conditions, ...ctx.network.obstacles(), ...keptAside(ctx)],
+      };
     },
 
     async networks() {

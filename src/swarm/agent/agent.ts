@@ -332,7 +332,10 @@ export class Agent implements AsyncDisposable {
   }
 
   async #watchDescription(told: NodeDescription, signal: AbortSignal): Promise<void> {
-    const { clock, log } = this.#options;
+    const { clock, executor, log } = this.#options;
+    const stopListening = executor.onDescriptionChange?.(() => {
+      if (!signal.aborted) this.restartSession();
+    });
     while (!signal.aborted) {
       try {
         await sleep(clock, DESCRIBE_MS, signal);
@@ -343,5 +346,6 @@ export class Agent implements AsyncDisposable {
         if (!signal.aborted) log.warn("the host could not be described", { error });
       }
     }
+    stopListening?.();
   }
 }

@@ -40,6 +40,7 @@ function setup() {
         void calls.push(`remove ${id}${volumes ? " and its volumes" : ""}`),
       leaveSwarm: async () => void calls.push("free the others"),
     },
+    diskPressure: { problem: undefined },
   } as unknown as Engine;
   const networks = {
     configure: async () => void calls.push("configure"),

@@ -14,8 +14,9 @@ import { serviceOptions } from "../../labels.ts";
 import { storageName, storageOf } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isGlobal, isInvalid } from "../tasks.ts";
+import { placeAvoidingPressure } from "./disk-pressure.ts";
 import type { NodeInfo } from "./nodes.ts";
-import { type Placed, place } from "./place.ts";
+import type { Placed } from "./place.ts";
 
 /** Bounds the cluster object, which is rewritten with each new pin. */
 export const MAX_PINS = 5_000;
@@ -98,7 +99,7 @@ export class PinnedPlacer {
     now: number,
     service = this.#view.get("service", tasks[0]?.serviceId ?? ""),
   ): Placed[] {
-    if (!service || !stays(service)) return [place(tasks, all, now)];
+    if (!service || !stays(service)) return [placeAvoidingPressure(tasks, all, now, this.#view)];
     return tasks.map((task) => this.#place(service, task, all, now));
   }
 
@@ -107,7 +108,7 @@ export class PinnedPlacer {
     const refuse = (explanation: string): Placed => ({ placements: [], unplaced: [task], explanation });
     const bound = boundBy(this.#pins, name, task);
     const allowed = all.filter(({ node }) => allows(bound, node));
-    const placed = place([task], all, now, allowed);
+    const placed = placeAvoidingPressure([task], all, now, this.#view, allowed);
     const info = allowed.find(({ node }) => node.id === placed.placements[0]?.nodeId);
     if (!info) return bound.length === 0 ? placed : refuse(this.#explain(bound, allowed, placed));
     const pins = withinLimit(withPins(this.#pins, name, task, info.node), this.#view);

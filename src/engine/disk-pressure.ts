@@ -1,0 +1,100 @@
+/** Whether the host's data root is nearly full: the node condition that managers schedule by. */
+import { statfs } from "node:fs/promises";
+import { Emitter } from "../base/async.ts";
+import type { Clock } from "../base/clock.ts";
+import type { Logger } from "../base/log.ts";
+
+const POLL_MS = 2_000;
+const MIB = 2 ** 20;
+/** Absolute, since a small share of a large disk is plenty. Twice what image pulls leave free. */
+const MIN_BYTES = 1024 * MIB;
+const MIN_INODES = 10_000;
+/** The limit of a small file system instead. */
+const MIN_SHARE = 0.1;
+/** Hysteresis, since each change costs a new session with a manager: this many times the limit must be free, for this long. */
+const RECOVERY_FACTOR = 1.5;
+const RECOVERY_MS = 10_000;
+
+export interface DiskUsage {
+  readonly bsize: number;
+  readonly blocks: number;
+  readonly bavail: number;
+  readonly files: number;
+  readonly ffree: number;
+}
+
+/** What is short, if anything. A file system that reports no total, as btrfs does for inodes, has no limit. */
+function shortageOf({ bsize, blocks, bavail, files, ffree }: DiskUsage, factor: number): string | undefined {
+  const bytes = Math.min(MIN_BYTES, blocks * bsize * MIN_SHARE);
+  const inodes = Math.min(MIN_INODES, files * MIN_SHARE);
+  const mebibytes = (count: number) => `${Math.floor(count / MIB)} MiB`;
+  if (bavail * bsize < bytes * factor)
+    return `${mebibytes(bavail * bsize)} free, ${mebibytes(bytes * RECOVERY_FACTOR)} needed`;
+  return ffree < inodes * factor ? `${ffree} inodes free, ${Math.ceil(inodes * RECOVERY_FACTOR)} needed` : undefined;
+}
+
+export class DiskPressure implements Disposable {
+  readonly #dirs: readonly string[];
+  readonly #clock: Clock;
+  readonly #log: Logger;
+  readonly #usageOf: (dir: string) => Promise<DiskUsage>;
+  readonly #changed: Emitter<void>;
+  readonly #cancelPoll: () => void;
+  #pressure: { readonly problem: string; readonly seenAt: number } | undefined;
+  #isChecking = false;
+
+  /** `dirs` may be on different file systems. */
+  constructor(
+    dirs: readonly string[],
+    clock: Clock,
+    log: Logger,
+    usageOf: (dir: string) => Promise<DiskUsage> = statfs,
+  ) {
+    this.#dirs = dirs;
+    this.#clock = clock;
+    this.#log = log;
+    this.#usageOf = usageOf;
+    this.#changed = new Emitter((error) => log.error("a listener for disk pressure failed", { error }));
+    this.#cancelPoll = clock.every(POLL_MS, () => void this.check());
+  }
+
+  /** Undefined without pressure. */
+  get problem(): string | undefined {
+    return this.#pressure?.problem;
+  }
+
+  /** Called when the pressure begins or ends. */
+  onChange(listener: () => void): () => void {
+    return this.#changed.on(listener);
+  }
+
+  /** Never rejects. A file system that hangs occupies one thread, not one per poll. */
+  async check(): Promise<void> {
+    if (this.#isChecking) return;
+    this.#isChecking = true;
+    const before = this.#pressure;
+    const shortage = await this.#findShortage(before ? RECOVERY_FACTOR : 1);
+    this.#isChecking = false;
+    const now = this.#clock.steady();
+    if (shortage) this.#pressure = { problem: `disk pressure on ${shortage}`, seenAt: now };
+    else if (before && now - before.seenAt >= RECOVERY_MS) this.#pressure = undefined;
+    if (Boolean(before) === Boolean(this.#pressure)) return;
+    if (shortage) this.#log.warn("disk pressure", { shortage });
+    else this.#log.info("disk pressure has ended");
+    this.#changed.emit();
+  }
+
+  async #findShortage(factor: number): Promise<string | undefined> {
+    for (const dir of this.#dirs) {
+      // A directory may not exist, as containerd's where an external one is used.
+      const usage = await this.#usageOf(dir).catch(() => undefined);
+      const shortage = usage && shortageOf(usage, factor);
+      if (shortage) return `${dir}: ${shortage}`;
+    }
+    return undefined;
+  }
+
+  [Symbol.dispose](): void {
+    this.#cancelPoll();
+  }
+}

@@ -1,0 +1,19 @@
+/** Node conditions. They are entries in the node's list of plugins, which Docker's managers store and ignore. Pure. */
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
+
+export const diskPressurePlugin = { type: "Condition", name: "DiskPressure" } as const;
+
+export const hasDiskPressure = ({ description }: Node): boolean =>
+  description?.engine?.plugins.some(
+    ({ type, name }) => type === diskPressurePlugin.type && name === diskPressurePlugin.name,
+  ) ?? false;
+
+/** For a manager's `docker info`. What a node reported before it went down is left out. */
+export const conditionWarnings = (nodes: readonly Node[]): string[] =>
+  nodes
+    .filter((node) => node.status?.state === NodeStatus_State.READY && hasDiskPressure(node))
+    .map(
+      ({ id, description }) =>
+        `node ${description?.hostname || id} has disk pressure: the scheduler prefers other nodes`,
+    );

@@ -1,0 +1,37 @@
+/** Nodes with disk pressure get only the tasks that no other node takes. A preference, never a reason to stay pending. Pure. */
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { hasDiskPressure } from "../../conditions.ts";
+import { storageOf } from "../../storage.ts";
+import type { Reader } from "../../store/memory.ts";
+import { lastStarted } from "./moves.ts";
+import type { NodeInfo } from "./nodes.ts";
+import { type Placed, place } from "./place.ts";
+
+/** Nodes on which the service has left data: to avoid them would move a database to an empty volume. */
+function nodesWithData(task: Task, view: Pick<Reader, "tasksOfService">): Set<string> {
+  const hasLocalData = storageOf(task).some(
+    ({ source, writable, isLocalVolume }) => isLocalVolume || (writable && source.startsWith("/")),
+  );
+  const slots = Map.groupBy(hasLocalData ? view.tasksOfService(task.serviceId) : [], ({ slot }) => slot);
+  return new Set([...slots.values()].flatMap((slot) => lastStarted(slot)?.nodeId ?? []));
+}
+
+/** Like `place`. */
+export function placeAvoidingPressure(
+  tasks: readonly Task[],
+  all: NodeInfo[],
+  now: number,
+  view: Pick<Reader, "tasksOfService">,
+  allowed = all,
+): Placed {
+  const [sample] = tasks;
+  if (!sample || !allowed.some(({ node }) => hasDiskPressure(node))) return place(tasks, all, now, allowed);
+  const withData = nodesWithData(sample, view);
+  // A node where the service keeps failing is worse than one that is short of space.
+  const preferred = allowed.filter(
+    (info) => (!hasDiskPressure(info.node) || withData.has(info.node.id)) && !info.isPenalised(sample, now),
+  );
+  const first = place(tasks, all, now, preferred);
+  const rest = place(first.unplaced, all, now, allowed);
+  return { ...rest, placements: [...first.placements, ...rest.placements] };
+}

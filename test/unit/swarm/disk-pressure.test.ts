@@ -1,0 +1,79 @@
+/** The scheduler avoids nodes with disk pressure, and no task is worse off for it. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { NodeSchema, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import type { TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
+import { Mount_Type, NodeStatus_State, TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
+import { conditionWarnings, diskPressurePlugin } from "../../../src/swarm/conditions.ts";
+import { placeAvoidingPressure } from "../../../src/swarm/manager/scheduler/disk-pressure.ts";
+import { NodeInfo } from "../../../src/swarm/manager/scheduler/nodes.ts";
+
+/** Those whose name begins with "full" have disk pressure. */
+const node = (id: string, state = NodeStatus_State.READY) =>
+  create(NodeSchema, {
+    id,
+    spec: {},
+    status: { state },
+    description: { hostname: id, engine: { plugins: id.startsWith("full") ? [diskPressurePlugin] : [] } },
+  });
+const nodes = (...ids: string[]) => ids.map((id) => new NodeInfo(node(id)));
+
+type Spec = MessageInitShape<typeof TaskSpecSchema>;
+const tasks = (count: number, spec: Spec = {}) =>
+  Array.from({ length: count }, (_, n) =>
+    create(TaskSchema, { id: `t${n}`, serviceId: "s", slot: BigInt(n + 1), desiredState: TaskState.RUNNING, spec }),
+  );
+
+function placed(list: readonly Task[], all: NodeInfo[], history: Task[] = []) {
+  const { placements, unplaced, explanation } = placeAvoidingPressure(list, all, 0, { tasksOfService: () => history });
+  return [...placements.map(({ nodeId }) => nodeId).sort(), ...unplaced.map(() => explanation)];
+}
+
+test("other nodes get all tasks, also against a spread preference", () => {
+  assert.deepEqual(placed(tasks(4), nodes("full", "a", "b")), ["a", "a", "b", "b"]);
+  const zones = nodes("full", "a");
+  for (const { node } of zones) Object.assign(node.description?.engine?.labels ?? {}, { zone: node.id });
+  const preferences = [{ preference: { case: "spread", value: { spreadDescriptor: "engine.labels.zone" } } } as const];
+  assert.deepEqual(placed(tasks(2, { placement: { preferences } }), zones), ["a", "a"]);
+});
+
+test("a task that no other node takes is placed as without pressure", () => {
+  assert.deepEqual(placed(tasks(1, { placement: { constraints: ["node.id==full"] } }), nodes("full", "a")), ["full"]);
+  assert.deepEqual(placed(tasks(2), nodes("full-1", "full-2")), ["full-1", "full-2"]);
+  assert.deepEqual(placed(tasks(3, { placement: { maxReplicas: 1n } }), nodes("full", "a")), [
+    "a",
+    "full",
+    "no suitable node (max replicas per node limit exceed)",
+  ]);
+});
+
+test("a node where the service keeps failing comes after one with disk pressure", () => {
+  const [task = assert.fail()] = tasks(1);
+  const all = nodes("a", "full");
+  for (let failures = 0; failures < 5; failures++) all[0]?.failed(task, 0);
+  assert.deepEqual(placed([task], all), ["full"]);
+});
+
+test("a service is not moved away from its data", () => {
+  const after = (state: TaskState, mount: { type: Mount_Type; source: string; readonly?: boolean }) => {
+    const list = tasks(1, { runtime: { case: "container", value: { mounts: [mount] } } });
+    const history = list.map((task) => ({ ...task, nodeId: "full", status: create(TaskStatusSchema, { state }) }));
+    // Without pressure the emptier node wins.
+    const all = nodes("a", "full");
+    all[0]?.add(create(TaskSchema, { id: "other", nodeId: "a", status: { state: TaskState.RUNNING } }));
+    return placed(list, all, history);
+  };
+  const volume = { type: Mount_Type.VOLUME, source: "data" };
+  const bind = { type: Mount_Type.BIND, source: "/srv" };
+  assert.deepEqual(after(TaskState.FAILED, volume), ["full"]);
+  assert.deepEqual(after(TaskState.SHUTDOWN, bind), ["full"]);
+  assert.deepEqual(after(TaskState.REJECTED, volume), ["a"], "it never ran there");
+  assert.deepEqual(after(TaskState.SHUTDOWN, { ...bind, readonly: true }), ["a"]);
+});
+
+test("managers warn of ready nodes only", () => {
+  assert.deepEqual(conditionWarnings([node("a"), node("full-1"), node("full-2", NodeStatus_State.DOWN)]), [
+    "node full-1 has disk pressure: the scheduler prefers other nodes",
+  ]);
+});
