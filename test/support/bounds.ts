@@ -25,7 +25,7 @@ const longer: readonly (readonly [prefix: string, Bounds])[] = [
 
 /** The long forms of some tests, asked for by hand, take as long as they are asked to. */
 const longForms =
-  /^SKEIN_(FUZZ|PARTITIONS|GOSSIP_FUZZ|GOSSIP_SEEDS|FAULT_ROUNDS|ROTATIONS|CLOCKS|CLONES|EVERY_STEP|CLIS|HISTORY_SEEDS|HISTORY_SECONDS|CONTROL)$/;
+  /^SKEIN_(FUZZ|PARTITIONS|GOSSIP_FUZZ|GOSSIP_SEEDS|FAULT_ROUNDS|ROTATIONS|CLOCKS|CLONES|EVERY_STEP|STATEFUL|CLIS|HISTORY_SEEDS|HISTORY_SECONDS|CONTROL)$/;
 const factor = (env: NodeJS.ProcessEnv) => (Object.keys(env).some((name) => longForms.test(name)) ? 100 : 1);
 
 export function boundsOf(file: string, env: NodeJS.ProcessEnv = process.env): Bounds {

@@ -1,0 +1,223 @@
+/**
+ * PostgreSQL under faults and updates, with a client that commits continuously: every acknowledged row survives, and two servers
+ * never have one data directory open. One service is pinned by a constraint, one by `skein.placement.stay`; both run on the same
+ * worker and meet each fault together. SKEIN_STATEFUL=1 adds the long cases.
+ */
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { sleep, systemClock } from "../../src/base/clock.ts";
+import { childrenOf, end, processRef, signal } from "../../src/base/process.ts";
+import { startDaemon, stopHost } from "../../src/lab/host.ts";
+import { hostOf, up } from "../../src/lab/lab.ts";
+import { run } from "../../src/lab/process.ts";
+import { saveState } from "../../src/lab/state.ts";
+import { setCable } from "../../src/lab/switch.ts";
+import { eventually, soonStable, TestLab } from "../support/lab.ts";
+import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
+
+const isLong = process.env.SKEIN_STATEFUL !== undefined;
+const long = { skip: !isLong && "SKEIN_STATEFUL=1 runs it" };
+const WORKER = "worker-1";
+const ON_WORKER = `node.hostname==${WORKER}`;
+const TIMEOUT_MS = 120_000;
+const pinning = { constrained: ["--constraint", ON_WORKER], staying: ["--label", "skein.placement.stay=true"] };
+type Name = keyof typeof pinning;
+
+let lab: TestLab;
+let names: Name[];
+const manager = (...args: string[]) => lab.ok("manager", ...args);
+const each = <T>(work: (name: Name) => Promise<T>) => Promise.all(names.map(work));
+const update = (...flags: string[]) => each((name) => manager("service", "update", "-d", ...flags, name));
+const containers = () => each((name) => lab.ok(WORKER, "ps", "-q", "--filter", `volume=${name}`));
+const tasks = (name: Name, format: string) => manager("service", "ps", "--no-trunc", "--format", format, name);
+const nodeState = () => manager("node", "inspect", "--format", "{{.Status.State}}", WORKER);
+
+/** SIGTERM makes PostgreSQL wait for its clients, so a stopping server keeps writing for its whole grace period. */
+const create = (name: Name, grace: string) =>
+  manager(
+    ...["service", "create", "-d", "--no-resolve-image", "--name", name, "--network", "net", "--user", "nobody"],
+    ...["--mount", `src=${name},dst=/data`, "--stop-grace-period", grace, ...pinning[name], ...soonStable],
+    POSTGRES_IMAGE,
+  );
+
+async function acknowledged(name: Name): Promise<string[]> {
+  const lines = (await manager("logs", `${name}-client`)).split("\n");
+  return lines.filter((line) => /^[\da-f-]{36}$/.test(line));
+}
+
+/** Waits until the service's current task serves its client, then checks the two promises. */
+async function verify(name: Name, replacing?: string): Promise<string> {
+  const id = await eventually(
+    `${name} runs one current task on ${WORKER}`,
+    async () => {
+      const [newest] = (await tasks(name, "{{.Node}} {{.DesiredState}} {{.CurrentState}}")).split("\n");
+      const found = await lab.ok(WORKER, "ps", "-q", "--filter", `volume=${name}`);
+      return newest?.startsWith(`${WORKER} Running Running`) && /^\w+$/.test(found) && found !== replacing && found;
+    },
+    isLong ? 3 * TIMEOUT_MS : TIMEOUT_MS,
+  );
+  assert.doesNotMatch(await lab.ok(WORKER, "exec", id, "cat", "/data/starts"), /OVERLAP/, `${name} had two servers`);
+  const { length } = await acknowledged(name);
+  const acks = await eventually(
+    `${name} accepts commits`,
+    async () => {
+      const now = await acknowledged(name);
+      return now.length > length + 1 && now;
+    },
+    TIMEOUT_MS,
+  );
+  const rows = await lab.ok(WORKER, "exec", id, "psql", "-h", "/tmp", "-U", "postgres", "-Atc", "select id from acks");
+  assert.deepEqual([...new Set(acks).difference(new Set(rows.split("\n")))], [], `${name} lost acknowledged rows`);
+  assert.doesNotMatch(await tasks(name, "{{.Node}}"), /manager/, `${name} left its volume`);
+  return id;
+}
+
+async function survives(outcome: "kept" | "replaced", fault: () => Promise<unknown>): Promise<void> {
+  const old = await containers();
+  await fault();
+  await eventually("the worker is ready", async () => (await nodeState()) === "ready", TIMEOUT_MS);
+  const now = await each((name) => verify(name, outcome === "replaced" ? old[names.indexOf(name)] : undefined));
+  if (outcome === "kept") assert.deepEqual(now, old);
+}
+
+async function unplugged(meanwhile: () => Promise<unknown>): Promise<void> {
+  setCable(lab.host(WORKER), false);
+  await meanwhile().finally(() => setCable(lab.host(WORKER), true));
+}
+
+/** As a paused virtual machine: no process runs, and its kernel does not respond. */
+async function frozen(ms: number): Promise<void> {
+  const tree = (pid: number): number[] => [pid, ...childrenOf(pid).flatMap(tree)];
+  const processes = tree(hostOf(lab.lab, WORKER).state.init.pid).flatMap((pid) => processRef(pid) ?? []);
+  for (const one of processes) signal(one, "SIGSTOP");
+  try {
+    await unplugged(() => sleep(systemClock, ms));
+  } finally {
+    for (const one of processes) signal(one, "SIGCONT");
+  }
+}
+
+/** Kills every process of the worker, and boots it again once the managers have noticed. */
+async function powerCycle(): Promise<void> {
+  setCable(lab.host(WORKER), false);
+  await stopHost(hostOf(lab.lab, WORKER).state);
+  await eventually("the worker is down", async () => (await nodeState()) === "down", TIMEOUT_MS);
+  lab = new TestLab(await up({ name: lab.lab.spec.name, names: ["manager", WORKER] }));
+}
+
+const shows = (name: Name, text: RegExp) =>
+  eventually(`service ps ${name} shows ${text}`, async () => text.test(await tasks(name, "{{.Error}}")), TIMEOUT_MS);
+
+async function start(dockerd: readonly string[], services: Name[]): Promise<void> {
+  const archive = await postgresArchive();
+  names = services;
+  lab = await TestLab.up("wrpg", "10.210.0.0/24", { hosts: 2, images: [], dockerd });
+  await Promise.all(["manager", WORKER].map((host) => lab.ok(host, "load", "-q", "-i", archive)));
+  await lab.swarm();
+  await manager("network", "create", "--driver", "overlay", "--attachable", "net");
+  await manager("node", "update", "--availability", "pause", "manager");
+  await each((name) => create(name, "10s"));
+  await each(async (name) => {
+    await manager("run", "-d", "--name", `${name}-client`, "--network", "net", POSTGRES_IMAGE, "commit", name);
+    await verify(name);
+  });
+  // From here on the scheduler would prefer the manager, which has no tasks.
+  await manager("node", "update", "--availability", "active", "manager");
+}
+
+before(() => start([], ["constrained", "staying"]));
+after(() => lab?.[Symbol.asyncDispose]());
+
+for (const seconds of [1, 3, 10]) {
+  test(`a link cut of ${seconds} s restarts nothing`, () =>
+    survives("kept", () => unplugged(() => sleep(systemClock, seconds * 1000))));
+}
+
+test("a host that is frozen for 4 s keeps its servers", () => survives("kept", () => frozen(4_000)));
+
+test("a link cut of 60 s", long, () => survives("replaced", () => unplugged(() => sleep(systemClock, 60_000))));
+
+test("a host that is frozen for 40 s", long, () => survives("replaced", () => frozen(40_000)));
+
+test("a node that returns just after its tasks were replaced stops the old servers first", async () => {
+  await update("--label-add", "skein.failover.delay=0s");
+  await survives("replaced", () =>
+    unplugged(async () => {
+      await shows("constrained", /no suitable node/);
+      await shows("staying", /waiting for node worker-1, which has volume staying/);
+    }),
+  );
+  await update("--label-rm", "skein.failover.delay");
+});
+
+// An update stops a task with the grace period that the task was created with, and sets the next case's.
+test("a stop-first update with a grace period of 10 s", () =>
+  survives("replaced", () => update("--stop-grace-period", isLong ? "2m" : "2s", "--restart-delay", "1s")));
+
+test("a stop-first update with a grace period of 2 min, across a restart of the worker's daemon", long, () =>
+  survives("replaced", async () => {
+    await update("--stop-grace-period", "2s");
+    await each((name) => shows(name, /waiting for task \S+ to stop/));
+    const { host, state } = hostOf(lab.lab, WORKER);
+    assert.ok(state.daemon && (await end(state.daemon, "SIGKILL", 15_000)));
+    lab.lab.state.running[WORKER] = await startDaemon(host, state);
+    saveState(lab.lab.state);
+  }),
+);
+
+test("a power cut", () => survives("replaced", powerCycle));
+
+test("a reboot", () =>
+  survives("replaced", async () => {
+    const { daemon } = hostOf(lab.lab, WORKER).state;
+    assert.ok(daemon && (await end(daemon, "SIGPWR", TIMEOUT_MS)));
+    await powerCycle();
+  }));
+
+test("services that are removed and created again at once", () =>
+  survives("replaced", () =>
+    each(async (name) => {
+      await manager("service", "rm", name);
+      await create(name, "1s");
+    }),
+  ));
+
+test("skein service release lets a drained node's task go, and the move is reported", async () => {
+  const { socket } = lab.host("manager");
+  const release = (task: string) => run(["bin/skein", "service", "release", "-H", `unix://${socket}`, task]);
+  for (const [task, error] of [
+    ["staying.1", /is running with volume staying on worker-1/],
+    ["staying.2", /has no slot 2/],
+    ["staying", /expected SERVICE\.SLOT/],
+    ["missing.1", /not found/],
+    ["constrained.1", /skein\.placement\.stay=true/],
+  ] as const) {
+    const { code, stderr } = await release(task);
+    assert.equal(code, 1);
+    assert.match(stderr, error);
+  }
+  const since = String(Math.floor(Date.now() / 1000));
+  await manager("node", "update", "--availability", "drain", WORKER);
+  await shows("staying", /waiting for node worker-1, which has volume staying/);
+  assert.equal((await release("staying.1")).stdout, "released staying.1; volume staying remains on worker-1\n");
+  await shows("staying", /data left on worker-1 in volume staying/);
+  await eventually("docker events shows the move", async () => {
+    const events = await manager("events", "--since", since, "--until", "0s", "--filter", "type=service");
+    return /service volume_left .*data left on worker-1 in volume staying/.test(events);
+  });
+});
+
+test(
+  "under Docker's managers, which stop waiting after a minute, the agent holds the new server back",
+  long,
+  async () => {
+    await lab[Symbol.asyncDispose]();
+    await start(["manager"], ["constrained"]);
+    await survives("replaced", () => update("--stop-grace-period", "2m"));
+    await survives("replaced", async () => {
+      await update("--stop-grace-period", "20s");
+      await shows("constrained", /waiting for task \S+ to stop/);
+    });
+    await survives("replaced", () => unplugged(() => sleep(systemClock, 30_000)));
+  },
+);
