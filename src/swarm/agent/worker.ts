@@ -51,6 +51,8 @@ export class Worker {
   #leaving = new Set<Required<Entry>>();
   /** A message or the stored tasks are applied only in part: no task starts on that view. */
   #isPartial = false;
+  /** A task that had been started got no controller. */
+  #hasUncontrolled = false;
   #dependencies = new DependencyStore();
   /** Resolves with the first complete set: from then on a missing secret is missing. */
   #synced = deferred<void>();
@@ -115,11 +117,21 @@ export class Worker {
       this.#isPartial = true;
       try {
         await work();
+        await this.#removeUncontrolled();
       } finally {
         this.#isPartial = false;
         this.#wake();
       }
     });
+  }
+
+  /** A task without a controller is reported as failed and will be replaced, so its container must not keep running. */
+  async #removeUncontrolled(): Promise<void> {
+    if (!this.#hasUncontrolled) return;
+    const { db, executor } = this.#options;
+    const controlled = this.runners().map(({ task }) => task.id);
+    await executor.keepOnly?.(new Set([...controlled, ...this.#removals.keys(), ...db.unread()]));
+    this.#hasUncontrolled = false;
   }
 
   #wake(): void {
@@ -227,6 +239,8 @@ export class Worker {
       controller = await this.#controller(task);
     } catch (error) {
       log.error("no controller for a task", { task: task.id, error });
+      const state = task.status?.state ?? TaskState.NEW;
+      this.#hasUncontrolled ||= state >= TaskState.STARTING && !isTerminal(state);
       entry.task = withStatus(task, (status) => rejected(status, messageOf(error), this.#options.clock.now()));
       this.#keep(entry.task);
       if (entry.task.status) report(task.id, entry.task.status, false);

@@ -30,12 +30,15 @@ class Host {
   readonly running = new Set<string>();
   readonly errors = new Map<string, string>();
   readonly controllers = new Map<string, FakeController>();
+  /** Tasks for which no controller can be created. */
+  readonly refused = new Set<string>();
   readonly #clock = new VirtualClock(0);
   readonly #db = memoryTaskDb();
   #worker = this.#open();
 
   #open(): Worker {
     const controller = async ({ id }: Task) => {
+      if (this.refused.has(id)) throw new Error("unsupported");
       const fake = new FakeController();
       const shutdown = fake.shutdown.bind(fake);
       fake.gate("shutdown");
@@ -46,8 +49,11 @@ class Host {
         isRunning: () => this.running.has(id),
       });
     };
+    const keepOnly = async (ids: ReadonlySet<string>) => {
+      for (const id of this.running) if (!ids.has(id)) this.running.delete(id);
+    };
     return new Worker({
-      executor: Object.assign(new FakeExecutor(), { controller }),
+      executor: Object.assign(new FakeExecutor(), { controller, keepOnly }),
       attachments: {} as Attachments,
       db: this.#db,
       clock: this.#clock,
@@ -154,6 +160,14 @@ test("a task that was reported as failed while its process runs is stopped befor
   assert.deepEqual(await host.assign(desiring(db("old"), SHUTDOWN), db("next")), ["old"]);
   assert.ok(host.controllers.get("old")?.calls.includes("shutdown"));
   assert.deepEqual(await host.exit("old", 1_000), ["next"]);
+});
+
+test("a running task that gets no controller after a restart does not run beside its successor", async () => {
+  await using host = new Host();
+  await host.assign(db("old"));
+  host.refused.add("old");
+  await host.restart();
+  assert.deepEqual(await host.assign(desiring(db("old"), SHUTDOWN), db("next")), ["next"]);
 });
 
 test("a stopped task whose container cannot be removed does not block its slot", async () => {
