@@ -58,6 +58,7 @@ const LONGEST = [
   "test/walk/003-",
   "test/e2e/promises.",
   "test/history/",
+  "test/e2e/postgres.",
   "test/e2e/managers.",
   "test/e2e/update-matrix.",
   "test/e2e/node-recovery.",

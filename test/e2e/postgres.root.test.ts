@@ -23,6 +23,8 @@ const TIMEOUT_MS = 120_000;
 const pinning = { constrained: ["--constraint", ON_WORKER], staying: ["--label", "skein.placement.stay=true"] };
 type Name = keyof typeof pinning;
 
+// The first run downloads packages, which must not count against a test's time limit.
+const archive = await postgresArchive();
 let lab: TestLab;
 let names: Name[];
 const manager = (...args: string[]) => lab.ok("manager", ...args);
@@ -109,7 +111,6 @@ const shows = (name: Name, text: RegExp) =>
   eventually(`service ps ${name} shows ${text}`, async () => text.test(await tasks(name, "{{.Error}}")), TIMEOUT_MS);
 
 async function start(dockerd: readonly string[], services: Name[]): Promise<void> {
-  const archive = await postgresArchive();
   names = services;
   lab = await TestLab.up("wrpg", "10.210.0.0/24", { hosts: 2, images: [], dockerd });
   await Promise.all(["manager", WORKER].map((host) => lab.ok(host, "load", "-q", "-i", archive)));
@@ -117,12 +118,13 @@ async function start(dockerd: readonly string[], services: Name[]): Promise<void
   await manager("network", "create", "--driver", "overlay", "--attachable", "net");
   await manager("node", "update", "--availability", "pause", "manager");
   await each((name) => create(name, "10s"));
+  await eventually("the tasks are placed", async () => (await containers()).every((id) => id !== ""), TIMEOUT_MS);
+  // From here on the scheduler would prefer the manager, which has no tasks.
+  await manager("node", "update", "--availability", "active", "manager");
   await each(async (name) => {
     await manager("run", "-d", "--name", `${name}-client`, "--network", "net", POSTGRES_IMAGE, "commit", name);
     await verify(name);
   });
-  // From here on the scheduler would prefer the manager, which has no tasks.
-  await manager("node", "update", "--availability", "active", "manager");
 }
 
 before(() => start([], ["constrained", "staying"]));

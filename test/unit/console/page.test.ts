@@ -90,6 +90,10 @@ test("a plan in one sentence", () => {
     planSentence({ ...plan, counts: { "is replaced": 6 }, nowhere: 1, startFirst: true }),
     "6 tasks are replaced, one by one, each new one before the old one stops. One finds no place.",
   );
+  assert.equal(
+    planSentence({ ...plan, counts: { moves: 2 }, leaveVolumes: 1 }),
+    "2 tasks move. One leaves its data behind.",
+  );
 });
 
 test("lines of several hosts in one order, the last ones kept", () => {
