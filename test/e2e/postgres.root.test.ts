@@ -69,7 +69,12 @@ async function verify(name: Name, replacing?: string): Promise<string> {
     TIMEOUT_MS,
   );
   const rows = await lab.ok(WORKER, "exec", id, "psql", "-h", "/tmp", "-U", "postgres", "-Atc", "select id from acks");
-  assert.deepEqual([...new Set(acks).difference(new Set(rows.split("\n")))], [], `${name} lost acknowledged rows`);
+  const stored = new Set(rows.split("\n"));
+  assert.deepEqual(
+    acks.filter((ack) => !stored.has(ack)),
+    [],
+    `${name} lost acknowledged rows`,
+  );
   assert.doesNotMatch(await tasks(name, "{{.Node}}"), /manager/, `${name} left its volume`);
   return id;
 }
@@ -122,7 +127,9 @@ async function start(dockerd: readonly string[], services: Name[]): Promise<void
   // From here on the scheduler would prefer the manager, which has no tasks.
   await manager("node", "update", "--availability", "active", "manager");
   await each(async (name) => {
-    await manager("run", "-d", "--name", `${name}-client`, "--network", "net", POSTGRES_IMAGE, "commit", name);
+    // Docker's virtual IPs need IPVS, which not every kernel has.
+    const server = dockerd.length > 0 ? `tasks.${name}` : name;
+    await manager("run", "-d", "--name", `${name}-client`, "--network", "net", POSTGRES_IMAGE, "commit", server);
     await verify(name);
   });
 }
