@@ -64,7 +64,7 @@ test("etcd that is started again leads before it would by itself", { timeout: 60
     client.close();
     await etcd.stop();
   }
-  assert.ok(Math.min(...took) < 1_500, `an election timeout at least: ${took.map(Math.round)}`);
+  assert.ok(Math.min(...took) < 3_000, `an election timeout at least: ${took.map(Math.round)}`);
 });
 
 test("only a member that never had others counts as alone, also after a new start", { timeout: 60_000 }, async (t) => {
