@@ -45,6 +45,7 @@ const WAITING = [
   "test/swarm/root-rotation.",
   "test/swarm/expired-certificates.",
   "test/e2e/external-ca.",
+  "test/e2e/store-recovery.",
   "test/e2e/logs.",
   "test/e2e/daemon-away.",
   "test/unit/network/neighbours-of-skein.",

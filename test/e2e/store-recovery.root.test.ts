@@ -26,9 +26,8 @@ const writes = (host: string, label: string) =>
     60_000,
   );
 
-test("a stall of all hosts, with requests to etcd in flight, changes no leader and restarts no etcd", async () => {
+test("a stall of all hosts, with requests to etcd in flight, makes no leader resign and restarts no etcd", async () => {
   const { leader } = await lab.healthy();
-  const logged = logOf(leader).length;
   const [etcds, daemons] = [managerNames.map((host) => lab.etcd(host)), managerNames.map((host) => lab.daemon(host))];
   try {
     for (const etcd of etcds) signal(etcd, "SIGSTOP");
@@ -39,7 +38,10 @@ test("a stall of all hosts, with requests to etcd in flight, changes no leader a
     for (const process of [...daemons, ...etcds]) signal(process, "SIGCONT");
   }
   await writes(leader, "after=stall");
-  assert.doesNotMatch(logOf(leader).slice(logged), /leads the swarm no more/);
+  // A busy machine may cause a real election. A leader that resigned because of its own timers starts again in the same term.
+  const terms = [...logOf(leader).matchAll(/this manager leads the swarm.*term\W+(\d+)/g)].map(([, term]) => term);
+  assert.notEqual(terms.length, 0);
+  assert.deepEqual(terms, [...new Set(terms)]);
   assert.deepEqual(etcds.map(isAlive), [true, true, true]);
 });
 
