@@ -1,17 +1,17 @@
 /**
- * Images built over BuildKit's protocol: by the stock command line, which has it in itself up to 20.10, and by buildx where it
- * is installed (or where `SKEIN_BUILDX` names it).
+ * Images built over BuildKit's protocol: by the stock command line, which has it in itself up to 20.10, and by Debian's latest
+ * buildx.
  */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
-import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";
+import { newerBuildx } from "../support/newer-clients.ts";
 import { startRegistry } from "../support/registry.ts";
 
 let host: EngineHost;
@@ -23,13 +23,7 @@ after(async () => {
   await host?.[Symbol.asyncDispose]();
 });
 
-const buildx = [
-  process.env.SKEIN_BUILDX ?? "",
-  ...["/usr/libexec", "/usr/lib", "/usr/local/libexec", "/usr/local/lib"].map(
-    (dir) => `${dir}/docker/cli-plugins/docker-buildx`,
-  ),
-  join(homedir(), ".docker/cli-plugins/docker-buildx"),
-].find((path) => existsSync(path));
+const buildx = newerBuildx();
 
 /** A context of its own: names and contents. */
 function context(files: Readonly<Record<string, string>>): string {
@@ -41,20 +35,18 @@ function context(files: Readonly<Record<string, string>>): string {
   return dir;
 }
 
-/** The words of a build by each client that is here. */
+/** The words of a build by each client. */
 const clients: readonly (readonly [name: string, words: (args: readonly string[]) => string[]])[] = [
   [
     "docker",
     (args) => ["env", "DOCKER_BUILDKIT=1", ...host.command(["build", "--progress=plain", ...args], "/usr/bin/docker")],
   ],
-  ...(buildx === undefined
-    ? []
-    : ([["buildx", (args: readonly string[]) => buildxWords("build", "--progress=plain", ...args)]] as const)),
+  ["buildx", (args) => buildxWords("build", "--progress=plain", ...args)],
 ];
 
 const buildxWords = (...args: string[]): string[] => [
   ...["env", `DOCKER_CONFIG=${join(host.scratch, "config")}`, `DOCKER_HOST=unix://${host.host("host").socket}`],
-  ...[buildx ?? "", ...args],
+  ...[buildx, ...args],
 ];
 
 const attempt = (words: readonly string[]): Promise<ProcessOutput> => run([...words], { timeoutMs: 120_000 });
@@ -176,9 +168,7 @@ test("a step that fails is shown with its output, a mistake with its line", asyn
   }
 });
 
-test("an image that is pushed is told by the digest that the registry has", {
-  skip: buildx === undefined,
-}, async () => {
+test("an image that is pushed is told by the digest that the registry has", async () => {
   await using registry = await startRegistry(host, 5001);
   const dir = context({ Dockerfile: "FROM alpine\nRUN seq 10000 > /lines\n" });
   const told = join(host.scratch, "told.json");
@@ -191,7 +181,7 @@ test("an image that is pushed is told by the digest that the registry has", {
   assert.match(await host.docker("pull", `${registry.address}/told@${digest}`), new RegExp(`Digest: ${digest}`));
 });
 
-test("bake builds several targets at once, one on the other", { skip: buildx === undefined }, async () => {
+test("bake builds several targets at once, one on the other", async () => {
   const dir = context({
     "docker-bake.json": JSON.stringify({
       target: {
@@ -209,7 +199,7 @@ test("bake builds several targets at once, one on the other", { skip: buildx ===
 
 test("an image leaves as an archive, and its steps are taken over from it", {
   // Docker Engine does it with its newer image store only, which is not its default.
-  skip: buildx === undefined || control,
+  skip: control,
 }, async () => {
   const dir = context({
     Dockerfile: "FROM alpine\nCOPY file /\nRUN cat /proc/sys/kernel/random/uuid > /when",
@@ -321,7 +311,7 @@ test("a step for another architecture says that there is no emulator", skipContr
 });
 
 test("the cache goes to a directory or a registry and comes back from there", {
-  skip: buildx === undefined || control,
+  skip: control,
 }, async () => {
   await using registry = await startRegistry(host, 5001, { address: host.address });
   const dir = context({
@@ -358,7 +348,7 @@ COPY --from=below /when /
 });
 
 test("an image of an OCI layout is a context, and leaves nothing behind", {
-  skip: buildx === undefined || control,
+  skip: control,
 }, async () => {
   const from = context({ Dockerfile: "FROM scratch\nCOPY file /", file: "laid out" });
   const archive = join(host.scratch, "layout.tar");
@@ -381,9 +371,7 @@ test("an image of an OCI layout is a context, and leaves nothing behind", {
   assert.equal(await host.docker("images", "-aq"), before);
 });
 
-test("a Dockerfile's checks, stages and arguments are told without a build; checks with every build too", {
-  skip: buildx === undefined,
-}, async () => {
+test("a Dockerfile's checks, stages and arguments are told without a build; checks with every build too", async () => {
   const dir = context({ Dockerfile: "FROM alpine\nCMD x" });
   const checked = await attempt(buildxWords("build", "--check", dir));
   assert.equal(checked.code, 1);
