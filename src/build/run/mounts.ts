@@ -54,19 +54,23 @@ async function bind(
   const found = tree.find(rawOf(mount.source), true);
   if (!found) throw notFound(`${JSON.stringify(posix.resolve("/", mount.source))}: not found`);
   const { node } = found;
-  let source = shown(node.at);
-  if (node.stat.isDirectory() && (node.layers.length !== 1 || !mount.readonly)) {
-    const { run } = job.host.paths;
-    const layers = node.layers.map(shown);
-    const dir = mount.readonly ? "" : job.directory();
-    const writable = dir === "" ? undefined : { upper: join(dir, "upper"), work: join(dir, "work") };
-    source = undo.use(mountLayers(run, layers, writable)).path;
-    if (writable) {
-      // Overlay shows owner and mode of the directory that is written to.
-      chownSync(source, node.stat.uid, node.stat.gid);
-      chmodSync(source, node.stat.mode & 0o7777);
-    }
-  } else if (!mount.readonly) {
+  const { run } = job.host.paths;
+  const layers = node.layers.map(shown);
+  let source: string;
+  if (mount.readonly) {
+    // The runtime creates nested mount points before it makes a bind mount read-only, and a privileged step can remount
+    // one. An overlay without an upper directory is never writable; it needs two lower directories.
+    const isDirectory = node.stat.isDirectory();
+    const lower = isDirectory ? layers : [posix.dirname(shown(node.at))];
+    const { path } = undo.use(mountLayers(run, lower.length > 1 ? lower : [...lower, job.directory()]));
+    source = isDirectory ? path : join(path, posix.basename(shown(node.at)));
+  } else if (node.stat.isDirectory()) {
+    const dir = job.directory();
+    source = undo.use(mountLayers(run, layers, { upper: join(dir, "upper"), work: join(dir, "work") })).path;
+    // Overlay shows owner and mode of the directory that is written to.
+    chownSync(source, node.stat.uid, node.stat.gid);
+    chmodSync(source, node.stat.mode & 0o7777);
+  } else {
     // Written into a copy: the step may, and nobody else sees it.
     const dir = job.directory();
     await copyInto(job, dir, mount);

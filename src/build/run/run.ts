@@ -41,7 +41,9 @@ export async function runStep(
   undo.defer(() => removeTree(dir));
   const ready = await prepareMounts(job, caches, work.mounts, undo);
   const mounts = [...ready.mounts, ...scriptOf(work, dir)];
-  const place = await joinNetwork(job, id, work.network, dir, undo);
+  const { etc, ...network } = await joinNetwork(job, id, work.network, dir, undo);
+  // As in BuildKit, a mount at /etc hides the generated hosts and resolv.conf.
+  const place = { ...network, ...(etc && !mounts.some(({ target }) => target === "/etc") && { etc }) };
   signal.throwIfAborted();
   const layer = await job.work.open(ground.chain, id);
   undo.defer(() => job.work.discard(layer));

@@ -30,7 +30,8 @@ import { makeNode, setExtendedAttribute } from "../../../runtime/libc.ts";
 import { place, type Raw } from "../../files/raw.ts";
 import type { Receiver, Told } from "./transfer.ts";
 
-const VERSION = 1;
+/** A mirror of another version is discarded. Those of version 1 may contain mount points that their index does not list. */
+const VERSION = 2;
 /** Smaller files are written at once when they are whole, larger ones piece by piece on another thread. */
 const PIECE = 1024 * 1024;
 const writeLater = promisify(write);
