@@ -1,7 +1,8 @@
 /** Base images: those that are here, or what a registry has. */
-import { messageOf } from "../base/errors.ts";
+import { messageOf, notFound } from "../base/errors.ts";
 import { familiar, withDefaultTag } from "../engine/images/references.ts";
 import { normalPlatform, runsOn } from "../base/platform.ts";
+import { sha256 } from "../runtime/images/content.ts";
 import { normalise } from "../runtime/images/reference.ts";
 import type { Image, Progress } from "../runtime/types.ts";
 import { formatPlatform, host as hostPlatform, type Platform } from "./plan/platform.ts";
@@ -9,6 +10,7 @@ import type { ImagePlace, PlanOptions } from "./plan/plan.ts";
 import { stepId } from "./plan/stage.ts";
 import type { FoundImage } from "./plan/types.ts";
 import type { BuildJob } from "./run/host.ts";
+import type { BuiltImage } from "./types.ts";
 
 type ImageJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
 
@@ -19,6 +21,7 @@ type ImageJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
 export function imageFinder(job: ImageJob, guests: Set<string>): PlanOptions["image"] {
   const found = new Map<string, Promise<FoundImage>>();
   return (place, platform, name) => {
+    if (place.kind === "built") return builtImage(job, place.images, platform, name ?? "");
     const key = `${formatPlatform(platform)} ${place.kind === "image" ? place.reference : place.digest}`;
     const known = found.get(key) ?? findImage(job, place, platform, name ?? "", guests);
     found.set(key, known);
@@ -27,9 +30,29 @@ export function imageFinder(job: ImageJob, guests: Set<string>): PlanOptions["im
   };
 }
 
+/** A result for one platform serves every platform, as in BuildKit. */
+async function builtImage(
+  { work }: ImageJob,
+  images: readonly BuiltImage[],
+  platform: Platform,
+  name: string,
+): Promise<FoundImage> {
+  const same = images.filter(
+    (one) => one.platform.os === platform.os && one.platform.architecture === platform.architecture,
+  );
+  const image =
+    same.find((one) => one.platform.variant === platform.variant) ??
+    same[0] ??
+    (images.length === 1 ? images[0] : undefined);
+  if (!image) throw notFound(`${name} was not built for ${formatPlatform(platform)}`);
+  for (const layer of image.layers) await work.use(image.chain, layer);
+  const id = sha256(image.config);
+  return { ...image, id, manifest: id, reference: name };
+}
+
 async function findImage(
   job: ImageJob,
-  place: ImagePlace,
+  place: Exclude<ImagePlace, { kind: "built" }>,
   platform: Platform,
   called: string,
   guests: Set<string>,

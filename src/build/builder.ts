@@ -2,7 +2,7 @@
 
 import { mkdirSync, statfsSync } from "node:fs";
 import { join, posix } from "node:path";
-import { KeyedMutex } from "../base/async.ts";
+import { deferred, KeyedMutex, orAbort } from "../base/async.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { hexId } from "../base/id.ts";
 import type { Logger } from "../base/log.ts";
@@ -24,6 +24,7 @@ import { StepRecords } from "./cache/records.ts";
 import { type CheckJob, checkAll, checkOptionsOf, findings, problemOf, violation } from "./check.ts";
 import { Contexts, filesOf, ignoredIn, usedBy } from "./context.ts";
 import type { ParsedDockerfile } from "./dockerfile/commands.ts";
+import { decodeText } from "./dockerfile/encoding.ts";
 import { MAX_DOCKERFILE } from "./dockerfile/lines.ts";
 import { parseDockerfile } from "./dockerfile/parse.ts";
 import { aboutRule, addressOf } from "./dockerfile/rules.ts";
@@ -37,7 +38,7 @@ import { host as hostPlatform, type Platform, parsePlatform } from "./plan/platf
 import type { BuildPlan } from "./plan/types.ts";
 import { results } from "./result.ts";
 import type { BuildHost, BuildJob, FileSource } from "./run/host.ts";
-import { cacheMountName } from "./run/mounts.ts";
+import { cacheMountName, withoutSeed } from "./run/mounts.ts";
 import { clearMounts } from "./run/overlay.ts";
 import type {
   BuildEvent,
@@ -100,14 +101,20 @@ export async function createBuilder({
   ): Promise<T> => {
     const over = new AbortController();
     const dir = join(paths.root, "work", hexId().slice(0, 16));
-    const done = engine.runtime.layers.work((work) =>
-      job(new Build(host, { records, directories }, request, onEvent, work, over, dir)),
-    );
-    running.set(over, done);
+    const ready = deferred<T>();
+    const done = engine.runtime.layers.work(async (work) => {
+      const result = await job(new Build(host, { records, directories }, request, onEvent, work, over, dir));
+      if (request.retainUntil) {
+        ready.resolve(result);
+        await orAbort(request.retainUntil, AbortSignal.any([request.signal, over.signal])).catch(() => {});
+      }
+      return result;
+    });
+    const forget = () => running.delete(over);
+    running.set(over, done.then(forget, forget));
     try {
-      return await done;
+      return await Promise.race([done, ready.promise]);
     } finally {
-      running.delete(over);
       await removeTreeLater(dir);
       tidy();
     }
@@ -269,7 +276,7 @@ class Build {
       .flatMap((mount) => (mount.type === "cache" ? cacheMountName(request, mount) : []));
     if (names.length === 0) return;
     const { directories } = this.#caches;
-    for (const { id, name } of directories.list()) if (names.includes(name)) await directories.remove(id);
+    for (const { id, name } of directories.list()) if (names.includes(withoutSeed(name))) await directories.remove(id);
   }
 
   /** Layers that a result stands on stay with it. */
@@ -297,22 +304,23 @@ class Build {
               ? origin.image.chain
               : "";
         const layers = await this.#host.engine.runtime.layers.directories(chain);
-        return { tree: new Tree(layers.length > 0 ? layers : [this.#directory()], true), known: () => undefined };
+        const tree = new Tree(layers.length > 0 ? layers : [this.#directory()], true);
+        return { id: chain, tree, known: () => undefined };
       },
     };
     const lent = await this.#lent({ ...common, request }, plan);
     const execution = new Execution(job, this.#caches, lent);
     const made = await execution.run(plan);
-    return { target: plan.target, made, stages: await execution.stages() };
+    return { target: plan.target, platform: plan.platform, made, stages: await execution.stages() };
   }
 
   /** Steps of the images that the client names; what cannot be had is shown and costs only time. */
-  async #lent(job: Parameters<typeof lentIn>[0], { target }: BuildPlan): Promise<Map<string, LentRecord>> {
+  async #lent(job: Parameters<typeof lentIn>[0], { platform }: BuildPlan): Promise<Map<string, LentRecord>> {
     const lent = new Map<string, LentRecord>();
     for (const source of this.#request.cacheFrom) {
       const name = source.kind === "image" ? source.reference : source.name;
       try {
-        for (const [key, record] of await lentIn(job, source, target.platform)) lent.set(key, record);
+        for (const [key, record] of await lentIn(job, source, platform)) lent.set(key, record);
       } catch (error) {
         this.#signal.throwIfAborted();
         this.#host.log.debug("no cache from elsewhere", { name, error: messageOf(error) });
@@ -331,10 +339,10 @@ class Build {
     if (found === undefined) {
       throw invalid(`failed to read dockerfile: open ${posix.basename(path)}: no such file or directory`);
     }
-    const text = found.toString("utf8");
+    const text = decodeText(found);
     if (text.trim() === "") throw invalid(`the Dockerfile (${path}) cannot be empty`);
     const ignored = own
-      ? Promise.resolve(ignoreLines(own.toString("utf8")))
+      ? Promise.resolve(ignoreLines(decodeText(own)))
       : ignoredIn(main, ".dockerignore", options.signal);
     ignored.catch(() => {});
     return { text, ignored };

@@ -33,3 +33,7 @@ export function builtinArgs({ buildArgs }: Pick<BuildRequest, "buildArgs">): Bui
     multiPlatform: truth("BUILDKIT_MULTI_PLATFORM"),
   };
 }
+
+/** Whether exported files go into a directory for each platform by default. */
+export const isSplit = (request: Pick<BuildRequest, "buildArgs" | "platforms">): boolean =>
+  request.platforms.length > 1 || builtinArgs(request).multiPlatform;

@@ -6,6 +6,7 @@ import type { ParsedDockerfile } from "./dockerfile/commands.ts";
 import { DockerfileError } from "./dockerfile/lines.ts";
 import { type CheckOptions, readCheckOptions } from "./dockerfile/rules.ts";
 import { Patterns } from "./files/patterns.ts";
+import { rawOf } from "./files/raw.ts";
 import { DEFAULT_PATH, draftOf } from "./plan/draft.ts";
 import { defaultArgsOf, globalArgsOf } from "./plan/globals.ts";
 import { type PlanOptions, planBuild } from "./plan/plan.ts";
@@ -65,7 +66,7 @@ function variableOf(entry: string): readonly [name: string, value: string] {
 }
 
 function isIgnored(patterns: Patterns, path: string): boolean {
-  const parts = path.split("/");
+  const parts = rawOf(path).split("/");
   let found = patterns.match(parts[0] ?? "");
   for (let end = 2; end <= parts.length; end++) found = patterns.match(parts.slice(0, end).join("/"), found.above);
   return found.matched;

@@ -1,6 +1,7 @@
 /** The contexts of one build: each is fetched once, when the first step needs it. */
 
 import { messageOf, notFound } from "../base/errors.ts";
+import { decodeText } from "./dockerfile/encoding.ts";
 import { ignoreLines } from "./files/patterns.ts";
 import { shown } from "./files/raw.ts";
 import { Tree } from "./files/tree.ts";
@@ -22,6 +23,7 @@ export async function filesOf(context: Context, job: ContextJob, keepGitDir = fa
   if (context.kind === "archive") return tarFiles(context.archive, job.directory());
   if (context.kind === "image") throw notFound(`image ${context.reference} is no build context`);
   if (context.kind === "layout") throw notFound(`image ${context.digest} is no build context`);
+  if (context.kind === "built") throw notFound("the result of a build is no build context");
   const { url } = context;
   if (!gitOf(url)) {
     const { file, name } = await download(job, url);
@@ -114,7 +116,7 @@ export class Contexts implements AsyncDisposable {
       this.#trees.push(tree);
       transfer(bytes, host.now());
       tell({ kind: "ended", step, at: host.now(), cached: false });
-      return { tree: new Tree([tree.dir], false), known: (path) => tree.digestOf?.(path) };
+      return { id: name, tree: new Tree([tree.dir], false), known: (path) => tree.digestOf?.(path) };
     } catch (error) {
       tell({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
       throw error;
@@ -129,5 +131,5 @@ export class Contexts implements AsyncDisposable {
 
 export async function ignoredIn(files: Files, path: string, signal: AbortSignal): Promise<string[]> {
   const text = await files.read(path, { limit: MAX_IGNORE, signal });
-  return text === undefined ? [] : ignoreLines(text.toString("utf8"));
+  return text === undefined ? [] : ignoreLines(decodeText(text));
 }

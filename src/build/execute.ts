@@ -3,13 +3,16 @@
  * that was done before is looked up, by what it stands on and what it takes.
  */
 import { messageOf } from "../base/errors.ts";
+import type { Platform } from "../base/platform.ts";
 import type { Layer } from "../runtime/types.ts";
 import type { CacheDirectories } from "./cache/directories.ts";
 import type { DoneStep, LentRecord } from "./cache/inline.ts";
 import { hasFiles, isUncached, keyOf } from "./cache/keys.ts";
+import { lacksSetgid } from "./cache/outdated.ts";
 import { Recipes, type Taker, takersIn } from "./cache/recipes.ts";
 import type { StepRecord, StepRecords } from "./cache/records.ts";
 import { literally } from "./files/patterns.ts";
+import { isSeeded } from "./plan/mounts.ts";
 import type { BuildPlan, CopyWork, Origin, PlannedMount, StagePlan, StepPlan, Work } from "./plan/types.ts";
 import { copyStep, directoryStep, type Gathered, gather, localSources } from "./run/copy.ts";
 import type { BuildJob } from "./run/host.ts";
@@ -27,6 +30,8 @@ export interface Made extends Ground {
 /** A target as it was made, for one platform. */
 export interface MadeTarget {
   readonly target: StagePlan;
+  /** Of the image. */
+  readonly platform: Platform;
   readonly made: Made;
   /** Each stage that was made for it, itself too. */
   readonly stages: readonly Made[];
@@ -158,7 +163,7 @@ export class Execution {
     const hasRecipe = neededBy(step).length > 0 && (this.#maySpare || inlineCache || cacheTo.length > 0);
     const recipe = hasRecipe ? await this.#recipes.of(stage, step) : undefined;
     const isLent = recipe !== undefined && this.#maySpare && this.#lent.get(recipe)?.parent === below.chain;
-    const lent = isLent ? await this.#borrow(recipe) : undefined;
+    const lent = isLent ? await this.#borrow(recipe, work) : undefined;
     // The time that others take is not this step's.
     const inputs = lent ? [] : await this.#inputs(work);
     this.#tell(step, "started");
@@ -201,7 +206,9 @@ export class Execution {
       signal.throwIfAborted();
       const fresh = isUncached(request, stage);
       const keys = [first];
-      const found = fresh ? undefined : ((await this.#take(records.find(first))) ?? (await this.#borrow(first)));
+      const found = fresh
+        ? undefined
+        : ((await this.#take(records.find(first), work)) ?? (await this.#borrow(first, work)));
       if (found) return { record: found, cached: true };
       const files = work.kind === "copy" ? await this.#gather(work) : undefined;
       const second = keyOf(
@@ -212,12 +219,12 @@ export class Execution {
       );
       if (second !== first) {
         const isNameless = work.kind === "copy" && hasFiles(work);
-        const same = fresh ? undefined : await this.#take(records.find(second));
+        const same = fresh ? undefined : await this.#take(records.find(second), work);
         if (same) {
           if (!isNameless) records.alias(same, first);
           return { record: same, cached: true };
         }
-        const lent = fresh ? undefined : await this.#borrow(second);
+        const lent = fresh ? undefined : await this.#borrow(second, work);
         if (lent) return { record: lent, cached: true };
         if (isNameless) keys.shift();
         keys.push(second);
@@ -234,10 +241,10 @@ export class Execution {
   }
 
   /** The build has a record from now on; one whose layers are gone is none. */
-  async #take(record: StepRecord | undefined): Promise<StepRecord | undefined> {
+  async #take(record: StepRecord | undefined, work: Work): Promise<StepRecord | undefined> {
     if (!record) return undefined;
     this.#used.add(record);
-    if (!(await this.#caches.records.isWhole(record))) {
+    if (!(await this.#caches.records.isWhole(record)) || (await this.#isOutdated(record, work))) {
       await this.#caches.records.remove(record);
       return undefined;
     }
@@ -245,7 +252,7 @@ export class Execution {
     return record;
   }
 
-  async #borrow(key: string): Promise<LentRecord | undefined> {
+  async #borrow(key: string, work: Work): Promise<LentRecord | undefined> {
     const lent = this.#lent.get(key);
     try {
       await lent?.fetch?.(this.#job.work);
@@ -256,7 +263,11 @@ export class Execution {
     }
     if (!lent || !(await this.#job.host.engine.runtime.layers.has(lent.chain))) return undefined;
     await this.#job.work.use(lent.chain);
-    return lent;
+    return (await this.#isOutdated(lent, work)) ? undefined : lent;
+  }
+
+  #isOutdated(record: StepRecord | LentRecord, work: Work): Promise<boolean> {
+    return lacksSetgid(this.#job.host.engine.runtime.layers, record, work);
   }
 
   #perform({ platform }: StagePlan, step: StepPlan, work: Work, files: Gathered | undefined, below: Ground) {
@@ -278,7 +289,7 @@ export class Execution {
     if (work.kind !== "run") return [];
     const ids: string[] = [];
     for (const mount of work.mounts) {
-      if (mount.type !== "bind") continue;
+      if (mount.type !== "bind" && !isSeeded(mount)) continue;
       if (mount.origin.kind !== "context" && !read?.(mount)) ids.push(await this.#identity(mount.origin));
       else ids.push((await this.#gather(mount)).digest);
     }

@@ -1,15 +1,14 @@
 /** The configuration of the finished image. Pure. */
 import { builtinArgs } from "./builtin-args.ts";
 import { cacheNote } from "./cache/inline.ts";
-import type { Made } from "./execute.ts";
-import type { StagePlan } from "./plan/types.ts";
+import type { MadeTarget } from "./execute.ts";
 import type { BuildRequest } from "./types.ts";
 
 /**
  * Times are those at which the layers were written, so that a build of which all was there before gives the same image.
  * An instruction without a layer has the time of what is below it. SOURCE_DATE_EPOCH stands for all of them.
  */
-export function imageConfig({ draft }: StagePlan, made: Made, request: BuildRequest): Uint8Array {
+export function imageConfig({ target: { draft }, platform, made }: MadeTarget, request: BuildRequest): Uint8Array {
   const { epoch } = builtinArgs(request);
   const fixed = epoch === undefined ? undefined : new Date(epoch).toISOString();
   let created = draft.created;
@@ -25,8 +24,10 @@ export function imageConfig({ draft }: StagePlan, made: Made, request: BuildRequ
     return { ...(created && { created }), ...rest, ...(empty && { empty_layer: true }) };
   });
   created = fixed ?? created;
-  const { platform, author, config } = draft;
-  const all = { ...config.Labels, ...request.labels };
+  const { author, config } = draft;
+  // Clients send labels in random order, and the image's id is the digest of this document.
+  const labels = Object.entries(request.labels).sort(([a], [b]) => (a < b ? -1 : 1));
+  const all = { ...config.Labels, ...Object.fromEntries(labels) };
   // With recipes a change in another stage gives another image, also where the same files come of it.
   const steps = made.steps.map((step) => ({
     ...step,

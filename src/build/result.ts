@@ -1,6 +1,7 @@
 /** What a finished build gives: an image in the store or as an archive, or its files. */
 
-import { closeSync, constants, openSync } from "node:fs";
+import { closeSync, constants, openSync, readdirSync } from "node:fs";
+import { join } from "node:path";
 import type { Readable } from "node:stream";
 import { formatPlatform, hostPlatform, runsOn } from "../base/platform.ts";
 import { filled, pack } from "../engine/containers/tar.ts";
@@ -9,19 +10,23 @@ import { normalise } from "../runtime/images/reference.ts";
 import type { IndexEntry } from "../runtime/types.ts";
 import { attestationOf } from "./attest/manifest.ts";
 import { type BuildFacts, provenanceOf } from "./attest/provenance.ts";
-import { builtinArgs } from "./builtin-args.ts";
+import { builtinArgs, isSplit } from "./builtin-args.ts";
 import { sendCache } from "./cache/elsewhere.ts";
 import type { MadeTarget } from "./execute.ts";
 import { imageConfig } from "./image.ts";
 import type { BuildJob } from "./run/host.ts";
-import { type Mounted, mountLayers, mountSeveral } from "./run/overlay.ts";
-import type { BuildResult } from "./types.ts";
+import { type Mounted, mountSeveral } from "./run/overlay.ts";
+import type { BuildResult, BuiltImage } from "./types.ts";
 
 type ResultJob = Pick<BuildJob, "host" | "request" | "work" | "tell">;
 
 export async function results(job: ResultJob, made: readonly MadeTarget[], facts: BuildFacts): Promise<BuildResult> {
   const { host, request } = job;
-  const result: { -readonly [K in keyof BuildResult]: BuildResult[K] } = {};
+  const built = made.map((one) => {
+    const { chain, layers } = one.made;
+    return { platform: one.platform, config: imageConfig(one, request), chain, layers };
+  });
+  const result: { -readonly [K in keyof BuildResult]: BuildResult[K] } = { built };
   const images = request.outputs.filter((output) => output.kind === "image");
   const archive = request.outputs.find((output) => output.kind === "archive");
   const { images: store } = host.engine.runtime;
@@ -29,7 +34,7 @@ export async function results(job: ResultJob, made: readonly MadeTarget[], facts
     const before = new Set(archive ? (await store.list()).map(({ id }) => id) : []);
     const names = images.flatMap((output) => output.names.map(withDefaultTag));
     const all = [...names, ...(archive?.names ?? [])].map(normalise);
-    const { id, manifest, index } = await makeImage(job, made, { names: [...new Set(all)], facts });
+    const { id, manifest, index } = await makeImage(job, built, { names: [...new Set(all)], facts });
     // What is so already waits for no disk.
     for (const name of names) {
       const there = await store.find(name);
@@ -50,14 +55,9 @@ export async function results(job: ResultJob, made: readonly MadeTarget[], facts
 /** `index`: its digest, where the image is one for several platforms. */
 async function makeImage(
   { work, request }: ResultJob,
-  all: readonly MadeTarget[],
+  parts: readonly BuiltImage[],
   { names, facts }: { readonly names: readonly string[]; readonly facts: BuildFacts },
 ): Promise<{ id: string; manifest: IndexEntry["manifest"]; index?: string }> {
-  const parts = all.map(({ target, made }) => ({
-    platform: target.platform,
-    config: imageConfig(target, made, request),
-    layers: made.layers,
-  }));
   const [only] = parts;
   if (!only) throw new Error("nothing was built");
   const { provenance } = request;
@@ -77,12 +77,10 @@ async function makeImage(
 }
 
 /** Mounted now, as long as the build holds the layers; who reads keeps the mount. */
-async function resultDirectory({ host, request }: ResultJob, all: readonly MadeTarget[]): Promise<Mounted> {
+async function resultDirectory({ host }: ResultJob, all: readonly MadeTarget[]): Promise<Mounted> {
   const trees = new Map<string, readonly string[]>();
-  for (const { target, made } of all) {
-    const layers = await host.engine.runtime.layers.directories(made.chain);
-    if (all.length === 1 && !builtinArgs(request).multiPlatform) return mountLayers(host.paths.run, layers);
-    trees.set(formatPlatform(target.platform).replaceAll("/", "_"), layers);
+  for (const { platform, made } of all) {
+    trees.set(formatPlatform(platform).replaceAll("/", "_"), await host.engine.runtime.layers.directories(made.chain));
   }
   return mountSeveral(host.paths.run, trees);
 }
@@ -101,7 +99,8 @@ function resultArchive({ host }: ResultJob, id: string, names: readonly string[]
 
 async function resultFiles(job: ResultJob, all: readonly MadeTarget[]): Promise<Readable> {
   const mounted = await resultDirectory(job, all);
-  const fd = openSync(mounted.path, constants.O_RDONLY | constants.O_DIRECTORY);
+  const [only = ""] = isSplit(job.request) ? [] : readdirSync(mounted.path);
+  const fd = openSync(join(mounted.path, only), constants.O_RDONLY | constants.O_DIRECTORY);
   return filled(async (out) => {
     try {
       // Names of files and of hard links as BuildKit writes them: without "./".

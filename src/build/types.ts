@@ -4,7 +4,8 @@
  * the cache and the images are here.
  */
 import type { Duplex, Readable } from "node:stream";
-import type { BlobSink, BlobSource, RegistryAuth } from "../runtime/types.ts";
+import type { Platform } from "../base/platform.ts";
+import type { BaseImage, BlobSink, BlobSource, RegistryAuth } from "../runtime/types.ts";
 import type { DockerfileFinding } from "./dockerfile/check.ts";
 
 export interface ContextMirrors {
@@ -111,7 +112,14 @@ export type Context =
   | { readonly kind: "remote"; readonly url: string }
   | { readonly kind: "image"; readonly reference: string }
   /** An image that the client has, in an OCI layout. */
-  | { readonly kind: "layout"; readonly digest: string; readonly source: BlobSource };
+  | { readonly kind: "layout"; readonly digest: string; readonly source: BlobSource }
+  /** The result of another build, one image per platform. */
+  | { readonly kind: "built"; readonly images: readonly BuiltImage[] };
+
+/** An image that need not be in the store. Its layers exist as long as its build retains them. */
+export interface BuiltImage extends Omit<BaseImage, "manifest"> {
+  readonly platform: Platform;
+}
 
 /** What only the client can give, asked for when a step needs it. Absent methods: the protocol has no such thing. */
 export interface BuildClient {
@@ -170,7 +178,7 @@ export interface BuildRequest {
     readonly path: string;
     readonly files?: Files;
   };
-  /** `--build-context NAME=…`: goes before stages and images of that name. */
+  /** `--build-context NAME=…`: replaces stages and images of that name; "NAME::PLATFORM" on one platform. */
   readonly namedContexts?: ReadonlyMap<string, Context>;
   readonly client: BuildClient;
   /** "" for the last stage. A name or a number. */
@@ -204,6 +212,8 @@ export interface BuildRequest {
   readonly everyStep?: boolean;
   /** Asked after output of a command, which waits for what it gives: where a client is behind, until it has caught up. */
   readonly room?: () => Promise<void> | undefined;
+  /** The layers of `BuildResult.built` are retained until this settles, also without an image that has them. */
+  readonly retainUntil?: Promise<unknown>;
   readonly signal: AbortSignal;
 }
 
@@ -282,6 +292,8 @@ export type BuildEvent =
     };
 
 export interface BuildResult {
+  /** For builds that use this one as a context. */
+  readonly built: readonly BuiltImage[];
   /** Of the last cache that was put elsewhere. */
   readonly cache?: { readonly mediaType: string; readonly digest: string; readonly size: number };
   /** Where an output is an image. */
@@ -296,7 +308,7 @@ export interface BuildResult {
   readonly files?: Readable;
   /** To be read, or destroyed, once. */
   readonly archive?: Readable;
-  /** Where the result's files can be read until it is given back. */
+  /** Where the result's files can be read until it is given back: a subdirectory for each platform, such as "linux_amd64". */
   readonly directory?: Disposable & { readonly path: string };
 }
 

@@ -2,7 +2,8 @@
 import { posix } from "node:path";
 import type { Readable } from "node:stream";
 import { invalid } from "../../base/errors.ts";
-import type { BuildEvent, BuildRequest, Context, Files } from "../types.ts";
+import { decodeText } from "../dockerfile/encoding.ts";
+import type { BuildEvent, BuildRequest, BuiltImage, Context, Files } from "../types.ts";
 import { type FrontendAttributes, attributesOf } from "./attributes.ts";
 import { uploadOf } from "./client.ts";
 import { contentOf } from "./content.ts";
@@ -18,7 +19,7 @@ export interface ContextOptions {
   /** The context, where it came with the request. */
   readonly archive: Readable | undefined;
   /** Images that other builds made, by the name of the input. */
-  readonly inputs: ReadonlyMap<string, string>;
+  readonly inputs: ReadonlyMap<string, readonly BuiltImage[]>;
   readonly signal: AbortSignal;
   readonly tell: (event: BuildEvent) => void;
   /** Told what the Dockerfile says. */
@@ -54,10 +55,7 @@ async function mainContext(options: ContextOptions, url: string): Promise<Contex
 async function namedContexts(options: ContextOptions): Promise<ReadonlyMap<string, Context>> {
   const contexts = new Map<string, Context>();
   for (const [key, value] of attributesOf(options.attributes, "context:")) {
-    const [name = ""] = key.split("::");
-    const context = await namedContext(options, name, value);
-    // As `FROM` may name them.
-    for (const other of [name, `${name}:latest`, `docker.io/library/${name}`]) contexts.set(other, context);
+    contexts.set(key, await namedContext(options, key, value));
   }
   return contexts;
 }
@@ -74,9 +72,9 @@ async function namedContext(
     case "docker-image":
       return { kind: "image", reference: rest.replace(/^\/\//, "") };
     case "input": {
-      const reference = inputs.get(rest);
-      if (reference === undefined) throw invalid(`invalid input ${rest} for ${name}`);
-      return { kind: "image", reference };
+      const images = inputs.get(rest);
+      if (images === undefined) throw invalid(`invalid input ${rest} for ${name}`);
+      return { kind: "built", images };
     }
     case "git":
     case "http":
@@ -110,7 +108,7 @@ function sourceFiles(files: Files, dockerfile: string, { tell, onSource }: Conte
         progress(there?.length ?? 0);
         return there;
       });
-      if (found) onSource({ name: path, text: found.toString("utf8") });
+      if (found) onSource({ name: path, text: decodeText(found).toWellFormed() });
       return found;
     },
   };

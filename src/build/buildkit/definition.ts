@@ -1,5 +1,5 @@
 /**
- * A finished image in the words of BuildKit's low-level builder: a client that builds one target on another takes the first
+ * A finished result in the words of BuildKit's low-level builder: a client that builds one target on another takes the first
  * one's result and gives it back with the second request, as it is.
  */
 
@@ -7,22 +7,19 @@ import { createHash } from "node:crypto";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Definition, DefinitionSchema, OpSchema } from "#proto/docker/buildkit/ops_pb.js";
 
-const SCHEME = "docker-image://";
+const SCHEME = "skein-result://";
 
-export function definitionOf(image: string): Definition {
-  const source = toBinary(
-    OpSchema,
-    create(OpSchema, { op: { case: "source", value: { identifier: SCHEME + image } } }),
-  );
+export function definitionOf(id: string): Definition {
+  const source = toBinary(OpSchema, create(OpSchema, { op: { case: "source", value: { identifier: SCHEME + id } } }));
   const digest = `sha256:${createHash("sha256").update(source).digest("hex")}`;
   const result = toBinary(OpSchema, create(OpSchema, { inputs: [{ digest }] }));
   return create(DefinitionSchema, { def: [source, result], metadata: { [digest]: {} } });
 }
 
-/** The image of a definition made here; undefined for any other one. */
-export function imageOf({ def }: Definition): string | undefined {
+/** The id in a definition made here; undefined for any other one. */
+export function resultIdOf({ def }: Definition): string | undefined {
   const [source, ...more] = def.map((bytes) => fromBinary(OpSchema, bytes)).filter(({ op }) => op.case !== undefined);
   if (source?.op.case !== "source" || more.length > 0) return undefined;
   const { identifier } = source.op.value;
-  return identifier.startsWith(`${SCHEME}sha256:`) ? identifier.slice(SCHEME.length) : undefined;
+  return identifier.startsWith(SCHEME) ? identifier.slice(SCHEME.length) : undefined;
 }

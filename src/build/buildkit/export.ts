@@ -1,11 +1,13 @@
 /** Results on their way: what BuildKit says of an image that is made, and files that the client writes. */
 import { create, toBinary } from "@bufbuild/protobuf";
 import { BytesMessageSchema } from "#proto/docker/buildkit/ssh_pb.js";
-import { notFound, notImplemented } from "../../base/errors.ts";
+import { invalid, notFound, notImplemented } from "../../base/errors.ts";
 import { num, optional, str, struct } from "../../base/shape.ts";
 import { parseReference } from "../../engine/images/references.ts";
 import type { Images } from "../../engine/types.ts";
+import { parseBool } from "../../engine/values.ts";
 import { registryOf } from "../base-image.ts";
+import { exportedTree } from "../files/platforms.ts";
 import type { BuildResult, BuildClient, BuildOutput } from "../types.ts";
 import type { Exporter, SolveJob } from "./job.ts";
 import type { BuildSession } from "./sessions.ts";
@@ -16,22 +18,37 @@ const METHOD = "/moby.filesync.v1.FileSend/DiffCopy";
 
 const namesOf = (text = ""): string[] => [...new Set(text.split(",").filter(Boolean))];
 
-/** What clients say for their own use, or what is so here in any case. */
-const known = new Set([
-  ...["name", "push", "dest", "context", "load", "store", "unpack", "buildinfo-attrs", "prefer-image-digest"],
-  ...["dangling-name-prefix", "danglingname"],
-]);
-
 const truth = (text = ""): boolean => /^(?:1|t|true)$/i.test(text);
 
 export const isPushed = ({ type, attrs }: Exporter): boolean =>
   (type === "moby" || type === "image") && truth(attrs.push);
 
+/**
+ * Refuses the options that Docker honours and Skein lacks. Docker ignores unknown ones, and its default image store ignores those
+ * of compression, media types and timestamps.
+ */
 function check({ type, attrs }: Exporter): void {
+  const isArchive = type === "oci" || type === "docker";
+  const isImage = type === "moby" || type === "image";
+  const lacks = (name: string, value: string): boolean => {
+    if (name === "tar") return isArchive && !truth(value);
+    if (value === "" || value === "false") return false;
+    if (/^annotation[-.[]/.test(name)) return isArchive || isImage;
+    if (name === "push-by-digest") return isImage;
+    if (name === "source-date-epoch") return !isImage;
+    if (name === "compression") return isArchive && value !== "uncompressed";
+    return isArchive && ["compression-level", "force-compression", "rewrite-timestamp", "oci-artifact"].includes(name);
+  };
   for (const [name, value] of Object.entries(attrs)) {
-    const standard = name === "tar" ? truth(value) : value === "" || value === "false";
-    if (!known.has(name) && !standard) throw notImplemented(`${name}=${value} for the exporter ${type}`);
+    if (lacks(name, value)) throw notImplemented(`${name}=${value} for the exporter ${type}`);
   }
+  if (type === "local") platformSplit(attrs);
+}
+
+function platformSplit({ "platform-split": text }: Exporter["attrs"]): boolean | undefined {
+  const value = text === undefined ? undefined : parseBool(text);
+  if (text !== undefined && value === undefined) throw invalid(`non-bool value for platform-split: ${text}`);
+  return value;
 }
 
 /** What the builder is asked for, of exporters as the worker of Docker's engine has them. */
@@ -54,19 +71,19 @@ export async function exportFiles(
   job: SolveJob,
   result: BuildResult,
   session: BuildSession | undefined,
+  isSplit: boolean,
 ): Promise<void> {
   const { exporters } = job.asked;
-  for (const [index, { type }] of exporters.entries()) {
+  for (const [index, { type, attrs }] of exporters.entries()) {
     if (type === "moby" || type === "image") continue;
     if (!session?.supports(METHOD)) throw notFound(`method ${METHOD} not supported by the client`);
     const metadata = { "buildkit-attachable-exporter-id": String(index) };
-    const call = session.channel.call(METHOD, { signal: job.signal, metadata });
     const { directory } = result;
+    const tree = type === "local" && directory && exportedTree(directory.path, platformSplit(attrs) ?? isSplit);
+    const call = session.channel.call(METHOD, { signal: job.signal, metadata });
     const archive = type === "tar" ? result.files : result.archive;
-    if (type === "local" && directory) {
-      await telling(job.tell, "exporting to client directory", "copying files", (told) =>
-        send(call, directory.path, told),
-      );
+    if (tree) {
+      await telling(job.tell, "exporting to client directory", "copying files", (told) => send(call, tree, told));
     } else if (archive) {
       const step = type === "tar" ? "exporting to client tarball" : `exporting to ${type} image format`;
       await telling(job.tell, step, "sending tarball", async (told) => {

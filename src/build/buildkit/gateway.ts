@@ -1,13 +1,18 @@
 /** `moby.buildkit.v1.frontend.LLBBridge`: buildx asks for its builds here, inside a `Control.Solve` that waits for their end. */
 import type { LLBBridge } from "#proto/docker/buildkit/gateway_pb.js";
-import { notImplemented } from "../../base/errors.ts";
+import { notFound, notImplemented } from "../../base/errors.ts";
 import { GrpcError, status } from "../../base/grpc.ts";
 import type { CallContext, Handlers } from "../../base/grpc-server.ts";
+import { hexId } from "../../base/id.ts";
 import type { Engine } from "../../engine/types.ts";
-import { definitionOf, imageOf } from "./definition.ts";
+import type { BuiltImage } from "../types.ts";
+import { definitionOf, resultIdOf } from "./definition.ts";
 import type { Jobs, SolveJob } from "./job.ts";
 import type { Solved, Solver } from "./solver.ts";
 import { workerOf } from "./worker.ts";
+
+/** Older clients end a build before they start those that depend on it. Its layers are then in the cache. */
+const OFFER_MS = 600_000;
 
 /** What this gateway can do, by the names that clients ask for. */
 const gatewayCaps = [
@@ -28,6 +33,8 @@ export interface GatewayOptions {
 
 export function gatewayService({ engine, jobs, solver }: GatewayOptions): Handlers<typeof LLBBridge> {
   const results = new WeakMap<SolveJob, Solved>();
+  /** What other builds may use as a context, by a random id. */
+  const offered = new Map<string, readonly BuiltImage[]>();
   const jobOf = async ({ metadata }: CallContext): Promise<SolveJob> => {
     const [id] = metadata.get("buildkit-controlapi-buildid");
     if (id === undefined) throw new GrpcError(status.INVALID_ARGUMENT, "no buildid found in context");
@@ -50,21 +57,31 @@ export function gatewayService({ engine, jobs, solver }: GatewayOptions): Handle
         if ((definition?.def.length ?? 0) > 0) throw notImplemented("definitions of BuildKit's low-level builder");
         return { result: { result: { case: "ref", value: {} } } };
       }
-      const inputs = new Map<string, string>();
+      const inputs = new Map<string, readonly BuiltImage[]>();
       for (const [name, given] of Object.entries(frontendInputs)) {
-        const image = imageOf(given);
-        if (image === undefined) throw notImplemented(`definitions of BuildKit's low-level builder (${name})`);
-        inputs.set(name, image);
+        const id = resultIdOf(given);
+        if (id === undefined) throw notImplemented(`definitions of BuildKit's low-level builder (${name})`);
+        const images = offered.get(id);
+        if (!images) throw notFound(`the result of ${name} has expired`);
+        inputs.set(name, images);
       }
       try {
-        const solved = await solver.solve(job, { frontend, attributes: frontendOpt, inputs });
+        const solved = await solver.solve(job, {
+          frontend,
+          attributes: frontendOpt,
+          inputs,
+          retainUntil: job.ended.promise,
+        });
         results.set(job, solved);
-        const { image, answer } = solved;
+        const { built = [], answer } = solved;
         if (answer) {
           const metadata = Object.fromEntries(Object.entries(answer).map(([name, text]) => [name, Buffer.from(text)]));
           return { result: { result: { case: "ref", value: {} }, metadata } };
         }
-        const ref = { id: job.asked.ref, ...(image && { def: definitionOf(image) }) };
+        const id = hexId();
+        offered.set(id, built);
+        void job.ended.promise.then(() => setTimeout(() => offered.delete(id), OFFER_MS).unref());
+        const ref = { id: job.asked.ref, def: definitionOf(id) };
         return { result: { result: { case: "ref", value: ref } } };
       } catch (error) {
         job.returned.reject(error);

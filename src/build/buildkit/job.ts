@@ -30,6 +30,7 @@ export class SolveJob {
   readonly signal: AbortSignal;
   /** What the client of the gateway says in the end. */
   readonly returned: Deferred<Readonly<Record<string, string>>> = deferred();
+  readonly ended: Deferred<void> = deferred();
   readonly #lines: StatusLines;
   readonly #told: StatusResponse[] = [];
   #more: Deferred<void> = deferred();
@@ -51,6 +52,7 @@ export class SolveJob {
 
   end(): void {
     this.#over = true;
+    this.ended.resolve();
     this.#wake();
   }
 

@@ -5,7 +5,8 @@ import type { Engine, Images } from "../../engine/types.ts";
 import { parseBool } from "../../engine/values.ts";
 import { normalise } from "../../runtime/images/reference.ts";
 import type { ImageStore } from "../../runtime/types.ts";
-import type { Builder, BuildRequest, Files } from "../types.ts";
+import { isSplit } from "../builtin-args.ts";
+import type { Builder, BuildRequest, BuiltImage, Files } from "../types.ts";
 import { attributesOf, type FrontendAttributes, optionsOf } from "./attributes.ts";
 import { cacheSourcesOf, cacheTargetsOf } from "./caches.ts";
 import { sessionClient } from "./client.ts";
@@ -21,7 +22,9 @@ export interface Solving {
   readonly frontend: string;
   readonly attributes: FrontendAttributes;
   /** Images that other builds made, by name. */
-  readonly inputs?: ReadonlyMap<string, string>;
+  readonly inputs?: ReadonlyMap<string, readonly BuiltImage[]>;
+  /** Until then the client may use the result in other builds. */
+  readonly retainUntil?: Promise<void>;
   /** The context, where it came with the request. */
   readonly archive?: Readable | undefined;
 }
@@ -30,6 +33,7 @@ export interface Solved {
   /** What clients write into `--metadata-file`. */
   readonly response: Readonly<Record<string, string>>;
   readonly image?: string;
+  readonly built?: readonly BuiltImage[];
   /** To a question about the Dockerfile. */
   readonly answer?: Answer;
 }
@@ -61,7 +65,7 @@ export class Solver {
 
   async #solve(
     job: SolveJob,
-    { frontend, attributes, inputs = new Map(), archive }: Solving,
+    { frontend, attributes, inputs = new Map(), archive, retainUntil }: Solving,
     onSource: (source: SourceText) => void,
   ): Promise<Solved> {
     checkFrontend(frontend, attributes);
@@ -90,6 +94,7 @@ export class Solver {
       client,
       allow: asked.entitlements,
       outputs,
+      ...(retainUntil && !answer && !outputs.some(({ kind }) => kind === "image") && { retainUntil }),
       cacheFrom: cacheSourcesOf(attributes, session, signal),
       cacheTo: cacheTargetsOf(asked.cacheExports, caches),
       inlineCache:
@@ -102,15 +107,15 @@ export class Solver {
     }
     const result = await this.#builder.build(request, tell);
     try {
-      await exportFiles(job, result, session);
+      await exportFiles(job, result, session, isSplit(request));
     } finally {
       result.directory?.[Symbol.dispose]();
       result.files?.destroy();
       result.archive?.destroy();
     }
-    const { image } = result;
+    const { image, built } = result;
     const cache = result.cache && { "cache.manifest": JSON.stringify(result.cache) };
-    if (!image) return { response: { ...cache } };
+    if (!image) return { built, response: { ...cache } };
     const names = image.names.map((name) => normalise(name).replace(/:latest$/, ""));
     if (outputs.some(({ kind }) => kind === "image")) tellImage(job, image.id, names);
     let sent: { digest: string; size: number } | undefined;
@@ -119,6 +124,7 @@ export class Solver {
     }
     return {
       image: image.id,
+      built,
       response: {
         ...cache,
         "containerimage.config.digest": image.id,

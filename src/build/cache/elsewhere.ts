@@ -83,8 +83,8 @@ export async function sendCache(
 
 async function indexOf(work: LayerWork, all: readonly MadeTarget[], whole: boolean): Promise<IndexEntry["manifest"]> {
   const entries: IndexEntry[] = [];
-  for (const { target, made, stages } of all) {
-    const { os, architecture, variant } = target.platform;
+  for (const { platform, made, stages } of all) {
+    const { os, architecture, variant } = platform;
     for (const { steps, layers, diffIds } of whole ? stages : [made]) {
       if (steps.length === 0) continue;
       const config = {
@@ -94,7 +94,7 @@ async function indexOf(work: LayerWork, all: readonly MadeTarget[], whole: boole
       };
       const manifest = await work.member({ config: Buffer.from(JSON.stringify(config)), layers });
       if (!entries.some((entry) => entry.manifest.digest === manifest.digest)) {
-        entries.push({ manifest, platform: target.platform });
+        entries.push({ manifest, platform });
       }
     }
   }

@@ -3,6 +3,7 @@ import { createHash } from "node:crypto";
 import { builtinArgs } from "../builtin-args.ts";
 import type { CopyWork, RunWork, StagePlan, Work } from "../plan/types.ts";
 import type { BuildRequest } from "../types.ts";
+import { revisionOf } from "./outdated.ts";
 
 export const isUncached = ({ noCache }: BuildRequest, { name }: StagePlan): boolean =>
   typeof noCache === "boolean" ? noCache : noCache.includes(name);
@@ -22,7 +23,14 @@ const runKey = ({ mounts, ...work }: RunWork) => ({
   mounts: mounts.map(({ origin, ...mount }) => ({ ...mount, origin: origin.kind })),
 });
 
-const copyKey = ({ origin, ...work }: CopyWork) => ({ ...work, origin: origin.kind });
+function copyKey(copy: CopyWork): object {
+  const { origin, ...work } = copy;
+  return { ...work, origin: origin.kind, ...revisionOf(copy) };
+}
+
+/** Clients send what they keep in maps in random order. */
+const sortedBy = <T>(items: readonly T[], name: (item: T) => string): T[] =>
+  items.toSorted((a, b) => Buffer.compare(Buffer.from(name(a)), Buffer.from(name(b))));
 
 /** What the client says of all RUN steps makes other steps of them. */
 function surroundings(request: BuildRequest): object[] {
@@ -32,9 +40,9 @@ function surroundings(request: BuildRequest): object[] {
   const said = {
     ...(hostname !== undefined && { hostname }),
     ...(network !== "" && network !== "default" && { network }),
-    ...(extraHosts.length > 0 && { extraHosts }),
+    ...(extraHosts.length > 0 && { extraHosts: sortedBy(extraHosts, (entry) => entry.split(":", 1)[0] ?? "") }),
     ...(shmSize !== undefined && { shmSize }),
-    ...(ulimits && { ulimits }),
+    ...(ulimits && { ulimits: sortedBy(ulimits, ({ name }) => name) }),
     ...(cgroupParent !== undefined && { cgroupParent }),
   };
   return Object.keys(said).length > 0 ? [said] : [];

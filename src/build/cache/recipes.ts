@@ -2,6 +2,7 @@
  * The recipe of a step: one key for all that leads to it, known before anything runs. An image has no layers of the stages that it
  * copied from. By their recipes a build that takes its cache from the image finds the steps that copied, and need not make those stages.
  */
+import { isSeeded } from "../plan/mounts.ts";
 import type { CopyWork, Origin, PlannedMount, StagePlan, StepPlan, Work } from "../plan/types.ts";
 import type { BuildRequest } from "../types.ts";
 import { hasFiles, isUncached, keyOf } from "./keys.ts";
@@ -11,7 +12,7 @@ export type Taker = CopyWork | PlannedMount;
 
 export function takersIn(work: Work | undefined): Taker[] {
   if (work?.kind === "copy") return [work];
-  return work?.kind === "run" ? work.mounts.filter(({ type }) => type === "bind") : [];
+  return work?.kind === "run" ? work.mounts.filter((mount) => mount.type === "bind" || isSeeded(mount)) : [];
 }
 
 export class Recipes {

@@ -230,7 +230,7 @@ function globOf(pattern: string, longest: boolean, anchor = ""): RegExp {
   for (let at = 0; at < pattern.length; at++) {
     const char = pattern[at] ?? "";
     if (char === "*") source += longest ? "[\\s\\S]*" : "[\\s\\S]*?";
-    else if (char === "?") source += "[\\s\\S]";
+    else if (char === "?") source += "(?:[\\ud800-\\udbff][\\udc00-\\udfff]|[^\\ud800-\\udfff])";
     else if (char === "\\") {
       const next = pattern[at + 1] ?? "";
       if (next === "}" || next === "/") continue;

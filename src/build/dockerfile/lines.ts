@@ -3,6 +3,7 @@
  * are BuildKit's (`frontend/dockerfile/parser`), its messages too. Pure.
  */
 import { invalid, SkeinError } from "../../base/errors.ts";
+import { encodingProblem } from "./encoding.ts";
 import { expandWords } from "./expand.ts";
 
 export interface HereDocument {
@@ -45,6 +46,10 @@ export const MAX_DOCKERFILE = 4 * 1024 * 1024;
 const MAX_LINE = 65_535;
 
 const directive = /^#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*$/;
+/** Only ASCII white space separates words: a file's name may contain a no-break or an ideographic space. */
+const blanks = /[\t-\r ]+/;
+export const fieldsOf = (text: string): string[] => text.split(blanks).filter(Boolean);
+
 const isComment = (line: string): boolean => /^\s*#/.test(line);
 
 /** What is wrong with one line of a Dockerfile. */
@@ -96,6 +101,7 @@ export function readDockerfile(source: string): Dockerfile {
     const text = parts.join("");
     if (text.trim() === "") continue;
     if (empty) warnings.push({ text: `Empty continuation line found in: ${text}`, line: at });
+    checkEncoding(first, text);
     const head = split(text, token);
     const documents: HereDocument[] = [];
     for (const start of heads(head, text)) {
@@ -105,6 +111,7 @@ export function readDockerfile(source: string): Dockerfile {
         if (next === undefined) throw parseError(first, "unterminated heredoc");
         const bare = next.replace(/\r+$/, "");
         if ((start.chomp ? bare.replace(/^\t+/, "") : bare) === start.name) break;
+        checkEncoding(at, next);
         content.push(`${next}\n`);
       }
       documents.push({ ...start, content: content.join("") });
@@ -113,6 +120,11 @@ export function readDockerfile(source: string): Dockerfile {
   }
   if (instructions.length === 0) throw invalid("dockerfile parse error: file with no instructions");
   return { token, syntax, check, instructions, warnings };
+}
+
+function checkEncoding(line: number, text: string): void {
+  const problem = encodingProblem(text);
+  if (problem) throw parseError(line, problem);
 }
 
 function directives(lines: readonly string[]): Pick<Dockerfile, "token" | "syntax" | "check"> {
@@ -150,7 +162,7 @@ interface Head {
 /** Flags are words that begin with "--", up to the first that does not, or to "--" itself. */
 export function split(text: string, token: string): Head {
   const line = text.trim();
-  const [, keyword = "", args = ""] = /^(\S+)\s*([\s\S]*)$/.exec(line) ?? [];
+  const [, keyword = "", args = ""] = /^([^\t-\r ]+)\s*([\s\S]*)$/.exec(line) ?? [];
   const flags: string[] = [];
   let at = 0;
   while (args.startsWith("--", at)) {
@@ -167,10 +179,10 @@ export function split(text: string, token: string): Head {
       } else if (char === "'" || char === '"') {
         quote = char;
         quoted = true;
-      } else if (/\s/.test(char)) break;
+      } else if (blanks.test(char)) break;
       else word += char;
     }
-    while (/\s/.test(args[at] ?? "")) at++;
+    while (blanks.test(args[at] ?? "")) at++;
     if (word === "--") break;
     if (word !== "" || quoted) flags.push(word);
     if (at >= args.length) break;

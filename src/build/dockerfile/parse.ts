@@ -12,7 +12,7 @@ import type {
   Written,
 } from "./commands.ts";
 import { readFlags } from "./flags.ts";
-import { chomped, hereDocument, type Instruction, jsonList, parseError, readDockerfile } from "./lines.ts";
+import { chomped, fieldsOf, hereDocument, type Instruction, jsonList, parseError, readDockerfile } from "./lines.ts";
 import { hint, nearest } from "./nearest.ts";
 
 export function parseDockerfile(text: string): ParsedDockerfile {
@@ -39,7 +39,7 @@ export function parseDockerfile(text: string): ParsedDockerfile {
 }
 
 function fromOf({ rest, flags }: Instruction): Pick<Stage, "base" | "name" | "platform"> {
-  const words = rest.split(/\s+/).filter(Boolean);
+  const words = fieldsOf(rest);
   const [base, as, name, ...more] = words;
   if (base === undefined || more.length > 0 || (words.length > 1 && (words.length !== 3 || !/^as$/i.test(as ?? "")))) {
     throw invalid("FROM requires either one or three arguments");
@@ -79,7 +79,7 @@ const readers: Record<string, Reader> = {
   env: pairs("env"),
   expose: (source) => ({
     kind: "expose",
-    items: atLeastOne(noFlags(source), source.rest.split(/\s+/).filter(Boolean)).sort(),
+    items: atLeastOne(noFlags(source), fieldsOf(source.rest)).sort(),
   }),
   healthcheck: (source) => ({ kind: "healthcheck", check: healthcheckOf(source) }),
   label: pairs("label"),
@@ -192,7 +192,7 @@ function runOf(source: Instruction): DockerfileCommand {
 function copyOf(source: Instruction): DockerfileCommand {
   const kind = /^add$/i.test(source.keyword) ? "add" : "copy";
   const command = kind.toUpperCase();
-  const words = jsonList(source.rest) ?? source.rest.split(/\s+/).filter(Boolean);
+  const words = jsonList(source.rest) ?? fieldsOf(source.rest);
   const dest = words.pop();
   if (dest === undefined || words.length === 0) {
     throw invalid(
@@ -221,7 +221,7 @@ function copyOf(source: Instruction): DockerfileCommand {
 }
 
 function volumeOf(source: Instruction): DockerfileCommand {
-  const items = jsonList(source.rest) ?? source.rest.split(/\s+/).filter(Boolean);
+  const items = jsonList(source.rest) ?? fieldsOf(source.rest);
   if (items.some((item) => item.trim() === "")) throw invalid("VOLUME specified can not be an empty string");
   return { kind: "volume", items: atLeastOne(noFlags(source), items) };
 }

@@ -32,6 +32,8 @@ import { type Node, Tree } from "./tree.ts";
 /** Copying as many files takes no longer than looking through an image. */
 const FEW = 500;
 
+export const SETGID = 0o2000;
+
 export interface Owner {
   readonly uid: number;
   readonly gid: number;
@@ -42,8 +44,8 @@ export interface PutOptions {
   readonly owner: Owner | undefined;
   /** The mode that a file gets in place of its own. */
   readonly mode: ((stat: Stats) => number) | undefined;
-  /** That of directories which are made on the way. */
-  readonly made?: number | undefined;
+  /** Of the directories that are created on the way to the destination. */
+  readonly made?: { readonly owner: Owner | undefined; readonly mode: number | undefined };
   readonly exclude: Patterns;
   readonly signal: AbortSignal;
 }
@@ -157,8 +159,10 @@ export class Composer {
       if (!found) {
         this.#enter(at);
         mkdirSync(this.#path(next), { mode: 0o700 });
+        // The kernel hands down the group and the setgid bit of a setgid parent.
+        const inherited = lstatSync(this.#path(next)).mode & SETGID;
         if (owner) lchownSync(this.#path(next), owner.uid, owner.gid);
-        chmodSync(this.#path(next), mode);
+        chmodSync(this.#path(next), mode | inherited);
         this.#made.add(next);
         this.#fresh.add(next);
       }
@@ -177,13 +181,14 @@ export class Composer {
     target: Raw,
     node: Node | undefined,
     itself: boolean,
-    { owner, made }: Pick<PutOptions, "owner" | "made">,
+    { made }: Pick<PutOptions, "made">,
   ): [dir: Raw, name: Raw] {
     const { path, node: there } = this.#image.resolve(rawOf(dest));
     const whole = itself || node?.stat.isDirectory() === true;
     if (whole && there && !there.stat.isDirectory()) throw invalid(`cannot copy to non-directory: ${dest}`);
-    if (whole || dest.endsWith("/") || there?.stat.isDirectory()) return [this.#make(path, owner, made), target];
-    return [this.#make(parentOf(path), owner, made), posix.basename(path)];
+    if (whole || dest.endsWith("/") || there?.stat.isDirectory())
+      return [this.#make(path, made?.owner, made?.mode), target];
+    return [this.#make(parentOf(path), made?.owner, made?.mode), posix.basename(path)];
   }
 
   /** Makes sure that the layer itself has a directory of the image, with all that is to be said of it. */

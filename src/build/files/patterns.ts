@@ -1,16 +1,21 @@
 /** Patterns of file names, as .dockerignore, `--exclude` and the sources of COPY have them. Pure. */
 import { posix } from "node:path";
 import { invalid } from "../../base/errors.ts";
-import { linearPattern } from "../../base/pattern.ts";
-import { type Raw, rawOf } from "./raw.ts";
+import { encodingProblem } from "../dockerfile/encoding.ts";
+import { globMatcher } from "./glob.ts";
+import { type Raw, shown } from "./raw.ts";
 
 /** The lines of a .dockerignore that count. */
 export function ignoreLines(text: string): string[] {
   return text
     .replace(/^\uFEFF/, "")
     .split("\n")
-    .filter((line) => !line.startsWith("#"))
-    .map((line) => line.trim())
+    .map((line, index) => {
+      if (line.startsWith("#")) return "";
+      const problem = encodingProblem(line);
+      if (problem) throw invalid(`failed to read .dockerignore: line ${index + 1}: ${problem}`);
+      return line.trim();
+    })
     .filter(Boolean)
     .map((line) => {
       const not = line.startsWith("!") ? "!" : "";
@@ -42,7 +47,7 @@ export class Patterns {
         if (line === "!") throw invalid('illegal exclusion pattern: "!"');
         const not = line.startsWith("!");
         const clean = posix.normalize(not ? line.slice(1) : line).replace(/(?<=.)\/$/, "");
-        return { not, test: matcher(rawOf(clean)) };
+        return { not, test: globMatcher(clean) };
       });
     this.hasExceptions = this.#patterns.some(({ not }) => not);
   }
@@ -63,59 +68,10 @@ export class Patterns {
   }
 }
 
-const special = /[.+()|{}$^]/;
-
-/** `*` and `?` end at a slash, `**` does not; `**\/` may be nothing at all. */
-function matcher(pattern: Raw): (path: Raw) => boolean {
-  if (!/[*?[\\]/.test(pattern)) return (path) => path === pattern;
-  let source = "^";
-  for (let at = 0; at < pattern.length; at++) {
-    const char = pattern[at] ?? "";
-    if (char === "*" && pattern[at + 1] === "*") {
-      at++;
-      if (pattern[at + 1] === "/") at++;
-      source += at + 1 >= pattern.length ? ".*" : "(?:.*/)?";
-    } else if (char === "*") source += "[^/]*";
-    else if (char === "?") source += "[^/]";
-    else if (char === "\\") source += escaped(pattern[++at] ?? "\\");
-    else if (char === "[") {
-      const end = classEnd(pattern, at);
-      source += classOf(pattern.slice(at + 1, end));
-      at = end;
-    } else source += special.test(char) ? `\\${char}` : char;
-  }
-  const regexp = compiled(`${source}$`, pattern);
-  return (path) => regexp.test(path);
-}
-
-const escaped = (char: string): string => (/\w/.test(char) ? char : `\\${char}`);
-
-function compiled(source: string, pattern: string): RegExp {
-  try {
-    // In what follows a dot is any byte.
-    return linearPattern(source.replaceAll(".*", "[\\s\\S]*"));
-  } catch {
-    throw invalid(`syntax error in pattern ${JSON.stringify(pattern)}`);
-  }
-}
-
-function classEnd(pattern: string, from: number): number {
-  for (let at = from + 1; at < pattern.length; at++) {
-    if (pattern[at] === "\\") at++;
-    else if (pattern[at] === "]" && at > from + 1) return at;
-  }
-  throw invalid(`syntax error in pattern ${JSON.stringify(pattern)}`);
-}
-
-function classOf(text: string): string {
-  const not = text.startsWith("^") ? "^" : "";
-  return `[${not}${text.slice(not.length).replace(/\[/g, "\\[")}]`;
-}
-
 export const hasWildcards = (path: string): boolean => /[*?[]/.test(path.replace(/\\[\s\S]/g, ""));
 
 /** One part of a path, between slashes. */
-export const partMatcher = (part: Raw): ((name: Raw) => boolean) => matcher(part);
+export const partMatcher = (part: Raw): ((name: Raw) => boolean) => globMatcher(shown(part));
 
 /** The pattern that fits this path alone. */
 export const literally = (path: string): string => path.replace(/[*?[\\]/g, "\\$&");

@@ -1,4 +1,5 @@
 /** `docker commit --change` and `docker import --change`: the instructions of a Dockerfile that write no files. Pure. */
+import { posix } from "node:path";
 import { invalid } from "../../base/errors.ts";
 import { hostPlatform } from "../../base/platform.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
@@ -30,6 +31,8 @@ export function applyChanges(base: ImageConfig, changes: readonly string[]): Ima
   }
   // A new entry point takes the command away; none at all does not.
   if (!draft.config.Entrypoint && base.Cmd) draft.config.Cmd ??= [...base.Cmd];
+  const { WorkingDir } = draft.config;
+  if (WorkingDir && WorkingDir !== base.WorkingDir) draft.config.WorkingDir = posix.resolve("/", WorkingDir);
   const { ArgsEscaped, Env, ...config } = draft.config;
   return { ...config, ...(Env.length > 0 && { Env }) } as ImageConfig;
 }

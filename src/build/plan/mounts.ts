@@ -21,6 +21,10 @@ export interface RunMount {
   readonly gid: number | undefined;
 }
 
+/** A cache that starts with the files of `from`. In BuildKit one with an owner or mode and without a `source` starts empty. */
+export const isSeeded = ({ type, from, source, uid, gid, mode }: RunMount): boolean =>
+  type === "cache" && from !== "" && (/[^./]/.test(source) || (uid ?? gid ?? mode) === undefined);
+
 const spelled: Record<string, string> = {
   src: "source",
   dst: "target",

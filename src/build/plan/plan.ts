@@ -12,12 +12,14 @@ import { parseCommand } from "../dockerfile/parse.ts";
 import type { BuildRequest, Context } from "../types.ts";
 import { continued, type Draft, draftOf, emptyDraft } from "./draft.ts";
 import { expandGlobal, globalArgsOf } from "./globals.ts";
+import { type NamedContext, namedContext } from "./named-contexts.ts";
 import { formatPlatform, type Platform, parsePlatform } from "./platform.ts";
 import { StagePlanner, stepId } from "./stage.ts";
 import type { BuildPlan, FoundImage, Origin, StagePlan } from "./types.ts";
 
 export interface PlanOptions {
-  readonly request: Pick<BuildRequest, "target" | "buildArgs" | "allow" | "namedContexts">;
+  readonly request: Pick<BuildRequest, "target" | "buildArgs" | "allow" | "namedContexts"> &
+    Partial<Pick<BuildRequest, "platforms">>;
   readonly platform: Platform;
   /** The build has other plans beside this one, for other platforms. */
   readonly several?: boolean;
@@ -30,12 +32,21 @@ export function planBuild(parsed: ParsedDockerfile, options: PlanOptions): Promi
 }
 
 /** Where an image is. */
-export type ImagePlace = Extract<Context, { kind: "image" | "layout" }>;
+export type ImagePlace = Extract<Context, { kind: "image" | "layout" | "built" }>;
 
-const isImage = (context: Context): context is ImagePlace => context.kind === "image" || context.kind === "layout";
+const isImage = (context: Context): context is ImagePlace => ["image", "layout", "built"].includes(context.kind);
 
 const isScratch = (context: Context | undefined): boolean =>
   context?.kind === "image" && context.reference === "scratch";
+
+const withoutPlatform = (key: string): string => key.replace(/::.*/, "");
+
+/** The step that turns the files of a context into the base of a stage. */
+function copyAll(context: string, { source: { first, last } }: Stage): DockerfileCommand & Written {
+  const flags = [`--from=${context}`];
+  const source = { keyword: "COPY", flags, rest: "/ /", documents: [], text: `COPY ${flags} / /`, first, last };
+  return { ...parseCommand(source, "\\"), source };
+}
 
 interface Planned {
   readonly plan: StagePlan;
@@ -94,6 +105,7 @@ class Planner {
     }));
     return {
       target,
+      platform: this.#imagePlatform(target.platform),
       args,
       stages: needed.map(({ plan }) => plan),
       unused: [...buildArgs.keys()].filter(
@@ -101,6 +113,17 @@ class Planner {
       ),
       used: new Map([...this.#used].map(([name, paths]) => [name, paths.has("/") ? undefined : [...paths]])),
     };
+  }
+
+  /** A platform that the client names is the image's, whatever its last stage is based on. */
+  #imagePlatform(own: Platform): Platform {
+    if (!this.#options.request.platforms?.length) return own;
+    const { os, architecture, variant } = this.#platform;
+    return variant === "" && os === own.os && architecture === own.architecture ? own : this.#platform;
+  }
+
+  #named(name: string, platform: Platform): NamedContext | undefined {
+    return name === "" ? undefined : namedContext(this.#options.request.namedContexts, name, platform);
   }
 
   /** A stage before `limit`, by name or number; the last of a name counts. */
@@ -142,9 +165,15 @@ class Planner {
     const name = this.#expand(stage.base, line);
     if (name === "") throw new DockerfileError(line, `base name (${stage.base}) should not be blank`);
     const platform = stage.platform ? this.#platformOf(stage, line) : this.#platform;
-    const base = await this.#base(name, index, platform);
-    const triggers = base.triggers.map((text) => this.#trigger(text, stage));
-    const commands = [...triggers, ...stage.commands];
+    // A context with the name of a stage replaces the whole stage.
+    const replacement = this.#named(stage.name, platform);
+    const base = await this.#base(name, index, platform, replacement);
+    const triggers = replacement ? [] : base.triggers.map((text) => this.#trigger(text, stage));
+    const own = [
+      ...(base.files === undefined ? [] : [copyAll(base.files, stage)]),
+      ...(replacement ? [] : stage.commands),
+    ];
+    const commands = [...triggers, ...own];
     const origins = await this.#origins(commands, index, platform);
     const draft: Draft = base.draft;
     delete draft.config.OnBuild;
@@ -180,11 +209,11 @@ class Planner {
       entry: undefined,
     };
     for (const command of triggers) planner.add(command, true);
-    for (const command of stage.commands) planner.add(command, false);
+    for (const command of own) planner.add(command, false);
     const plan: StagePlan = {
       index,
       name: stage.name || `stage-${index}`,
-      platform: base.plan.kind === "nothing" ? platform : draft.platform,
+      platform: draft.platform,
       base: base.plan,
       from,
       steps: planner.steps,
@@ -204,26 +233,31 @@ class Planner {
     name: string,
     index: number,
     platform: Platform,
+    replacement: NamedContext | undefined,
   ): Promise<{
     plan: StagePlan["base"];
     draft: Draft;
     args: ReadonlyMap<string, string>;
     variables: ReadonlyMap<string, string>;
     triggers: readonly string[];
+    /** The context whose files are the base. */
+    files?: string;
   }> {
     const earlier = this.#parsed.stages.findLastIndex((stage, at) => at < index && stage.name === name.toLowerCase());
-    // A context takes the place of a stage, too.
-    const named = this.#options.request.namedContexts?.get(name);
-    if (earlier >= 0 && !named) {
+    if (earlier >= 0 && !replacement) {
       const { plan, ...rest } = await this.#stage(earlier);
       return { plan: { kind: "stage", stage: plan }, draft: continued(plan.draft), ...rest };
     }
     const none = { args: new Map<string, string>(), variables: new Map<string, string>(), triggers: [] };
-    if (name === "scratch" || isScratch(named))
-      return { plan: { kind: "nothing" }, draft: emptyDraft(platform), ...none };
-    if (named && !isImage(named)) throw invalid(`skein does not support files as the base image ${name} yet`);
+    // BuildKit ignores the platform of FROM scratch.
+    if (name === "scratch" && !replacement)
+      return { plan: { kind: "nothing" }, draft: emptyDraft(this.#platform), ...none };
+    const { key = name, context: named } = replacement ?? this.#named(name, platform) ?? {};
+    const empty = { plan: { kind: "nothing" }, draft: emptyDraft(platform), ...none } as const;
+    if (isScratch(named)) return empty;
+    if (named && !isImage(named)) return { ...empty, files: withoutPlatform(key) };
     if (!named) this.#checkName(name, index);
-    const image = await this.#image(named ?? { kind: "image", reference: name }, platform, name);
+    const image = await this.#image(named ?? { kind: "image", reference: name }, platform, withoutPlatform(key));
     const draft = draftOf(image.config);
     return { plan: { kind: "image", image }, draft, ...none, triggers: draft.config.OnBuild ?? [] };
   }
@@ -274,13 +308,13 @@ class Planner {
         "variable expansion is not supported for --from, define a new stage with FROM using ARG from global scope as a workaround",
       );
     }
-    const named = this.#options.request.namedContexts?.get(name);
+    const stage = this.#stageNamed(name, index);
+    const { key = name, context: named } = this.#named(name, platform) ?? {};
     if (named) {
       if (isScratch(named)) return { kind: "nothing" };
-      if (!isImage(named)) return { kind: "context", name };
+      if (!isImage(named)) return { kind: "context", name: key };
       return { kind: "image", image: await this.#image(named, platform, name) };
     }
-    const stage = this.#stageNamed(name, index);
     if (stage !== undefined) return { kind: "stage", stage: (await this.#stage(stage)).plan };
     if (name === "scratch") return { kind: "nothing" };
     if (/^\d+$/.test(name)) throw new DockerfileError(line, `invalid stage index ${name}`);

@@ -10,7 +10,7 @@ import { expandWord, expandWords } from "../dockerfile/expand.ts";
 import { chomped, hereDocument, DockerfileError } from "../dockerfile/lines.ts";
 import { DEFAULT_PATH, type Draft, exposedPorts, setEnv } from "./draft.ts";
 import { literally } from "../files/patterns.ts";
-import { parseMount } from "./mounts.ts";
+import { isSeeded, parseMount } from "./mounts.ts";
 import type { CopyWork, Origin, PlannedMount, RunWork, StepPlan, Work } from "./types.ts";
 
 export interface StageContext {
@@ -60,11 +60,12 @@ export class StagePlanner {
     this.args = new Map(ctx.inherited);
     const { config } = this.#draft;
     if (!config.Env?.some((one) => one.startsWith("PATH="))) setEnv(config, "PATH", DEFAULT_PATH);
+    // The image's variables override the arguments of the parent stage.
+    for (const [name, value] of ctx.variables) this.#env.set(name, value);
     for (const entry of config.Env ?? []) {
       const equals = entry.indexOf("=");
       this.#env.set(equals < 0 ? entry : entry.slice(0, equals), equals < 0 ? "" : entry.slice(equals + 1));
     }
-    for (const [name, value] of ctx.variables) this.#env.set(name, value);
     this.#user = config.User ?? "";
   }
 
@@ -145,9 +146,11 @@ export class StagePlanner {
         this.#arg(command.args);
         return undefined;
       case "workdir": {
-        const path = posix.resolve("/", config.WorkingDir ?? "", this.#word(command.value));
-        config.WorkingDir = path;
-        this.#note(`WORKDIR ${path}`, path !== "/");
+        const written = this.#word(command.value);
+        const path = posix.resolve("/", config.WorkingDir ?? "", written);
+        // BuildKit stores an absolute path as it is written.
+        config.WorkingDir = written.startsWith("/") ? written : path;
+        this.#note(`WORKDIR ${config.WorkingDir}`, path !== "/");
         return path === "/" ? undefined : { kind: "directory", path, user: this.#user };
       }
       case "user":
@@ -262,7 +265,7 @@ export class StagePlanner {
       kind: "run",
       args,
       env: [...this.#env].map((pair) => pair.join("=")),
-      cwd: this.#draft.config.WorkingDir || "/",
+      cwd: posix.resolve("/", this.#draft.config.WorkingDir ?? ""),
       user: this.#user,
       mounts,
       network: run.network,
@@ -273,7 +276,7 @@ export class StagePlanner {
 
   #mount(text: string): PlannedMount {
     const mount = parseMount(text, this.#word);
-    const files = mount.type === "bind" || (mount.type === "cache" && mount.from !== "");
+    const files = mount.type === "bind" || isSeeded(mount);
     const origin: Origin = files ? this.#ctx.origin(mount.from) : { kind: "nothing" };
     if (files) this.#ctx.uses(origin, literally(mount.source || "/"));
     if (mount.target === "" && (mount.type === "secret" || mount.type === "ssh")) return { ...mount, origin };
@@ -298,10 +301,10 @@ export class StagePlanner {
     if (checksum !== "" && sources.length !== 1) throw invalid("checksum can't be specified for multiple sources");
     if (checksum !== "" && !sources.every(isRemote)) throw invalid("checksum requires HTTP(S) or Git sources");
     const [chown, chmod] = [word(copy.chown), word(copy.chmod)];
-    const { token } = this.#ctx;
+    // The escape directive does not apply to here-documents.
     const documents = copy.documents.map(({ name, content, expand }) => ({
       name,
-      content: expand ? expandWord(content, this.#variables, { token, plainQuotes: true }) : content,
+      content: expand ? expandWord(content, this.#variables, { token: "\\", plainQuotes: true }) : content,
     }));
     const options = [copy.parents && "--parents", chown && `--chown=${chown}`, chmod && `--chmod=${chmod}`];
     const words = [command, ...options, ...sources, ...documents.map(({ name }) => `<<${name}`), written];

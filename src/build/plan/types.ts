@@ -98,6 +98,8 @@ export interface StagePlan {
 
 export interface BuildPlan {
   readonly target: StagePlan;
+  /** Of the image; the steps of the target may run on another one. */
+  readonly platform: Platform;
   /** ARG before the first FROM. */
   readonly args: readonly StepPlan[];
   /** Those that are needed, in their order. */

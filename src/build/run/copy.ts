@@ -21,10 +21,15 @@ import type { Ground } from "./run.ts";
 
 /** The files of one COPY, found and fetched; their digest tells whether the step was done before. */
 export interface Gathered {
+  /** In the order of the sources: a later one overwrites an earlier one. */
+  readonly parts: readonly Part[];
+  readonly digest: string;
+}
+
+interface Part {
+  readonly kind: "local" | "download" | "repository";
   readonly tree: Tree;
   readonly selected: readonly Selected[];
-  readonly fetched: readonly Fetched[];
-  readonly digest: string;
 }
 
 /** What of a COPY or ADD comes from its origin, and is not fetched from elsewhere. */
@@ -35,12 +40,26 @@ export async function gather(job: BuildJob, work: CopyWork): Promise<Gathered> {
   const nothing = { tree: new Tree([], false), known: () => undefined };
   // A client sends no file that nobody asks for.
   const { tree, known } = local.length > 0 ? await job.source(work.origin) : nothing;
-  const selected = select(tree, local, work);
-  const fetched: Fetched[] = [];
-  for (const source of work.sources.filter(isRemote)) fetched.push(await fetchRemote(job, source, work));
+  const parts: Part[] = [];
+  const remote: string[] = [];
+  for (const source of work.sources) {
+    if (isRemote(source)) {
+      const fetched = await fetchRemote(job, source, work);
+      parts.push(partOf(fetched));
+      remote.push(fetched.digest);
+    } else parts.push({ kind: "local", tree, selected: select(tree, [source], work) });
+  }
+  const selected = parts.flatMap((part) => (part.kind === "local" ? part.selected : []));
   const options = { known, exclude: new Patterns(work.exclude), signal: job.signal };
-  const digests = [await digestOf(tree, selected, options), ...fetched.map(({ digest }) => digest)];
-  return { tree, selected, fetched, digest: digests.join() };
+  return { parts, digest: [await digestOf(tree, selected, options), ...remote].join() };
+}
+
+function partOf({ name, tree, file }: Fetched): Part {
+  if (tree) return { kind: "repository", tree, selected: [{ target: "", node: tree.root, path: "", parents: [] }] };
+  const path = rawOf(name);
+  const node = file?.child(file.root, path);
+  if (!file || !node) throw new Error(`the download of ${name} is missing`);
+  return { kind: "download", tree: file, selected: [{ target: path, node, path, parents: [] }] };
 }
 
 export async function copyStep(
@@ -51,42 +70,33 @@ export async function copyStep(
 ): Promise<CommittedLayer> {
   const layer = await job.work.open(ground.chain);
   try {
-    const composer = new Composer(layer);
+    let composer = new Composer(layer);
+    const owner = ownerFor(work, layer.lower);
+    const chosen = work.chown ? owner : undefined;
     const options: PutOptions = {
-      owner: ownerFor(work, layer.lower),
+      owner,
       mode: work.chmod ? modeOf(work.chmod) : undefined,
-      made: /^[0-7]+$/.test(work.chmod) ? Number.parseInt(work.chmod, 8) : undefined,
+      made: { owner: chosen, mode: /^[0-7]+$/.test(work.chmod) ? Number.parseInt(work.chmod, 8) : undefined },
       exclude: new Patterns(work.exclude),
       signal: job.signal,
     };
-    const archives: Readable[] = [];
-    const plain: Selected[] = [];
-    for (const one of files.selected) {
-      const archive = (work.unpack ?? work.add) ? await openArchive(one.node, job.signal) : undefined;
-      if (archive) archives.push(archive);
-      else plain.push(one);
-    }
-    await composer.put(files.tree, plain, work.dest, options);
-    for (const { name, tree, file } of files.fetched) {
-      if (tree) {
-        const node = tree.root;
-        await composer.put(
-          tree,
-          [{ target: "", node, path: "", parents: [] }],
-          `${work.dest.replace(/\/$/, "")}/`,
-          options,
-        );
-      } else if (file !== undefined) {
-        const node = file.child(file.root, rawOf(name));
-        const archive = node && work.unpack ? await openArchive(node, job.signal) : undefined;
-        if (archive) archives.push(archive);
-        const found = node && !archive ? [{ target: rawOf(name), node, path: rawOf(name), parents: [] }] : [];
-        await composer.put(file, found, work.dest, { ...options, mode: options.mode ?? (() => 0o600) });
+    for (const { tree, selected, kind } of files.parts) {
+      const unpacks = kind !== "repository" && (work.unpack ?? (work.add && kind === "local"));
+      const dest = kind === "repository" ? work.dest.replace(/\/?$/, "/") : work.dest;
+      for (const one of selected) {
+        const archive = unpacks ? await openArchive(one.node, job.signal) : undefined;
+        if (!archive) {
+          await composer.put(tree, [one], dest, options);
+          continue;
+        }
+        composer.directory(dest, chosen);
+        await unpackInto(job, layer, dest, archive, chosen);
+        // What the composer knew of the layer is no longer true: a directory may have become a link.
+        composer = new Composer(layer, { link: false });
       }
     }
     for (const { name, content } of work.documents) composer.write(work.dest, name, content, options);
     checkDestination(work, layer);
-    if (archives.length > 0) await unpackInto(job, layer, composer, work, archives, options.owner);
     return await job.work.commit(layer, ground.diffIds);
   } catch (error) {
     await job.work.discard(layer);
@@ -125,13 +135,11 @@ export async function directoryStep(job: BuildJob, work: DirectoryWork, ground: 
 async function unpackInto(
   job: BuildJob,
   layer: OpenLayer,
-  composer: Composer,
-  { dest, chown }: CopyWork,
-  archives: readonly Readable[],
+  dest: string,
+  archive: Readable,
   owner: Owner | undefined,
 ): Promise<void> {
-  composer.directory(dest, owner);
   const writable = { upper: layer.upper, work: posix.join(posix.dirname(layer.upper), "work") };
   await using mounted = mountLayers(job.host.paths.run, layer.lower, writable);
-  for (const archive of archives) await extract(mounted.path, dest, archive, chown && owner ? { owner } : {});
+  await extract(mounted.path, dest, archive, owner ? { owner } : {});
 }

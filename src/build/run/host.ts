@@ -23,6 +23,8 @@ export interface BuildHost {
 
 export interface FileSource {
   readonly tree: Tree;
+  /** The chain of an image or stage, or the name of a context. */
+  readonly id: string;
   /** The digest of a file's content, where it is known without reading it. */
   known(path: string): string | undefined;
 }

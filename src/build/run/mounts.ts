@@ -10,9 +10,11 @@ import { builtinArgs } from "../builtin-args.ts";
 import type { CacheDirectories } from "../cache/directories.ts";
 import { Composer } from "../files/compose.ts";
 import { Patterns } from "../files/patterns.ts";
-import { rawOf, shown } from "../files/raw.ts";
+import { type Raw, rawOf, shown } from "../files/raw.ts";
+import type { Node } from "../files/tree.ts";
+import { isSeeded } from "../plan/mounts.ts";
 import type { PlannedMount } from "../plan/types.ts";
-import type { BuildJob } from "./host.ts";
+import type { BuildJob, FileSource } from "./host.ts";
 import { mountLayers } from "./overlay.ts";
 
 export interface ReadyMounts {
@@ -50,9 +52,7 @@ async function bind(
   { mounts }: ReadyMounts,
   undo: AsyncDisposableStack,
 ): Promise<void> {
-  const { tree } = await job.source(mount.origin);
-  const found = tree.find(rawOf(mount.source), true);
-  if (!found) throw notFound(`${JSON.stringify(posix.resolve("/", mount.source))}: not found`);
+  const found = find(await job.source(mount.origin), mount);
   const { node } = found;
   const { run } = job.host.paths;
   const layers = node.layers.map(shown);
@@ -79,14 +79,19 @@ async function bind(
   mounts.push({ type: "bind", source, target: mount.target, readonly: mount.readonly, options: [] });
 }
 
+function find({ tree }: FileSource, { source }: PlannedMount): { path: Raw; node: Node } {
+  const found = tree.find(rawOf(source), true);
+  if (!found) throw notFound(`${JSON.stringify(posix.resolve("/", source))}: not found`);
+  return found;
+}
+
 async function copyInto(job: BuildJob, dir: string, mount: PlannedMount): Promise<void> {
-  const { tree } = await job.source(mount.origin);
-  const found = tree.find(rawOf(mount.source), true);
-  if (!found) throw notFound(`${JSON.stringify(posix.resolve("/", mount.source))}: not found`);
+  const source = await job.source(mount.origin);
+  const found = find(source, mount);
   const target = found.node.stat.isDirectory() ? "" : posix.basename(found.path);
   const composer = new Composer({ key: "", parent: "", upper: dir, lower: [] }, { link: false });
   const options = { owner: undefined, mode: undefined, exclude: new Patterns([]), signal: job.signal };
-  await composer.put(tree, [{ target, ...found, parents: [] }], "/", options);
+  await composer.put(source.tree, [{ target, ...found, parents: [] }], "/", options);
 }
 
 /** One with another owner or mode is another cache, as in BuildKit. */
@@ -97,6 +102,10 @@ export function cacheMountName(request: BuildJob["request"], mount: PlannedMount
   return `${cacheNamespace && `${cacheNamespace}/`}${id || posix.normalize(target)}${owned}`;
 }
 
+/** Another seed gives another cache. */
+const SEED = ",from=";
+export const withoutSeed = (name: string): string => name.split(SEED, 1)[0] ?? name;
+
 async function cache(
   job: BuildJob,
   mount: PlannedMount,
@@ -104,11 +113,16 @@ async function cache(
   undo: AsyncDisposableStack,
   caches: CacheDirectories,
 ): Promise<void> {
-  const { path, fresh } = await caches.take(cacheMountName(job.request, mount), mount, job.signal, undo);
+  const seed = isSeeded(mount) ? await job.source(mount.origin) : undefined;
+  const name = cacheMountName(job.request, mount) + (seed ? `${SEED}${seed.id}:${mount.source}` : "");
+  // Looked up first: a cache whose seed is missing must not be created.
+  const root = seed && find(seed, mount).node.stat;
+  const { path, fresh } = await caches.take(name, mount, job.signal, undo);
   if (fresh) {
-    if (mount.from) await copyInto(job, path, mount);
-    chownSync(path, mount.uid ?? 0, mount.gid ?? 0);
-    chmodSync(path, mount.mode ?? 0o755);
+    const { uid = 0, gid = 0, mode = 0o755 } = root?.isDirectory() ? root : mount;
+    chownSync(path, uid, gid);
+    chmodSync(path, mode & 0o7777);
+    if (seed) await copyInto(job, path, mount);
   }
   mounts.push({ type: "bind", source: path, target: mount.target, readonly: mount.readonly, options: [] });
 }

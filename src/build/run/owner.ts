@@ -4,59 +4,56 @@ import { invalid } from "../../base/errors.ts";
 import { readInLayers } from "../../runtime/rootfs.ts";
 import type { Owner } from "../files/compose.ts";
 
-/** "user[:group]", names by the image's own account files. A number alone is that of the group, too. */
+const numeric = /^\d{1,10}$/;
+
+/**
+ * "user[:group]", names by the image's own account files. A number alone is that of the group, too. As in BuildKit, an unknown
+ * user is root and an unknown group is the user's.
+ */
 export function ownerOf(text: string, layers: readonly string[]): Owner {
-  const [user = "", group] = text.split(":", 2);
+  const [user = "", group = ""] = text.split(":", 2);
   const row = (file: string, name: string): string[] => {
     const rows = (readInLayers(layers, file) ?? "").split("\n").map((line) => line.split(":"));
-    const found = rows.find(([first]) => first === name);
-    if (!found) {
-      const kind = file === "/etc/passwd" ? "user" : "group";
-      throw invalid(`unable to convert uid/gid chown string to host mapping: can't find ${kind} ${name}`);
-    }
-    return found;
+    return rows.find(([first]) => first === name) ?? [];
   };
-  const account = user === "" || /^\d{1,10}$/.test(user) ? undefined : row("/etc/passwd", user);
-  const uid = account ? Number(account[2]) : Number(user);
-  if (!group) return { uid, gid: account ? Number(account[3]) : uid };
-  return { uid, gid: /^\d{1,10}$/.test(group) ? Number(group) : Number(row("/etc/group", group)[2]) };
+  const [, , uid = 0, primary = 0] = numeric.test(user) ? ["", "", user, user] : row("/etc/passwd", user);
+  const gid = numeric.test(group) ? group : (group && row("/etc/group", group)[2]) || primary;
+  return { uid: Number(uid), gid: Number(gid) };
 }
 
-/** What `--chmod` makes of a mode: octal, or letters as chmod(1) has them ("u=rwX,go-w"). */
-export function modeOf(text: string): (stat: Stats) => number {
-  if (/^[0-7]{1,4}$/.test(text)) return () => Number.parseInt(text, 8);
-  const clauses = text.split(",").map((clause) => {
-    const [, who = "", actions = ""] = /^([ugoa]*)((?:[-+=][rwxXst]*)+)$/.exec(clause) ?? [];
-    if (actions === "") {
+/** The bits that belong to each class of users. */
+const classes: Readonly<Record<string, number>> = { u: 0o4700, g: 0o2070, o: 0o0007, a: 0o6777 };
+const permissions: Readonly<Record<string, number>> = { r: 0o444, w: 0o222, x: 0o111, s: 0o6000, t: 0o1000 };
+const shifts: Readonly<Record<string, number>> = { u: 6, g: 3, o: 0 };
+const STICKY = 0o1000;
+
+/** What `--chmod` makes of a mode: octal, or letters as chmod(1) of BSD has them ("u=rwX,go-w", "g=u"). */
+export function modeOf(text: string): (stat: Pick<Stats, "mode" | "isDirectory">) => number {
+  if (/^0*[0-7]{1,4}$/.test(text)) return () => Number.parseInt(text, 8);
+  const actions = text.split(",").flatMap((clause) => {
+    const [, who = "", all = ""] = /^([ugoa]*)((?:[-+=][rwxXstugo]*)+)$/.exec(clause) ?? [];
+    if (all === "") {
       throw invalid(`invalid chmod parameter: '${text}'. it should be octal string and between 0 and 07777`);
     }
-    return { who: who === "" || who.includes("a") ? "ugo" : who, actions: actions.match(/[-+=][rwxXst]*/g) ?? [] };
+    const affected = [...(who || "a")].reduce((bits, one) => bits | (classes[one] ?? 0), 0);
+    return (all.match(/[-+=][^-+=]*/g) ?? []).map(([operator, ...letters]) => ({ affected, operator, letters }));
   });
   return (stat) => {
+    const executable = stat.isDirectory() || (stat.mode & 0o111) !== 0;
     let mode = stat.mode & 0o7777;
-    for (const { who, actions } of clauses) {
-      for (const [operator, ...letters] of actions) {
-        const bits = bitsOf(who, letters, stat.isDirectory() || (mode & 0o111) !== 0);
-        if (operator === "+") mode |= bits;
-        else if (operator === "-") mode &= ~bits;
-        else mode = (mode & ~bitsOf(who, ["r", "w", "x", "s", "t"], true)) | bits;
+    for (const { affected, operator, letters } of actions) {
+      let bits = 0;
+      for (const letter of letters) {
+        const shift = shifts[letter];
+        if (shift !== undefined) bits |= ((mode >> shift) & 7) * 0o111;
+        else if (letter !== "X") bits |= permissions[letter] ?? 0;
+        else if (executable || operator === "-") bits |= 0o111;
       }
+      bits &= affected === classes.o ? affected : affected | STICKY;
+      // Copying the permissions of a class leaves the setuid and setgid bits alone.
+      if (operator === "=") mode &= ~(letters.some((letter) => letter in shifts) ? affected & 0o777 : affected);
+      mode = operator === "-" ? mode & ~bits : mode | bits;
     }
     return mode;
   };
-}
-
-const shifts: Record<string, number> = { u: 6, g: 3, o: 0 };
-const plain: Record<string, number> = { r: 4, w: 2, x: 1 };
-
-function bitsOf(who: string, letters: readonly string[], executable: boolean): number {
-  let bits = 0;
-  for (const letter of letters) {
-    if (letter === "t") bits |= 0o1000;
-    else if (letter === "s") bits |= (who.includes("u") ? 0o4000 : 0) | (who.includes("g") ? 0o2000 : 0);
-    else if (letter !== "X" || executable) {
-      for (const one of who) bits |= (plain[letter === "X" ? "x" : letter] ?? 0) << (shifts[one] ?? 0);
-    }
-  }
-  return bits;
 }

@@ -6,14 +6,14 @@ import { Packet_PacketType as Kind, PacketSchema } from "#proto/docker/buildkit/
 import { invalid, messageOf } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc-duplex.ts";
 import { place, type Raw } from "../../files/raw.ts";
-import { type Node, Tree } from "../../files/tree.ts";
+import type { Node, Tree } from "../../files/tree.ts";
 
 /** Read at once; larger files come by pieces, each of which costs a turn of another thread. */
 const SMALL = 1024 * 1024;
 /** Clients take messages of 4 MiB at most. */
 const PIECE = 3 * 1024 * 1024;
 
-export async function send(call: DuplexCall, dir: string, onProgress: (bytes: number) => void): Promise<void> {
+export async function send(call: DuplexCall, tree: Tree, onProgress: (bytes: number) => void): Promise<void> {
   const files: Node[] = [];
   let sent = 0;
   const say = async (packet: MessageInitShape<typeof PacketSchema>): Promise<void> => {
@@ -23,7 +23,7 @@ export async function send(call: DuplexCall, dir: string, onProgress: (bytes: nu
     await call.write(bytes);
   };
   const tell = async (): Promise<void> => {
-    for (const { path, node, first } of walk(new Tree([dir], false))) {
+    for (const { path, node, first } of walk(tree)) {
       files.push(node);
       await say({ type: Kind.PACKET_STAT, stat: statOf(path, node, first) });
     }

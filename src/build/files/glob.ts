@@ -1,0 +1,80 @@
+/**
+ * One pattern of file names, matched character by character as in Go. It is no regular expression, because V8's linear engine
+ * knows only UTF-16 code units and its usual one can take exponential time. Pure.
+ */
+import { invalid } from "../../base/errors.ts";
+import { type Raw, rawOf } from "./raw.ts";
+
+const SLASH = 0x2f;
+const REPLACEMENT = 0xfffd;
+
+type Token =
+  | { readonly kind: "one" | "many"; readonly accepts: (char: number) => boolean }
+  /** Nothing, or anything that ends with a slash. */
+  | { readonly kind: "directories" };
+
+/** `*` and `?` end at a slash, `**` does not; `**\/` may be nothing at all. */
+export function globMatcher(pattern: string): (path: Raw) => boolean {
+  if (!/[*?[\\]/.test(pattern)) {
+    const raw = rawOf(pattern);
+    return (path) => path === raw;
+  }
+  const tokens = tokensOf(pattern);
+  // Most paths fail at a literal start or end.
+  const start = rawOf(/^[^*?[\\]*/.exec(pattern)?.[0] ?? "");
+  const end = rawOf(pattern.split(/[*?\]\\/]/).at(-1) ?? "");
+  return (path) => path.startsWith(start) && path.endsWith(end) && matches(tokens, charactersOf(path));
+}
+
+function matches(tokens: readonly Token[], chars: readonly number[]): boolean {
+  // reached[n]: the tokens so far match the first n characters.
+  let reached = [true, ...chars.map(() => false)];
+  for (const token of tokens) {
+    const next = [token.kind !== "one" && reached[0] === true];
+    let earlier = false;
+    for (const [at, char] of chars.entries()) {
+      earlier ||= reached[at] === true;
+      if (token.kind === "directories") next.push(reached[at + 1] || (earlier && char === SLASH));
+      else if (token.kind === "many") next.push(reached[at + 1] || (next[at] === true && token.accepts(char)));
+      else next.push(reached[at] === true && token.accepts(char));
+    }
+    if (!next.includes(true)) return false;
+    reached = next;
+  }
+  return reached[chars.length] === true;
+}
+
+const sequence = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[\s\S]/g;
+
+/** A byte that is not UTF-8 is one character. */
+const charactersOf = (path: Raw): number[] =>
+  (path.match(sequence) ?? []).map((bytes) =>
+    bytes < "\x80" ? bytes.charCodeAt(0) : (Buffer.from(bytes, "latin1").toString().codePointAt(0) ?? REPLACEMENT),
+  );
+
+/** Two stars, a class, an escaped character, or any other character. */
+const piece = /\*\*\/?|\[(?:\\[\s\S]|[^\\])(?:\\[\s\S]|[^\\\]])*\]|\\[\s\S]|[\s\S]/gu;
+const range = /(\\[\s\S]|[\s\S])(?:-(\\[\s\S]|[\s\S]))?/gu;
+
+const codeOf = (text: string): number => [...text].at(-1)?.codePointAt(0) ?? 0;
+
+function tokensOf(pattern: string): Token[] {
+  const malformed = () => invalid(`syntax error in pattern ${JSON.stringify(pattern)}`);
+  return (pattern.match(piece) ?? []).map((text, index, all): Token => {
+    if (text.startsWith("**")) {
+      return index === all.length - 1 ? { kind: "many", accepts: () => true } : { kind: "directories" };
+    }
+    if (text === "*" || text === "?") return { kind: text === "*" ? "many" : "one", accepts: (char) => char !== SLASH };
+    if (text === "[") throw malformed();
+    if (!text.startsWith("[")) {
+      const code = codeOf(text);
+      return { kind: "one", accepts: (char) => char === code };
+    }
+    const not = text.startsWith("[^");
+    const ranges = [...text.slice(not ? 2 : 1, -1).matchAll(range)].map(
+      ([, low = "", high = low]) => [codeOf(low), codeOf(high)] as const,
+    );
+    if (ranges.some(([low, high]) => low > high)) throw malformed();
+    return { kind: "one", accepts: (char) => ranges.some(([low, high]) => low <= char && char <= high) !== not };
+  });
+}

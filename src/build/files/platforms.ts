@@ -1,0 +1,34 @@
+/** The files of a result as the client gets them: a directory for each platform, or all in one. */
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { invalid } from "../../base/errors.ts";
+import { type Raw, shown } from "./raw.ts";
+import { type Node, Tree } from "./tree.ts";
+
+/** `dir` has a subdirectory for each platform. Platforms that are merged must not have a file in common. */
+export function exportedTree(dir: string, split: boolean): Tree {
+  if (split) return new Tree([dir], false);
+  const platforms = readdirSync(dir).sort();
+  const seen = new Map<Raw, { platform: string; isDirectory: boolean }>();
+  for (const platform of platforms.length > 1 ? platforms : []) {
+    const tree = new Tree([join(dir, platform)], false);
+    const walk = (parent: Node, above: Raw): void => {
+      for (const name of tree.names(parent)) {
+        const node = tree.child(parent, name);
+        const [path, isDirectory] = [above + name, node?.stat.isDirectory() ?? false];
+        const other = seen.get(path);
+        if (other && !(isDirectory && other.isDirectory)) {
+          const [from, to] = [other.platform, platform].map((one) => one.replaceAll("_", "/"));
+          throw invalid(`cannot overwrite ${shown(path)} from ${from} with ${to} when split option is disabled`);
+        }
+        seen.set(path, { platform, isDirectory });
+        if (node && isDirectory) walk(node, `${path}/`);
+      }
+    };
+    walk(tree.root, "");
+  }
+  return new Tree(
+    platforms.map((platform) => join(dir, platform)),
+    false,
+  );
+}
