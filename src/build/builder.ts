@@ -134,7 +134,7 @@ export async function createBuilder({
   };
 }
 
-type Common = Pick<BuildJob, "host" | "signal" | "tell" | "directory" | "work">;
+type Common = Pick<BuildJob, "host" | "signal" | "tell" | "directory" | "work" | "request">;
 
 class Build {
   readonly #host: BuildHost;
@@ -173,7 +173,14 @@ class Build {
   };
 
   get #common(): Common {
-    return { host: this.#host, signal: this.#signal, tell: this.#tell, directory: this.#directory, work: this.#work };
+    return {
+      request: this.#request,
+      host: this.#host,
+      signal: this.#signal,
+      tell: this.#tell,
+      directory: this.#directory,
+      work: this.#work,
+    };
   }
 
   async #source(): Promise<{ parsed: ParsedDockerfile; text: string; ignored: readonly string[] }> {
@@ -199,7 +206,7 @@ class Build {
     }
     const guests = new Set<string>();
     await using _ = { [Symbol.asyncDispose]: () => this.#sendAway(guests) };
-    const image = imageFinder({ ...this.#common, request }, guests);
+    const image = imageFinder(this.#common, guests);
     return await checkAll({ parsed, text, ignored: await ignored, platform: this.#platform, request }, image);
   }
 
@@ -208,7 +215,7 @@ class Build {
     const { parsed, text, ignored } = await this.#source();
     const guests = new Set<string>();
     await using _ = { [Symbol.asyncDispose]: () => this.#sendAway(guests) };
-    const image = imageFinder({ ...this.#common, request }, guests);
+    const image = imageFinder(this.#common, guests);
     const platform = this.#platform;
     const plan = await planBuild(parsed, { request, platform, image });
     this.#inspect({ parsed, text, ignored, platform, request }, [plan]);
@@ -245,7 +252,7 @@ class Build {
     const several = platforms.length > 1;
     const guests = new Set<string>();
     await using _ = { [Symbol.asyncDispose]: () => this.#sendAway(guests) };
-    const image = imageFinder({ ...common, request }, guests);
+    const image = imageFinder(common, guests);
     const plans = await Promise.all(
       platforms.map((platform) => planBuild(parsed, { request, platform, several, image })),
     );
@@ -264,7 +271,7 @@ class Build {
     }
     const dockerfile = { path: request.dockerfile.path, text };
     const facts = factsOf(request, plans, { dockerfile, startedAt, endedAt: this.#host.now() });
-    return await results({ ...common, request }, made, facts);
+    return await results(common, made, facts);
   }
 
   /** Stages that go without the cache go without what their cache mounts hold. One that another build uses stays. */
@@ -290,10 +297,8 @@ class Build {
 
   /** Carries out one plan. */
   async #make(plan: BuildPlan, contexts: Contexts, common: Common): Promise<MadeTarget> {
-    const request = this.#request;
     const job: BuildJob = {
       ...common,
-      request,
       cancel: (reason) => this.#over.abort(reason),
       source: async (origin): Promise<FileSource> => {
         if (origin.kind === "context") return await contexts.get(origin.name);
@@ -308,7 +313,7 @@ class Build {
         return { id: chain, tree, known: () => undefined };
       },
     };
-    const lent = await this.#lent({ ...common, request }, plan);
+    const lent = await this.#lent(common, plan);
     const execution = new Execution(job, this.#caches, lent);
     const made = await execution.run(plan);
     return { target: plan.target, platform: plan.platform, made, stages: await execution.stages() };

@@ -1,21 +1,23 @@
 /** The contexts of one build: each is fetched once, when the first step needs it. */
 
+import type { Readable } from "node:stream";
 import { messageOf, notFound } from "../base/errors.ts";
 import { decodeText } from "./dockerfile/encoding.ts";
 import { ignoreLines } from "./files/patterns.ts";
-import { shown } from "./files/raw.ts";
+import { rawOf, shown } from "./files/raw.ts";
 import { Tree } from "./files/tree.ts";
+import { gitOf } from "./plan/git-url.ts";
 import { stepId } from "./plan/stage.ts";
 import type { BuildPlan } from "./plan/types.ts";
 import { openArchive } from "./run/archive.ts";
-import { download, fetchRemote, gitOf } from "./run/fetch.ts";
+import { download, fetchRemote } from "./run/fetch.ts";
 import type { BuildJob, FileSource } from "./run/host.ts";
 import { tarFiles } from "./sources/tar.ts";
 import type { BuildRequest, Context, Files, FileTree } from "./types.ts";
 
 const MAX_IGNORE = 1024 * 1024;
 
-type ContextJob = Pick<BuildJob, "signal" | "directory" | "tell" | "host">;
+type ContextJob = Pick<BuildJob, "signal" | "directory" | "tell" | "host" | "request">;
 
 /** Files of a context that somebody else has: a repository, an archive by HTTP. */
 export async function filesOf(context: Context, job: ContextJob, keepGitDir = false): Promise<Files> {
@@ -26,17 +28,31 @@ export async function filesOf(context: Context, job: ContextJob, keepGitDir = fa
   if (context.kind === "built") throw notFound("the result of a build is no build context");
   const { url } = context;
   if (!gitOf(url)) {
-    const { file, name } = await download(job, url);
-    const node = file?.child(file.root, Buffer.from(name).toString("latin1"));
-    if (!node) throw notFound(`${url}: not found`);
-    const archive = await openArchive(node, job.signal);
+    const { file, name, archive } = await downloaded(job, url);
     if (archive) return tarFiles(archive, job.directory());
     // A Dockerfile by itself, without any context.
-    return { ...treeFiles(new Tree([job.directory()], false)), read: async (_, { limit }) => file?.read(name, limit) };
+    return { ...treeFiles(new Tree([job.directory()], false)), read: async (_, { limit }) => file.read(name, limit) };
   }
   const { tree } = await fetchRemote(job, url, { checksum: "", keepGitDir });
   if (!tree) throw notFound(`${url}: not found`);
   return treeFiles(tree);
+}
+
+/** A named context from a URL is a directory with that file; an archive is unpacked, like a main context. */
+async function namedFiles(context: Context, job: ContextJob): Promise<Files> {
+  if (context.kind !== "remote" || gitOf(context.url)) return await filesOf(context, job);
+  const { file, archive } = await downloaded(job, context.url);
+  return archive ? tarFiles(archive, job.directory()) : treeFiles(file);
+}
+
+async function downloaded(
+  job: ContextJob,
+  url: string,
+): Promise<{ file: Tree; name: string; archive: Readable | undefined }> {
+  const { file, name } = await download(job, url);
+  const node = file?.child(file.root, rawOf(name));
+  if (!file || !node) throw notFound(`${url}: not found`);
+  return { file, name, archive: await openArchive(node, job.signal) };
 }
 
 /** Files that lie on this host already. */
@@ -105,7 +121,7 @@ export class Contexts implements AsyncDisposable {
     let bytes = 0;
     try {
       const named = this.#request.namedContexts?.get(name);
-      const files = named ? await filesOf(named, this.#job) : this.#main;
+      const files = named ? await namedFiles(named, this.#job) : this.#main;
       const exclude = named ? await ignoredIn(files, ".dockerignore", signal) : this.#ignored;
       const only = this.#used.get(name);
       const onProgress = (current: number) => {

@@ -10,6 +10,7 @@ import { expandWord, expandWords } from "../dockerfile/expand.ts";
 import { chomped, hereDocument, DockerfileError } from "../dockerfile/lines.ts";
 import { DEFAULT_PATH, type Draft, exposedPorts, setEnv } from "./draft.ts";
 import { literally } from "../files/patterns.ts";
+import { gitOf } from "./git-url.ts";
 import { isSeeded, parseMount } from "./mounts.ts";
 import type { CopyWork, Origin, PlannedMount, RunWork, StepPlan, Work } from "./types.ts";
 
@@ -297,6 +298,11 @@ export class StagePlanner {
     const sent = (source: string) => (copy.parents ? source.replace(/(?:^|\/)\*\*\/.*/, "") : source);
     for (const source of sources) if (!isRemote(source)) this.#ctx.uses(origin, sent(source));
     if (copy.kind === "copy" && sources.some(isRemote)) throw invalid("source can't be a URL for COPY");
+    for (const source of sources.filter(isRemote)) {
+      const { keepGitDir } = gitOf(source) ?? {};
+      if (keepGitDir !== undefined && copy.keepGitDir === !keepGitDir)
+        throw invalid("inconsistent keep-git-dir configuration");
+    }
     const checksum = word(copy.checksum);
     if (checksum !== "" && sources.length !== 1) throw invalid("checksum can't be specified for multiple sources");
     if (checksum !== "" && !sources.every(isRemote)) throw invalid("checksum requires HTTP(S) or Git sources");

@@ -13,10 +13,11 @@ import { Tree } from "../files/tree.ts";
 import { isRemote } from "../plan/stage.ts";
 import type { CopyWork, DirectoryWork } from "../plan/types.ts";
 import { openArchive } from "./archive.ts";
-import { type Fetched, fetchRemote } from "./fetch.ts";
+import { fetchRemote } from "./fetch.ts";
 import type { BuildJob } from "./host.ts";
 import { mountLayers } from "./overlay.ts";
 import { modeOf, ownerOf } from "./owner.ts";
+import type { Fetched } from "./remote.ts";
 import type { Ground } from "./run.ts";
 
 /** The files of one COPY, found and fetched; their digest tells whether the step was done before. */

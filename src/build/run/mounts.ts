@@ -1,8 +1,6 @@
 /** The `--mount`s of a RUN step, made ready on the host. */
 import { chmodSync, chownSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
-import { createServer } from "node:net";
 import { join, posix } from "node:path";
-import { pipeline } from "node:stream/promises";
 import { invalid, notFound } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Mount } from "../../runtime/types.ts";
@@ -16,6 +14,7 @@ import { isSeeded } from "../plan/mounts.ts";
 import type { PlannedMount } from "../plan/types.ts";
 import type { BuildJob, FileSource } from "./host.ts";
 import { mountLayers } from "./overlay.ts";
+import { serveAgent } from "./ssh-agent.ts";
 
 export interface ReadyMounts {
   readonly mounts: Mount[];
@@ -158,27 +157,11 @@ async function secret(
 
 async function ssh(job: BuildJob, mount: PlannedMount, ready: ReadyMounts, undo: AsyncDisposableStack): Promise<void> {
   const id = mount.id || "default";
-  const { client } = job.request;
-  const first = await client.sshAgent?.(id);
-  if (!first) {
+  const path = await serveAgent(job, id, undo);
+  if (path === undefined) {
     if (mount.required) throw invalid(`unset ssh forward key ${id}`);
     return;
   }
-  first.destroy();
-  const path = join(job.host.paths.run, "agents", hexId().slice(0, 16));
-  mkdirSync(join(path, ".."), { recursive: true, mode: 0o700 });
-  const server = createServer((connection) => {
-    const carry = async () => {
-      const agent = await client.sshAgent?.(id);
-      if (agent) await Promise.all([pipeline(connection, agent), pipeline(agent, connection)]);
-    };
-    carry().catch(() => connection.destroy());
-  });
-  await new Promise<void>((resolve, reject) => {
-    server.once("error", reject);
-    server.listen(path, resolve);
-  });
-  undo.defer(() => void server.close());
   chownSync(path, mount.uid ?? 0, mount.gid ?? 0);
   chmodSync(path, mount.mode ?? 0o600);
   const place = ready.mounts.filter(({ target }) => target.startsWith("/run/buildkit/ssh_agent.")).length;

@@ -7,7 +7,8 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { fetchRemote, gitOf } from "../../../src/build/run/fetch.ts";
+import { gitOf } from "../../../src/build/plan/git-url.ts";
+import { fetchRemote } from "../../../src/build/run/fetch.ts";
 import { useProxies } from "../../../src/runtime/registry/agents.ts";
 import { noProxies } from "../../../src/runtime/registry/proxy.ts";
 
@@ -22,6 +23,8 @@ let first = "";
 let made = 0;
 
 const job = {
+  request: { client: {} },
+  host: { paths: { run: root } },
   signal: new AbortController().signal,
   directory() {
     const dir = join(root, `work-${made++}`);

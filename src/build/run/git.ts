@@ -1,0 +1,138 @@
+/** One commit of a git repository, checked out by the host's git. */
+import { execFile } from "node:child_process";
+import { existsSync } from "node:fs";
+import { join, posix } from "node:path";
+import { promisify } from "node:util";
+import { errnoOf, invalid, messageOf, notImplemented } from "../../base/errors.ts";
+import { removeTree } from "../../base/remove-tree.ts";
+import { proxyEnvironment } from "../../runtime/registry/agents.ts";
+import { digestOf } from "../files/digest.ts";
+import { Patterns } from "../files/patterns.ts";
+import { rawOf, shown } from "../files/raw.ts";
+import { Tree } from "../files/tree.ts";
+import type { Repository } from "../plan/git-url.ts";
+import { authorizationOf, type Fetched, type Fetching, gitSecrets, redacted } from "./remote.ts";
+import { serveAgent } from "./ssh-agent.ts";
+
+const run = promisify(execFile);
+
+/** As in BuildKit, the key of an unknown server is accepted and not stored. */
+const SSH =
+  'ssh -o BatchMode=yes -o StrictHostKeyChecking=accept-new -o "UserKnownHostsFile=/dev/null ~/.ssh/known_hosts"';
+
+type Git = (...args: string[]) => Promise<string>;
+
+export async function clone(job: Fetching, repository: Repository): Promise<Fetched> {
+  const { url, subdir, checksum, keepGitDir } = repository;
+  if (!/^[0-9a-f]*$/i.test(checksum))
+    throw invalid(`invalid checksum ${checksum} for Git URL, expected hex commit hash`);
+  const dir = job.directory();
+  await using undo = new AsyncDisposableStack();
+  const git = gitIn(job, dir, url, await credentialsOf(job, url, undo));
+  await git("init", "--quiet");
+  await git("remote", "add", "origin", url);
+  const fetched = await fetchRef(git, repository);
+  // They differ for an annotated tag.
+  const [commit = "", object = ""] = (await git("rev-parse", `${fetched}^{commit}`, fetched)).split("\n");
+  if (![commit, object].some((id) => id.startsWith(checksum.toLowerCase()))) {
+    throw invalid(`expected checksum to match ${checksum}, got ${commit}`);
+  }
+  await git("checkout", "--quiet", "--force", "--detach", commit);
+  if (repository.submodules && existsSync(join(dir, ".gitmodules"))) {
+    await git("submodule", "update", "--quiet", "--init", "--recursive", "--depth=1");
+  }
+  let history = "";
+  if (keepGitDir) {
+    await git("remote", "set-url", "origin", redacted(url));
+    for (const name of ["FETCH_HEAD", "logs"]) removeTree(join(dir, ".git", name));
+    history = `:${commit}\n${await git("for-each-ref")}`;
+  } else removeTree(join(dir, ".git"));
+  const whole = new Tree([dir], false);
+  const found = subdir === "" ? undefined : whole.find(rawOf(subdir), true);
+  if (subdir !== "" && !found?.node.stat.isDirectory()) throw invalid(redacted(`subdir ${subdir} not found in ${url}`));
+  const tree = found ? new Tree([shown(found.node.at)], false) : whole;
+  const all = [{ target: "", node: tree.root, path: "", parents: [] }];
+  // The files of .git differ with every clone; the commit and the refs stand for them.
+  const exclude = new Patterns(keepGitDir ? [".git"] : []);
+  const digest = await digestOf(tree, all, { known: () => undefined, exclude, signal: job.signal });
+  return { name: posix.basename(url, ".git"), digest: digest + history, tree };
+}
+
+/** Variables of the environment: a command line would show the token to every user of the host. */
+async function credentialsOf(job: Fetching, url: string, undo: AsyncDisposableStack): Promise<NodeJS.ProcessEnv> {
+  if (!/^https?:/.test(url)) {
+    const socket = await serveAgent(job, "default", undo);
+    return socket === undefined ? {} : { SSH_AUTH_SOCK: socket };
+  }
+  if (!URL.canParse(url)) throw invalid(redacted(`invalid URL: ${url}`));
+  const header = await authorizationOf(job, gitSecrets(new URL(url)));
+  if (header === undefined) return {};
+  // For this repository only, and not for its submodules; on GitHub one token serves all of them.
+  const scope = /^https:\/\/(?:www\.)?github\.com\//.exec(url)?.[0] ?? url;
+  return {
+    GIT_CONFIG_COUNT: "1",
+    GIT_CONFIG_KEY_0: `http.${scope}.extraheader`,
+    GIT_CONFIG_VALUE_0: `Authorization: ${header}`,
+  };
+}
+
+function gitIn(job: Fetching, dir: string, url: string, credentials: NodeJS.ProcessEnv): Git {
+  // Neither the host's configuration nor a prompt.
+  const env = {
+    PATH: process.env.PATH,
+    // Not where the repository's files are: one of them may be called .gitconfig.
+    HOME: job.directory(),
+    GIT_CONFIG_NOSYSTEM: "1",
+    GIT_CONFIG_GLOBAL: "/dev/null",
+    GIT_TERMINAL_PROMPT: "0",
+    GIT_ASKPASS: "true",
+    GIT_SSH_COMMAND: SSH,
+    ...proxyEnvironment(),
+    ...credentials,
+  };
+  return async (...args) => {
+    try {
+      return (await run("git", ["-C", dir, ...args], { env, signal: job.signal, maxBuffer: 2 ** 24 })).stdout.trim();
+    } catch (error) {
+      job.signal.throwIfAborted();
+      if (errnoOf(error) === "ENOENT") throw notImplemented("git repositories without git installed");
+      throw invalid(redacted(`failed to fetch ${url}: ${messageOf(error).split("\n").slice(1).join(" ").trim()}`));
+    }
+  };
+}
+
+/** Fetches a branch or tag under its own name, so that a kept .git has it. Returns the local name of what was fetched. */
+async function fetchRef(git: Git, { url, ref, keepGitDir }: Repository): Promise<string> {
+  const fetch = (...specs: string[]) => {
+    const args = ["--quiet", "--no-tags", "--update-head-ok", "--refmap=", "--", "origin", ...specs];
+    return git("fetch", "--depth=1", ...args).catch((error) => {
+      if (!/shallow/.test(messageOf(error))) throw error;
+      return git("fetch", ...args);
+    });
+  };
+  const name = /^[0-9a-f]{40}$/.test(ref) ? undefined : await fullName(git, ref || "HEAD");
+  if (name !== undefined) {
+    await fetch(name === "HEAD" ? name : `+${name}:${name}`);
+    return name === "HEAD" ? "FETCH_HEAD" : name;
+  }
+  if (!/^[0-9a-f]{7,40}$/.test(ref)) {
+    throw invalid(redacted(`failed to fetch ${url}: repository does not contain ref ${ref || "HEAD"}`));
+  }
+  try {
+    const tags = keepGitDir ? await git("ls-remote", "--tags", "origin") : "";
+    const own = [...tags.matchAll(/^(\w+)\t([^^\n]+)/gm)].filter(([, id]) => id === ref);
+    await fetch(ref, ...own.map(([, , tag]) => `+${tag}:${tag}`));
+  } catch {
+    // Not every server gives a commit by its id, and none by the start of it.
+    await git("fetch", "--quiet", "--tags", "origin");
+  }
+  return ref;
+}
+
+/** A branch goes before a tag of the same name, as in BuildKit. */
+async function fullName(git: Git, ref: string): Promise<string | undefined> {
+  const listed = await git("ls-remote", "--symref", "--", "origin", ref);
+  const names = listed.split("\n").map((line) => line.split("\t")[1]);
+  const head = ref === "HEAD" ? /^ref: (refs\/\S+)\tHEAD$/m.exec(listed)?.[1] : undefined;
+  return head ?? [ref, `refs/${ref}`, `refs/heads/${ref}`, `refs/tags/${ref}`].find((name) => names.includes(name));
+}

@@ -1,0 +1,52 @@
+/** What downloads and clones have in common: their result, and the client's secrets that authorize them. */
+import { invalid } from "../../base/errors.ts";
+import type { Tree } from "../files/tree.ts";
+import type { BuildClient } from "../types.ts";
+import type { BuildJob } from "./host.ts";
+
+export interface Fetched {
+  readonly name: string;
+  readonly digest: string;
+  /** Of a repository: its files. */
+  readonly tree?: Tree;
+  /** Where a single file lies, under `name`. */
+  readonly file?: Tree;
+}
+
+export interface Fetching extends Pick<BuildJob, "signal" | "directory"> {
+  readonly request: { readonly client: BuildClient };
+  readonly host: { readonly paths: { readonly run: string } };
+}
+
+/** A URL may have a token in it, and what a build says ends in logs that many read. */
+export const redacted = (text: string): string => text.replace(/(https?:\/\/)[^\s/@]+@/g, "$1xxxxx@");
+
+type Secrets = readonly (readonly [id: string, header: (secret: string) => string])[];
+
+const verbatim = (secret: string) => secret;
+const basic = (token: string) => `basic ${Buffer.from(`x-access-token:${token}`).toString("base64")}`;
+
+export const gitSecrets = ({ host }: URL): Secrets => [
+  [`GIT_AUTH_HEADER.${host}`, verbatim],
+  [`GIT_AUTH_TOKEN.${host}`, basic],
+  ["GIT_AUTH_HEADER", verbatim],
+  ["GIT_AUTH_TOKEN", basic],
+];
+
+export const httpSecrets = ({ hostname }: URL): Secrets => [
+  [`HTTP_AUTH_TOKEN_${hostname}`, (token) => `Bearer ${token}`],
+  [`HTTP_AUTH_HEADER_${hostname}`, verbatim],
+];
+
+/** The Authorization header from the first of these secrets that the client has. */
+export async function authorizationOf({ request }: Fetching, secrets: Secrets): Promise<string | undefined> {
+  for (const [id, header] of secrets) {
+    const data = await request.client.secret?.(id);
+    if (data === undefined) continue;
+    // A secret from a file ends with a newline.
+    const secret = Buffer.from(data).toString("utf8").trim();
+    if (/\p{Cc}/u.test(secret)) throw invalid(`secret ${id} must be one line without control characters`);
+    return header(secret);
+  }
+  return undefined;
+}

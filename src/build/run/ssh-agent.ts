@@ -1,0 +1,34 @@
+/** The client's ssh agent as a socket on this host. */
+import { mkdirSync } from "node:fs";
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { pipeline } from "node:stream/promises";
+import { hexId } from "../../base/id.ts";
+import type { Fetching } from "./remote.ts";
+
+/** Returns the socket's path, which serves until `undo` runs; undefined where the client forwards no agent under `id`. */
+export async function serveAgent(
+  job: Pick<Fetching, "request" | "host">,
+  id: string,
+  undo: AsyncDisposableStack,
+): Promise<string | undefined> {
+  const { client } = job.request;
+  const first = await client.sshAgent?.(id);
+  if (!first) return undefined;
+  first.destroy();
+  const path = join(job.host.paths.run, "agents", hexId().slice(0, 16));
+  mkdirSync(join(path, ".."), { recursive: true, mode: 0o700 });
+  const server = createServer((connection) => {
+    const carry = async () => {
+      const agent = await client.sshAgent?.(id);
+      if (agent) await Promise.all([pipeline(connection, agent), pipeline(agent, connection)]);
+    };
+    carry().catch(() => connection.destroy());
+  });
+  await new Promise<void>((resolve, reject) => {
+    server.once("error", reject);
+    server.listen(path, resolve);
+  });
+  undo.defer(() => void server.close());
+  return path;
+}
