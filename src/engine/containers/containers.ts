@@ -115,7 +115,8 @@ export function createContainers(ctx: EngineContext): Containers {
     async execStart(id, options) {
       const { container, exec } = findExec(ctx, id);
       requireRunning(container, "exec");
-      claimExec(exec);
+      const refusal = claimExec(exec, options);
+      if (refusal) return refusal;
       if (exec.config.Tty) exec.size = sizeOf(options.consoleSize ?? exec.config.ConsoleSize) ?? exec.size;
       const { detach, tty, detachKeys = "" } = options;
       if (!detach) return execSession(ctx, container, exec, { tty, detachKeys });

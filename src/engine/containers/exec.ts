@@ -47,11 +47,18 @@ export function findExec(ctx: EngineContext, id: string): { container: Container
   throw notFound(`No such exec instance: ${id}`);
 }
 
-/** Who starts it first, starts it. */
-export function claimExec(exec: Exec): void {
-  if (exec.state === "running") throw conflict(`Error: Exec command ${exec.id} is already running`);
-  if (exec.state === "exited") throw conflict(`Error: Exec command ${exec.id} has already run`);
-  exec.state = "running";
+/**
+ * Only the first start runs the process; undefined for that one. As in Docker, a later start that attaches gets the error in its
+ * stream and not as a status: Compose starts the execs of `watch` twice.
+ */
+export function claimExec(exec: Exec, { detach, tty }: { detach: boolean; tty: boolean }): AttachSession | undefined {
+  if (exec.state === "created") {
+    exec.state = "running";
+    return undefined;
+  }
+  const message = `exec command ${exec.id} ${exec.state === "running" ? "is already running" : "has already run"}`;
+  if (detach) throw conflict(message);
+  return { tty, run: async (io) => await io.write({ stream: "stdout", data: Buffer.from(`${message}\r\n`) }) };
 }
 
 /** Runs the process. Throws runc's message; the exec then has exit code 126 or 127. */

@@ -18,11 +18,14 @@ import { securityOptions } from "./verify.ts";
 
 function stateDocument(container: Container): Json {
   const { state } = container.record;
+  // Compose inspects a container when it dies, and stops following one that is neither running nor restarting. Docker shows
+  // no state between the stop and the start of `docker restart`.
+  const status = state.status === "exited" && container.restarts > 0 ? "restarting" : state.status;
   return {
-    Status: state.status,
-    Running: container.up || state.status === "restarting",
+    Status: status,
+    Running: container.up || status === "restarting",
     Paused: state.status === "paused",
-    Restarting: state.status === "restarting",
+    Restarting: status === "restarting",
     OOMKilled: state.oomKilled,
     Dead: state.status === "dead",
     Pid: state.pid,
