@@ -14,6 +14,8 @@ export interface Image {
   readonly references: string[];
   readonly repoDigests: string[];
   readonly created: string;
+  /** When it last got one of its names, where that is recorded. */
+  readonly taggedAt?: string;
   /** Bytes of its layers, unpacked. */
   readonly size: number;
   readonly author?: string;

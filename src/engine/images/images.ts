@@ -315,6 +315,6 @@ function imageDocument(image: Image): Json {
     VirtualSize: image.size,
     GraphDriver: { Data: null, Name: "overlay2" },
     RootFS: { Type: "layers", Layers: image.layers },
-    Metadata: { LastTagTime: "0001-01-01T00:00:00Z" },
+    Metadata: { LastTagTime: image.taggedAt ?? "0001-01-01T00:00:00Z" },
   };
 }

@@ -19,6 +19,8 @@ const ID_LABEL = "skein.image.id";
 const INDEX_LABEL = "skein.image.index";
 /** The index from which an image was taken out, because somebody asked for its platform. */
 const PART_LABEL = "skein.image.part-of";
+/** When a name was given, in RFC 3339. */
+const TAGGED_LABEL = "skein.image.tagged";
 /** Keeps the index, and by it all that it names. */
 const INDEX_KEPT = "containerd.io/gc.ref.content.index";
 
@@ -110,7 +112,7 @@ export class Records {
     const call = this.#containerd.call(lease ? { lease } : undefined);
     const image = {
       name,
-      labels: { [ID_LABEL]: id, ...labels },
+      labels: { [ID_LABEL]: id, ...labels, ...(name !== id && { [TAGGED_LABEL]: new Date().toISOString() }) },
       target: { mediaType: target.mediaType, digest: target.digest, size: BigInt(target.size) },
     };
     await this.#mirror.write(name, recordOf(image), async () => {
@@ -192,7 +194,11 @@ export class Records {
       if (index !== undefined) indexes[name] = index;
       if (names.length === 0) partOf = labels[PART_LABEL] || partOf;
     }
-    const image = { ...describe(first.id, first.target, names, details), indexes };
+    const taggedAt = own
+      .flatMap(({ labels }) => labels[TAGGED_LABEL] ?? [])
+      .sort()
+      .at(-1);
+    const image = { ...describe(first.id, first.target, names, details), indexes, ...(taggedAt && { taggedAt }) };
     this.#listed.set(own, { image, partOf, first: first.name });
   }
 
