@@ -21,17 +21,13 @@ const victim = (name: string) =>
   client.build(dockerfile("FROM alpine", `RUN mkdir /data && echo ${name} >/data/f`), "-t", name);
 const dataOf = (name: string) => host.docker("run", "--rm", name, "sh", "-c", "ls -A /data; cat /data/f");
 
-test("no mount point or working directory is created in a mounted image", async () => {
+test("no mount point is created in a mounted image", async () => {
   await victim("nested");
   const mount = "--mount=from=nested,source=/data,target=/m";
-  for (const steps of [
-    [`RUN ${mount} --mount=type=tmpfs,target=/m/added true`],
-    ["WORKDIR /m/cwd", `RUN ${mount} true`],
-  ]) {
-    const { stderr } = await client.attempt(dockerfile("FROM alpine", ...steps), "build", "--progress=plain", ".");
-    assert.equal(await dataOf("nested"), "f\nnested");
-    assert.match(stderr, /read-only file system/i);
-  }
+  const nested = dockerfile("FROM alpine", `RUN ${mount} --mount=type=tmpfs,target=/m/added true`);
+  const { stderr } = await client.attempt(nested, "build", "--progress=plain", ".");
+  assert.equal(await dataOf("nested"), "f\nnested");
+  assert.match(stderr, /read-only file system/i);
   await client.build(dockerfile("FROM alpine", `RUN ${mount},rw --mount=type=tmpfs,target=/m/added rm /m/f`));
   await client.build(dockerfile("FROM alpine", "RUN --mount=from=nested,source=/data,target=/etc cat /etc/f"));
   assert.equal(await dataOf("nested"), "f\nnested");

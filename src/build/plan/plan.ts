@@ -244,7 +244,8 @@ class Planner {
     files?: string;
   }> {
     const earlier = this.#parsed.stages.findLastIndex((stage, at) => at < index && stage.name === name.toLowerCase());
-    if (earlier >= 0 && !replacement) {
+    const { key = name, context: named } = replacement ?? this.#named(name, platform) ?? {};
+    if (earlier >= 0 && !named) {
       const { plan, ...rest } = await this.#stage(earlier);
       return { plan: { kind: "stage", stage: plan }, draft: continued(plan.draft), ...rest };
     }
@@ -252,7 +253,6 @@ class Planner {
     // BuildKit ignores the platform of FROM scratch.
     if (name === "scratch" && !replacement)
       return { plan: { kind: "nothing" }, draft: emptyDraft(this.#platform), ...none };
-    const { key = name, context: named } = replacement ?? this.#named(name, platform) ?? {};
     const empty = { plan: { kind: "nothing" }, draft: emptyDraft(platform), ...none } as const;
     if (isScratch(named)) return empty;
     if (named && !isImage(named)) return { ...empty, files: withoutPlatform(key) };

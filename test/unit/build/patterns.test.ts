@@ -1,6 +1,7 @@
 /** .dockerignore: what is left out, by moby's own cases. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { decodeText } from "../../../src/build/dockerfile/encoding.ts";
 import { ignoreLines, Patterns } from "../../../src/build/files/patterns.ts";
 import { rawOf } from "../../../src/build/files/raw.ts";
 
@@ -48,6 +49,18 @@ test("each pattern leaves out what it does with Docker", () => {
     ["dir/*\n!dir/sub", "dir/sub/file", false],
     ["x(1)", "x(1)", true],
     ["über*", "übermut", true],
+    ["a?c", "aéc", true],
+    ["a??c", "aéc", false],
+    ["?", "😀", true],
+    ["[äö]", "ö", true],
+    ["[äö]*", "ü", false],
+    ["[^ä]", "ü", true],
+    ["[😀-😏]x", "😉x", true],
+    ["\\é", "é", true],
+    ["[a\\]-]", "]", true],
+    ["[a-]", "-", true],
+    ["a.*", "abc", false],
+    ["a**b", "a/x/b", true],
   ];
   for (const [lines, path, wanted] of table) assert.equal(ignored(lines, path), wanted, `${lines} | ${path}`);
 });
@@ -55,6 +68,18 @@ test("each pattern leaves out what it does with Docker", () => {
 test("a pattern that is none is refused", () => {
   assert.throws(() => ignored("!", "x"), /illegal exclusion pattern/);
   assert.throws(() => ignored("[a", "x"), /syntax error in pattern/);
+});
+
+test("a byte that is not UTF-8 is one character of a name", () => {
+  assert.equal(new Patterns(["a?c"]).match("a\xe9c").matched, true);
+});
+
+test("lines are UTF-8 or marked UTF-16; anything else is refused outside comments", () => {
+  const lines = (bytes: Buffer) => ignoreLines(decodeText(bytes));
+  assert.deepEqual(lines(Buffer.from("\ufeffé\r\n😀", "utf16le").swap16()), ["é", "😀"]);
+  assert.deepEqual(lines(Buffer.concat([Buffer.from("# é\n", "latin1"), Buffer.from("é\ufffd")])), ["é\ufffd"]);
+  assert.throws(() => lines(Buffer.from("a\né", "latin1")), /line 2: invalid UTF-8/);
+  assert.throws(() => lines(Buffer.from("secret\n", "utf16le")), /line 1: NUL character/);
 });
 
 test("many stars cost no more than their text", () => {
