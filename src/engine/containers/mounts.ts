@@ -85,6 +85,12 @@ function volumeMount(
   });
 }
 
+/** `--volume-driver`, where a volume needs it. 400, where Docker has 404: the command line would take that for a missing image. */
+function knownDriver(driver: string): string {
+  if (driver === "" || driver === "local") return driver;
+  throw invalid(`error looking up volume plugin ${driver}: plugin "${driver}" not found`);
+}
+
 /** A path of the host that is to be mounted: where nothing is there, a directory is made or the mount refused. */
 export function provideSource(source: string, mayMake: boolean): void {
   try {
@@ -115,7 +121,7 @@ function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
     rw: !modes.includes("ro"),
     propagation: modes.find((word) => propagations.includes(word)) ?? "",
   };
-  if (second === undefined) return volumeMount(host, { name: "", driver }, target, {});
+  if (second === undefined) return volumeMount(host, { name: "", driver: knownDriver(driver) }, target, {});
   if (!posix.isAbsolute(first)) {
     if (first.includes("/")) {
       throw invalid(
@@ -123,7 +129,7 @@ function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
           "If you intended to pass a host directory, use absolute path",
       );
     }
-    return volumeMount(host, { name: first, driver }, target, {
+    return volumeMount(host, { name: first, driver: knownDriver(driver) }, target, {
       ...common,
       mode: mode || "z",
       nocopy: modes.includes("nocopy"),
@@ -262,7 +268,10 @@ export function planMounts(
   for (const wanted of Object.keys(config.Volumes)) {
     const target = checkTarget(wanted, wanted);
     if (!byTarget.has(target))
-      byTarget.set(target, volumeMount(host, { name: "", driver: hostConfig.VolumeDriver }, target, { mode: "" }));
+      byTarget.set(
+        target,
+        volumeMount(host, { name: "", driver: knownDriver(hostConfig.VolumeDriver) }, target, { mode: "" }),
+      );
   }
   return [...byTarget.values()];
 }

@@ -93,10 +93,6 @@ function refuseUnsupported(host: HostConfig): void {
   if (!["", "default"].includes(host.Isolation)) {
     throw invalid(`invalid isolation '${host.Isolation}' on linux`);
   }
-  if (!["", "local"].includes(host.VolumeDriver)) {
-    // 400, where Docker has 404: the command line would take that for a missing image.
-    throw invalid(`error looking up volume plugin ${host.VolumeDriver}: plugin "${host.VolumeDriver}" not found`);
-  }
   if (!["", "private", "none", "host", "shareable"].includes(host.IpcMode) && !host.IpcMode.startsWith("container:")) {
     throw invalid(`invalid IPC mode: ${host.IpcMode}`);
   }

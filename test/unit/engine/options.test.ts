@@ -192,6 +192,16 @@ test("an update changes what Docker's does; what it does not reach is ignored wi
   assert.deepEqual([now.PidsLimit, now.Ulimits, now.CgroupParent], [5, ulimits, ""]);
 });
 
+test("an unknown volume driver matters only to a container with a volume", async () => {
+  await using host = await testHost();
+  const create = (Binds: string[], Volumes = {}) =>
+    host.engine.containers.create(request({ config: { Volumes }, host: { VolumeDriver: "foo", Binds } }));
+  await create([`${host.root}:/host`]);
+  for (const attempt of [() => create(["named:/v"]), () => create(["/v"]), () => create([], { "/v": {} })]) {
+    await assert.rejects(attempt, { status: 400, message: /plugin "foo" not found/ });
+  }
+});
+
 test("options that have no effect in Docker on Linux are accepted with a warning", async () => {
   await using host = await testHost();
   const options = {
