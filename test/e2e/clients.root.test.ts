@@ -114,6 +114,8 @@ test("the Python SDK: a swarm, services, containers, secrets, errors", skipContr
 const newer = [
   /^\+ .*NetworkSettings\.Networks\.\*\.(DNSNames|GwPriority)$/,
   /^\+ (\[\])?\.EnableIPv4$/,
+  /^\+ (\.Containers)?\[\]\.Health$/,
+  /^\+ \.os_type$/,
   // The default bridge's gateway, which 20.10 tells only where it was asked for.
   /^\+ \.IPAM\.Config\[\]\.Gateway$/,
 ];
