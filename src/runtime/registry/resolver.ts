@@ -3,13 +3,13 @@ import type { LookupAddress } from "node:dns";
 import { lookup } from "node:dns/promises";
 import type { LookupFunction } from "node:net";
 
-export type Resolver = (hostname: string) => Promise<readonly LookupAddress[]>;
+export type HostResolver = (hostname: string) => Promise<readonly LookupAddress[]>;
 
-const systemResolver: Resolver = (hostname) => lookup(hostname, { all: true });
+const systemResolver: HostResolver = (hostname) => lookup(hostname, { all: true });
 let resolver = systemResolver;
 
 /** Replaces the system's resolver until the result is disposed, so that tests reach no real host. */
-export function useResolver(replacement: Resolver): Disposable {
+export function useResolver(replacement: HostResolver): Disposable {
   resolver = replacement;
   return {
     [Symbol.dispose]() {
@@ -18,11 +18,11 @@ export function useResolver(replacement: Resolver): Disposable {
   };
 }
 
-export const resolveHost: Resolver = (hostname) => resolver(hostname);
+export const resolveHost: HostResolver = (hostname) => resolver(hostname);
 
 /** The `lookup` option of a socket that tries all addresses (`autoSelectFamily`). */
 export const lookupWith =
-  (resolve: Resolver): LookupFunction =>
+  (resolve: HostResolver): LookupFunction =>
   (hostname, _options, callback) =>
     void resolve(hostname).then(
       (addresses) => callback(null, [...addresses]),
