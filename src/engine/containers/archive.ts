@@ -19,13 +19,18 @@ interface Wanted {
   readonly follow: boolean;
 }
 
-/** "/a/b" is entry b of /a; "/a/." and "/" are the directory itself. A last link is followed only before a slash, as with dockerd. */
+/** "/a/b" is entry b of /a; "/a/.", "/a/b/.." and "/" are a directory itself. A last link is followed only before a slash. */
 function splitPath(path: string): Wanted {
+  const name = posix.basename(path);
+  if (name === "." || name === "..") return { dir: path, name: ".", follow: false };
+  if (name === "") return { dir: "/", name: "/", follow: false };
+  return { dir: posix.dirname(path), name, follow: path.endsWith("/") };
+}
+
+/** Removes ".." as text and keeps a trailing "/" or "/.". Docker does this for a download, but not for a stat. */
+function cleaned(path: string): string {
   const absolute = posix.normalize(`/${path}`);
-  if (posix.basename(path) === ".") return { dir: absolute, name: ".", follow: false };
-  if (absolute === "/") return { dir: absolute, name: "/", follow: false };
-  const plain = absolute.replace(/\/$/, "");
-  return { dir: posix.dirname(plain), name: posix.basename(plain), follow: path.endsWith("/") };
+  return posix.basename(path) === "." ? `${absolute.replace(/\/$/, "")}/.` : absolute;
 }
 
 /** Refuses a directory that the container itself could not write to, whatever links lead there. */
@@ -55,12 +60,14 @@ export function archives(
     if (ctx.registry.byId(container.id) !== container)
       throw conflict(`container ${container.name} was removed while it was read`);
   };
-  const stat = async (container: Container, path: string) => {
+  const stat = async (container: Container, path: string, requested = path) => {
     const { dir, name, follow } = splitPath(path);
-    const document = await readFiles(ctx, container, posix.join(dir, name), (inRoot) =>
-      inRoot({ kind: "stat", dir, name, follow, shown: shown(container, path) }),
+    // With "..", the path may pass through mounts that it does not end in.
+    const needed = path.split("/").includes("..") ? "/" : posix.join("/", dir, name);
+    const document = await readFiles(ctx, container, needed, (inRoot) =>
+      inRoot({ kind: "stat", dir, name, follow, shown: shown(container, requested) }),
     );
-    return { name: posix.basename(posix.normalize(`/${path}`)) || "/", ...document };
+    return { name: posix.basename(path) || "/", ...document };
   };
   return {
     async export(ref) {
@@ -86,8 +93,8 @@ export function archives(
 
     async archiveGet(ref, path) {
       const container = get(ref);
-      const document = await stat(container, path);
-      const { dir, name, follow } = splitPath(path);
+      const document = await stat(container, cleaned(path), path);
+      const { dir, name, follow } = splitPath(cleaned(path));
       const body = filled((out) =>
         readFiles(ctx, container, posix.join(dir, name), async (inRoot) => {
           await inRoot({ kind: "pack", dir, name, follow, shown: shown(container, path) }, { output: out });

@@ -6,7 +6,7 @@ import { closeSync, constants, mkdirSync, openSync, readlinkSync } from "node:fs
 import { posix } from "node:path";
 import { errnoOf, invalid, notFound } from "../../base/errors.ts";
 
-const MAX_LINKS = 40;
+export const MAX_LINKS = 40;
 /** O_PATH, which Node does not name: neither read nor written. */
 const POINT = 0o10000000 | constants.O_NOFOLLOW;
 const DIRECTORY = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW;
