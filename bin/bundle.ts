@@ -4,7 +4,7 @@
  * third, carrier.js, and the processes that wait for file servers two more, mount-child.js and files-child.js.
  * Both programs run from their sources as well, and do so whenever these are newer than the bundle (bin/skeind); the bundle
  * takes a third less memory and starts in half the time: no types to strip, no 500 modules, none of the comments and white
- * space that an engine keeps of every source it has loaded. Packages have no sources: Node strips no types in node_modules.
+ * space that an engine keeps of every source it has loaded. Packages run only the bundle: Node strips no types in node_modules.
  */
 import {
   copyFileSync,
@@ -21,7 +21,8 @@ import { dirname, join } from "node:path";
 import { brotliCompressSync } from "node:zlib";
 import { type BuildOptions, build, type Plugin } from "esbuild";
 
-const root = dirname(import.meta.dirname);
+/** bin/build runs this from standard input, in the root of the package. */
+const root = process.cwd();
 const out = join(root, "dist");
 /** The last is the one whose age counts. */
 const entries = {

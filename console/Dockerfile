@@ -1,4 +1,4 @@
-# The console as a service of its own (docs/console.md). Build it where Skein is set up: npm run build makes dist/console.
+# The console as a service of its own (docs/console.md). Build it where Skein is set up: bin/build makes dist/console.
 ARG BASE=node:24-slim
 FROM ${BASE}
 COPY dist/console /skein

@@ -25,6 +25,7 @@ import {
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { gzipSync } from "node:zlib";
+import { commitOf } from "../src/base/installation.ts";
 
 const root = dirname(import.meta.dirname);
 const out = join(root, "packages");
@@ -73,13 +74,19 @@ function write(path: string, text: string | Buffer, mode = 0o644): void {
   chmodSync(path, mode);
 }
 
-/** What `skeind` runs on, as in a checkout but without sources. */
-function programs(to: string): void {
+/** Skein's own files, as in a checkout but with bundles in place of sources. */
+function bundles(to: string): void {
   for (const name of ["node", "skein", "skeind"]) put(join(root, "bin", name), join(to, "bin", name), 0o755);
   put(join(root, "package.json"), join(to, "package.json"), 0o644);
+  write(join(to, "packaging/COMMIT"), `${commitOf(root)}\n`);
   for (const name of ["console", "skein", "skeind"]) {
     cpSync(join(root, "dist", name), join(to, "dist", name), { recursive: true });
   }
+}
+
+/** What `skeind` runs on. */
+function programs(to: string): void {
+  bundles(to);
   const node = `node_modules/node-linux-${process.arch}`;
   put(join(root, node, "bin/node"), join(to, node, "bin/node"), 0o755);
   put(join(root, node, "LICENSE"), join(to, node, "LICENSE"), 0o644);
@@ -189,8 +196,28 @@ function control(tree: string): void {
   }
 }
 
+/** Unlike a plain `npm pack`, this is built already: it needs no sources, and of the dependencies only what is not bundled. */
+function npmPackage(): string {
+  const tree = mkdtempSync(join(tmpdir(), "skein-package-"));
+  try {
+    bundles(tree);
+    for (const name of ["docs", "etc", "CHANGELOG.md", "README.md"]) {
+      const filter = (path: string) => name !== "docs" || path === join(root, name) || path.endsWith(".md");
+      cpSync(join(root, name), join(tree, name), { recursive: true, filter });
+    }
+    const { main, files, scripts, devDependencies, dependencies, ...rest } = JSON.parse(
+      readFileSync(join(root, "package.json"), "utf8"),
+    );
+    write(
+      join(tree, "package.json"),
+      JSON.stringify({ ...rest, dependencies: { koffi: dependencies.koffi } }, null, 2),
+    );
+    return join(out, run("npm", ["pack", "--silent", "--pack-destination", out], tree).trim());
+  } finally {
+    rmSync(tree, { recursive: true, force: true });
+  }
+}
+
 mkdirSync(out, { recursive: true });
-const made = [debianPackage()];
-const [tarball = ""] = run("npm", ["pack", "--silent", "--pack-destination", out]).trim().split("\n").slice(-1);
-made.push(join(out, tarball));
+const made = [debianPackage(), npmPackage()];
 for (const file of made) process.stdout.write(`${file} (${Math.round(statSync(file).size / 2 ** 20)} MB)\n`);

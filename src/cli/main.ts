@@ -1,7 +1,7 @@
 /** `skein`, the command line: the lab, and what shows the inside of an engine. */
 import { Command } from "commander";
 import { messageOf, SkeinError } from "../base/errors.ts";
-import { VERSION } from "../engine/version.ts";
+import { VERSION_TEXT } from "../engine/version.ts";
 import { remindOfHelp } from "./args.ts";
 import { completionCommand } from "./completion.ts";
 import { consoleCommand } from "./console.ts";
@@ -26,7 +26,7 @@ const program = new Command("skein")
   .addCommand(swarmCommand())
   .addCommand(completionCommand())
   .addCommand(manCommand())
-  .version(VERSION);
+  .version(VERSION_TEXT);
 remindOfHelp(program, "skein");
 
 try {

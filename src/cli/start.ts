@@ -1,4 +1,5 @@
 import { Command } from "commander";
+import { skeinCommand } from "../base/installation.ts";
 import { startLabConsole } from "../lab/console.ts";
 import { tour, whatNext } from "../lab/tour.ts";
 import { mirrorOption, parseCount } from "./args.ts";
@@ -22,7 +23,7 @@ export function startCommand(): Command {
       say(
         link
           ? `All of it in your browser, for the next five minutes:\n\n  ${link}\n`
-          : "Its page in the browser does not start: try bin/skein console --host …",
+          : `Its page in the browser does not start: try ${skeinCommand()} console --host …`,
       );
     });
 }

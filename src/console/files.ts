@@ -38,7 +38,7 @@ export const indexOf = (dir: string): PageAnswer => ({
 export function fileRoutes(dir: string): ConsoleRoute[] {
   if (!existsSync(join(dir, "index.html"))) {
     throw new SkeinError("unavailable", `the console's page is not built: there is no ${join(dir, "index.html")}`, {
-      hint: "run bin/setup, or npm run build",
+      hint: "run bin/setup, or bin/build",
     });
   }
   const file = (name: string) => readFileSync(join(dir, name));

@@ -22,7 +22,7 @@ import { systemAddress } from "../engine/swarm/address.ts";
 import { createSwarmHost } from "../engine/swarm/host.ts";
 import { hostInterfaces } from "../engine/swarm/interfaces.ts";
 import type { Engine } from "../engine/types.ts";
-import { VERSION } from "../engine/version.ts";
+import { VERSION_TEXT } from "../engine/version.ts";
 import { releaseStartup } from "../kernel/memory.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
 import { createNetworkController } from "../network/controller.ts";
@@ -65,7 +65,7 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   try {
     const asked = readSettings(argv, env);
     if ("print" in asked) {
-      process.stdout.write(`${asked.print === "help" ? helpText() : `skeind version ${VERSION}`}\n`);
+      process.stdout.write(`${asked.print === "help" ? helpText() : `skeind version ${VERSION_TEXT}`}\n`);
       return 0;
     }
     config = asked.config;

@@ -1,4 +1,5 @@
 import { readFileSync } from "node:fs";
+import { commitOf, packageRoot } from "../base/installation.ts";
 
 /** What `docker version` says of the engine. */
 export const VERSION = readVersion();
@@ -11,16 +12,8 @@ function readVersion(): string {
   return "0.0.0";
 }
 
-/** The commit of the checkout it runs from, "" outside one. */
-export function gitCommit(): string {
-  const git = (path: string) => {
-    try {
-      return readFileSync(new URL(`../../.git/${path}`, import.meta.url), "utf8").trim();
-    } catch {
-      return "";
-    }
-  };
-  const head = git("HEAD");
-  const hash = head.startsWith("ref: ") ? git(head.slice(5)) : head;
-  return hash.slice(0, 7);
-}
+/** Abbreviated; "" if unknown. Read at startup: a later `git pull` does not change what is running. */
+export const COMMIT = commitOf(packageRoot).slice(0, 7);
+
+/** For `--version`: "0.1.0 (commit 1a2b3c4)". */
+export const VERSION_TEXT = `${VERSION} (commit ${COMMIT || "unknown"})`;

@@ -2,6 +2,7 @@
 import { createReadStream, existsSync } from "node:fs";
 import { delimiter } from "node:path";
 import { SkeinError } from "../base/errors.ts";
+import { isCheckout } from "../base/installation.ts";
 import { patience } from "./host.ts";
 import { type ProcessOutput, run } from "./process.ts";
 import type { HostSpec } from "./spec.ts";
@@ -11,8 +12,9 @@ export function dockerCli(): string {
   const own = "/usr/local/lib/skein/docker";
   const dirs = (process.env.PATH ?? "").split(delimiter);
   const found = [...dirs.map((dir) => `${dir}/docker`), own].find((path) => existsSync(path));
-  if (!found) throw new SkeinError("notFound", "there is no docker command line", { hint: "bin/setup installs one" });
-  return found;
+  if (found) return found;
+  const hint = isCheckout() ? "bin/setup installs one" : "install Debian's docker-cli, or docker.io on Debian 12";
+  throw new SkeinError("notFound", "there is no docker command line", { hint });
 }
 
 export interface DockerOptions {

@@ -6,6 +6,7 @@ import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
 import { sleep, systemClock } from "../base/clock.ts";
 import { errnoOf, SkeinError } from "../base/errors.ts";
+import { isCheckout, skeinCommand } from "../base/installation.ts";
 import { isAlive, isStopped, type ProcessRef } from "../base/process.ts";
 import { removeTreeLater } from "../base/remove-tree.ts";
 import { leftoverCgroups, removeCgroup, thawCgroup } from "./cgroup.ts";
@@ -50,7 +51,9 @@ function findLab(name = "lab"): Lab | undefined {
 
 /** What a user types next. */
 const hintOf = (verb: "up" | "down", name: string): string =>
-  name === "lab" && verb === "up" ? "npm start" : `bin/skein lab ${verb}${name === "lab" ? "" : ` --name ${name}`}`;
+  name === "lab" && verb === "up" && isCheckout()
+    ? "npm start"
+    : `${skeinCommand()} lab ${verb}${name === "lab" ? "" : ` --name ${name}`}`;
 
 /** As `findLab`, or an error that says what to do. */
 export function requireLab(name = "lab"): Lab {

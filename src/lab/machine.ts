@@ -1,8 +1,9 @@
 /** What a machine must have to carry a lab, looked at before anything is made. */
 import { spawnSync } from "node:child_process";
 import { existsSync, statfsSync, statSync } from "node:fs";
-import { dirname } from "node:path";
+import { delimiter, dirname, join } from "node:path";
 import { SkeinError } from "../base/errors.ts";
+import { packageRoot } from "../base/installation.ts";
 import { type Feature, missingFeature } from "../kernel/feature.ts";
 
 /** What every host of a lab is made of, in the kernel's words and by the names of its modules. */
@@ -19,6 +20,25 @@ export function checkMachine(): void {
     throw new SkeinError("forbidden", "a lab makes network namespaces and needs root", { hint: "run it with sudo" });
   }
   if (!existsSync("/proc/self/ns/net")) throw new SkeinError("internal", "this kernel has no network namespaces");
+}
+
+/** Debian packages, each with the programs of which one is needed. */
+const neededPrograms = {
+  containerd: ["containerd"],
+  runc: ["runc", "crun"],
+  "etcd-server": ["etcd"],
+  tini: ["tini"],
+};
+
+/** Throws with the command that installs what is missing: npm installs no Debian packages. */
+export function checkPrograms(path = process.env.PATH ?? ""): void {
+  const dirs = [...path.split(delimiter), join(packageRoot, "programs")];
+  const isInstalled = (program: string) => dirs.some((dir) => existsSync(join(dir, program)));
+  const missing = Object.entries(neededPrograms).filter(([, programs]) => !programs.some(isInstalled));
+  if (missing.length === 0) return;
+  throw new SkeinError("notFound", `not in PATH: ${missing.map(([, programs]) => programs[0]).join(", ")}`, {
+    hint: `apt-get install ${missing.map(([name]) => name).join(" ")}`,
+  });
 }
 
 /** Throws when hosts cannot be made here, naming what is missing and the remedy. */

@@ -2,22 +2,21 @@
  * The main job, shown: brings a lab up, makes a swarm of it, puts one overlay network over its hosts and proves with
  * the stock `docker` command line that containers find and reach each other. Every step says what it found.
  */
-import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { type Clock, sleep, systemClock } from "../base/clock.ts";
 import { SkeinError } from "../base/errors.ts";
+import { isCheckout, packageRoot, skeinCommand } from "../base/installation.ts";
 import { docker, dockerCli, dockerOk } from "./docker.ts";
 import { findRegistry, removeStandIns } from "./hub.ts";
 import { archiveOf, type Collection, imageNames } from "./image/library.ts";
 import { type Lab, type UpOptions, up } from "./lab.ts";
+import { checkMachine, checkPrograms } from "./machine.ts";
 import type { HostSpec } from "./spec.ts";
 
 const tourNames = { network: "skein-net", service: "hello", standalone: "box", port: 8080 };
 const REPLICAS = 3;
-const root = fileURLToPath(new URL("../..", import.meta.url));
 /** In a checkout its own; what is installed is replaced with each version. */
-export const imageCache = existsSync(join(root, "src")) ? join(root, ".cache/images") : "/var/cache/skein/images";
+export const imageCache = isCheckout() ? join(packageRoot, ".cache/images") : "/var/cache/skein/images";
 
 export interface TourOptions extends UpOptions {
   readonly say: (line: string) => void;
@@ -73,6 +72,8 @@ export async function tour(options: TourOptions): Promise<TourResult> {
   const steps = new Steps(options.say, clock);
   // Throws before anything is made where there is none.
   dockerCli();
+  checkMachine();
+  checkPrograms();
   // Asked at once, so that nobody waits for a registry that does not answer.
   const registry = findRegistry(options.mirror ?? "");
   let made: Lab | undefined;
@@ -319,6 +320,8 @@ export function whatNext(lab: Lab): string {
   const [manager] = lab.spec.hosts;
   const last = lab.spec.hosts.at(-1);
   if (!manager || !last) return "";
+  const skein = skeinCommand();
+  const named = lab.spec.name === "lab" ? "" : ` --name ${lab.spec.name}`;
   return `
 The lab stays up. Try next:
 
@@ -327,10 +330,10 @@ The lab stays up. Try next:
   docker -H unix://${manager.socket} service scale ${tourNames.service}=6
   docker -H unix://${last.socket} exec -it ${tourNames.standalone} sh      # then: ping ${tourNames.service}
   curl http://${last.address}:${tourNames.port}/
-  bin/skein lab exec ${last.name} -- skein trace ${tourNames.standalone} ${tourNames.service}      # the way of a packet
-  bin/skein console --port 0 --host unix://${manager.socket}      # a new link for your browser
-  bin/skein lab ls        # the hosts
-  bin/skein lab ssh ${last.name}      # a shell in a host
-  npm stop      # takes it all away
+  ${skein} lab exec${named} ${last.name} -- skein trace ${tourNames.standalone} ${tourNames.service}      # the way of a packet
+  ${skein} console --port 0 --host unix://${manager.socket}      # a new link for your browser
+  ${skein} lab ls${named}        # the hosts
+  ${skein} lab ssh${named} ${last.name}      # a shell in a host
+  ${isCheckout() && named === "" ? "npm stop" : `${skein} lab down${named}`}      # takes it all away
 `;
 }

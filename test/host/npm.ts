@@ -1,15 +1,19 @@
 /** `npm install -g` of the package and of a git address, each into a place of its own, used from another folder. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { chmodSync, chownSync, cpSync, existsSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
+import { commitOf } from "../../src/base/installation.ts";
 import { archiveOf } from "../../src/lab/image/library.ts";
 import { imageCache } from "../../src/lab/tour.ts";
 import { manual, npmPackage, root, version } from "../support/package.ts";
 
 const LAB = "npm";
+const SUBNET = "10.63.12.0/24";
+const NOBODY = 65_534;
+process.env.SKEIN_LAB_OFFLINE = "1";
 const dir = mkdtempSync(join(tmpdir(), "skein-npm-"));
 const elsewhere = join(dir, "elsewhere");
 mkdirSync(elsewhere);
@@ -33,9 +37,10 @@ function installed(name: string, what: string): string {
 test("the package runs hosts and their containers", async () => {
   const images = await archiveOf(imageCache, "basic");
   const bin = installed("package", npmPackage());
+  assertVersions(bin, commitOf(root) || "unknown");
   const skein = (...args: string[]) => run(join(bin, "skein"), ...args);
   try {
-    skein("lab", "up", "--name", LAB, "--subnet", "10.63.12.0/24", "--hosts", "1", "--managers", "1");
+    skein("lab", "up", "--name", LAB, "--subnet", SUBNET, "--hosts", "1", "--managers", "1");
     const inHost = (command: string) => skein("lab", "exec", "--name", LAB, "manager", "--", "sh", "-c", command);
     inHost(`docker load -i ${images}`);
     assert.equal(inHost("docker run --rm skein/box echo works"), "works\n");
@@ -45,11 +50,88 @@ test("the package runs hosts and their containers", async () => {
   }
 });
 
-const git = join(root, ".git");
-test("a git address gives both programs", { skip: existsSync(git) ? false : `there is no ${git}` }, () => {
-  assert.ok(manual.includes(`npm install -g "$(npm pack --silent ADDRESS)"`));
-  const packed = run("npm", "pack", "--silent", `git+file://${root}`).trim();
-  const bin = installed("git", join(elsewhere, packed));
-  assert.match(run(join(bin, "skein"), "--version"), new RegExp(version));
-  assert.equal(run(join(bin, "skeind"), "--version"), `skeind version ${version}\n`);
+/** The working tree as a repository with two commits, so that uncommitted changes are tested too. */
+function repository(): { url: string; first: string; head: string } {
+  const clone = join(dir, "repository");
+  const git = (...args: string[]) =>
+    run("git", "-C", clone, "-c", "user.name=test", "-c", "user.email=test@example.org", ...args).trim();
+  if (!existsSync(clone)) {
+    const listed = run("git", "-C", root, "ls-files", "--cached", "--others", "--exclude-standard").trim().split("\n");
+    for (const file of listed.filter((one) => existsSync(join(root, one)))) cpSync(join(root, file), join(clone, file));
+    git("init", "-q");
+    git("add", "-A");
+    git("commit", "-qm", "first");
+    git("commit", "-qm", "second", "--allow-empty");
+  }
+  return { url: `git+file://${clone}`, first: git("rev-parse", "HEAD^"), head: git("rev-parse", "HEAD") };
+}
+
+function assertVersions(bin: string, commit: string): void {
+  const text = `${version} (commit ${commit.slice(0, 7)})\n`;
+  assert.equal(run(join(bin, "skein"), "--version"), text);
+  assert.equal(run(join(bin, "skeind"), "--version"), `skeind version ${text}`);
+}
+
+const needsGit = { skip: existsSync(join(root, ".git")) ? false : "this is not a git checkout" };
+
+test("a git address installs in one step, and `skein start` runs from another folder", needsGit, () => {
+  assert.ok(manual.includes("npm install -g git+file:///"));
+  const { url, head } = repository();
+  const bin = installed("git", url);
+  const skein = (...args: string[]) => run(join(bin, "skein"), ...args);
+  try {
+    const output = skein("start", "--name", LAB, "--subnet", SUBNET);
+    assert.match(output, /all 3 hosts answer on port 8080/);
+    assert.match(output, new RegExp(`^  skein lab down --name ${LAB} `, "m"));
+    const commit = skein(
+      "lab",
+      "exec",
+      "--name",
+      LAB,
+      "manager",
+      "--",
+      "docker",
+      "version",
+      "-f",
+      "{{.Server.GitCommit}}",
+    );
+    assert.equal(commit.trim(), head.slice(0, 7));
+  } finally {
+    skein("lab", "down", "--name", LAB);
+  }
+  assertVersions(bin, head);
+});
+
+test("installing another commit replaces the build; a user who cannot write to it gets their own", needsGit, () => {
+  const { url, first } = repository();
+  const bin = installed("git", `${url}#${first}`);
+  const home = join(dir, "home");
+  mkdirSync(home);
+  chownSync(home, NOBODY, NOBODY);
+  chmodSync(dir, 0o755);
+  const asUser = [
+    "--reuid",
+    `${NOBODY}`,
+    "--regid",
+    `${NOBODY}`,
+    "--clear-groups",
+    "env",
+    "-i",
+    `HOME=${home}`,
+    "PATH=/usr/bin:/bin",
+  ];
+  assert.equal(
+    run("setpriv", ...asUser, join(bin, "skein"), "--version"),
+    `${version} (commit ${first.slice(0, 7)})\n`,
+  );
+  assert.ok(existsSync(join(home, ".cache/skein")));
+  // Two first runs at the same time, without a home, as systemd starts a service.
+  const both = `"$0/skeind" --version & "$0/skein" --version && wait $!`;
+  assert.equal(run("env", "-i", "PATH=/usr/bin:/bin", "sh", "-c", both, bin).match(/\(commit /g)?.length, 2);
+  assertVersions(bin, first);
+});
+
+test("so does the file that `npm pack` makes of a git address", needsGit, () => {
+  const { url, head } = repository();
+  assertVersions(installed("packed", join(elsewhere, run("npm", "pack", "--silent", url).trim())), head);
 });

@@ -2,7 +2,7 @@
 import { readdirSync } from "node:fs";
 import { arch, availableParallelism, release, totalmem } from "node:os";
 import type { EngineContext } from "../context.ts";
-import { gitCommit, VERSION } from "../version.ts";
+import { COMMIT, VERSION } from "../version.ts";
 import { byLabel, counter, gauge, type MetricFamily } from "./text.ts";
 
 const archWords: Readonly<Record<string, string>> = { x64: "x86_64", arm64: "aarch64" };
@@ -26,7 +26,7 @@ export function engineMetrics(ctx: EngineContext, id: string): MetricFamily[] {
   }
   const { containerActions, events, failedProbes, probes } = ctx.tally;
   const info = {
-    ...{ architecture: archWords[arch()] ?? arch(), commit: gitCommit(), daemon_id: id, graphdriver: "overlay2" },
+    ...{ architecture: archWords[arch()] ?? arch(), commit: COMMIT, daemon_id: id, graphdriver: "overlay2" },
     ...{ kernel: release(), os_type: "linux", version: VERSION },
   };
   return [

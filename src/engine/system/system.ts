@@ -18,7 +18,7 @@ import { listed } from "../images/images.ts";
 import { logDrivers } from "../logs/drivers.ts";
 import { rfc3339Nano } from "../time.ts";
 import type { Filters, Json, System } from "../types.ts";
-import { gitCommit, VERSION } from "../version.ts";
+import { COMMIT, VERSION } from "../version.ts";
 import { volumeDocument } from "../volumes/volumes.ts";
 
 /** The API as Docker counts it; the API room speaks the same figures. */
@@ -80,7 +80,7 @@ export function createSystem(ctx: EngineContext, options: SystemOptions): System
       const common = {
         ApiVersion: options.api.max,
         MinAPIVersion: options.api.min,
-        GitCommit: gitCommit(),
+        GitCommit: COMMIT,
         Os: "linux",
         Arch: goArch(),
         KernelVersion: release(),

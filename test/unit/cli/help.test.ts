@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { commitOf } from "../../../src/base/installation.ts";
 
 const skein = (...args: string[]) => execFileSync("bin/skein", args, { encoding: "utf8" });
 
@@ -73,6 +74,7 @@ for (const [words, expected] of [
   });
 }
 
-test("the version is the package's", () => {
-  assert.equal(skein("--version").trim(), JSON.parse(readFileSync("package.json", "utf8")).version);
+test("the version is the package's, with the commit", () => {
+  const { version } = JSON.parse(readFileSync("package.json", "utf8"));
+  assert.equal(skein("--version").trim(), `${version} (commit ${commitOf(".").slice(0, 7) || "unknown"})`);
 });

@@ -69,7 +69,7 @@ function copyOfRepo(dir: string): string {
   }
   writeFileSync(
     join(copy, "bin/node"),
-    `#!/bin/sh\nexport PATH="$TOOLS:$PATH"\n[ "$1" = bin/bundle.ts ] || exit 0\nmkdir -p dist/skeind; echo half >dist/skeind/main.1.js\n${dieAt}die_at bundle\necho whole >dist/skeind/main.js; rm -f dist/skeind/main.*.js\n`,
+    `#!/bin/sh\nexport PATH="$TOOLS:$PATH"\n[ "$1" = --input-type=module-typescript ] || exit 0\nmkdir -p dist/skeind; echo half >dist/skeind/main.1.js\n${dieAt}die_at bundle\necho whole >dist/skeind/main.js; rm -f dist/skeind/main.*.js\n`,
     { mode: 0o755 },
   );
   return copy;
