@@ -61,7 +61,8 @@ async function update(client: Docker, name: string, change: (spec: ServiceSpec, 
 
 const serves = (container: string, url: string, release: string) =>
   eventually(`${url} serves release ${release}`, async () => {
-    const { stdout } = await host.attempt("exec", container, "curl", "-sm3", url);
+    // Docker's virtual IPs need IPVS, which not every kernel has.
+    const { stdout } = await host.attempt("exec", container, "curl", "-sm3", control ? `tasks.${url}` : url);
     return stdout === `release ${release}\n`;
   });
 
