@@ -8,7 +8,7 @@ import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import Docker, { type ServiceSpec, type Task } from "dockerode";
 import { pack } from "tar-stream";
-import { control, EngineHost } from "../support/engine.ts";
+import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";
 
 let host: EngineHost;
@@ -317,9 +317,10 @@ test("Portainer: creates, edits and rolls back a service, reads logs, and saves 
 });
 
 const DOCKER = "/var/lib/docker";
-const needsNoDocker = control || existsSync(DOCKER) ? { skip: `needs a host without ${DOCKER}` } : {};
 
-test("Portainer's agent, a log collector and a backup job bind Docker's directories", needsNoDocker, async () => {
+test("Portainer's agent, a log collector and a backup job bind Docker's directories", skipControl, async () => {
+  // A Docker Engine of this machine, or of another lab, leaves files there; the lab host has its own mount namespace.
+  if (existsSync(DOCKER)) assert.equal((await host.in("host", "mount", "-n", "-t", "tmpfs", "empty", DOCKER)).code, 0);
   await host.docker("run", "--name", "writer", "-v", "files:/v", "alpine", "sh", "-c", "echo stored >/v/a; echo hello");
   await docker.createNetwork({ Name: "agent_network", Driver: "overlay", Attachable: true });
   const bind = (path: string) => ({ Type: "bind", Source: path, Target: path });
@@ -356,5 +357,5 @@ test("Portainer's agent, a log collector and a backup job bind Docker's director
   await host.docker("rm", "writer");
   await host.docker("volume", "rm", "files");
   assert.equal(await inAgent(`ls ${DOCKER}/volumes ${DOCKER}/containers | grep -c -e files -e ${id} || true`), "0");
-  assert.notEqual((await host.in("host", "test", "-e", DOCKER)).code, 0);
+  assert.equal((await host.in("host", "ls", "-A", DOCKER)).stdout, "");
 });
