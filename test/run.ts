@@ -61,6 +61,7 @@ const LONGEST = [
   "test/history/",
   "test/e2e/postgres.",
   "test/e2e/managers.",
+  "test/compat/",
   "test/e2e/update-matrix.",
   "test/e2e/node-recovery.",
   "test/e2e/services.",

@@ -1,32 +1,50 @@
 /**
- * What earlier versions promised, held by programs that no change of this repository can bend: they lie beside the checkout,
- * in ../shared/promises, or where SKEIN_PROMISES says. One opens what version 0.1.0 stored, the other uses every interface of
- * Skein's own.
+ * Compatibility checks that no change of this repository can alter: they lie beside the checkout, in ../shared/promises, or where
+ * SKEIN_PROMISES says. They open what earlier versions stored and use their interfaces. The project's own are in test/compat.
  */
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describe, test } from "node:test";
 import { run } from "../../src/lab/process.ts";
+import { tour } from "../../src/lab/tour.ts";
 import { TestLab } from "../support/lab.ts";
 
 const root = resolve(import.meta.dirname, "../..");
 const promises = resolve(process.env.SKEIN_PROMISES ?? join(root, "../shared/promises"));
+const files = existsSync(promises) ? readdirSync(promises).sort() : [];
+const LAB = { name: "promises", subnet: "10.63.8.0/24" };
 
-async function held(program: string, ...args: string[]): Promise<void> {
-  const { code, stdout, stderr } = await run([join(promises, program), root, ...args], { timeoutMs: 400_000 });
+async function passes(command: readonly string[]): Promise<void> {
+  const { code, stdout, stderr } = await run(command, { timeoutMs: 400_000 });
   const failed = stdout
     .split("\n")
     .filter((line, at, all) => /^FAILED/.test(line) || /^FAILED/.test(all[at - 1] ?? ""));
   assert.equal(code, 0, [...failed, ...`${stdout}${stderr}`.trim().split("\n").slice(-3)].join("\n"));
 }
 
-describe("promises", { skip: existsSync(promises) ? false : `there is no ${promises}` }, () => {
-  test("what an earlier version stored opens, whole", () => held("check-state.sh"));
+/** For a program that knows only the lab of `npm start`: in a private mount namespace, the test's lab has that one's path. */
+const asDefaultLab = [
+  ...["unshare", "--mount", "sh", "-ec"],
+  `cd /run/skein/${LAB.name}; mount -n -t tmpfs labs /run/skein; mkdir /run/skein/lab
+   mount -n --no-canonicalize --bind . /run/skein/lab; cd /; exec "$@"`,
+  "sh",
+];
+
+describe("promises", { skip: files.length > 0 ? false : `there is no ${promises}` }, () => {
+  for (const archive of files.filter((name) => name.endsWith(".tar.zst"))) {
+    test(`what an earlier version stored opens, whole: ${archive}`, () =>
+      passes([join(promises, "check-state.sh"), root, join(promises, archive)]));
+  }
+
+  test("every command, flag, metric and JSON key of an earlier version is there", async () => {
+    await using _ = await TestLab.up(LAB.name, LAB.subnet);
+    await tour({ ...LAB, say: () => {} });
+    await passes([...asDefaultLab, join(promises, "check-names.py"), root]);
+  });
 
   test("every interface of an earlier version works as it did", async () => {
-    const name = "promises";
-    await using _ = await TestLab.up(name, "10.63.8.0/24", { hosts: 3, images: [] });
-    await held("check-api.sh", name);
+    await using _ = await TestLab.up(LAB.name, LAB.subnet, { hosts: 3, images: [] });
+    await passes([join(promises, "check-api.sh"), root, LAB.name]);
   });
 });
