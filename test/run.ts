@@ -36,7 +36,7 @@ process.env.NODE_COMPILE_CACHE = compiled;
 const patterns = process.argv.slice(2);
 
 /** Files that hold the machine to a time: beside them only files that wait, and one that needs no machine. */
-const ALONE = ["test/e2e/failover.", "test/e2e/updates."];
+const ALONE = ["test/e2e/failover.", "test/e2e/updates.", "test/e2e/update-matrix."];
 
 /** Files that mostly wait, for timers of real peers that nobody can shorten: a tenth to a quarter of one processor. */
 const WAITING = [
@@ -62,7 +62,6 @@ const LONGEST = [
   "test/e2e/postgres.",
   "test/e2e/managers.",
   "test/compat/",
-  "test/e2e/update-matrix.",
   "test/e2e/node-recovery.",
   "test/e2e/services.",
   "test/walk/",

@@ -1,0 +1,57 @@
+/**
+ * The service of the update matrix: HTTP and WebSocket on port 80 and, with `--all`, gRPC on 81 and UDP on 82. Every response
+ * names the task. SIGTERM ends it immediately, so only draining protects its requests; with `--graceful` it finishes them.
+ */
+import { createSocket } from "node:dgram";
+import { createServer } from "node:http";
+import { hostname } from "node:os";
+import { CHUNKS, DOWNLOAD_BYTES, ports, SLOW_MS, TICK_MS, UDP_DELAY_MS, watchMethod } from "./protocol.ts";
+
+const task = hostname();
+
+const http = createServer({ keepAliveTimeout: 600_000 }, (request, response) => {
+  response.setHeader("task", task);
+  if (request.url === "/slow") setTimeout(() => response.end("done"), SLOW_MS);
+  else if (request.url === "/download") response.end(Buffer.alloc(DOWNLOAD_BYTES));
+  else if (request.url === "/stream") {
+    let sent = 0;
+    const timer = setInterval(() => {
+      response.write(".");
+      if (++sent < CHUNKS) return;
+      clearInterval(timer);
+      response.end();
+    }, TICK_MS);
+  } else response.end("done");
+});
+
+if (process.argv.includes("--all")) {
+  const { WebSocketServer } = await import("ws");
+  new WebSocketServer({ server: http }).on("connection", (socket) => {
+    const timer = setInterval(() => socket.send(task), TICK_MS);
+    socket.on("error", () => {}).on("close", () => clearInterval(timer));
+  });
+
+  const { Server, ServerCredentials } = await import("@grpc/grpc-js");
+  const grpc = new Server();
+  grpc.addService(
+    { watch: watchMethod },
+    {
+      watch(call: import("@grpc/grpc-js").ServerWritableStream<string, string>) {
+        const timer = setInterval(() => call.write(task), TICK_MS);
+        call.on("cancelled", () => clearInterval(timer));
+      },
+    },
+  );
+  await new Promise((resolve) => grpc.bindAsync(`0.0.0.0:${ports.grpc}`, ServerCredentials.createInsecure(), resolve));
+
+  const udp = createSocket("udp4", (_, { port, address }) => {
+    setTimeout(() => udp.send(task, port, address), UDP_DELAY_MS);
+  });
+  await new Promise<void>((resolve) => udp.bind(ports.udp, resolve));
+}
+http.listen(ports.http);
+
+process.on("SIGTERM", () => {
+  if (!process.argv.includes("--graceful")) process.exit(0);
+  setTimeout(() => process.exit(0), SLOW_MS + 2_000);
+});
