@@ -74,8 +74,8 @@ export async function withdraw(
   if (!isBalanced(task)) return;
   const { containers, network, clock, log } = host;
   try {
-    const began = clock.steady();
     await containers.setActivity(id, "draining");
+    const began = clock.steady();
     await acknowledged(host, id, signal);
     const timeoutMs =
       serviceOptions(task.serviceAnnotations?.labels ?? {}).drainTimeoutMs ?? Math.max(graceMs, BRIEF_MS);
