@@ -14,8 +14,8 @@ import { meshHostSysctls, meshHostTable } from "../src/network/balancer/mesh-hos
 import { meshSandboxTable } from "../src/network/balancer/mesh-sandbox.ts";
 import { planMeshTask } from "../src/network/balancer/mesh-task.ts";
 import { renderVips } from "../src/network/balancer/vip.ts";
-import { replaceScript } from "../src/network/plan/table.ts";
-import { Lab } from "../test/unit/network/balancer/wires.ts";
+import { replaceScript } from "../src/network/plan/nft-table.ts";
+import { Lab } from "../test/unit/network/balancer/topology.ts";
 
 const rounds = Number(process.argv[2] ?? 3);
 const seconds = process.argv[3] ?? "2";

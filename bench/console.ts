@@ -18,12 +18,12 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { run } from "../src/lab/process.ts";
 import { TestLab } from "../test/support/lab.ts";
-import { cut, leader } from "./console/cut.ts";
+import { cut, leader } from "./console/reconnect.ts";
 import { frames } from "./console/frames.ts";
 import { idle, news, starts } from "./console/lab.ts";
 import { logs } from "./console/logs.ts";
 import { kB, root, say } from "./console/measure.ts";
-import { thousand } from "./console/thousand.ts";
+import { thousand } from "./console/large-swarm.ts";
 
 const all = ["bytes", "start", "news", "idle", "cut", "logs", "leader", "frames", "swarm"] as const;
 type Part = (typeof all)[number];

@@ -7,7 +7,7 @@ import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { end, processRef } from "../src/base/process.ts";
+import { end, processRef } from "../src/base/process/process.ts";
 import { dockerOk } from "../src/lab/docker.ts";
 import { inside, type LabHostState } from "../src/lab/host.ts";
 import { down, hostOf, up } from "../src/lab/lab.ts";

@@ -4,9 +4,9 @@
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout as wait } from "node:timers/promises";
-import { childrenOf } from "../src/base/process.ts";
+import { childrenOf } from "../src/base/process/process.ts";
 import { down } from "../src/lab/lab.ts";
-import { tour } from "../src/lab/tour.ts";
+import { tour } from "../src/lab/demo.ts";
 
 const seconds = Number(process.argv[2] ?? 60);
 const TICK_MS = 10;

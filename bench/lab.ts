@@ -3,7 +3,7 @@
  * `bin/node bench/lab.ts [runs]`.
  */
 import { down } from "../src/lab/lab.ts";
-import { tour } from "../src/lab/tour.ts";
+import { tour } from "../src/lab/demo.ts";
 
 const runs = Number(process.argv[2] ?? 3);
 const times = new Map<string, number[]>();

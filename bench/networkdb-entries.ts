@@ -8,7 +8,7 @@
  *
  * `SKEIN_BENCH_PROFILE=dir` writes CPU profiles.
  */
-import { sleep, systemClock } from "../src/base/clock.ts";
+import { sleep, systemClock } from "../src/base/time/clock.ts";
 import { Child } from "./support/process.ts";
 
 const [entries = 100_000, count = 4] = process.argv.slice(2).map(Number);

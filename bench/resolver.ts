@@ -9,10 +9,10 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { nullLogger } from "../src/base/log.ts";
 import { scratchNetNs } from "../src/kernel/netns.ts";
-import { openNft } from "../src/kernel/nft.ts";
-import { startResolver } from "../src/network/resolver/resolver.ts";
-import { nftTable } from "../src/network/resolver/table.ts";
-import type { NameRecord } from "../src/network/resolver/types.ts";
+import { openNft } from "../src/kernel/netfilter/nft.ts";
+import { startResolver } from "../src/network/dns/resolver/resolver.ts";
+import { nftTable } from "../src/network/dns/resolver/nft-redirect.ts";
+import type { NameRecord } from "../src/network/dns/resolver/types.ts";
 
 const [seconds = "3", mode = "udp"] = process.argv.slice(2);
 const names = new Map<string, NameRecord>();

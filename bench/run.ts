@@ -11,7 +11,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { hasFeature } from "../src/kernel/feature.ts";
-import { MOST_STOLEN, watchStolen } from "./support/stolen.ts";
+import { MOST_STOLEN, watchStolen } from "./support/cpu-steal.ts";
 import { type Figure, withFigures } from "./support/table.ts";
 
 const groups = [

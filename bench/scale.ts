@@ -15,7 +15,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { sleep, systemClock } from "../src/base/clock.ts";
+import { sleep, systemClock } from "../src/base/time/clock.ts";
 import { Child, pidsOf, type Usage, usageOf } from "./support/process.ts";
 
 interface Counts {

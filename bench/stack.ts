@@ -6,7 +6,7 @@ import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { removeTree } from "../src/base/remove-tree.ts";
+import { removeTree } from "../src/base/storage/remove-tree.ts";
 import { hostOf } from "../src/lab/lab.ts";
 import { eventually, TestLab } from "../test/support/lab.ts";
 import { ask } from "./support/api.ts";

@@ -15,7 +15,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { ClusterSpecSchema, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { systemClock } from "../src/base/clock.ts";
+import { systemClock } from "../src/base/time/clock.ts";
 import { nullLogger } from "../src/base/log.ts";
 import { readCredentials } from "../src/swarm/ca/files.ts";
 import { Allocator } from "../src/swarm/manager/allocator/allocator.ts";

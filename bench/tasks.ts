@@ -8,12 +8,12 @@
  */
 import { request } from "node:http";
 import { parseArgs } from "node:util";
-import { sleep, systemClock } from "../src/base/clock.ts";
+import { sleep, systemClock } from "../src/base/time/clock.ts";
 import { dockerOk } from "../src/lab/docker.ts";
 import { down, up } from "../src/lab/lab.ts";
 import { run } from "../src/lab/process.ts";
 import type { HostSpec } from "../src/lab/spec.ts";
-import { makeImages } from "../src/lab/tour.ts";
+import { makeImages } from "../src/lab/demo.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { watched } from "./support/api.ts";
 import { inTurns, row } from "./support/rows.ts";

@@ -1,7 +1,7 @@
 /**
  * Bundles the console's page into dist/console/, `skeind` into dist/skeind/ and the command line into dist/skein/main.js. Of
  * `skeind` its first lines are one file, main.js, all that these load another, daemon.js, its thread that carries connections a
- * third, carrier.js, and the processes that wait for file servers two more, mount-child.js and files-child.js.
+ * third, proxy-thread.js, and the processes that wait for file servers two more, mount-child.js and file-copy-child.js.
  * Both programs run from their sources as well, and do so whenever these are newer than the bundle (bin/skeind); the bundle
  * takes a third less memory and starts in half the time: no types to strip, no 500 modules, none of the comments and white
  * space that an engine keeps of every source it has loaded. Packages run only the bundle: Node strips no types in node_modules.
@@ -27,9 +27,9 @@ const out = join(root, "dist");
 /** The last is the one whose age counts. */
 const entries = {
   "skein/main": "src/cli/main.ts",
-  "skeind/carrier": "src/network/carrier/thread.ts",
-  "skeind/mount-child": "src/kernel/mount-child.ts",
-  "skeind/files-child": "src/engine/files-child.ts",
+  "skeind/proxy-thread": "src/network/userland-proxy/thread.ts",
+  "skeind/mount-child": "src/kernel/mounts/mount-child.ts",
+  "skeind/file-copy-child": "src/engine/file-copy-child.ts",
   "skeind/daemon": "src/daemon/daemon.ts",
   "skeind/main": "src/daemon/main.ts",
 };
@@ -79,7 +79,7 @@ const nodeBundle = {
   // Packages that are CommonJS still want `require`.
   banner: { js: 'const require=process.getBuiltinModule("module").createRequire(import.meta.url);' },
 } satisfies BuildOptions;
-/** One function, whose compiled code can be kept whole (`src/daemon/kept-code.ts`); modules are not so. */
+/** One function, whose compiled code can be kept whole (`src/daemon/code-cache.ts`); modules are not so. */
 const oneFunction = {
   ...nodeBundle,
   format: "cjs",

@@ -2,23 +2,23 @@
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Summary } from "../src/engine/watch/types.ts";
-import { pause } from "./again.ts";
-import { connect, disconnect, useConnection, useLook, whenComplete } from "./live.ts";
+import { pause } from "./retry.ts";
+import { connect, disconnect, useConnection, useLook, whenComplete } from "./subscriptions.ts";
 import { EventsPage } from "./pages/events.tsx";
 import { LogsPage } from "./pages/logs.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
 import { NodePage } from "./pages/node.tsx";
 import { NodesPage } from "./pages/nodes.tsx";
-import { NowPage } from "./pages/now.tsx";
+import { NowPage } from "./pages/overview.tsx";
 import { ServicePage } from "./pages/service.tsx";
 import { ServicesPage } from "./pages/services.tsx";
 import { StackPage, StacksPage } from "./pages/stacks.tsx";
-import { Help, Jump } from "./parts/keys.tsx";
-import { SignIn } from "./parts/sign-in.tsx";
-import { Ago } from "./parts/small.tsx";
-import { Drawer } from "./parts/terminals.tsx";
-import { go, type PagePlace, usePlace } from "./place.ts";
-import { useAbout, useMay } from "./reach.ts";
+import { Help, Jump } from "./components/shortcuts.tsx";
+import { SignIn } from "./components/sign-in.tsx";
+import { Ago } from "./components/common.tsx";
+import { Drawer } from "./components/terminals.tsx";
+import { go, type PagePlace, usePlace } from "./router.ts";
+import { useAbout, useMay } from "./capabilities.ts";
 import { type Beginning, beginSession, hasLink, isTeam, signOut } from "./session.ts";
 
 const sections = [

@@ -1,6 +1,6 @@
 /** What a change will do, in one sentence. Pure. */
-import type { PlanView } from "../src/engine/view/types.ts";
-import { count, list } from "./words.ts";
+import type { PlanView } from "../src/engine/inspect/types.ts";
+import { count, list } from "./format.ts";
 
 const verbs = [
   ["starts", "starts", "start"],

@@ -3,7 +3,7 @@
  * session at once. Open tabs hand theirs to new ones, and a tab whose console was started anew goes on with the next link's.
  * For a team: the session is a cookie that no script reads, and this only knows that there is one.
  */
-import { answerOf, pause } from "./again.ts";
+import { answerOf, pause } from "./retry.ts";
 
 const KEY = "skein-session";
 /** In the place of a session that is a cookie. */

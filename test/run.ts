@@ -1,11 +1,11 @@
 /**
  * Runs every check and every test and prints `N passed, N failed` last.
  *
- * As many files run side by side as the processors have room for (support/lanes.ts). Those that hold the machine to a time come
+ * As many files run side by side as the processors have room for (support/concurrency.ts). Those that hold the machine to a time come
  * first, one after another, and beside them only files that mostly wait and one that only computes; then what takes longest,
  * so that the end is short.
  * The unit tests of a folder share a process (support/batches.ts).
- * No test and no file takes longer than its bound (support/bounds.ts); what hangs is named. What an interrupted run made is
+ * No test and no file takes longer than its bound (support/timeouts.ts); what hangs is named. What an interrupted run made is
  * taken down, by itself or, where it was killed, by the next.
  * A file is rerun only if all its failures are missed deadlines (support/deadline.ts), and never with `SKEIN_RERUN=0`.
  * `test/run.ts PATTERN…` runs the files whose path contains one.
@@ -16,15 +16,15 @@ import { run } from "node:test";
 import { archiveOf, collections } from "../src/lab/image/library.ts";
 import { ownLabs } from "../src/lab/owner.ts";
 import { run as execute } from "../src/lab/process.ts";
-import { imageCache } from "../src/lab/tour.ts";
+import { imageCache } from "../src/lab/demo.ts";
 import { type Batch, batchesOf, needsMachine } from "./support/batches.ts";
-import { begins, boundsOf } from "./support/bounds.ts";
+import { begins, boundsOf } from "./support/timeouts.ts";
 import { compileAhead } from "./support/compiled.ts";
 import { isMissedDeadline } from "./support/deadline.ts";
-import { inLanes, runInBatches } from "./support/lanes.ts";
+import { inLanes, runInBatches } from "./support/concurrency.ts";
 import { removeLeftovers, removeRun } from "./support/leftovers.ts";
 import { makeScratch } from "./support/scratch.ts";
-import { makeSeeds } from "./support/seeds.ts";
+import { makeSeeds } from "./support/preloaded-data.ts";
 import { childWith, threadsOf } from "./support/threads.ts";
 
 const root = new URL("..", import.meta.url).pathname;
@@ -48,7 +48,7 @@ const WAITING = [
   "test/e2e/store-recovery.",
   "test/e2e/logs.",
   "test/e2e/daemon-away.",
-  "test/unit/network/neighbours-of-skein.",
+  "test/unit/network/coexistence.",
   "test/unit/runtime/output.",
 ];
 
@@ -56,7 +56,7 @@ const WAITING = [
 const LONGEST = [
   "test/interop/gossip/dockerd.",
   "test/interop/mixed-",
-  "test/walk/003-",
+  "test/tutorials/003-",
   "test/e2e/promises.",
   "test/history/",
   "test/e2e/postgres.",
@@ -64,7 +64,7 @@ const LONGEST = [
   "test/compat/",
   "test/e2e/node-recovery.",
   "test/e2e/services.",
-  "test/walk/",
+  "test/tutorials/",
   "test/e2e/churn.",
   "test/e2e/faults.",
   "test/console/",
@@ -121,9 +121,9 @@ async function check(name: string, command: string, ...args: string[]): Promise<
 
 /** Ends all tests that run, and begins no others. */
 const stop = new AbortController();
-const owned = new URL("support/owned.ts", import.meta.url).href;
+const owned = new URL("support/preload.ts", import.meta.url).href;
 
-const together = "test/support/together.ts";
+const together = "test/support/batch-entry.ts";
 
 async function tests({ name: batch, files }: Batch, print: (text: string) => void): Promise<Result> {
   const result: Result = { passed: 0, skipped: 0, failures: [] };

@@ -5,7 +5,7 @@ import type { ServiceRow, WatchLine } from "../../src/engine/watch/types.ts";
 import { Browser } from "../../test/support/browser.ts";
 import { pidsOf } from "../support/process.ts";
 import { hasRows, ms, opened, pause, percent, say, shares, start, tabs } from "./measure.ts";
-import { Wire } from "./wire.ts";
+import { Wire } from "./counting-proxy.ts";
 
 /** Ends of tasks that are measured, and how long until another one runs in its place. */
 const ENDS = 12;

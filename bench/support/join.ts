@@ -1,5 +1,5 @@
 /** A node of a swarm in this process: it joins with the token and runs the real agent, which keeps nothing on disk. */
-import { systemClock } from "../../src/base/clock.ts";
+import { systemClock } from "../../src/base/time/clock.ts";
 import { type Logger, nullLogger } from "../../src/base/log.ts";
 import { Agent } from "../../src/swarm/agent/agent.ts";
 import { Remotes } from "../../src/swarm/agent/remotes.ts";

@@ -11,7 +11,7 @@ import { createHttpServer } from "../../src/api/http/server.ts";
 import { Router } from "../../src/api/http/router.ts";
 import { watchRoutes } from "../../src/api/watch.ts";
 import { Emitter } from "../../src/base/async.ts";
-import { systemClock } from "../../src/base/clock.ts";
+import { systemClock } from "../../src/base/time/clock.ts";
 import { createLogger, nullLogger } from "../../src/base/log.ts";
 import type { EngineContext } from "../../src/engine/context.ts";
 import type { Engine } from "../../src/engine/types.ts";

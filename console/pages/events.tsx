@@ -1,11 +1,11 @@
 /** What happened, newest first, for as long as it is kept. */
 import { useEffect, useState } from "preact/hooks";
-import type { Happening } from "../../src/engine/view/types.ts";
-import { ask } from "../ask.ts";
-import { folded, nameOf } from "../happenings.ts";
-import { useLook } from "../live.ts";
-import { choose, nodeAt, serviceAt, stackAt, usePlace } from "../place.ts";
-import { count } from "../words.ts";
+import type { Happening } from "../../src/engine/inspect/types.ts";
+import { ask } from "../api.ts";
+import { folded, nameOf } from "../event-format.ts";
+import { useLook } from "../subscriptions.ts";
+import { choose, nodeAt, serviceAt, stackAt, usePlace } from "../router.ts";
+import { count } from "../format.ts";
 
 const PAGE = 200;
 const WAIT_MS = 250;

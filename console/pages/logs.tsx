@@ -1,10 +1,10 @@
 /** Logs of any set of services and nodes, in one order. The search runs where the logs are. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { LogRow } from "../../src/engine/view/types.ts";
-import { openChannel, useLook } from "../live.ts";
-import { choose, usePlace } from "../place.ts";
-import { add } from "../ring.ts";
-import { count } from "../words.ts";
+import type { LogRow } from "../../src/engine/inspect/types.ts";
+import { openChannel, useLook } from "../subscriptions.ts";
+import { choose, usePlace } from "../router.ts";
+import { add } from "../log-buffer.ts";
+import { count } from "../format.ts";
 
 const LINE = 18;
 /** Lines that are drawn above and below what is seen. */

@@ -1,21 +1,21 @@
 /**
  * The map: a rail for each network, a column for each service, a dot where one is on the other. Its other side are all tasks on
- * their nodes (parts/hosts.tsx). Places never move by
+ * their nodes (components/hosts.tsx). Places never move by
  * themselves. It is a table, so that it reads as one.
  */
-import type { ShownNetwork as HostNetwork } from "../../src/engine/view/types.ts";
+import type { ShownNetwork as HostNetwork } from "../../src/engine/inspect/types.ts";
 import type { NetworkRow, ServiceRow, TrafficRow } from "../../src/engine/watch/types.ts";
-import { useAnswer } from "../ask.ts";
+import { useAnswer } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../live.ts";
-import { Nothing } from "../parts/containers.tsx";
-import { HostsLayer, Layers } from "../parts/hosts.tsx";
-import { Filter, isShort, Port } from "../parts/small.tsx";
-import { TrafficOf, useTraffic } from "../parts/traffic.tsx";
-import { Way } from "../parts/way.tsx";
-import { choose, nodeAt, serviceAt, usePlace } from "../place.ts";
-import { useReach } from "../reach.ts";
-import { byName, count, list, rate } from "../words.ts";
+import { useLook } from "../subscriptions.ts";
+import { Nothing } from "../components/containers.tsx";
+import { HostsLayer, Layers } from "../components/hosts.tsx";
+import { Filter, isShort, Port } from "../components/common.tsx";
+import { TrafficOf, useTraffic } from "../components/traffic.tsx";
+import { Way } from "../components/packet-trace.tsx";
+import { choose, nodeAt, serviceAt, usePlace } from "../router.ts";
+import { useReach } from "../capabilities.ts";
+import { byName, count, list, rate } from "../format.ts";
 
 /** More services than these are shown a network or a stack at a time. */
 const MAX_COLUMNS = 60;

@@ -1,16 +1,16 @@
 /** One node: its tasks, what its own engine says of itself, and its part in the swarm. */
 import { useState } from "preact/hooks";
-import type { StatusView } from "../../src/engine/view/types.ts";
+import type { StatusView } from "../../src/engine/inspect/types.ts";
 import type { NodeRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
-import { useAnswer } from "../ask.ts";
-import { useLook } from "../live.ts";
-import { Change, type Wish } from "../parts/change.tsx";
-import { ContainerTable } from "../parts/containers.tsx";
-import { Load, traffic, useUsage } from "../parts/load.tsx";
-import { State, Table } from "../parts/small.tsx";
-import { serviceAt } from "../place.ts";
-import { useMay } from "../reach.ts";
-import { bytes, count } from "../words.ts";
+import { useAnswer } from "../api.ts";
+import { useLook } from "../subscriptions.ts";
+import { Change, type Wish } from "../components/change.tsx";
+import { ContainerTable } from "../components/containers.tsx";
+import { Load, traffic, useUsage } from "../components/load.tsx";
+import { State, Table } from "../components/common.tsx";
+import { serviceAt } from "../router.ts";
+import { useMay } from "../capabilities.ts";
+import { bytes, count } from "../format.ts";
 import { InUse, NodeState } from "./nodes.tsx";
 
 export function NodePage({ name }: { readonly name: string }) {

@@ -1,14 +1,14 @@
 /** All nodes: how they are, and how full. */
 import type { NodeRow, UsageRow } from "../../src/engine/watch/types.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../live.ts";
+import { useLook } from "../subscriptions.ts";
 import { memo } from "../memo.ts";
-import { Nothing } from "../parts/containers.tsx";
-import { useUsage } from "../parts/load.tsx";
-import { Filter, Table } from "../parts/small.tsx";
-import { isWell, Tiles } from "../parts/tiles.tsx";
-import { nodeAt, usePlace } from "../place.ts";
-import { byName, bytes, number } from "../words.ts";
+import { Nothing } from "../components/containers.tsx";
+import { useUsage } from "../components/load.tsx";
+import { Filter, Table } from "../components/common.tsx";
+import { isWell, Tiles } from "../components/tiles.tsx";
+import { nodeAt, usePlace } from "../router.ts";
+import { byName, bytes, number } from "../format.ts";
 
 const columnsOf = (node: NodeRow) => ({
   name: node.name,

@@ -1,17 +1,17 @@
 /** One service: a line per place it fills, with the past of that place folded behind it. */
 
-import type { ServiceView } from "../../src/engine/view/types.ts";
+import type { ServiceView } from "../../src/engine/inspect/types.ts";
 import type { ServiceRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
-import { useAnswer } from "../ask.ts";
+import { useAnswer } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../live.ts";
-import { Load, useUsage } from "../parts/load.tsx";
-import { ServiceButtons } from "../parts/service-buttons.tsx";
-import { Ago, Filter, Port, State, Table, Thread } from "../parts/small.tsx";
-import { openTerminal } from "../parts/terminals.tsx";
-import { nodeAt, stackAt, usePlace } from "../place.ts";
-import { useMay, useReach } from "../reach.ts";
-import { count } from "../words.ts";
+import { useLook } from "../subscriptions.ts";
+import { Load, useUsage } from "../components/load.tsx";
+import { ServiceButtons } from "../components/service-buttons.tsx";
+import { Ago, Filter, Port, State, Table, Thread } from "../components/common.tsx";
+import { openTerminal } from "../components/terminals.tsx";
+import { nodeAt, stackAt, usePlace } from "../router.ts";
+import { useMay, useReach } from "../capabilities.ts";
+import { count } from "../format.ts";
 
 export interface Slot {
   readonly key: string;

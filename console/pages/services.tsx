@@ -2,14 +2,14 @@
 import { useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../live.ts";
+import { useLook } from "../subscriptions.ts";
 import { memo } from "../memo.ts";
-import { Change, Scale, type Wish } from "../parts/change.tsx";
-import { Nothing } from "../parts/containers.tsx";
-import { Filter, isShort, Port, Table, Thread } from "../parts/small.tsx";
-import { serviceAt, stackAt, usePlace } from "../place.ts";
-import { useMay, useReach } from "../reach.ts";
-import { byName, count, number } from "../words.ts";
+import { Change, Scale, type Wish } from "../components/change.tsx";
+import { Nothing } from "../components/containers.tsx";
+import { Filter, isShort, Port, Table, Thread } from "../components/common.tsx";
+import { serviceAt, stackAt, usePlace } from "../router.ts";
+import { useMay, useReach } from "../capabilities.ts";
+import { byName, count, number } from "../format.ts";
 
 const columnsOf = (service: ServiceRow) => ({
   name: service.name,

@@ -1,13 +1,13 @@
 /** A stack is a label: whoever made it, with whatever tool, it is here. */
 
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
-import { useLook } from "../live.ts";
-import { Nothing } from "../parts/containers.tsx";
-import { Deploy } from "../parts/deploy.tsx";
-import { isShort, Port, Thread } from "../parts/small.tsx";
-import { serviceAt, stackAt } from "../place.ts";
-import { useMay, useReach } from "../reach.ts";
-import { byName, count } from "../words.ts";
+import { useLook } from "../subscriptions.ts";
+import { Nothing } from "../components/containers.tsx";
+import { Deploy } from "../components/deploy.tsx";
+import { isShort, Port, Thread } from "../components/common.tsx";
+import { serviceAt, stackAt } from "../router.ts";
+import { useMay, useReach } from "../capabilities.ts";
+import { byName, count } from "../format.ts";
 
 export function StacksPage() {
   const { rows, ready } = useLook("services");

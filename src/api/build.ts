@@ -1,12 +1,12 @@
-/** /build: the classic door to the builder. What its client sends becomes a `BuildRequest`; `build-lines.ts` tells it what goes on. */
+/** /build: the classic door to the builder. What its client sends becomes a `BuildRequest`; `build-classic-output.ts` tells it what goes on. */
 import { invalid } from "../base/errors.ts";
-import { dict, int, list, optional, str, struct } from "../base/shape.ts";
+import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import type { Buildkit } from "../build/buildkit/buildkit.ts";
 import type { Builder, BuildLimits, BuildRequest, CacheRecord, Context } from "../build/types.ts";
 import type { Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
-import { buildLines } from "./build-lines.ts";
-import { wholeBuilds } from "./build-whole.ts";
+import { buildLines } from "./build-classic-output.ts";
+import { wholeBuilds } from "./build-buildkit.ts";
 import { empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, asJson, type Query } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";

@@ -1,6 +1,6 @@
 /** /containers: create, lifecycle, inspection. Streams are in `streams.ts`, execs in `exec.ts`. */
 import { invalid, notImplemented } from "../base/errors.ts";
-import { optional, type Shape, struct } from "../base/shape.ts";
+import { optional, type Shape, struct } from "../base/go-json.ts";
 import {
   containerConfig,
   type HostConfig,
@@ -8,7 +8,7 @@ import {
   networkingConfig,
   resources,
   restartPolicy,
-} from "../engine/shapes.ts";
+} from "../engine/request-schemas.ts";
 import type { Engine, WaitCondition } from "../engine/types.ts";
 import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import type { ApiRequest } from "./http/request.ts";

@@ -1,6 +1,6 @@
 /** `GET /system/df`: lists of objects before API 1.52, totals per type from then on. */
-import { breather } from "../base/breath.ts";
-import { bool, int, str, struct } from "../base/shape.ts";
+import { breather } from "../base/yield.ts";
+import { bool, int, str, struct } from "../base/go-json.ts";
 import type { Builder } from "../build/types.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import { cacheDocument } from "./build.ts";

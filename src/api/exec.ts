@@ -1,6 +1,6 @@
 /** /exec. */
-import { bool, int, list, optional, struct } from "../base/shape.ts";
-import { execConfig } from "../engine/shapes.ts";
+import { bool, int, list, optional, struct } from "../base/go-json.ts";
+import { execConfig } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";

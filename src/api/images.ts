@@ -2,11 +2,11 @@
 import { PassThrough } from "node:stream";
 import { invalid, notImplemented } from "../base/errors.ts";
 import { normalPlatform, type Platform, parsePlatform } from "../base/platform.ts";
-import { optional, str, struct } from "../base/shape.ts";
+import { optional, str, struct } from "../base/go-json.ts";
 import { applyChanges } from "../build/plan/changes.ts";
 import { openUrl } from "../build/run/fetch.ts";
 import { parseReference, withTag } from "../engine/images/references.ts";
-import { containerConfig } from "../engine/shapes.ts";
+import { containerConfig } from "../engine/request-schemas.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
 import { bytes, empty, json, jsonStream, type Reply } from "./http/reply.ts";

@@ -1,6 +1,6 @@
 /** /networks. */
-import { bool, str, struct } from "../base/shape.ts";
-import { endpointSettings, networkCreate } from "../engine/shapes.ts";
+import { bool, str, struct } from "../base/go-json.ts";
+import { endpointSettings, networkCreate } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json } from "./http/reply.ts";
 import type { ApiRequest } from "./http/request.ts";

@@ -1,5 +1,5 @@
 /** Fields that API 1.52 removed from responses. Only clients that request that version or a later one lose them. */
-import { isObject } from "../base/object.ts";
+import { isObject } from "../base/collections/object.ts";
 import type { Json } from "../engine/types.ts";
 
 const without = (document: unknown, drop: (name: string, value: unknown) => boolean): Json =>

@@ -1,6 +1,6 @@
 /** /_ping, /version, /info, /events, /system/df, /auth. */
 import { readFileSync } from "node:fs";
-import { str, struct } from "../base/shape.ts";
+import { str, struct } from "../base/go-json.ts";
 import type { Builder } from "../build/types.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import { diskUsage } from "./disk-usage.ts";

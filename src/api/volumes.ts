@@ -1,5 +1,5 @@
 /** /volumes. */
-import { volumeCreate } from "../engine/shapes.ts";
+import { volumeCreate } from "../engine/request-schemas.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";

@@ -1,7 +1,7 @@
 /** `GET /skein/v1/watch?look=now,services`: tables, then what changes in them, a JSON document a line. */
 import { invalid } from "../base/errors.ts";
-import { dict, str, struct } from "../base/shape.ts";
-import { MAX_TOLD } from "../engine/history.ts";
+import { dict, str, struct } from "../base/go-json.ts";
+import { MAX_TOLD } from "../engine/event-store.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json, jsonStream } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";

@@ -1,5 +1,5 @@
 /** Small tools for asynchronous code. */
-import { pushAll } from "./list.ts";
+import { pushAll } from "./collections/list.ts";
 
 /** A promise with its handles outside. */
 export interface Deferred<T> {

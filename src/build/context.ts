@@ -4,7 +4,7 @@ import type { Readable } from "node:stream";
 import { messageOf, notFound } from "../base/errors.ts";
 import { decodeText } from "./dockerfile/encoding.ts";
 import { ignoreLines } from "./files/patterns.ts";
-import { rawOf, shown } from "./files/raw.ts";
+import { rawOf, shown } from "./files/byte-paths.ts";
 import { Tree } from "./files/tree.ts";
 import { gitOf } from "./plan/git-url.ts";
 import { stepId } from "./plan/stage.ts";

@@ -5,11 +5,11 @@
 import { messageOf } from "../base/errors.ts";
 import type { Platform } from "../base/platform.ts";
 import type { Layer } from "../runtime/types.ts";
-import type { CacheDirectories } from "./cache/directories.ts";
+import type { CacheDirectories } from "./cache/cache-mounts.ts";
 import type { DoneStep, LentRecord } from "./cache/inline.ts";
 import { hasFiles, isUncached, keyOf } from "./cache/keys.ts";
 import { lacksSetgid } from "./cache/outdated.ts";
-import { Recipes, type Taker, takersIn } from "./cache/recipes.ts";
+import { Recipes, type Taker, takersIn } from "./cache/chain-keys.ts";
 import type { StepRecord, StepRecords } from "./cache/records.ts";
 import { literally } from "./files/patterns.ts";
 import { isSeeded } from "./plan/mounts.ts";

@@ -1,7 +1,7 @@
 /** What a Dockerfile can be asked without a build: the stages it has, and what one of them takes from whoever builds it. Pure. */
 import type { ParsedDockerfile, Written } from "./dockerfile/commands.ts";
 import { commentsAbove, descriptionOf } from "./dockerfile/comments.ts";
-import { usageOf } from "./dockerfile/usage.ts";
+import { usageOf } from "./dockerfile/variable-refs.ts";
 import type { BuildPlan, StagePlan } from "./plan/types.ts";
 import type { BuildOutline, BuildTarget, OutlineArgument, OutlineMount } from "./types.ts";
 

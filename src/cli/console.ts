@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { Command, InvalidArgumentError } from "commander";
 import { invalid } from "../base/errors.ts";
-import { startConsole } from "../console/alone.ts";
+import { startConsole } from "../console/single-user.ts";
 import { call, type EngineAddress, targetOf } from "../console/client.ts";
 import { hashPassword } from "../console/team/passwords.ts";
 

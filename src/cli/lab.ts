@@ -1,17 +1,17 @@
 import { spawn } from "node:child_process";
 import { Command, Option } from "commander";
 import { invalid, SkeinError } from "../base/errors.ts";
-import { end, signal } from "../base/process.ts";
+import { end, signal } from "../base/process/process.ts";
 import { hasOwnClock, setClock } from "../lab/clock.ts";
 import { inside, startDaemon } from "../lab/host.ts";
-import { borrowedNames, findRegistry, pullImages } from "../lab/hub.ts";
+import { borrowedNames, findRegistry, pullImages } from "../lab/registry-images.ts";
 import { collections } from "../lab/image/library.ts";
 import { down, type HostReport, hostOf, type Lab, report, requireLab, up } from "../lab/lab.ts";
-import { type Shaping, slowDown } from "../lab/slow.ts";
+import { type Shaping, slowDown } from "../lab/link-shaping.ts";
 import { hostNames } from "../lab/spec.ts";
 import { saveState } from "../lab/state.ts";
 import { setCable } from "../lab/switch.ts";
-import { makeImages } from "../lab/tour.ts";
+import { makeImages } from "../lab/demo.ts";
 import { mirrorOption, parseCount } from "./args.ts";
 import { table } from "./show/table.ts";
 

@@ -2,7 +2,7 @@
 import { Command } from "commander";
 import { invalid } from "../base/errors.ts";
 import { call, targetOf } from "../console/client.ts";
-import type { ReleaseView } from "../engine/view/types.ts";
+import type { ReleaseView } from "../engine/inspect/types.ts";
 import { storageName } from "../swarm/storage.ts";
 
 export function serviceCommand(): Command {

@@ -1,7 +1,7 @@
 import { Command } from "commander";
 import { skeinCommand } from "../base/installation.ts";
 import { startLabConsole } from "../lab/console.ts";
-import { tour, whatNext } from "../lab/tour.ts";
+import { tour, whatNext } from "../lab/demo.ts";
 import { mirrorOption, parseCount } from "./args.ts";
 
 /** `skein start`: what `npm start` does once the machine is set up. */

@@ -9,7 +9,7 @@ import { connect } from "node:net";
 import { join, resolve } from "node:path";
 import { Command } from "commander";
 import { errnoOf, invalid, notFound, SkeinError } from "../base/errors.ts";
-import { removeTree } from "../base/remove-tree.ts";
+import { removeTree } from "../base/storage/remove-tree.ts";
 import { lockDataRoot } from "../engine/data-root.ts";
 import { AddressBook } from "../swarm/manager/leadership/address-book.ts";
 import { parseHostPort } from "../swarm/node/addresses.ts";

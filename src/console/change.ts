@@ -2,8 +2,8 @@
 import { invalid, SkeinError } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { edited, parseEdits, valueAt } from "./edit.ts";
-import { record } from "./record.ts";
-import { type Kind, roleForSpec, wordsFor } from "./rights.ts";
+import { record } from "./audit.ts";
+import { type Kind, roleForSpec, wordsFor } from "./permissions.ts";
 import { type PageRequest, type ConsoleRoute, json, route } from "./routes.ts";
 
 const forceUpdatePath = ["TaskTemplate", "ForceUpdate"];

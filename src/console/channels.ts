@@ -1,10 +1,10 @@
 /** What a tab has open beside its tables: logs and terminals, each by a name that the page gave. */
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { lines, type EngineAddress } from "./client.ts";
 import { containerLines } from "./container-logs.ts";
-import type { Person, Role } from "./people.ts";
-import { record } from "./record.ts";
+import type { Person, Role } from "./roles.ts";
+import { record } from "./audit.ts";
 import type { Terminals } from "./terminals.ts";
 
 const MAX = 16;

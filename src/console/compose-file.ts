@@ -1,7 +1,7 @@
 /** Parses a Compose file and refuses, by name and at any depth, every key that the console does not honour. Pure. */
 import { isPair, isScalar, parseDocument, visit } from "yaml";
 import { invalid, messageOf } from "../base/errors.ts";
-import { isObject } from "../base/object.ts";
+import { isObject } from "../base/collections/object.ts";
 import type { VolumeDeclaration } from "./compose-mounts.ts";
 
 type Values = Readonly<Record<string, unknown>>;

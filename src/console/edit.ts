@@ -3,7 +3,7 @@
  * document is edited, so what the page knows nothing of stays as it is. Pure.
  */
 import { conflict, invalid } from "../base/errors.ts";
-import { isObject } from "../base/object.ts";
+import { isObject } from "../base/collections/object.ts";
 
 export interface SpecEdit {
   readonly path: readonly string[];

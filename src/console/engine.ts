@@ -2,7 +2,7 @@
 import { changeRoutes } from "./change.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { hostRoutes } from "./hosts.ts";
-import { aboutFor, may } from "./people.ts";
+import { aboutFor, may } from "./roles.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 import { stackRoutes } from "./stacks.ts";
 

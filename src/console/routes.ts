@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage } from "node:http";
 import { forbidden, invalid, notFound, SkeinError } from "../base/errors.ts";
-import { may, type Person, type Role } from "./people.ts";
+import { may, type Person, type Role } from "./roles.ts";
 
 interface Asked {
   readonly params: Readonly<Record<string, string>>;

@@ -1,19 +1,19 @@
 /**
- * The console's server. Every request passes the same three questions: does it come from our own page (guard.ts), who is it
- * (people.ts), and may that person do such a thing (routes.ts). Who listens where, and how people come in, is decided by
- * whoever starts it: `alone.ts` for one person, `team/` for several.
+ * The console's server. Every request passes the same three questions: does it come from our own page (origin-check.ts), who is it
+ * (roles.ts), and may that person do such a thing (routes.ts). Who listens where, and how people come in, is decided by
+ * whoever starts it: `single-user.ts` for one person, `team/` for several.
  */
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 import { WebSocketServer } from "ws";
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import { errnoOf, invalid, messageOf, SkeinError } from "../base/errors.ts";
-import { keepAlive } from "../base/keep-alive.ts";
+import { keepAlive } from "../base/net/keep-alive.ts";
 import type { EngineAddress } from "./client.ts";
 import { engineRoutes } from "./engine.ts";
-import { fileRoutes, indexOf } from "./files.ts";
-import { type Place, pageHeaders, refusal } from "./guard.ts";
-import { serveTab } from "./live.ts";
+import { fileRoutes, indexOf } from "./static-files.ts";
+import { type Place, pageHeaders, refusal } from "./origin-check.ts";
+import { serveTab } from "./websocket.ts";
 import { type ConsoleRoute, checkRole, findRoute, type Gate, json, noSession, type PageAnswer } from "./routes.ts";
 import { Terminals } from "./terminals.ts";
 

@@ -3,7 +3,7 @@ import { invalid } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { networkKeys, networkName, readCompose, specFor, writeCompose } from "./compose.ts";
 import { STACK_LABEL } from "./compose-mounts.ts";
-import { record } from "./record.ts";
+import { record } from "./audit.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 
 interface Service {

@@ -3,7 +3,7 @@
  * harm, and the last of what it wrote is shown again.
  */
 import type { Duplex } from "node:stream";
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import { messageOf, notFound } from "../base/errors.ts";
 import { call, hijack, type EngineAddress } from "./client.ts";
 

@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { invalid } from "../base/errors.ts";
 import { type CgroupDriver, type CgroupPlace, cgroupPlace } from "../runtime/cgroups.ts";
-import type { Many, One } from "./values.ts";
+import type { Many, One } from "./setting-parsers.ts";
 
 const NAME = "native.cgroupdriver";
 /** There where systemd is the init, and nowhere else. */

@@ -1,6 +1,6 @@
 /** A configuration file, `skeind.json` or Docker's `daemon.json`: its bytes, and its values as flags would have them. */
 import { invalid, messageOf } from "../base/errors.ts";
-import { isObject } from "../base/object.ts";
+import { isObject } from "../base/collections/object.ts";
 import { parseBool } from "../engine/values.ts";
 import { type FixedSetting, fixedSettings } from "./docker-settings.ts";
 import { type Setting, settings } from "./settings-table.ts";

@@ -2,8 +2,8 @@
 import { readFileSync } from "node:fs";
 import { invalid, messageOf } from "../base/errors.ts";
 import { type ContainerDefaults, containerDefaults } from "../engine/defaults.ts";
-import { verifyLog } from "../engine/logs/verify.ts";
-import { address, type Many, type One, pairsOf, sizeOf, switchOf } from "./values.ts";
+import { verifyLog } from "../engine/logs/validate.ts";
+import { address, type Many, type One, pairsOf, sizeOf, switchOf } from "./setting-parsers.ts";
 
 /** Those of the kernel, as `--ulimit` names them. */
 const limits = [

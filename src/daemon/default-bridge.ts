@@ -1,8 +1,8 @@
 /** The settings of the default bridge, `docker0`, as a network has them. */
-import { containsSubnet, formatIp, formatSubnet, parseCidr } from "../base/address.ts";
+import { containsSubnet, formatIp, formatSubnet, parseCidr } from "../base/net/address.ts";
 import { invalid } from "../base/errors.ts";
 import type { DefaultBridge, IpamPool } from "../network/types.ts";
-import { address, numberOf, type One, switchOf } from "./values.ts";
+import { address, numberOf, type One, switchOf } from "./setting-parsers.ts";
 
 function cidr(name: string, text: string, family: 4 | 6) {
   const found = parseCidr(text);

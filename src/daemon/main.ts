@@ -1,8 +1,8 @@
 /** The entry of `skeind`. What was compiled is kept between starts. */
 import { enableCompileCache, flushCompileCache } from "node:module";
 import { fileURLToPath } from "node:url";
-import { compileLittle } from "../kernel/compiling.ts";
-import { loadKept } from "./kept-code.ts";
+import { compileLittle } from "./v8-flags.ts";
+import { loadKept } from "./code-cache.ts";
 
 type Daemon = typeof import("./daemon.ts");
 const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));

@@ -4,7 +4,7 @@ import { isIP } from "node:net";
 import { messageOf, unavailable } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { METRICS_TYPE } from "../engine/metrics/text.ts";
-import type { ListenPlace } from "./values.ts";
+import type { ListenPlace } from "./setting-parsers.ts";
 
 export async function serveMetrics(
   { host, port }: ListenPlace,

@@ -2,7 +2,7 @@
 import { chmodSync, mkdirSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
 import { conflict } from "../base/errors.ts";
-import { isAlive } from "../base/process.ts";
+import { isAlive } from "../base/process/process.ts";
 import { holderOf, lockFile } from "../kernel/lock.ts";
 
 /** Takes the pid file; throws when the process it names lives. The returned disposer removes it. */

@@ -1,5 +1,5 @@
 /** Every setting of `skeind`, once: flag, key of the configuration file, default and meaning. `--help` is made of this. */
-import { cacheTexts, networkOptionTexts, poolText, runtimeText, ulimitText } from "./shapes.ts";
+import { cacheTexts, networkOptionTexts, poolText, runtimeText, ulimitText } from "./daemon-json-values.ts";
 
 export interface Setting {
   /** Name of the flag and, unless `flagOnly`, key of the configuration file. */

@@ -10,7 +10,7 @@ import type { DefaultBridge, MeshRouting } from "../network/types.ts";
 import type { CgroupPlace } from "../runtime/cgroups.ts";
 import { findProgram, findRuntimes, type OciRuntime } from "../runtime/oci.ts";
 import { type ProxySettings, proxiesFrom } from "../runtime/registry/proxy.ts";
-import { parseRules, type RegistryRules } from "../runtime/registry/rules.ts";
+import { parseRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
 import type { Transfers } from "../runtime/types.ts";
 import { cgroupsFrom } from "./cgroups.ts";
 import { decode, fromFile, refused, settingNamed, type Values } from "./config-file.ts";
@@ -18,7 +18,7 @@ import { defaultsFrom } from "./container-defaults.ts";
 import { bridgeFrom } from "./default-bridge.ts";
 import { fromFlags } from "./flags.ts";
 import { settings } from "./settings-table.ts";
-import { address, cacheLimits, hostAndPort, type ListenPlace, numberOf, pairsOf } from "./values.ts";
+import { address, cacheLimits, hostAndPort, type ListenPlace, numberOf, pairsOf } from "./setting-parsers.ts";
 
 export interface DaemonConfig {
   readonly endpoints: ApiEndpoint[];

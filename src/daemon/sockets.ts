@@ -5,7 +5,7 @@ import type { ApiEndpoint } from "../api/http/endpoint.ts";
 import { listenUnix } from "../api/http/listen.ts";
 import { listenTls } from "../api/http/tls.ts";
 import type { Logger } from "../base/log.ts";
-import { acceptSeveral } from "../kernel/accept.ts";
+import { acceptSeveral } from "../kernel/sockets/accept-batch.ts";
 
 /** Disposing ends the server and all of its connections. */
 export async function listen(

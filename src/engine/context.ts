@@ -1,15 +1,15 @@
 /** What the parts of the engine share. */
 import type { KeyedMutex } from "../base/async.ts";
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import type { Logger } from "../base/log.ts";
 import type { NetworkController } from "../network/types.ts";
 import type { Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
-import type { ContainerRegistry } from "./containers/registry.ts";
+import type { ContainerRegistry } from "./containers/store.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
-import type { Leftovers } from "./leftovers.ts";
-import type { Tally } from "./metrics/tally.ts";
+import type { Leftovers } from "./deferred-cleanup.ts";
+import type { Tally } from "./metrics/counters.ts";
 import type { NetworkDirectory } from "./networks/directory.ts";
 import type { Events, SwarmNetworkSource } from "./types.ts";
 import type { VolumeStore } from "./volumes/store.ts";

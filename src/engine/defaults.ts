@@ -4,7 +4,7 @@
  */
 import type { DnsConfig } from "../network/types.ts";
 import { forwardingDriver } from "./logs/drivers.ts";
-import type { HostConfig, NetworkCreate } from "./shapes.ts";
+import type { HostConfig, NetworkCreate } from "./request-schemas.ts";
 import { parseBool } from "./values.ts";
 
 export interface ContainerDefaults {

@@ -1,7 +1,7 @@
 /** Whether the host's data root is nearly full: the node condition that managers schedule by. */
 import { statfs } from "node:fs/promises";
 import { Emitter } from "../base/async.ts";
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import type { Logger } from "../base/log.ts";
 
 const POLL_MS = 2_000;

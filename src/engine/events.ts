@@ -1,6 +1,6 @@
 /** `docker events`: a bounded history and a live stream of what happened on this host. */
 import { AsyncQueue, Emitter } from "../base/async.ts";
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import { invalid } from "../base/errors.ts";
 import { exact, labels, prefix } from "./filters.ts";
 import { familiar, parseReference } from "./images/references.ts";

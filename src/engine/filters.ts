@@ -1,6 +1,6 @@
 /** Filters as Docker matches them. */
 import { invalid } from "../base/errors.ts";
-import { linearPattern } from "../base/pattern.ts";
+import { linearPattern } from "../base/safe-regexp.ts";
 import type { Filters } from "./types.ts";
 
 /** Throws Docker's words for filters that a list does not know. */

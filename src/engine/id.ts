@@ -1,5 +1,5 @@
 import { join } from "node:path";
-import { readFileIfAny, writeFileAtomic } from "../base/file.ts";
+import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
 
 /** The engine's id of `docker info`, kept for the life of its state. The runtime's containers bear it as well. */
 export function engineId(root: string): string {

@@ -1,5 +1,5 @@
 /** Docker's spellings of time. */
-import { parseDuration } from "../base/duration.ts";
+import { parseDuration } from "../base/time/duration.ts";
 import { invalid } from "../base/errors.ts";
 
 /** Go's zero time, what Docker shows for "never". */

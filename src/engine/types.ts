@@ -19,8 +19,8 @@ import type {
   NetworkCreate,
   NetworkingConfig,
   VolumeCreate,
-} from "./shapes.ts";
-import type { Happening, HappeningsAsked, Views } from "./view/types.ts";
+} from "./request-schemas.ts";
+import type { Happening, HappeningsAsked, Views } from "./inspect/types.ts";
 import type { EngineWatch } from "./watch/types.ts";
 
 /** Filter name to its values, in order. */
@@ -253,7 +253,7 @@ export interface Containers {
     options: { noOverwriteDirNonDir: boolean; copyUidGid: boolean },
   ): Promise<void>;
 
-  connect(ref: string, networkRef: string, settings: import("./shapes.ts").EndpointSettings): Promise<void>;
+  connect(ref: string, networkRef: string, settings: import("./request-schemas.ts").EndpointSettings): Promise<void>;
   disconnect(ref: string, networkRef: string, force: boolean): Promise<void>;
   /** Whether a container has the address that the managers lent by this attachment. */
   isAttached(attachmentId: string): boolean;

@@ -1,7 +1,7 @@
 /** One node's gossip put together: transport, memberlist, networkdb, bootstrap. */
 import { randomBytes } from "node:crypto";
 import { Emitter } from "../base/async.ts";
-import { type Clock, systemClock } from "../base/clock.ts";
+import { type Clock, systemClock } from "../base/time/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import { keyRing } from "./keys.ts";
 import { type MemberlistConfig, skeinConfig } from "./memberlist/config.ts";

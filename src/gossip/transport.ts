@@ -2,8 +2,8 @@
 import { createSocket, type Socket as UdpSocket } from "node:dgram";
 import { once } from "node:events";
 import { createConnection, createServer, isIPv6, type Server, type Socket } from "node:net";
-import type { Clock } from "../base/clock.ts";
-import { systemClock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
+import { systemClock } from "../base/time/clock.ts";
 import type { GossipStream, Transport } from "./types.ts";
 
 const MAX_CONNECTIONS = 256;

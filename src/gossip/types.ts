@@ -2,7 +2,7 @@
  * The door of the gossip room: a cluster of nodes (memberlist) and on it tables per network (networkdb).
  * Wire facts: memberlist and libnetwork's networkdb as Docker uses them, TCP+UDP 7946.
  */
-import type { Clock } from "../base/clock.ts";
+import type { Clock } from "../base/time/clock.ts";
 import type { Logger } from "../base/log.ts";
 
 /** A swarm bootstrap key (`docker.swarmkit.v1.EncryptionKey`, subsystem "networking:gossip"). */

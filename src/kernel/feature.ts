@@ -2,11 +2,11 @@
 import { existsSync } from "node:fs";
 import { messageOf } from "../base/errors.ts";
 import { scratchNetNs } from "./netns.ts";
-import { openNft } from "./nft.ts";
+import { openNft } from "./netfilter/nft.ts";
 import { openRtnl } from "./rtnl.ts";
 import type { NetNs, NewLink } from "./types.ts";
-import { openWireguard } from "./wireguard.ts";
-import { openXfrm } from "./xfrm.ts";
+import { openWireguard } from "./encryption/wireguard.ts";
+import { openXfrm } from "./encryption/xfrm.ts";
 
 const vxlan = { kind: "vxlan", name: "probe", vni: 1, port: 4789, local: "", learning: false, proxy: false } as const;
 

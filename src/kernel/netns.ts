@@ -11,7 +11,7 @@ import { dirname } from "node:path";
 import { errnoOf } from "../base/errors.ts";
 import { KernelError } from "./error.ts";
 import * as libc from "./libc.ts";
-import { bindMount, touch, unmount } from "./mount.ts";
+import { bindMount, touch, unmount } from "./mounts/mount.ts";
 import { openRtnl } from "./rtnl.ts";
 import type { NetNs } from "./types.ts";
 

@@ -4,7 +4,7 @@
  */
 import { existsSync, readdirSync, writeFileSync } from "node:fs";
 import { errnoOf } from "../base/errors.ts";
-import { cgroupTrees, removeCgroups } from "../kernel/cgroup.ts";
+import { cgroupTrees, removeCgroups } from "../kernel/process/cgroup.ts";
 
 /** The roots of all cgroup trees of this machine. */
 const roots = (): readonly string[] => cgroupTrees().roots;

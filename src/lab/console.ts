@@ -2,8 +2,8 @@
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { type Clock, sleep, systemClock } from "../base/clock.ts";
-import { end, isAlive, processRef, spawnDetached } from "../base/process.ts";
+import { type Clock, sleep, systemClock } from "../base/time/clock.ts";
+import { end, isAlive, processRef, spawnDetached } from "../base/process/process.ts";
 import type { LabSpec } from "./spec.ts";
 import { type LabState, saveState } from "./state.ts";
 

@@ -3,7 +3,7 @@
  * between, a lab that goes must not take it from the others.
  */
 import { globSync, rmSync } from "node:fs";
-import { readFileIfAny, writeFileAtomic } from "../base/file.ts";
+import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
 import { readSysctl, writeSysctl } from "../kernel/sysctl.ts";
 
 export const FORWARDING_KEY = "net.ipv4.ip_forward";

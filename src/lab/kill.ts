@@ -1,6 +1,6 @@
 /** Ends whatever still lives in a namespace that is to be removed, known or not. */
 import { readdirSync, readlinkSync, statSync } from "node:fs";
-import { end, processRef } from "../base/process.ts";
+import { end, processRef } from "../base/process/process.ts";
 
 /** Pids of the processes whose network namespace is the one pinned at `path`. */
 export function processesIn(path: string): number[] {

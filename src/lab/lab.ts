@@ -4,17 +4,17 @@
  */
 import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
-import { sleep, systemClock } from "../base/clock.ts";
+import { sleep, systemClock } from "../base/time/clock.ts";
 import { errnoOf, SkeinError } from "../base/errors.ts";
 import { isCheckout, skeinCommand } from "../base/installation.ts";
-import { isAlive, isStopped, type ProcessRef } from "../base/process.ts";
-import { removeTreeLater } from "../base/remove-tree.ts";
+import { isAlive, isStopped, type ProcessRef } from "../base/process/process.ts";
+import { removeTreeLater } from "../base/storage/remove-tree.ts";
 import { leftoverCgroups, removeCgroup, thawCgroup } from "./cgroup.ts";
 import { stopConsole } from "./console.ts";
 import { releaseForwarding } from "./forwarding.ts";
 import { type LabHostState, patience, startDaemon, startHost, stopHost } from "./host.ts";
 import { killAllIn } from "./kill.ts";
-import { checkDisk, checkHosts, checkMachine } from "./machine.ts";
+import { checkDisk, checkHosts, checkMachine } from "./preflight.ts";
 import { ownerOf } from "./owner.ts";
 import { type HostSpec, hostNames, type LabSpec, labSpec } from "./spec.ts";
 import { type EngineKind, forgetState, type LabState, loadState, saveState } from "./state.ts";

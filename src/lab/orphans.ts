@@ -1,6 +1,6 @@
 /** Labs whose owners (owner.ts) are gone. */
 import { existsSync, readdirSync } from "node:fs";
-import { isAlive } from "../base/process.ts";
+import { isAlive } from "../base/process/process.ts";
 import { down } from "./lab.ts";
 import { loadState } from "./state.ts";
 

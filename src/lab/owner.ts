@@ -2,7 +2,7 @@
  * Labs of tests belong to a process: `SKEIN_LAB_OWNER` names it, also to the commands that it runs. When it is gone, however
  * it went, the lab is nobody's, and whoever runs tests next takes it down (orphans.ts). Labs of people have no owner and stay.
  */
-import { type ProcessRef, processRef } from "../base/process.ts";
+import { type ProcessRef, processRef } from "../base/process/process.ts";
 
 const VARIABLE = "SKEIN_LAB_OWNER";
 

@@ -1,7 +1,7 @@
 /**
  * What a lab is made of, computed from its few parameters: names, addresses, paths. Pure.
  */
-import { formatIp, formatSubnet, overlaps as overlapsSubnet, parseCidr, type Subnet } from "../base/address.ts";
+import { formatIp, formatSubnet, overlaps as overlapsSubnet, parseCidr, type Subnet } from "../base/net/address.ts";
 import { invalid } from "../base/errors.ts";
 
 export interface LabSpec {

@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
-import { readFileIfAny, writeFileAtomic } from "../base/file.ts";
+import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
 
 const processRef = z.object({ pid: z.number().int().positive(), startTime: z.string() });
 const hostState = z.object({ holder: processRef, init: processRef, daemon: processRef.optional() });

@@ -8,9 +8,9 @@
  * rules of the lab's let both pass.
  */
 import { SkeinError } from "../base/errors.ts";
-import { closeRule, forwardPolicies, passageChanges, passageRule } from "../kernel/forward-policy.ts";
+import { closeRule, forwardPolicies, passageChanges, passageRule } from "../kernel/netfilter/forward-policy.ts";
 import { createNetNs, destroyNetNs, openNetNs } from "../kernel/netns.ts";
-import { openNft } from "../kernel/nft.ts";
+import { openNft } from "../kernel/netfilter/nft.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
 import { writeSysctl } from "../kernel/sysctl.ts";
 import type { Nft, Rtnl } from "../kernel/types.ts";

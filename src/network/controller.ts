@@ -1,18 +1,18 @@
 /**
- * The door of the network room; its parts are put together in `assembly.ts`. Start reading here: every call changes the
+ * The door of the network room; its parts are put together in `wiring.ts`. Start reading here: every call changes the
  * state in `Core`, then settles the namespaces that it concerns; what gossip tells (`propagation.ts`) and the 30-second pass
- * (`upkeep/upkeep.ts`) end in the same place.
+ * (`maintenance/resync.ts`) end in the same place.
  */
 import { isDeepStrictEqual } from "node:util";
 import { notFound } from "../base/errors.ts";
-import type { Unread } from "../base/unread.ts";
+import type { Unread } from "../base/storage/unreadable-records.ts";
 import { hasFeature } from "../kernel/feature.ts";
-import { hasUdpServer, servingTcpSockets, tcpListeners } from "../kernel/sockdiag.ts";
-import { assemble, ensureUserChain, type Parts } from "./assembly.ts";
+import { hasUdpServer, servingTcpSockets, tcpListeners } from "../kernel/sockets/sockdiag.ts";
+import { assemble, ensureUserChain, type Parts } from "./wiring.ts";
 import { Core } from "./core.ts";
 import { waysToEncrypt } from "./datapath/encryption.ts";
 import { explain } from "./plan/explain.ts";
-import { attachedTo } from "./plan/world.ts";
+import { attachedTo } from "./plan/inputs.ts";
 import { Restore } from "./restore.ts";
 import { busyConnections, hasClients, isListening } from "./sandboxes/connections.ts";
 import { hasSubstitute } from "./sandboxes/substitutes.ts";
@@ -33,8 +33,8 @@ import type {
   VerboseService,
   WireguardHost,
 } from "./types.ts";
-import type { FullTable } from "./upkeep/connection-tables.ts";
-import { verboseOf } from "./view/verbose.ts";
+import type { FullTable } from "./maintenance/conntrack-usage.ts";
+import { verboseOf } from "./inspect/verbose.ts";
 
 export async function createNetworkController(options: NetworkControllerOptions): Promise<NetworkController> {
   const core = new Core(options);

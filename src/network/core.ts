@@ -3,24 +3,24 @@
  * reconciles them. Everything that changes the state ends there.
  */
 import { Emitter, KeyedMutex } from "../base/async.ts";
-import { breather } from "../base/breath.ts";
-import { type Clock, systemClock } from "../base/clock.ts";
+import { breather } from "../base/yield.ts";
+import { type Clock, systemClock } from "../base/time/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { hasFeature } from "../kernel/feature.ts";
-import { familyOf } from "../kernel/inet.ts";
+import { familyOf } from "../kernel/sockets/inet.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
 import { Pools } from "./ipam/pools.ts";
-import { NetworkTable } from "./networks/table.ts";
-import { legOf, LEG_NAME, LEG_ON_SWITCH_NAME } from "./plan/leg.ts";
+import { NetworkTable } from "./networks/network-index.ts";
+import { legOf, LEG_NAME, LEG_ON_SWITCH_NAME } from "./plan/ingress-veth.ts";
 import { planForTables, planOf } from "./plan/plan.ts";
-import type { TunnelEnd } from "./plan/tunnels.ts";
+import type { TunnelEnd } from "./plan/vxlan-filter.ts";
 import { type NamespaceKey, type NamespacePlan, USUAL_GSO_MAX } from "./plan/types.ts";
 import { WIREGUARD_KEY } from "./plan/wireguard.ts";
-import { type Discovered, nothingDiscovered, type NetworkWorld } from "./plan/world.ts";
+import { type Discovered, nothingDiscovered, type NetworkWorld } from "./plan/inputs.ts";
 import { describe, type RepairStep } from "./reconcile/diff.ts";
-import { BIG_TABLE, lookIntoLarge } from "./reconcile/intact.ts";
-import { LeavingLinks, type OuterLink } from "./reconcile/leaving.ts";
+import { BIG_TABLE, lookIntoLarge } from "./reconcile/nft-verify.ts";
+import { LeavingLinks, type OuterLink } from "./reconcile/veth-cleanup.ts";
 import { Namespaces } from "./reconcile/namespaces.ts";
 import { type Comparison, type Drifted, Reconciler } from "./reconcile/reconciler.ts";
 import type { Depth } from "./reconcile/snapshot.ts";

@@ -2,9 +2,9 @@
  * Names, backends or peers of a network changed, here or elsewhere: everything on this host that shows them follows, and
  * whoever waits for that is told. Changes that come while an earlier one is being followed are followed together.
  */
-import { sleep } from "../base/clock.ts";
+import { sleep } from "../base/time/clock.ts";
 import { messageOf } from "../base/errors.ts";
-import { changesBetween } from "../base/list.ts";
+import { changesBetween } from "../base/collections/list.ts";
 import type { Core } from "./core.ts";
 import type { Datapath } from "./datapath/datapath.ts";
 import type { NetworkEncryption } from "./datapath/encryption.ts";
@@ -12,11 +12,11 @@ import type { BackendState } from "./discovery/acknowledgements.ts";
 import type { GossipCluster } from "./discovery/cluster.ts";
 import type { Participant } from "./discovery/records.ts";
 import type { Changed } from "./discovery/tables.ts";
-import type { Names } from "./names/names.ts";
+import type { Names } from "./dns/sandbox-dns.ts";
 import type { NamespaceKey } from "./plan/types.ts";
 import type { Neighbours } from "./sandboxes/neighbours.ts";
 import { overlayKey } from "./state.ts";
-import type { PathMtu } from "./upkeep/path-mtu.ts";
+import type { PathMtu } from "./maintenance/path-mtu.ts";
 
 export interface PropagationParts {
   readonly core: Core;

@@ -1,11 +1,11 @@
 /** After a start: the state is read back, what is pinned is opened again, what nobody knows is swept. */
-import { parseIp, plainIp } from "../base/address.ts";
+import { parseIp, plainIp } from "../base/net/address.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Core } from "./core.ts";
 import { hasPools } from "./networks/networks.ts";
 import { overlayPin } from "./networks/overlays.ts";
 import { WIREGUARD_KEY } from "./plan/wireguard.ts";
-import { encryptedBy } from "./plan/world.ts";
+import { encryptedBy } from "./plan/inputs.ts";
 import { overlayKey, type SandboxState, sandboxKey } from "./state.ts";
 
 export class Restore {

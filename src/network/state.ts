@@ -3,7 +3,7 @@
  * the gossip tables, nothing else. Everything here is JSON, so that it can be kept and read back.
  */
 import type { NamespaceKey } from "./plan/types.ts";
-import type { ResolverPorts } from "./resolver/types.ts";
+import type { ResolverPorts } from "./dns/resolver/types.ts";
 import type { NameLink, NetworkSpec, PublishedPort, SandboxRequest, ServiceBinding } from "./types.ts";
 
 export interface NetworkState {

@@ -6,12 +6,12 @@
 import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import * as z from "zod";
-import { DurableFiles } from "../base/durable.ts";
-import { readFileIfAny, writeFileAtomic } from "../base/file.ts";
-import { parseDocument } from "../base/format.ts";
+import { DurableFiles } from "../base/storage/durable-files.ts";
+import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
+import { parseDocument } from "../base/storage/storage-versions.ts";
 import type { Logger } from "../base/log.ts";
-import { type Unread, unreadOf } from "../base/unread.ts";
-import { writePassingFile } from "../kernel/passing-file.ts";
+import { type Unread, unreadOf } from "../base/storage/unreadable-records.ts";
+import { writePassingFile } from "../kernel/volatile-file.ts";
 import type { NetworkState, SandboxState } from "./state.ts";
 import type { ClusterNetworking, WireguardHost } from "./types.ts";
 

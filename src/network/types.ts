@@ -3,11 +3,11 @@
  * Every call changes the wanted state, reconciles the kernel to it and resolves when the kernel agrees.
  */
 import type { Emitter } from "../base/async.ts";
-import type { PublishOptions } from "../base/publish.ts";
-import type { Unread } from "../base/unread.ts";
+import type { PublishOptions } from "../base/net/publish-labels.ts";
+import type { Unread } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./drivers/names.ts";
-import type { NetworkView } from "./view/types.ts";
+import type { NetworkView } from "./inspect/types.ts";
 
 export { type DriverName, isDriver } from "./drivers/names.ts";
 
@@ -365,5 +365,5 @@ export interface NetworkControllerOptions {
   /** TCP connections to virtual IPs get their task at `connect()`. The controller is not made where the kernel cannot do it. */
   readonly vipAtConnect?: boolean;
   readonly log: import("../base/log.ts").Logger;
-  readonly clock?: import("../base/clock.ts").Clock;
+  readonly clock?: import("../base/time/clock.ts").Clock;
 }

@@ -6,7 +6,7 @@ import { execFile } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { invalid, messageOf } from "../base/errors.ts";
-import { readFileIfAny } from "../base/file.ts";
+import { readFileIfAny } from "../base/storage/file.ts";
 import type { Logger } from "../base/log.ts";
 import type { AppArmorState } from "./types.ts";
 

@@ -5,7 +5,7 @@
  * long as the daemon runs: a later libseccomp knows more system calls.
  */
 import { existsSync, readFileSync } from "node:fs";
-import { writeFileWhole } from "../base/file.ts";
+import { writeFileWhole } from "../base/storage/file.ts";
 import { INSTRUCTION_BYTES, withSearch } from "./seccomp-search.ts";
 import type { OciSpec } from "./spec/oci.ts";
 

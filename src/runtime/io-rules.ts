@@ -1,6 +1,6 @@
 /** Per-device I/O limits of a running container. OCI runtimes apply them at the start, but not all do in an update, and none removes one. */
 import { existsSync, writeFileSync } from "node:fs";
-import { cgroupDir, cgroupTrees } from "../kernel/cgroup.ts";
+import { cgroupDir, cgroupTrees } from "../kernel/process/cgroup.ts";
 import { deviceNumber } from "./spec/devices.ts";
 import type { Resources, ThrottleKind } from "./types.ts";
 

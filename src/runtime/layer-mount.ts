@@ -1,7 +1,7 @@
 /** Mounts of a container's layers for this daemon's own reading. */
 import { closeSync, openSync } from "node:fs";
 import { invalid } from "../base/errors.ts";
-import { mountWith } from "../kernel/mount.ts";
+import { mountWith } from "../kernel/mounts/mount.ts";
 import type { SnapshotMount } from "./rootfs.ts";
 
 /** The kernel takes one page of options, less than the paths of fifty layers need. */

@@ -1,7 +1,7 @@
 /** Bytes of the files in a writable layer or a volume, as Docker counts them: contents, hard links once, directories nothing. */
 import { closeSync, constants, openSync } from "node:fs";
 import { lstat, readdir, statfs } from "node:fs/promises";
-import { breather } from "../base/breath.ts";
+import { breather } from "../base/yield.ts";
 import { type FileSize, sizeAt } from "./libc.ts";
 
 const { O_DIRECTORY, O_RDONLY, S_IFDIR, S_IFLNK, S_IFMT, S_IFREG } = constants;

@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { accessSync, constants, statSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { invalid } from "../base/errors.ts";
-import { writeFileWhole } from "../base/file.ts";
+import { writeFileWhole } from "../base/storage/file.ts";
 
 export interface OciRuntime {
   readonly name: string;

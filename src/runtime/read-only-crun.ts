@@ -6,8 +6,8 @@
  */
 import { copyFileSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { isSameFile } from "../base/file.ts";
-import { bindMount, unmountAll } from "../kernel/mount.ts";
+import { isSameFile } from "../base/storage/file.ts";
+import { bindMount, unmountAll } from "../kernel/mounts/mount.ts";
 import type { OciRuntime } from "./oci.ts";
 
 /** Not every release of crun takes the mount alone for an answer: some want to be told that it is meant. */

@@ -3,7 +3,7 @@
  * the overlay's layers, and a file is that of the topmost layer that has it or has whited it out.
  */
 import { type Dirent, lstatSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
-import { breather } from "../base/breath.ts";
+import { breather } from "../base/yield.ts";
 import { errnoOf } from "../base/errors.ts";
 import { extendedAttribute } from "./libc.ts";
 

@@ -1,7 +1,7 @@
 /** Figures of a container from its cgroup. */
 import { totalmem } from "node:os";
-import { readFileIfAny } from "../base/file.ts";
-import { cgroupDir, cgroupTrees } from "../kernel/cgroup.ts";
+import { readFileIfAny } from "../base/storage/file.ts";
+import { cgroupDir, cgroupTrees } from "../kernel/process/cgroup.ts";
 import type { ProcessStats } from "./types.ts";
 
 /** Ticks per second of cpuacct.stat; fixed on every Linux that Node runs on. */

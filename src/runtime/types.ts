@@ -640,7 +640,7 @@ export interface RuntimeOptions {
   readonly ociRuntimes?: readonly OciRuntime[];
   /** In place of the docker-init or tini that is installed. */
   readonly initPath?: string;
-  readonly registries?: import("./registry/rules.ts").RegistryRules;
+  readonly registries?: import("./registry/registry-config.ts").RegistryRules;
   readonly transfers?: Transfers;
   readonly signal?: AbortSignal;
 }

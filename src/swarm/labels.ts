@@ -2,7 +2,7 @@
  * Service labels that change how Skein runs a service. Docker's tools and managers pass them through like any label.
  * Skein's managers refuse an invalid value; a node that gets one from a Docker manager uses the default.
  */
-import { parseDuration } from "../base/duration.ts";
+import { parseDuration } from "../base/time/duration.ts";
 
 type Labels = Readonly<Record<string, string>>;
 

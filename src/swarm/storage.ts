@@ -3,9 +3,9 @@ import { posix } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type Mount, Mount_Type, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { oncePer } from "../base/memo.ts";
+import { oncePer } from "../base/collections/memo.ts";
 import { expand } from "../base/template.ts";
-import { templateContext } from "./expand.ts";
+import { templateContext } from "./templates.ts";
 
 export interface TaskStorage {
   /** A volume's name, or the absolute path of a bind mount. */

@@ -1,5 +1,5 @@
 /** The options of a tmpfs mount in SwarmKit's message: Docker's list of `[name]` and `[name, value]` entries, as JSON text. */
-import { list, str } from "../base/shape.ts";
+import { list, str } from "../base/go-json.ts";
 
 /** No options are "", so that a spec without any equals the one stored before, and an update restarts no task. */
 export const encodeTmpfsOptions = (options: readonly (readonly string[])[]): string =>

@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { archiveOf } from "../../src/lab/image/library.ts";
 import { down, hostOf, up } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
-import { imageCache } from "../../src/lab/tour.ts";
+import { imageCache } from "../../src/lab/demo.ts";
 import { clis } from "../support/engine.ts";
 import { ansibleSteps, composeFile, composeSteps, dockerfile, dockerSteps, type Step } from "./steps.ts";
 

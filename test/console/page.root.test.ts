@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Page } from "playwright-core";
-import type { Console } from "../../src/console/alone.ts";
+import type { Console } from "../../src/console/single-user.ts";
 import { Browser, consoleFor, hindrances, tabTo } from "../support/browser.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 import { PASSWORD, teamFor } from "../support/team.ts";

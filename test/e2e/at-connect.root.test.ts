@@ -1,7 +1,7 @@
 /** `--vip-at-connect`: whom a container's socket is connected to when it calls a service. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { end } from "../../src/base/process.ts";
+import { end } from "../../src/base/process/process.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { hasUnified, restartAtConnect, showUnified, unifiedOptions } from "../support/at-connect.ts";

@@ -2,14 +2,14 @@
 import assert from "node:assert/strict";
 import { connect } from "node:net";
 import { after, before, test } from "node:test";
-import { sleep, systemClock } from "../../src/base/clock.ts";
+import { sleep, systemClock } from "../../src/base/time/clock.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
-import { tcpConnectIn } from "../../src/kernel/socket.ts";
+import { tcpConnectIn } from "../../src/kernel/sockets/socket.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { cable, ensureDaemon, killDaemon } from "../support/faults.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
-import { Talk } from "../support/talks.ts";
+import { Talk } from "../support/open-connections.ts";
 
 /** After the suspicion: gossip declares its node failed, and a dead host's connections would be reset. */
 const AWAY_MS = 16_000;

@@ -4,7 +4,7 @@ import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { end } from "../../src/base/process.ts";
+import { end } from "../../src/base/process/process.ts";
 import { hostOf, requireLab, up } from "../../src/lab/lab.ts";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { clis, control, EngineHost, skipControl } from "../support/engine.ts";

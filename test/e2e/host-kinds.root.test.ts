@@ -4,7 +4,7 @@ import type { Socket } from "node:dgram";
 import { after, before, describe, test } from "node:test";
 import { decode, encode } from "dns-packet";
 import { openNetNs } from "../../src/kernel/netns.ts";
-import { udpSocketIn } from "../../src/kernel/socket.ts";
+import { udpSocketIn } from "../../src/kernel/sockets/socket.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 
 let lab: TestLab;

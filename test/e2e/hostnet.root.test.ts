@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } f
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { childrenOf, end, type ProcessRef, processRef, startDetached } from "../../src/base/process.ts";
+import { childrenOf, end, type ProcessRef, processRef, startDetached } from "../../src/base/process/process.ts";
 import { hasFeature } from "../../src/kernel/feature.ts";
 import { dockerCli } from "../../src/lab/docker.ts";
 import { daemonCommand, inside, startDaemon } from "../../src/lab/host.ts";

@@ -4,13 +4,13 @@ import { spawn } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { type ProcessRef, processRef } from "../../src/base/process.ts";
+import { type ProcessRef, processRef } from "../../src/base/process/process.ts";
 import { removeOrphans } from "../../src/lab/orphans.ts";
 import { run } from "../../src/lab/process.ts";
 import { labSpec } from "../../src/lab/spec.ts";
 import { loadState, saveState } from "../../src/lab/state.ts";
 import { eventually } from "../support/lab.ts";
-import { outside } from "../support/outside.ts";
+import { outside } from "../support/external-resources.ts";
 
 const name = "labt";
 const subnet = "10.79.0.0/24";

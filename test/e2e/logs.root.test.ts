@@ -8,7 +8,7 @@ import net from "node:net";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { decodeMultiStream, encode } from "@msgpack/msgpack";
-import { type ProcessRef, signal, startDetached } from "../../src/base/process.ts";
+import { type ProcessRef, signal, startDetached } from "../../src/base/process/process.ts";
 import { inside } from "../../src/lab/host.ts";
 import { EngineHost, skipControl } from "../support/engine.ts";
 import { eventually } from "../support/lab.ts";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import * as z from "zod";
-import { startDetached } from "../../src/base/process.ts";
+import { startDetached } from "../../src/base/process/process.ts";
 import { inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";

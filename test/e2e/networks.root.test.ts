@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { hasFeature } from "../../src/kernel/feature.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
-import { answersOf } from "../support/spread.ts";
+import { answersOf } from "../support/backend-sampling.ts";
 
 let lab: TestLab;
 

@@ -4,7 +4,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { end } from "../../src/base/process.ts";
+import { end } from "../../src/base/process/process.ts";
 import { run } from "../../src/lab/process.ts";
 import { EngineHost } from "../support/engine.ts";
 import { ensureDaemon } from "../support/faults.ts";

@@ -5,8 +5,8 @@
  */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { sleep, systemClock } from "../../src/base/clock.ts";
-import { childrenOf, end, processRef, signal } from "../../src/base/process.ts";
+import { sleep, systemClock } from "../../src/base/time/clock.ts";
+import { childrenOf, end, processRef, signal } from "../../src/base/process/process.ts";
 import { startDaemon, stopHost } from "../../src/lab/host.ts";
 import { hostOf, up } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";

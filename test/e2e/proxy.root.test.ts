@@ -9,7 +9,7 @@ import { createServer } from "node:http";
 import { type AddressInfo, connect, type Server } from "node:net";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { end, type ProcessRef, startDetached } from "../../src/base/process.ts";
+import { end, type ProcessRef, startDetached } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { EngineHost } from "../support/engine.ts";

@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import { end } from "../../src/base/process.ts";
-import { removeTree } from "../../src/base/remove-tree.ts";
+import { end } from "../../src/base/process/process.ts";
+import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { inside, startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { closeSync, openSync, readdirSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { isAlive, signal } from "../../src/base/process.ts";
+import { isAlive, signal } from "../../src/base/process/process.ts";
 import { eventually } from "../support/lab.ts";
 import { ManagerLab, managerNames } from "../support/manager-lab.ts";
 

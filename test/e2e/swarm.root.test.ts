@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { hasFeature } from "../../src/kernel/feature.ts";
-import { findRegistry, pullImages, removeStandIns } from "../../src/lab/hub.ts";
+import { findRegistry, pullImages, removeStandIns } from "../../src/lab/registry-images.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { byCli } from "../support/engine.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync, rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { isAlive, type ProcessRef, processRef, signal } from "../../src/base/process.ts";
+import { isAlive, type ProcessRef, processRef, signal } from "../../src/base/process/process.ts";
 import { stopHost } from "../../src/lab/host.ts";
 import { hostOf, up } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { commitOf } from "../../src/base/installation.ts";
 import { archiveOf } from "../../src/lab/image/library.ts";
-import { imageCache } from "../../src/lab/tour.ts";
+import { imageCache } from "../../src/lab/demo.ts";
 import { manual, npmPackage, root, version } from "../support/package.ts";
 
 const LAB = "npm";

@@ -6,9 +6,9 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { down, up } from "../../src/lab/lab.ts";
-import { makeImages } from "../../src/lab/tour.ts";
+import { makeImages } from "../../src/lab/demo.ts";
 import { eventually, TestLab } from "../support/lab.ts";
-import { answersOf } from "../support/spread.ts";
+import { answersOf } from "../support/backend-sampling.ts";
 
 let lab: TestLab;
 

@@ -5,12 +5,12 @@
 import assert from "node:assert/strict";
 import { after, before, describe, it } from "node:test";
 import { down, up } from "../../src/lab/lab.ts";
-import { makeImages } from "../../src/lab/tour.ts";
+import { makeImages } from "../../src/lab/demo.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { dockerdMissing } from "./support/dockerd.ts";
 import { eventually } from "./support/mixed.ts";
-import { serveNoNames } from "./support/no-names.ts";
+import { serveNoNames } from "./support/nxdomain-server.ts";
 
 const managers = ["m1", "m2", "m3"] as const;
 

@@ -1,7 +1,7 @@
 /** A lab's host with `vip-at-connect`. */
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
-import { end } from "../../src/base/process.ts";
+import { end } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import type { TestLab } from "./lab.ts";

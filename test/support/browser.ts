@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type BrowserContext, chromium, type Locator, type Page } from "playwright-core";
-import { startConsole } from "../../src/console/alone.ts";
+import { startConsole } from "../../src/console/single-user.ts";
 
 const root = join(import.meta.dirname, "../..");
 const flags = [

@@ -10,9 +10,9 @@ import { join } from "node:path";
 import { down, hostOf, type Lab, up } from "../../src/lab/lab.ts";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { labSpec } from "../../src/lab/spec.ts";
-import { makeImages } from "../../src/lab/tour.ts";
+import { makeImages } from "../../src/lab/demo.ts";
 import { TestLab } from "./lab.ts";
-import { seed } from "./seeds.ts";
+import { seed } from "./preloaded-data.ts";
 
 export const control = process.env.SKEIN_CONTROL === "1";
 /** `SKEIN_RUNTIME=runc`: the OCI runtime of containers that name none, in place of the default. */

@@ -1,6 +1,6 @@
 /** What lies in the files of a stopped or running etcd: values of objects, wherever in the file they are, also long deleted ones. */
 import { readFileSync } from "node:fs";
-import { isSealed, sealedAs, unseal, unsealNamed } from "../../src/swarm/ca/seal.ts";
+import { isSealed, sealedAs, unseal, unsealNamed } from "../../src/swarm/ca/encryption-at-rest.ts";
 
 export interface FoundValue {
   /** "kind/id". */

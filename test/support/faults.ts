@@ -1,7 +1,7 @@
 /** Faults of a lab, drawn from a seed, and the state in which every run of them must end. */
 import assert from "node:assert/strict";
-import { sleep, systemClock } from "../../src/base/clock.ts";
-import { end, isAlive } from "../../src/base/process.ts";
+import { sleep, systemClock } from "../../src/base/time/clock.ts";
+import { end, isAlive } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { saveState } from "../../src/lab/state.ts";

@@ -2,16 +2,16 @@
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { sleep, systemClock } from "../../src/base/clock.ts";
+import { sleep, systemClock } from "../../src/base/time/clock.ts";
 import { docker, dockerOk } from "../../src/lab/docker.ts";
 import { inside, patience } from "../../src/lab/host.ts";
 import type { Collection } from "../../src/lab/image/library.ts";
 import { down, hostOf, type Lab, up } from "../../src/lab/lab.ts";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { type HostSpec, hostNames, labSpec } from "../../src/lab/spec.ts";
-import { makeImages } from "../../src/lab/tour.ts";
+import { makeImages } from "../../src/lab/demo.ts";
 import { missedDeadline } from "./deadline.ts";
-import { seed } from "./seeds.ts";
+import { seed } from "./preloaded-data.ts";
 
 export class TestLab implements AsyncDisposable {
   readonly lab: Lab;

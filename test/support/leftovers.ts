@@ -1,13 +1,13 @@
 /** What tests leave when their process ends before they have cleared up: labs, processes, mounts, devices, files. */
 import { readdirSync, readFileSync, readlinkSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { end, isAlive, type ProcessRef, parentOf, processRef } from "../../src/base/process.ts";
-import { removeTree } from "../../src/base/remove-tree.ts";
-import { mountPointsIn, unmount } from "../../src/kernel/mount.ts";
+import { end, isAlive, type ProcessRef, parentOf, processRef } from "../../src/base/process/process.ts";
+import { removeTree } from "../../src/base/storage/remove-tree.ts";
+import { mountPointsIn, unmount } from "../../src/kernel/mounts/mount.ts";
 import { thawCgroup } from "../../src/lab/cgroup.ts";
 import { removeOrphans } from "../../src/lab/orphans.ts";
 import { ownerOf } from "../../src/lab/owner.ts";
-import { outsideOf } from "./outside.ts";
+import { outsideOf } from "./external-resources.ts";
 import { scratchOfDeadRuns } from "./scratch.ts";
 
 /** Scripts clear up themselves when they are asked to end. */

@@ -13,11 +13,11 @@ import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { readFileIfAny } from "../../src/base/file.ts";
-import { childrenOf } from "../../src/base/process.ts";
-import { cgroupTrees } from "../../src/kernel/cgroup.ts";
+import { readFileIfAny } from "../../src/base/storage/file.ts";
+import { childrenOf } from "../../src/base/process/process.ts";
+import { cgroupTrees } from "../../src/kernel/process/cgroup.ts";
 import { patience } from "../../src/lab/host.ts";
-import { madeOnce } from "./made-once.ts";
+import { madeOnce } from "./fixture-cache.ts";
 
 const cache = new URL("../../.cache/hosts", import.meta.url).pathname;
 const debian = process.env.SKEIN_DEBIAN ?? "bookworm";

@@ -1,7 +1,7 @@
 /** A lab of three managers, with access to their daemons and their etcd processes. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { childrenOf, end, type ProcessRef, processRef } from "../../src/base/process.ts";
+import { childrenOf, end, type ProcessRef, processRef } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { eventually, TestLab } from "./lab.ts";

@@ -8,7 +8,7 @@ import { createServer, type IncomingMessage, type OutgoingHttpHeaders, type Serv
 import { createServer as createTlsServer } from "node:https";
 import { type AddressInfo, connect, isIP, type Server, type Socket } from "node:net";
 import { buffer } from "node:stream/consumers";
-import { type Clock, systemClock } from "../../src/base/clock.ts";
+import { type Clock, systemClock } from "../../src/base/time/clock.ts";
 import { useResolver } from "../../src/runtime/registry/resolver.ts";
 
 export const account = { username: "user", password: "secret" };

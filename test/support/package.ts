@@ -5,7 +5,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Machine, Outcome } from "./machine.ts";
-import { madeOnce } from "./made-once.ts";
+import { madeOnce } from "./fixture-cache.ts";
 
 export const root = new URL("../..", import.meta.url).pathname;
 export const manual = readFileSync(join(root, "docs/install.md"), "utf8");

@@ -1,7 +1,7 @@
 /** Debian's docker-registry inside a lab host, on its loopback or where the other hosts reach it. */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { end, startDetached } from "../../src/base/process.ts";
+import { end, startDetached } from "../../src/base/process/process.ts";
 import { inside } from "../../src/lab/host.ts";
 import { run } from "../../src/lab/process.ts";
 import type { EngineHost } from "./engine.ts";

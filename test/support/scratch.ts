@@ -4,7 +4,7 @@
  */
 import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, statfsSync } from "node:fs";
 import { freemem, tmpdir } from "node:os";
-import { isAlive, processRef } from "../../src/base/process.ts";
+import { isAlive, processRef } from "../../src/base/process/process.ts";
 
 const MEMORY = "/dev/shm";
 const TMPFS = 0x01021994;

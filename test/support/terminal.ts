@@ -1,7 +1,7 @@
 /** A command on a terminal of its own, typed to and read from, as a person at a keyboard would. */
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
-import { sleep, systemClock } from "../../src/base/clock.ts";
+import { sleep, systemClock } from "../../src/base/time/clock.ts";
 
 export const ctrlP = "\x10";
 export const ctrlQ = "\x11";

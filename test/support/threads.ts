@@ -1,6 +1,6 @@
 /** Where the threads of a process are, as the kernel sees it: all that one can tell of a process that answers nothing. */
 import { readdirSync, readFileSync } from "node:fs";
-import { childrenOf } from "../../src/base/process.ts";
+import { childrenOf } from "../../src/base/process/process.ts";
 
 function read(path: string): string {
   try {

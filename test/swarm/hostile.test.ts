@@ -16,7 +16,7 @@ import { ResourceAllocator } from "#proto/docker/swarmkit/resource_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { Child } from "../../bench/support/process.ts";
-import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../src/base/grpc.ts";
+import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../src/base/grpc/grpc.ts";
 import { createCsr, createRootCa, MANAGER_OU, WORKER_OU } from "../../src/swarm/ca/certificates.ts";
 import { makeToken } from "../../src/swarm/ca/token.ts";
 import { TUNNEL_ALPN } from "../../src/swarm/store/etcd/tunnel.ts";

@@ -15,7 +15,7 @@ import {
   ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { sleep, systemClock } from "../../src/base/clock.ts";
+import { sleep, systemClock } from "../../src/base/time/clock.ts";
 import { createLogger } from "../../src/base/log.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import type { ControlApi, SwarmNode } from "../../src/swarm/types.ts";

@@ -12,7 +12,7 @@
 import { readdirSync } from "node:fs";
 import { basename, join } from "node:path";
 import { archiveOf } from "../../src/lab/image/library.ts";
-import { imageCache } from "../../src/lab/tour.ts";
+import { imageCache } from "../../src/lab/demo.ts";
 import { prepareMachines } from "../support/machine.ts";
 import { newerDocker } from "../support/newer-docker.ts";
 import { packageOf, version } from "../support/package.ts";

@@ -1,5 +1,5 @@
 /** Large documents as JSON, a piece at a time, so that other requests are answered in between. */
-import { breather } from "../../base/breath.ts";
+import { breather } from "../../base/yield.ts";
 
 /** Longer lists are written entry by entry. */
 const LONG = 64;

@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from "node:http";
 import type { Readable } from "node:stream";
 import { invalid, SkeinError } from "../../base/errors.ts";
-import type { Shape } from "../../base/shape.ts";
+import type { Shape } from "../../base/go-json.ts";
 import type { Filters } from "../../engine/types.ts";
 import { compareVersions } from "./version.ts";
 

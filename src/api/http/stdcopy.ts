@@ -2,7 +2,7 @@
  * Docker's multiplexed framing of stdout and stderr on one connection: an 8-byte header
  * [stream, 0, 0, 0, length (32 bit, big endian)] before each piece.
  */
-import { rpcErrorText } from "../../base/rpc-error.ts";
+import { rpcErrorText } from "../../base/grpc/rpc-error.ts";
 
 export type StdStream = "stdin" | "stdout" | "stderr";
 const HEADER = 8;

@@ -14,7 +14,7 @@ import { createServer as createTlsServer, type ServerOptions, type Server as Tls
 import { createServer as createNetServer, type Server as NetServer, type Socket } from "node:net";
 import { createSecureContext, type TLSSocket } from "node:tls";
 import { errnoOf, invalid, messageOf, unavailable } from "../../base/errors.ts";
-import { keepAlive } from "../../base/keep-alive.ts";
+import { keepAlive } from "../../base/net/keep-alive.ts";
 import type { Logger } from "../../base/log.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
 

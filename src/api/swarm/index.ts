@@ -1,20 +1,20 @@
 /** Every route of the swarm. */
-import { sleepWhile, systemClock } from "../../base/clock.ts";
+import { sleepWhile, systemClock } from "../../base/time/clock.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
-import type { SwarmApi } from "./access.ts";
-import { caughtUp } from "./current.ts";
+import type { SwarmApi } from "./lookup.ts";
+import { caughtUp } from "./read-barrier.ts";
 import { nodeRoutes } from "./nodes.ts";
-import { planRoutes } from "./plan.ts";
+import { planRoutes } from "./dry-run.ts";
 import { releaseRoutes } from "./release.ts";
-import { searchRoutes } from "./search.ts";
+import { searchRoutes } from "./log-search.ts";
 import { configRoutes, secretRoutes } from "./secrets.ts";
 import { serviceRoutes } from "./services.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 
-export type { SwarmApi } from "./access.ts";
-export { currentIfPossible } from "./current.ts";
+export type { SwarmApi } from "./lookup.ts";
+export { currentIfPossible } from "./read-barrier.ts";
 export { swarmHeader, swarmInfo } from "./info.ts";
 
 const PREPARING_MS = 15_000;

@@ -1,8 +1,8 @@
 /** The swarm's part of `docker info` and of the `Swarm` header. */
 import { conditionWarnings } from "../../swarm/conditions.ts";
 import { duplicateWarnings } from "../../swarm/duplicates.ts";
-import { passedOver } from "../../swarm/manager/encryption.ts";
-import { nodesAlone } from "../../swarm/manager/tunnels.ts";
+import { passedOver } from "../../swarm/manager/overlay/encryption.ts";
+import { nodesAlone } from "../../swarm/manager/overlay/overlay-support.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import { clusterInfoToJson } from "./convert/cluster.ts";
 import { nz } from "./convert/render.ts";

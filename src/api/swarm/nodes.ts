@@ -3,7 +3,7 @@ import { NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNode, nodeHostname, nodeName, type SwarmApi, swarmRoute, versionOf } from "./access.ts";
+import { controlOf, findNode, nodeHostname, nodeName, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import { nodeSpec, nodeSpecToProto, nodeToJson } from "./convert/node.ts";
 import { accept, byEnum, byLabels, byPrefix } from "./filters.ts";
 

@@ -1,10 +1,10 @@
 /** `POST /skein/v1/services/ID/release?slot=N`: a slot that stays with its volumes may start on another node. */
 import type { VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { invalid } from "../../base/errors.ts";
-import type { ReleaseView } from "../../engine/view/types.ts";
+import type { ReleaseView } from "../../engine/inspect/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findService, type SwarmApi, swarmRoute } from "./access.ts";
+import { controlOf, findService, type SwarmApi, swarmRoute } from "./lookup.ts";
 
 const keyOf = ({ source, serviceName, slot, nodeId }: VolumePin) => `${nodeId} ${serviceName} ${slot} ${source}`;
 

@@ -5,7 +5,7 @@ import type { Filters } from "../../engine/types.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findConfig, findSecret, type SwarmApi, swarmRoute, versionOf } from "./access.ts";
+import { controlOf, findConfig, findSecret, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import {
   configSpec,
   configSpecToProto,

@@ -2,7 +2,7 @@
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { forbidden, invalid } from "../../base/errors.ts";
-import { randomName } from "../../engine/containers/names.ts";
+import { randomName } from "../../engine/containers/config/names.ts";
 import type { Filters } from "../../engine/types.ts";
 import { withDefaults } from "../../swarm/defaults.ts";
 import { serviceStatuses } from "../../swarm/service-status.ts";
@@ -10,7 +10,7 @@ import type { ControlApi } from "../../swarm/types.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNetwork, findService, parseBool, type SwarmApi, swarmRoute, versionOf } from "./access.ts";
+import { controlOf, findNetwork, findService, parseBool, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import { type ServiceSpecJson, serviceSpec, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
 import { accept, byLabels, byPrefix, byValue } from "./filters.ts";
 import { logsReply } from "./logs.ts";

@@ -6,7 +6,7 @@ import { resolveInit, resolveJoin } from "../../engine/swarm/address.ts";
 import { checkAddressPools, checkDataPathPort } from "../../engine/swarm/pool.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, nodeOf, parseBool, type SwarmApi, swarmRoute, versionOf } from "./access.ts";
+import { controlOf, nodeOf, parseBool, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import {
   checkSwarmName,
   defaultClusterSpec,

@@ -6,7 +6,7 @@ import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute, taskName } from "./access.ts";
+import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute, taskName } from "./lookup.ts";
 import { taskToJson } from "./convert/task.ts";
 import { accept, byEnum, byLabels, byPrefix, values } from "./filters.ts";
 import { logsReply } from "./logs.ts";

@@ -4,7 +4,7 @@ import { toBinary } from "@bufbuild/protobuf";
 import { Control, StatusResponseSchema } from "#proto/docker/buildkit/control_pb.js";
 import { LLBBridge } from "#proto/docker/buildkit/gateway_pb.js";
 import { Health, HealthCheckResponse_ServingStatus } from "#proto/docker/buildkit/health_pb.js";
-import { addService, type Failure, Server, ServerCredentials } from "../../base/grpc-server.ts";
+import { addService, type Failure, Server, ServerCredentials } from "../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Engine } from "../../engine/types.ts";
 import type { Builder } from "../types.ts";

@@ -1,6 +1,6 @@
 /** `--cache-from` and `--cache-to`: where the cache is besides this host, as clients say it. */
 import { invalid, notImplemented } from "../../base/errors.ts";
-import { dict, list, str, struct } from "../../base/shape.ts";
+import { dict, list, str, struct } from "../../base/go-json.ts";
 import type { ImageStore } from "../../runtime/types.ts";
 import { registryOf } from "../base-image.ts";
 import type { BuildClient, CacheSource, CacheTarget } from "../types.ts";

@@ -6,8 +6,8 @@ import { Secrets } from "#proto/docker/buildkit/secrets_pb.js";
 import { Auth } from "#proto/docker/buildkit/session_pb.js";
 import { BytesMessageSchema, SSH } from "#proto/docker/buildkit/ssh_pb.js";
 import { Upload } from "#proto/docker/buildkit/upload_pb.js";
-import { grpcCodeOf, pathOf, status } from "../../base/grpc.ts";
-import type { DuplexCall } from "../../base/grpc-duplex.ts";
+import { grpcCodeOf, pathOf, status } from "../../base/grpc/grpc.ts";
+import type { DuplexCall } from "../../base/grpc/grpc-duplex.ts";
 import type { BuildClient } from "../types.ts";
 import type { BuildSession } from "./sessions.ts";
 

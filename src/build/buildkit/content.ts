@@ -8,7 +8,7 @@ import {
   WriteContentRequestSchema,
 } from "#proto/containerd/services/content/v1/content_pb.js";
 import { notFound, SkeinError } from "../../base/errors.ts";
-import { grpcCodeOf, pathOf, status } from "../../base/grpc.ts";
+import { grpcCodeOf, pathOf, status } from "../../base/grpc/grpc.ts";
 import { hexId } from "../../base/id.ts";
 import { sha256 } from "../../runtime/images/content.ts";
 import { mediaTypes } from "../../runtime/images/manifest.ts";

@@ -9,7 +9,7 @@ import { uploadOf } from "./client.ts";
 import { contentOf } from "./content.ts";
 import type { SourceText } from "./failure.ts";
 import type { BuildSession } from "./sessions.ts";
-import { telling } from "./telling.ts";
+import { telling } from "./transfer-progress.ts";
 
 export interface ContextOptions {
   readonly attributes: FrontendAttributes;

@@ -2,8 +2,8 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Control, SolveRequest } from "#proto/docker/buildkit/control_pb.js";
 import { notImplemented } from "../../base/errors.ts";
-import { GrpcError, status } from "../../base/grpc.ts";
-import type { Handlers } from "../../base/grpc-server.ts";
+import { GrpcError, status } from "../../base/grpc/grpc.ts";
+import type { Handlers } from "../../base/grpc/grpc-server.ts";
 import type { Engine } from "../../engine/types.ts";
 import type { BuildCache, CacheRecord } from "../types.ts";
 import { type SolveOrder, SolveJob, type Jobs } from "./job.ts";

@@ -2,7 +2,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { BytesMessageSchema } from "#proto/docker/buildkit/ssh_pb.js";
 import { invalid, notFound, notImplemented } from "../../base/errors.ts";
-import { num, optional, str, struct } from "../../base/shape.ts";
+import { num, optional, str, struct } from "../../base/go-json.ts";
 import { parseReference } from "../../engine/images/references.ts";
 import type { Images } from "../../engine/types.ts";
 import { parseBool } from "../../engine/values.ts";
@@ -12,7 +12,7 @@ import type { BuildResult, BuildClient, BuildOutput } from "../types.ts";
 import type { Exporter, SolveJob } from "./job.ts";
 import type { BuildSession } from "./sessions.ts";
 import { send } from "./sync/send.ts";
-import { telling } from "./telling.ts";
+import { telling } from "./transfer-progress.ts";
 
 const METHOD = "/moby.filesync.v1.FileSend/DiffCopy";
 

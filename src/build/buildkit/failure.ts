@@ -2,7 +2,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { StatusSchema } from "#proto/docker/buildkit/status_pb.js";
 import { messageOf } from "../../base/errors.ts";
-import { GrpcError, grpcCodeOf, status } from "../../base/grpc.ts";
+import { GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import { DockerfileError } from "../dockerfile/lines.ts";
 import { BuildFailure } from "../failure.ts";
 

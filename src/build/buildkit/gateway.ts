@@ -1,8 +1,8 @@
 /** `moby.buildkit.v1.frontend.LLBBridge`: buildx asks for its builds here, inside a `Control.Solve` that waits for their end. */
 import type { LLBBridge } from "#proto/docker/buildkit/gateway_pb.js";
 import { notFound, notImplemented } from "../../base/errors.ts";
-import { GrpcError, status } from "../../base/grpc.ts";
-import type { CallContext, Handlers } from "../../base/grpc-server.ts";
+import { GrpcError, status } from "../../base/grpc/grpc.ts";
+import type { CallContext, Handlers } from "../../base/grpc/grpc-server.ts";
 import { hexId } from "../../base/id.ts";
 import type { Engine } from "../../engine/types.ts";
 import type { BuiltImage } from "../types.ts";

@@ -2,7 +2,7 @@
 import type { Duplex } from "node:stream";
 import { type Deferred, deferred } from "../../base/async.ts";
 import { conflict, notFound } from "../../base/errors.ts";
-import { DuplexChannel } from "../../base/grpc-duplex.ts";
+import { DuplexChannel } from "../../base/grpc/grpc-duplex.ts";
 
 /** A client opens its session beside its request: whichever comes first. */
 const WAIT_MS = 5000;

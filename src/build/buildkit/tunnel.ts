@@ -1,8 +1,8 @@
 /** A session's connection inside a call: buildx opens those that several builds share this way. */
 import { addAbortSignal, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
-import { connectionPair } from "../../base/connection-pair.ts";
-import type { CallContext } from "../../base/grpc-server.ts";
+import { connectionPair } from "../../base/net/connection-pair.ts";
+import type { CallContext } from "../../base/grpc/grpc-server.ts";
 import { type Sessions, sessionOptionsOf } from "./sessions.ts";
 
 interface Bytes {

@@ -4,9 +4,9 @@ import { statfsSync } from "node:fs";
 import { layerSize } from "../../runtime/layer-size.ts";
 import type { BuildHost } from "../run/host.ts";
 import type { BuildCache, CacheRecord } from "../types.ts";
-import { choose } from "./choose.ts";
-import type { CacheDirectories, KeptDirectory } from "./directories.ts";
-import type { Mirrors } from "./mirrors.ts";
+import { choose } from "./eviction.ts";
+import type { CacheDirectories, KeptDirectory } from "./cache-mounts.ts";
+import type { Mirrors } from "./context-cache.ts";
 import type { StepRecords } from "./records.ts";
 
 export function buildCache(

@@ -16,7 +16,7 @@ export interface DoneStep {
   readonly description: string;
   /** Milliseconds since the epoch. */
   readonly at: number;
-  /** Of a step that takes from other stages (`recipes.ts`). */
+  /** Of a step that takes from other stages (`chain-keys.ts`). */
   readonly recipe?: string | undefined;
 }
 

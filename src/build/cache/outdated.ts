@@ -1,9 +1,9 @@
 /** Cached steps whose result the builder would no longer produce. Only these are rebuilt; the rest of a cache stays valid. */
 import { posix } from "node:path";
 import type { Layers } from "../../runtime/types.ts";
-import { SETGID } from "../files/compose.ts";
+import { SETGID } from "../files/layer-writer.ts";
 import { hasWildcards } from "../files/patterns.ts";
-import { rawOf } from "../files/raw.ts";
+import { rawOf } from "../files/byte-paths.ts";
 import { Tree } from "../files/tree.ts";
 import type { CopyWork, Work } from "../plan/types.ts";
 import type { StepRecord } from "./records.ts";

@@ -7,8 +7,8 @@ import { join } from "node:path";
 import * as z from "zod";
 import { KeyedMutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
-import { readFileIfAny, writeFileWhole } from "../../base/file.ts";
-import { parseDocument } from "../../base/format.ts";
+import { readFileIfAny, writeFileWhole } from "../../base/storage/file.ts";
+import { parseDocument } from "../../base/storage/storage-versions.ts";
 import type { Logger } from "../../base/log.ts";
 import type { CommittedLayer, Layers } from "../../runtime/types.ts";
 

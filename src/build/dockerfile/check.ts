@@ -3,10 +3,10 @@ import { parseReference } from "../../runtime/images/reference.ts";
 import type { DockerfileCommand, ParsedDockerfile, Stage, Written } from "./commands.ts";
 import { commentsAbove } from "./comments.ts";
 import type { Instruction } from "./lines.ts";
-import { hint, nearest } from "./nearest.ts";
+import { hint, nearest } from "./suggest.ts";
 import { quotedWords } from "./parse.ts";
 import type { RuleName } from "./rules.ts";
-import { usageOf } from "./usage.ts";
+import { usageOf } from "./variable-refs.ts";
 
 export interface DockerfileFinding {
   readonly rule: RuleName;

@@ -1,6 +1,6 @@
 /** Variables and quotes in the words of a Dockerfile, by the rules of BuildKit, which are nearly those of a shell. Pure. */
 import { invalid, messageOf } from "../../base/errors.ts";
-import { linearPattern } from "../../base/pattern.ts";
+import { linearPattern } from "../../base/safe-regexp.ts";
 
 export type Variables = (name: string) => string | undefined;
 

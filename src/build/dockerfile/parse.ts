@@ -1,6 +1,6 @@
 /** From the text of a Dockerfile to its stages. What it says wrong is told in BuildKit's words, with its line. Pure. */
 import { invalid, messageOf } from "../../base/errors.ts";
-import { parseDuration } from "../../base/duration.ts";
+import { parseDuration } from "../../base/time/duration.ts";
 import type {
   DockerfileCommand,
   CommandLine,
@@ -13,7 +13,7 @@ import type {
 } from "./commands.ts";
 import { readFlags } from "./flags.ts";
 import { chomped, fieldsOf, hereDocument, type Instruction, jsonList, parseError, readDockerfile } from "./lines.ts";
-import { hint, nearest } from "./nearest.ts";
+import { hint, nearest } from "./suggest.ts";
 
 export function parseDockerfile(text: string): ParsedDockerfile {
   const { token, syntax, check, instructions, warnings } = readDockerfile(text);

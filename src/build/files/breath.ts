@@ -1,1 +1,1 @@
-export { breather } from "../../base/breath.ts";
+export { breather } from "../../base/yield.ts";

@@ -4,7 +4,7 @@ import { createReadStream, readFileSync, readlinkSync, type Stats } from "node:f
 import { copiedAttributes } from "../../runtime/libc.ts";
 import { breather } from "./breath.ts";
 import type { Patterns } from "./patterns.ts";
-import { place, type Raw, rawOf } from "./raw.ts";
+import { place, type Raw, rawOf } from "./byte-paths.ts";
 import type { Selected } from "./select.ts";
 import type { Node, Tree } from "./tree.ts";
 

@@ -3,7 +3,7 @@
  * knows only UTF-16 code units and its usual one can take exponential time. Pure.
  */
 import { invalid } from "../../base/errors.ts";
-import { type Raw, rawOf } from "./raw.ts";
+import { type Raw, rawOf } from "./byte-paths.ts";
 
 const SLASH = 0x2f;
 const REPLACEMENT = 0xfffd;

@@ -3,7 +3,7 @@ import { posix } from "node:path";
 import { invalid } from "../../base/errors.ts";
 import { encodingProblem } from "../dockerfile/encoding.ts";
 import { globMatcher } from "./glob.ts";
-import { type Raw, shown } from "./raw.ts";
+import { type Raw, shown } from "./byte-paths.ts";
 
 /** The lines of a .dockerignore that count. */
 export function ignoreLines(text: string): string[] {

@@ -2,7 +2,7 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { invalid } from "../../base/errors.ts";
-import { type Raw, shown } from "./raw.ts";
+import { type Raw, shown } from "./byte-paths.ts";
 import { type Node, Tree } from "./tree.ts";
 
 /** `dir` has a subdirectory for each platform. Platforms that are merged must not have a file in common. */

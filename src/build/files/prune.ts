@@ -1,9 +1,9 @@
 /** Takes away what a .dockerignore excludes. */
 import { rmdirSync, unlinkSync } from "node:fs";
-import { removeTree } from "../../base/remove-tree.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 import { breather } from "./breath.ts";
 import type { Patterns } from "./patterns.ts";
-import { place, type Raw } from "./raw.ts";
+import { place, type Raw } from "./byte-paths.ts";
 import type { Node, Tree } from "./tree.ts";
 
 export async function prune(tree: Tree, excluded: Patterns, signal: AbortSignal): Promise<void> {

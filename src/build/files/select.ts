@@ -2,7 +2,7 @@
 import { posix } from "node:path";
 import { notFound } from "../../base/errors.ts";
 import { type Above, hasWildcards, Patterns, partMatcher } from "./patterns.ts";
-import { type Raw, rawOf, shown } from "./raw.ts";
+import { type Raw, rawOf, shown } from "./byte-paths.ts";
 import type { Node, Tree } from "./tree.ts";
 
 export interface Selected {

@@ -5,7 +5,7 @@
 import { lstatSync, readdirSync, readFileSync, readlinkSync, type Stats } from "node:fs";
 import { invalid } from "../../base/errors.ts";
 import { isOpaque } from "../../runtime/rootfs.ts";
-import { place, type Raw, rawOf, shown } from "./raw.ts";
+import { place, type Raw, rawOf, shown } from "./byte-paths.ts";
 
 const MAX_LINKS = 40;
 

@@ -5,7 +5,7 @@ import { hostPlatform } from "../../base/platform.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
 import { readDockerfile } from "../dockerfile/lines.ts";
 import { parseCommand } from "../dockerfile/parse.ts";
-import { type DraftConfig, emptyDraft } from "./draft.ts";
+import { type DraftConfig, emptyDraft } from "./image-config.ts";
 import { StagePlanner } from "./stage.ts";
 
 const allowed = /^(?:cmd|entrypoint|env|expose|healthcheck|label|onbuild|stopsignal|user|volume|workdir)$/i;

@@ -8,7 +8,7 @@ import { invalid, messageOf } from "../../base/errors.ts";
 import type { DockerfileCommand, Copy, Run, Written } from "../dockerfile/commands.ts";
 import { expandWord, expandWords } from "../dockerfile/expand.ts";
 import { chomped, hereDocument, DockerfileError } from "../dockerfile/lines.ts";
-import { DEFAULT_PATH, type Draft, exposedPorts, setEnv } from "./draft.ts";
+import { DEFAULT_PATH, type Draft, exposedPorts, setEnv } from "./image-config.ts";
 import { literally } from "../files/patterns.ts";
 import { gitOf } from "./git-url.ts";
 import { isSeeded, parseMount } from "./mounts.ts";

@@ -1,6 +1,6 @@
 /** What a build will do, known whole before its first step runs. */
 import type { BaseImage } from "../../runtime/types.ts";
-import type { Draft } from "./draft.ts";
+import type { Draft } from "./image-config.ts";
 import type { RunMount } from "./mounts.ts";
 import type { Platform } from "./platform.ts";
 

@@ -4,7 +4,7 @@ import { createReadStream } from "node:fs";
 import { PassThrough, pipeline, type Readable } from "node:stream";
 import { createGunzip, createZstdDecompress } from "node:zlib";
 import { errnoOf, notImplemented } from "../../base/errors.ts";
-import { place } from "../files/raw.ts";
+import { place } from "../files/byte-paths.ts";
 import type { Node } from "../files/tree.ts";
 
 const magics: readonly [hex: string, kind: "gzip" | "bzip2" | "xz" | "zstd"][] = [

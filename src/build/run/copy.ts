@@ -2,12 +2,12 @@
 import { posix } from "node:path";
 import type { Readable } from "node:stream";
 import { invalid } from "../../base/errors.ts";
-import { extract } from "../../engine/containers/extract.ts";
+import { extract } from "../../engine/containers/files/extract.ts";
 import type { CommittedLayer, OpenLayer } from "../../runtime/types.ts";
-import { Composer, type Owner, type PutOptions } from "../files/compose.ts";
+import { Composer, type Owner, type PutOptions } from "../files/layer-writer.ts";
 import { digestOf } from "../files/digest.ts";
 import { Patterns } from "../files/patterns.ts";
-import { rawOf } from "../files/raw.ts";
+import { rawOf } from "../files/byte-paths.ts";
 import { type Selected, select } from "../files/select.ts";
 import { Tree } from "../files/tree.ts";
 import { isRemote } from "../plan/stage.ts";

@@ -2,7 +2,7 @@
 import type { Stats } from "node:fs";
 import { invalid } from "../../base/errors.ts";
 import { readInLayers } from "../../runtime/rootfs.ts";
-import type { Owner } from "../files/compose.ts";
+import type { Owner } from "../files/layer-writer.ts";
 
 const numeric = /^\d{1,10}$/;
 

@@ -6,16 +6,16 @@ import { orAbort } from "../../base/async.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Platform } from "../../base/platform.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { CommittedLayer, ContainerSpec, Mount, ProcessIo } from "../../runtime/types.ts";
-import type { CacheDirectories } from "../cache/directories.ts";
+import type { CacheDirectories } from "../cache/cache-mounts.ts";
 import { BuildFailure } from "../failure.ts";
 import type { RunWork, StepPlan } from "../plan/types.ts";
 import { missingEmulator } from "./emulator.ts";
 import type { BuildJob } from "./host.ts";
 import { prepareMounts } from "./mounts.ts";
 import { hostnameOf, joinNetwork } from "./network.ts";
-import { noteStubs } from "./stubs.ts";
+import { noteStubs } from "./mountpoint-stubs.ts";
 
 const KILL = 9;
 

@@ -1,7 +1,7 @@
 /** A build context that comes as one tar stream, as the classic API has it: written to the disk as it comes. */
 import { PassThrough, type Readable, Transform } from "node:stream";
 import { pipeline } from "node:stream/promises";
-import { extract } from "../../engine/containers/extract.ts";
+import { extract } from "../../engine/containers/files/extract.ts";
 import { Patterns } from "../files/patterns.ts";
 import { prune } from "../files/prune.ts";
 import { Tree } from "../files/tree.ts";

@@ -2,8 +2,8 @@
 import { Command } from "commander";
 import { notFound } from "../../base/errors.ts";
 import { ask, targetOf } from "../../console/client.ts";
-import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/view/types.ts";
-import type { NetworkLook, Trace } from "../../network/view/types.ts";
+import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
+import type { NetworkLook, Trace } from "../../network/inspect/types.ts";
 import {
   gossipText,
   networksText,

@@ -1,5 +1,5 @@
 /** Text for a terminal: columns as wide as they must be, fields one below the other. */
-import { maxOf } from "../../base/list.ts";
+import { maxOf } from "../../base/collections/list.ts";
 
 /** Blanks at the end of lines are cut; an empty table gives nothing. */
 export function table(header: readonly string[], rows: readonly (readonly string[])[]): string {

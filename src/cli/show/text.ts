@@ -1,6 +1,6 @@
 /** The views as text for a person. Pure: a document in, text out; `now` in milliseconds since the epoch. */
-import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/view/types.ts";
-import type { NetworkLook, RefusedTunnels, Trace } from "../../network/view/types.ts";
+import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
+import type { NetworkLook, RefusedTunnels, Trace } from "../../network/inspect/types.ts";
 import { ago, count, fields, indent, section, table } from "./table.ts";
 
 const short = (id: string) => id.slice(0, 12);

@@ -1,7 +1,7 @@
 /** Signing in with an identity provider: OpenID Connect's authorization code with PKCE, by openid-client. */
 import { randomBytes } from "node:crypto";
 import * as client from "openid-client";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { forbidden, messageOf, SkeinError } from "../../base/errors.ts";
 import type { TeamIdentity, OidcSettings } from "./users.ts";
 

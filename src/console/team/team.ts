@@ -3,11 +3,11 @@ import { readFileSync, statSync } from "node:fs";
 import { createServer as createPlain, type IncomingMessage, type Server } from "node:http";
 import { createServer as createTls } from "node:https";
 import type { AddressInfo } from "node:net";
-import { type Clock, systemClock } from "../../base/clock.ts";
+import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import type { EngineAddress } from "../client.ts";
 import { listen, MAX_HEADERS, type RunningConsole, serveConsole } from "../server.ts";
-import { teamGate } from "./gate.ts";
+import { teamGate } from "./login.ts";
 import { Users } from "./users.ts";
 
 export interface TeamOptions {

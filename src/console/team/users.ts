@@ -6,7 +6,7 @@ import { readFileSync, statSync } from "node:fs";
 import { parse } from "yaml";
 import { z } from "zod";
 import { invalid, messageOf } from "../../base/errors.ts";
-import { type Role, roles } from "../people.ts";
+import { type Role, roles } from "../roles.ts";
 import { parseHash } from "./passwords.ts";
 
 const role = z.enum(roles);

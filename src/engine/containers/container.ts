@@ -6,16 +6,16 @@
  */
 import { type Deferred, Emitter } from "../../base/async.ts";
 import type { OutputChunk, StartedProcess } from "../../runtime/types.ts";
-import type { LoggedRun } from "../logs/growth.ts";
-import type { LogIntake } from "../logs/intake.ts";
+import type { LoggedRun } from "../logs/follow-notifier.ts";
+import type { LogIntake } from "../logs/write-buffer.ts";
 import type { ContainerLog } from "../logs/log.ts";
-import type { ExecConfig } from "../shapes.ts";
+import type { ExecConfig } from "../request-schemas.ts";
 import { parseRfc3339 } from "../time.ts";
 import type { ContainerStatus } from "../types.ts";
-import type { Flow } from "./flow.ts";
-import type { HealthMonitor } from "./health.ts";
+import type { Flow } from "./io/backpressure.ts";
+import type { HealthMonitor } from "./lifecycle/health.ts";
 import type { ContainerRecord } from "./record.ts";
-import { isUp } from "./states.ts";
+import { isUp } from "./lifecycle/states.ts";
 
 /** One run of the process, from its start to the end of its output. */
 export interface ContainerRun {

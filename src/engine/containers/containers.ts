@@ -1,29 +1,29 @@
 /** The door to containers: finds them and hands on to one file per mechanism. */
 import { SkeinError } from "../../base/errors.ts";
-import { mentions } from "../../base/unread.ts";
+import { mentions } from "../../base/storage/unreadable-records.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { knownFilters, labels, withoutLabels } from "../filters.ts";
 import { parseRfc3339, parseTimestamp } from "../time.ts";
 import type { Containers } from "../types.ts";
-import { archives } from "./archive.ts";
-import { attach } from "./attach.ts";
-import { emitContainer } from "./attributes.ts";
-import { restart, start } from "./begin.ts";
-import { connect, disconnect, leaveSwarm } from "./connect.ts";
-import { createContainer } from "./create.ts";
-import { claimExec, createExec, execDocument, execSession, findExec, launchDetached, requireRunning } from "./exec.ts";
+import { archives } from "./files/archive.ts";
+import { attach } from "./io/attach.ts";
+import { emitContainer } from "./event-attributes.ts";
+import { restart, start } from "./lifecycle/start.ts";
+import { connect, disconnect, leaveSwarm } from "./network/connect.ts";
+import { createContainer } from "./lifecycle/create.ts";
+import { claimExec, createExec, execDocument, execSession, findExec, launchDetached, requireRunning } from "./io/exec.ts";
 import { inspectContainer } from "./inspect.ts";
-import { linked, removeLink } from "./links.ts";
+import { linked, removeLink } from "./network/links.ts";
 import { listContainers, writeContainers } from "./list.ts";
-import { askProcess, hasEnded, reach } from "./live.ts";
-import { networkToJoin } from "./networking.ts";
-import { claim, remove } from "./remove.ts";
+import { askProcess, hasEnded, reach } from "./lifecycle/exit-race.ts";
+import { networkToJoin } from "./network/networking.ts";
+import { claim, remove } from "./lifecycle/remove.ts";
 import { streamStats, top } from "./stats.ts";
-import { kill, pause, stop, unpause } from "./stop.ts";
-import { checkedSize, sizeOf } from "./terminal.ts";
-import { rename, update } from "./update.ts";
-import { waitFor } from "./wait.ts";
+import { kill, pause, stop, unpause } from "./lifecycle/stop.ts";
+import { checkedSize, sizeOf } from "./io/terminal.ts";
+import { rename, update } from "./lifecycle/update.ts";
+import { waitFor } from "./lifecycle/wait.ts";
 
 export function createContainers(ctx: EngineContext): Containers {
   const get = (ref: string) => linked(ctx, ref) ?? ctx.registry.get(ref);

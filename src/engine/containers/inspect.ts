@@ -1,6 +1,6 @@
 /** The document of `docker inspect`. */
 import { join } from "node:path";
-import { cgroupVersion } from "../../kernel/cgroup.ts";
+import { cgroupVersion } from "../../kernel/process/cgroup.ts";
 import type { Endpoint, NetworkSpec } from "../../network/types.ts";
 import { profileOf } from "../../runtime/apparmor.ts";
 import { maskedPaths, readonlyPaths } from "../../runtime/spec/masked.ts";
@@ -9,12 +9,12 @@ import type { EngineContext } from "../context.ts";
 import { ulimitsWithDefaults } from "../defaults.ts";
 import type { Json } from "../types.ts";
 import type { Container } from "./container.ts";
-import { endpointOf } from "./endpoint.ts";
-import { parseLink } from "./links.ts";
-import { dnsNames, mainMac } from "./networking.ts";
-import { exposedPorts, hasPorts, portBindings, portMap } from "./ports.ts";
+import { endpointOf } from "./network/endpoint.ts";
+import { parseLink } from "./network/links.ts";
+import { dnsNames, mainMac } from "./network/networking.ts";
+import { exposedPorts, hasPorts, portBindings, portMap } from "./network/ports.ts";
 import type { ContainerRecord, MountPoint, NetworkUse } from "./record.ts";
-import { securityOptions } from "./verify.ts";
+import { securityOptions } from "./config/validate.ts";
 
 function stateDocument(container: Container): Json {
   const { state } = container.record;

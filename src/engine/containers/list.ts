@@ -1,6 +1,6 @@
 /** `docker ps`. */
 import { inParallel } from "../../base/async.ts";
-import { breather } from "../../base/breath.ts";
+import { breather } from "../../base/yield.ts";
 import { invalid } from "../../base/errors.ts";
 import type { NetworkSpec } from "../../network/types.ts";
 import type { Image } from "../../runtime/types.ts";
@@ -9,10 +9,10 @@ import { exact, flag, knownFilters, labels, pattern } from "../filters.ts";
 import { humanDuration, parseRfc3339 } from "../time.ts";
 import type { Filters, Json, Unwritten } from "../types.ts";
 import type { Container } from "./container.ts";
-import { endpointOf } from "./endpoint.ts";
+import { endpointOf } from "./network/endpoint.ts";
 import { endpointDocument, mountDocument, sizes, withoutEmpty } from "./inspect.ts";
-import { linkNames } from "./links.ts";
-import { exposedPorts, hasPorts, parsePort, portList } from "./ports.ts";
+import { linkNames } from "./network/links.ts";
+import { exposedPorts, hasPorts, parsePort, portList } from "./network/ports.ts";
 import type { ContainerRecord } from "./record.ts";
 
 const known = [

@@ -1,8 +1,8 @@
 /** What is kept of a container on disk: everything that must survive the daemon and a power cut. */
-import { bool, dict, int, list, num, optional, type Shape, type ShapeOf, str, struct } from "../../base/shape.ts";
+import { bool, dict, int, list, num, optional, type Shape, type ShapeOf, str, struct } from "../../base/go-json.ts";
 import type { IngressPort } from "../../network/types.ts";
-import { containerConfig, endpointSettings, hostConfig } from "../shapes.ts";
-import type { Status } from "./states.ts";
+import { containerConfig, endpointSettings, hostConfig } from "../request-schemas.ts";
+import type { Status } from "./lifecycle/states.ts";
 
 /**
  * One of the words that this version knows. Another one is refused, and never taken for the first: a later version's
@@ -65,7 +65,7 @@ const networkUse = struct({
   settings: endpointSettings,
   /** The network it was connected to last, "" before the first time. */
   networkId: str,
-  /** Written by earlier versions and passed over: the network room knows it (`endpoint.ts`). */
+  /** Written by earlier versions and passed over: the network room knows it (`network/endpoint.ts`). */
   endpoint: () => undefined,
   /** The managers' promise of an address, for attachable swarm networks. */
   attachmentId: str,

@@ -2,14 +2,14 @@
 import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
-import { sleep } from "../../base/clock.ts";
+import { sleep } from "../../base/time/clock.ts";
 import { conflict, invalid, messageOf } from "../../base/errors.ts";
 import type { ProcessStats } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import { NEVER } from "../time.ts";
 import type { Json } from "../types.ts";
 import type { Container } from "./container.ts";
-import { askProcess, reach } from "./live.ts";
+import { askProcess, reach } from "./lifecycle/exit-race.ts";
 
 const NS_PER_TICK = 1e7;
 

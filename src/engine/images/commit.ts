@@ -1,11 +1,11 @@
 /** `docker commit`: the configuration of a container, with what the client changes, becomes that of an image. */
 import { notFound } from "../../base/errors.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
-import { emitContainer } from "../containers/attributes.ts";
+import { emitContainer } from "../containers/event-attributes.ts";
 import type { Container } from "../containers/container.ts";
-import { hasEnded, reach, withProcess } from "../containers/live.ts";
+import { hasEnded, reach, withProcess } from "../containers/lifecycle/exit-race.ts";
 import type { EngineContext } from "../context.ts";
-import type { ContainerConfig } from "../shapes.ts";
+import type { ContainerConfig } from "../request-schemas.ts";
 import type { CommitRequest } from "../types.ts";
 import { familiar, withDefaultTag, withTag } from "./references.ts";
 

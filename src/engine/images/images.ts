@@ -1,6 +1,6 @@
 /** `docker images` and its kin, over the runtime's image store. */
 import { invalid, notFound } from "../../base/errors.ts";
-import { linearPattern } from "../../base/pattern.ts";
+import { linearPattern } from "../../base/safe-regexp.ts";
 import { type Platform, parsePlatform } from "../../base/platform.ts";
 import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
 import type { Container } from "../containers/container.ts";
@@ -15,7 +15,7 @@ import { manifestsOf } from "./manifests.ts";
 import { requirePlatform } from "./platforms.ts";
 import { push } from "./push.ts";
 import { familiar, parseReference, withDefaultTag, withTag } from "./references.ts";
-import { reported } from "./reported.ts";
+import { reported } from "./progress-stream.ts";
 
 const uses = ({ record }: Container, imageId: string): boolean =>
   record.imageId === imageId || record.mounts.some(({ image }) => image === imageId);

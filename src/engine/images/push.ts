@@ -4,7 +4,7 @@ import type { EngineContext } from "../context.ts";
 import type { Json, PushRequest } from "../types.ts";
 import { requirePlatform } from "./platforms.ts";
 import { parseReference } from "./references.ts";
-import { reported } from "./reported.ts";
+import { reported } from "./progress-stream.ts";
 
 /** Progress documents as the CLI draws them, and a last one with digest and size for each tag. */
 export async function* push(ctx: EngineContext, request: PushRequest): AsyncGenerator<Json> {

@@ -1,7 +1,7 @@
 /** What a log tells of its container beside the lines: `--log-opt labels, env, tag` and their `-regex` forms. */
 import { invalid } from "../../base/errors.ts";
-import { linearPattern } from "../../base/pattern.ts";
-import type { HostConfig } from "../shapes.ts";
+import { linearPattern } from "../../base/safe-regexp.ts";
+import type { HostConfig } from "../request-schemas.ts";
 import { forwardingDriver } from "./drivers.ts";
 import type { LogFacts } from "./forward/types.ts";
 import { expandTag, verifyTag } from "./tag.ts";

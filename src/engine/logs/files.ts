@@ -1,9 +1,9 @@
-/** The log files of one container: `<path>`, older ones `<path>.1`, `<path>.2`…, or `<path>.1.gz` (`shelf.ts`). */
+/** The log files of one container: `<path>`, older ones `<path>.1`, `<path>.2`…, or `<path>.1.gz` (`rotated-files.ts`). */
 import { closeSync, fstatSync, ftruncateSync, mkdirSync, openSync, readSync, writeSync } from "node:fs";
 import { dirname } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
 import type { Rotation } from "./rotation.ts";
-import type { Shelf } from "./shelf.ts";
+import type { Shelf } from "./rotated-files.ts";
 
 /** Appends whole lines; rotates before a write when the current file is full. */
 export class RotatingFile {

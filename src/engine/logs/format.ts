@@ -1,4 +1,4 @@
-/** One line of Docker's json-file log, read; `batch.ts` writes them. */
+/** One line of Docker's json-file log, read; `json-file-encoder.ts` writes them. */
 import type { LogEntry } from "../types.ts";
 
 /** Undefined for a line that was cut off by a crash. */

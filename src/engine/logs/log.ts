@@ -6,18 +6,18 @@ import { statSync } from "node:fs";
 import { SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { OutputChunk } from "../../runtime/types.ts";
-import type { HostConfig } from "../shapes.ts";
+import type { HostConfig } from "../request-schemas.ts";
 import { parseRfc3339 } from "../time.ts";
 import type { LogEntry, LogOptions } from "../types.ts";
 import { parseSize } from "../values.ts";
-import { BATCH, LineBatch } from "./batch.ts";
+import { BATCH, LineBatch } from "./json-file-encoder.ts";
 import { RotatingFile } from "./files.ts";
 import type { LogForwarder } from "./forward/forwarder.ts";
-import { Growth } from "./growth.ts";
+import { Growth } from "./follow-notifier.ts";
 import { type CutLine, LineCutter } from "./lines.ts";
 import { type ReadOptions, readEntries } from "./read.ts";
 import { isQueue, type Rotation, rotationOf } from "./rotation.ts";
-import { Shelf } from "./shelf.ts";
+import { Shelf } from "./rotated-files.ts";
 
 export class ContainerLog {
   readonly path: string;

@@ -7,11 +7,11 @@ import { pipeline } from "node:stream/promises";
 import { setImmediate as breathe } from "node:timers/promises";
 import { createGunzip } from "node:zlib";
 import { errnoOf } from "../../base/errors.ts";
-import { blocksOf, closeLast } from "../../base/file.ts";
+import { blocksOf, closeLast } from "../../base/storage/file.ts";
 import type { LogEntry } from "../types.ts";
 import { type LogFile, openLogFile, openSnapshot } from "./files.ts";
 import { decodeEntry } from "./format.ts";
-import type { Growth, LoggedRun, LogPlace } from "./growth.ts";
+import type { Growth, LoggedRun, LogPlace } from "./follow-notifier.ts";
 import { beginsBefore, startOfTail, startOfTime } from "./seek.ts";
 
 const BLOCK = 64 * 1024;

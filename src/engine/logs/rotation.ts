@@ -1,5 +1,5 @@
 /** How large a container's log files grow, and how many there are. */
-import type { HostConfig } from "../shapes.ts";
+import type { HostConfig } from "../request-schemas.ts";
 import { parseBool, parseSize } from "../values.ts";
 import { forwardingDriver } from "./drivers.ts";
 

@@ -1,5 +1,5 @@
 /** Prometheus' text format, version 0.0.4: few rules, all of them here. */
-import type { Histogram } from "../../base/histogram.ts";
+import type { Histogram } from "../../base/collections/histogram.ts";
 
 export type Labels = Readonly<Record<string, string>>;
 

@@ -1,6 +1,6 @@
 /** `Status.IPAM` of `docker network inspect`: how many addresses of each subnet are in use, and how many are left. */
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { contains, firstIn, type Ip, lastOf, parseCidr, parseIp, plainIp, sizeOf } from "../../base/address.ts";
+import { contains, firstIn, type Ip, lastOf, parseCidr, parseIp, plainIp, sizeOf } from "../../base/net/address.ts";
 import type { NetworkSpec } from "../../network/types.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";

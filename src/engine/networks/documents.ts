@@ -1,6 +1,6 @@
 /** Networks as `docker network inspect` and `ls` show them. */
 import type { ListedEndpoint, NetworkSpec, VerboseService } from "../../network/types.ts";
-import type { NetworkView } from "../../network/view/types.ts";
+import type { NetworkView } from "../../network/inspect/types.ts";
 import type { Json } from "../types.ts";
 
 export function networkDocument(spec: NetworkSpec): Json {

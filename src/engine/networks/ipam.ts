@@ -1,5 +1,5 @@
 /** The addresses of a `network create` for the swarm, checked with Docker's words before the managers see them. */
-import { contains, containsSubnet, formatSubnet, parseCidr, parseIp, type Subnet } from "../../base/address.ts";
+import { contains, containsSubnet, formatSubnet, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 
 export interface AskedPool {

@@ -6,7 +6,7 @@ import type { EngineContext } from "../context.ts";
 import { networkWithDefaults } from "../defaults.ts";
 import { emitPrune } from "../events.ts";
 import { exact, flag, knownFilters, labels, pattern, withoutLabels } from "../filters.ts";
-import type { NetworkCreate } from "../shapes.ts";
+import type { NetworkCreate } from "../request-schemas.ts";
 import { parseRfc3339, parseTimestamp, rfc3339Nano } from "../time.ts";
 import type { Filters, Networks } from "../types.ts";
 import { addressUsage, allocatedOn } from "./address-usage.ts";

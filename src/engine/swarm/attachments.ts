@@ -1,11 +1,11 @@
 /** From a task to the endpoints its container gets: addresses, names, VIPs, ingress ports. Pure. */
 import type { NetworkAttachment, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type PortConfig, PortConfig_Protocol, PortConfig_PublishMode } from "#proto/docker/swarmkit/types_pb.js";
-import { formatIp, lastOf, parseCidr } from "../../base/address.ts";
+import { formatIp, lastOf, parseCidr } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
-import { type PublishOptions, publishOptions } from "../../base/publish.ts";
+import { type PublishOptions, publishOptions } from "../../base/net/publish-labels.ts";
 import type { ServiceBinding } from "../../network/types.ts";
-import { taskContainerName } from "../../swarm/expand.ts";
+import { taskContainerName } from "../../swarm/templates.ts";
 import { serviceOptions } from "../../swarm/labels.ts";
 import type { TaskAttachment } from "../types.ts";
 import { isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";

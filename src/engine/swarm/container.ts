@@ -11,8 +11,8 @@ import {
   Privileges_AppArmorOpts_AppArmorMode,
   Privileges_SeccompOpts_SeccompMode,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { hostAddresses } from "../../base/publish.ts";
-import { taskContainerName } from "../../swarm/expand.ts";
+import { hostAddresses } from "../../base/net/publish-labels.ts";
+import { taskContainerName } from "../../swarm/templates.ts";
 import { decodeTmpfsOptions } from "../../swarm/tmpfs-options.ts";
 import { TaskRejected } from "../../swarm/types.ts";
 import {
@@ -22,7 +22,7 @@ import {
   hostConfig,
   type MountSpec,
   mountSpec,
-} from "../shapes.ts";
+} from "../request-schemas.ts";
 import type { ContainerCreate, TaskExtras } from "../types.ts";
 import { optionsOf, predefinedNetwork, protocolWord } from "./attachments.ts";
 

@@ -4,7 +4,7 @@
  *   prepare   networks, image, container          start     process, health, listening; discovery, known everywhere
  *   wait      exit code, or ill health            shutdown  withdrawn everywhere, connections drained; stop with grace
  *
- * Nothing is dropped on the way (`traffic.ts`).
+ * Nothing is dropped on the way (`readiness-drain.ts`).
  *
  * Every step finds out what is there already: after a restart of the daemon the same calls adopt a container that
  * went on running.
@@ -16,16 +16,16 @@ import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { orAbort } from "../../base/async.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { TemplateValue } from "../../base/template.ts";
-import { taskContainerName } from "../../swarm/expand.ts";
+import { taskContainerName } from "../../swarm/templates.ts";
 import { type Dependencies, type TaskLogLine, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers, Events, Images } from "../types.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
-import { payloadFiles } from "./payload.ts";
+import { payloadFiles } from "./secret-files.ts";
 import { type Verdict, verdict } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
 import { ensureImage } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
-import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./traffic.ts";
+import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
 
 /** What the controller uses of the engine. */
 export interface TaskHost extends TrafficHost {

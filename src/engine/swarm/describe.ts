@@ -9,8 +9,8 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import type { DriverName } from "../../network/types.ts";
 import { diskPressurePlugin } from "../../swarm/conditions.ts";
-import { tunnelPlugins } from "../../swarm/manager/tunnels.ts";
-import { wireguardPlugin } from "../../swarm/manager/wireguard.ts";
+import { tunnelPlugins } from "../../swarm/manager/overlay/overlay-support.ts";
+import { wireguardPlugin } from "../../swarm/manager/overlay/wireguard.ts";
 import type { HostResource } from "../generic-resources.ts";
 import { logDrivers } from "../logs/drivers.ts";
 

@@ -2,7 +2,7 @@
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
-import { taskContainerName } from "../../swarm/expand.ts";
+import { taskContainerName } from "../../swarm/templates.ts";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 import type { EngineEvent, Events } from "../types.ts";
 

@@ -9,7 +9,7 @@
  */
 import { hostname } from "node:os";
 import type { Duplex } from "node:stream";
-import { type Clock, systemClock } from "../../base/clock.ts";
+import { type Clock, systemClock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { ClusterNetworking } from "../../network/types.ts";
 import type { ControlApi, LocalNode, SwarmNode } from "../../swarm/types.ts";

@@ -6,7 +6,7 @@ import { NetworkSpecSchema, type NetworkSpec as SwarmNetworkSpec } from "#proto/
 import { forbidden, invalid, notImplemented } from "../../base/errors.ts";
 import { isDriver, type NetworkSpec } from "../../network/types.ts";
 import { checkIpam } from "../networks/ipam.ts";
-import type { NetworkCreate } from "../shapes.ts";
+import type { NetworkCreate } from "../request-schemas.ts";
 import { NEVER } from "../time.ts";
 
 const PREDEFINED = "com.docker.swarm.predefined";

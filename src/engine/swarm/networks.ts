@@ -4,13 +4,13 @@
  */
 import type { Network, Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { deferred, KeyedMutex } from "../../base/async.ts";
-import { type Clock, sleep, sleepWhile } from "../../base/clock.ts";
+import { type Clock, sleep, sleepWhile } from "../../base/time/clock.ts";
 import { notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { oncePer } from "../../base/memo.ts";
+import { oncePer } from "../../base/collections/memo.ts";
 import type { NetworkController, NetworkSpec } from "../../network/types.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
-import type { NetworkCreate } from "../shapes.ts";
+import type { NetworkCreate } from "../request-schemas.ts";
 import type { SwarmNetworkSource, SwarmNetworkView, TaskAttachment } from "../types.ts";
 import { taskAttachments } from "./attachments.ts";
 import { controlIfAny } from "./control.ts";

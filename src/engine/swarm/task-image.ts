@@ -4,7 +4,7 @@
  */
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { orAbort } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/clock.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Images } from "../types.ts";

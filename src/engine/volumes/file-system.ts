@@ -2,7 +2,7 @@
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
 import { messageOf } from "../../base/errors.ts";
-import type { FileSystem } from "../../kernel/mount-apart.ts";
+import type { FileSystem } from "../../kernel/mounts/mount-process.ts";
 
 type Options = Readonly<Record<string, string>>;
 

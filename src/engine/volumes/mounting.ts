@@ -5,9 +5,9 @@
  */
 import { existsSync } from "node:fs";
 import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
-import { untilServed } from "../../kernel/file-servers.ts";
-import { isMounted } from "../../kernel/mount.ts";
-import { mountApart, unmountApart } from "../../kernel/mount-apart.ts";
+import { untilServed } from "../../kernel/mounts/network-fs.ts";
+import { isMounted } from "../../kernel/mounts/mount.ts";
+import { mountApart, unmountApart } from "../../kernel/mounts/mount-process.ts";
 import type { Container } from "../containers/container.ts";
 import type { MountPoint } from "../containers/record.ts";
 import type { EngineContext } from "../context.ts";

@@ -2,9 +2,9 @@
 import { readdirSync, rmdirSync, statSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
-import { isEmptyDirectory, readFileIfAny } from "../../base/file.ts";
-import { parseDocument } from "../../base/format.ts";
-import { bool, dict, type ShapeOf, str, struct } from "../../base/shape.ts";
+import { isEmptyDirectory, readFileIfAny } from "../../base/storage/file.ts";
+import { parseDocument } from "../../base/storage/storage-versions.ts";
+import { bool, dict, type ShapeOf, str, struct } from "../../base/go-json.ts";
 import { rfc3339Nano } from "../time.ts";
 
 const volumeRecord = struct({ name: str, created: str, labels: dict(str), options: dict(str), anonymous: bool });

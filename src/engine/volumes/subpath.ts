@@ -8,9 +8,9 @@ import { constants, fstatSync, lstatSync, mkdirSync, readdirSync, rmdirSync, unl
 import { join } from "node:path";
 import { errnoOf, invalid, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
-import { bindMount, touch, unmount } from "../../kernel/mount.ts";
+import { bindMount, touch, unmount } from "../../kernel/mounts/mount.ts";
 import type { MountPoint } from "../containers/record.ts";
-import { type OpenDir, openInRoot } from "../containers/rootpath.ts";
+import { type OpenDir, openInRoot } from "../containers/files/rootpath.ts";
 
 const placesIn = (run: string): string => join(run, "parts");
 

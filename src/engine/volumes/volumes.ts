@@ -1,8 +1,8 @@
 /** `docker volume`. */
 import { messageOf, notImplemented } from "../../base/errors.ts";
-import { MountWatch } from "../../kernel/mount-watch.ts";
+import { MountWatch } from "../../kernel/mounts/mount-watch.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
-import { usersOfVolumes, volumeUsers } from "../containers/registry.ts";
+import { usersOfVolumes, volumeUsers } from "../containers/store.ts";
 import type { EngineContext } from "../context.ts";
 import { emitPrune } from "../events.ts";
 import { exact, flag, knownFilters, labels, pattern, withoutLabels } from "../filters.ts";

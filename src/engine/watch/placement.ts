@@ -6,7 +6,7 @@ import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { isWanted, stateOf } from "../../swarm/manager/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
-import { type Census, isTask } from "./census.ts";
+import { type Census, isTask } from "./task-index.ts";
 import type { RowSource } from "./row-source.ts";
 import { failuresOf, nameOf, reasonOf } from "./rows.ts";
 import type { PlacementRow } from "./types.ts";

@@ -1,6 +1,6 @@
 /** What a look is made of. */
 import type { EngineEvent } from "../types.ts";
-import type { ControlChange } from "./census.ts";
+import type { ControlChange } from "./task-index.ts";
 
 export interface RowSource {
   readonly ids: () => readonly string[];

@@ -3,15 +3,15 @@
  * are one line; nothing is asked of the kernel or of other hosts but what the look `now` warns of, every few seconds.
  */
 import { deferred, Emitter } from "../../base/async.ts";
-import { sleep } from "../../base/clock.ts";
+import { sleep } from "../../base/time/clock.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
 import { controlIfAny } from "../swarm/control.ts";
-import { Census } from "./census.ts";
-import { nowSource } from "./now.ts";
+import { Census } from "./task-index.ts";
+import { nowSource } from "./summary.ts";
 import type { RowSource } from "./row-source.ts";
-import { SharedRows } from "./shared.ts";
+import { SharedRows } from "./row-cache.ts";
 import { type Swarm, sourceOf } from "./sources.ts";
 import { WatchTable } from "./table.ts";
 import type { EngineWatch, WatchLine } from "./types.ts";

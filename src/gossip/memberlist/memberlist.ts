@@ -4,7 +4,7 @@
  * by `probe.ts` and answered by `responder.ts`; exchanges on streams are `streams.ts`.
  */
 import { addressBytes } from "./address.ts";
-import { afterReading } from "./after-reading.ts";
+import { afterReading } from "./late-timer.ts";
 import { Awareness } from "./awareness.ts";
 import { pushPullInterval } from "./config.ts";
 import { decodeMessage, encodeMessage, messageType, type Ping } from "./messages.ts";

@@ -2,8 +2,8 @@
  * Failure detection. Each round one node (or a few), in shuffled order, gets a ping; without an answer three others
  * are asked to ping it and it is tried over TCP. What is left unanswered by the end of the round is suspected.
  */
-import type { Clock } from "../../base/clock.ts";
-import { afterReading } from "./after-reading.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { afterReading } from "./late-timer.ts";
 import type { Awareness } from "./awareness.ts";
 import type { IndirectPing, Ping } from "./messages.ts";
 import { sample } from "./shuffle.ts";

@@ -8,7 +8,7 @@ import type { GossipStream } from "../types.ts";
 import { decodeMessage, encodeMessage, messageType, type Ping } from "./messages.ts";
 import { decodePushPull, decodeUserStream, encodePushPull, encodeUserStream, type PushPull } from "./pushpull.ts";
 import type { PushPullCaller, KnownMember } from "./state.ts";
-import { readStream, StreamBudget, StreamError, writeStream } from "./stream.ts";
+import { readStream, StreamBudget, StreamError, writeStream } from "./stream-codec.ts";
 import type { MemberlistOptions } from "./types.ts";
 
 /** What all streams being read may hold together. */

@@ -1,5 +1,5 @@
 /** Memberlist's two sides: what it is given, and who is built on it. */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Transport } from "../types.ts";
 import type { MemberlistConfig } from "./config.ts";

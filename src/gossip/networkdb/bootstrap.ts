@@ -3,7 +3,7 @@
  * node is not among the active ones is tried again now and then, so that a split cluster grows together even when
  * both halves have forgotten each other.
  */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { hostPort } from "../memberlist/address.ts";

@@ -8,7 +8,7 @@
  *
  * Mostly both have the same. So a node of ours may be sent digests instead, in a part, and asks for an exchange where its own differ.
  */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Counters } from "../memberlist/counters.ts";

@@ -1,5 +1,5 @@
 /** What the parts of networkdb share, and the few things that all of them do. */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Counters } from "../memberlist/counters.ts";
@@ -9,7 +9,7 @@ import type { NodeEvent, TableEvent } from "../types.ts";
 import { BulkSyncer } from "./bulksync.ts";
 import { LamportClock } from "./clock.ts";
 import { withText } from "./digest.ts";
-import { Later } from "./later.ts";
+import { Later } from "./keyed-timer.ts";
 import { type BulkSync, encodeDb } from "./messages.ts";
 import { Peers } from "./peers.ts";
 import { type OwnNetwork, SyncPlan } from "./sync-plan.ts";

@@ -1,8 +1,8 @@
 /**
- * Tables per network on top of memberlist: the door to them, and the loops. What comes in is `intake.ts`, how nodes come
- * and go `roster.ts`, what we say of ourselves `announcer.ts` and `defence.ts`; what they share is `core.ts`.
+ * Tables per network on top of memberlist: the door to them, and the loops. What comes in is `inbound.ts`, how nodes come
+ * and go `node-events.ts`, what we say of ourselves `announcer.ts` and `refute.ts`; what they share is `core.ts`.
  */
-import { sleep } from "../../base/clock.ts";
+import { sleep } from "../../base/time/clock.ts";
 import { conflict, invalid, notFound } from "../../base/errors.ts";
 import type { Memberlist } from "../memberlist/memberlist.ts";
 import type { KnownMember, MemberChange } from "../memberlist/state.ts";
@@ -10,10 +10,10 @@ import type { Delegate } from "../memberlist/types.ts";
 import type { TableEntry } from "../types.ts";
 import { Announcer } from "./announcer.ts";
 import { NetworkDbCore, type NetworkDbOptions } from "./core.ts";
-import { Defence } from "./defence.ts";
-import { Intake } from "./intake.ts";
+import { Defence } from "./refute.ts";
+import { Intake } from "./inbound.ts";
 import { encodeDb, isId } from "./messages.ts";
-import { Roster } from "./roster.ts";
+import { Roster } from "./node-events.ts";
 import { type OwnNetwork, SETTLE_MS } from "./sync-plan.ts";
 import { REAP_ENTRY_MS } from "./tables.ts";
 import type { TableMessage } from "./wire.ts";

@@ -1,8 +1,8 @@
 /** When to bulk sync with whom: soon after something was learned, after joining, and every half minute. */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { sample } from "../memberlist/shuffle.ts";
 import type { BulkSyncer } from "./bulksync.ts";
-import type { Later } from "./later.ts";
+import type { Later } from "./keyed-timer.ts";
 import type { Peers } from "./peers.ts";
 
 export interface OwnNetwork {

@@ -3,7 +3,7 @@
  * network. On top of it our own events are sent to the members at once, so that one hop is all they usually take:
  * in packets, or on streams where they are more, or larger, than a few packets hold.
  */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { retransmitLimit, TransmitQueue } from "../memberlist/queue.ts";
 import { sample } from "../memberlist/shuffle.ts";
 import { encodeDb } from "./messages.ts";

@@ -1,5 +1,5 @@
 /** Addresses of devices. */
-import { fromBytes, parseCidr, toBytes } from "../inet.ts";
+import { fromBytes, parseCidr, toBytes } from "../sockets/inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import {
   attributes,

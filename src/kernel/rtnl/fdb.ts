@@ -1,6 +1,6 @@
 /** Forwarding entries of bridges and VXLAN devices. */
 import { KernelError } from "../error.ts";
-import { fromBytes, macFromBytes, macToBytes, toBytes } from "../inet.ts";
+import { fromBytes, macFromBytes, macToBytes, toBytes } from "../sockets/inet.ts";
 import { AF_BRIDGE } from "../libc.ts";
 import { attributes, MessageBuilder, type NetlinkMessage, NLM_F_CREATE, NLM_F_REPLACE } from "../netlink/codec.ts";
 import type { NetlinkSocket } from "../netlink/socket.ts";

@@ -1,5 +1,5 @@
 /** What each kind of device has of its own (IFLA_INFO_DATA, IFLA_PROTINFO). */
-import { familyOf, toBytes } from "../inet.ts";
+import { familyOf, toBytes } from "../sockets/inet.ts";
 import { type MessageBuilder, type NetlinkAttributes, u8Of } from "../netlink/codec.ts";
 import type { Link, LinkChange, NewLink } from "../types.ts";
 

@@ -1,6 +1,6 @@
 /** Network devices: listing, creating, changing. */
 import { KernelError } from "../error.ts";
-import { fromBytes, macFromBytes, macToBytes } from "../inet.ts";
+import { fromBytes, macFromBytes, macToBytes } from "../sockets/inet.ts";
 import { AF_BRIDGE, AF_INET, AF_INET6 } from "../libc.ts";
 import {
   type NetlinkAttributes,

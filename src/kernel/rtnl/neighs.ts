@@ -1,6 +1,6 @@
 /** Neighbour entries (ARP and its IPv6 kin). */
 import { KernelError } from "../error.ts";
-import { fromBytes, macFromBytes, macToBytes, toBytes } from "../inet.ts";
+import { fromBytes, macFromBytes, macToBytes, toBytes } from "../sockets/inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import { attributes, MessageBuilder, type NetlinkMessage, NLM_F_CREATE, NLM_F_REPLACE } from "../netlink/codec.ts";
 import type { NetlinkSocket } from "../netlink/socket.ts";

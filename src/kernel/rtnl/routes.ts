@@ -1,6 +1,6 @@
 /** Routes. */
 import { KernelError } from "../error.ts";
-import { familyOf, fromBytes, parseCidr, toBytes } from "../inet.ts";
+import { familyOf, fromBytes, parseCidr, toBytes } from "../sockets/inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import {
   attributes,

@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readdirSync, renameSync, writeFileSync } from "n
 import { machine } from "node:os";
 import { join, relative } from "node:path";
 import { SkeinError } from "../../base/errors.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 import { run } from "../process.ts";
 
 /** Whether this machine has all of them. */

@@ -5,7 +5,7 @@
  *    goes, once per connection (`published`), P and the client's address kept. A port may be published at some addresses
  *    or subnets only (`bound`); at 127.0.0.1 it is for local programs, whatever packets from outside claim.
  *
- * By the host's own leg in the ingress network (plan/leg.ts), the short way:
+ * By the host's own leg in the ingress network (plan/ingress-veth.ts), the short way:
  * 2. The destination becomes one of the service's tasks at random, by its ingress address: all that ingress_sbox would do
  *    to such a connection. It gets the leg's mark, and every packet of it towards the task, too (`arriving`, `sending`):
  *    by the mark a routing rule leads to the leg. Local programs' packets are routed after their translation, so they
@@ -42,8 +42,8 @@ import {
   SRCNAT,
   tableOf,
   type TablePart,
-} from "../plan/table.ts";
-import { CLAMP_MSS, dealingPorts, hex, portKey, quoted } from "./text.ts";
+} from "../plan/nft-table.ts";
+import { CLAMP_MSS, dealingPorts, hex, portKey, quoted } from "./nft-fragments.ts";
 import type { MeshHost, MeshLeg } from "./types.ts";
 
 /** After the host's own marks (-150), before translation (-100). */

@@ -13,8 +13,8 @@
  *    Overlay packets are smaller than others: `clamping` tells both ends of TCP connections.
  * 3. The answer arrives here, is translated back and leaves by the default route, docker_gwbridge.
  */
-import { baseChain, DSTNAT, MANGLE, namedSet, ofAddresses, type PlannedTable, SRCNAT, tableOf } from "../plan/table.ts";
-import { CLAMP_MSS, dealingPorts, localToTasks, quoted } from "./text.ts";
+import { baseChain, DSTNAT, MANGLE, namedSet, ofAddresses, type PlannedTable, SRCNAT, tableOf } from "../plan/nft-table.ts";
+import { CLAMP_MSS, dealingPorts, localToTasks, quoted } from "./nft-fragments.ts";
 import type { MeshSandbox } from "./types.ts";
 
 export function meshSandboxTable(state: MeshSandbox): PlannedTable {

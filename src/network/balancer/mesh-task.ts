@@ -38,10 +38,10 @@ import {
   type PlannedTable,
   RAW,
   tableOf,
-} from "../plan/table.ts";
+} from "../plan/nft-table.ts";
 import type { SandboxExtras } from "../plan/types.ts";
 import { udpParts } from "./mesh-udp.ts";
-import { CLAMP_MSS, hex, quoted, targetMap } from "./text.ts";
+import { CLAMP_MSS, hex, quoted, targetMap } from "./nft-fragments.ts";
 import type { MeshEntry, MeshTask, MeshWay } from "./types.ts";
 
 const MARK = 0x50000000;

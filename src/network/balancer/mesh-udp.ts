@@ -15,8 +15,8 @@
  *   - Such packets have a conntrack zone of their own. When the route changes, a steady sender's next packet therefore starts a
  *     new entry.
  */
-import { baseChain, chain, DSTNAT, namedMap, namedSet, RAW, SRCNAT, type TablePart } from "../plan/table.ts";
-import { quoted, targetMap } from "./text.ts";
+import { baseChain, chain, DSTNAT, namedMap, namedSet, RAW, SRCNAT, type TablePart } from "../plan/nft-table.ts";
+import { quoted, targetMap } from "./nft-fragments.ts";
 import type { MeshTask, MeshWay } from "./types.ts";
 
 /** Flipped in the zone of a masqueraded flow. */

@@ -15,9 +15,9 @@
  *
  * Loopback clients need `route_localnet` on the bridge, and that needs the bridge's own guard of 127.0.0.0/8.
  */
-import { familyOf } from "../../kernel/inet.ts";
-import { baseChain, chain, DSTNAT, namedMap, type PlannedTable, SRCNAT, tableOf } from "../plan/table.ts";
-import { quoted } from "./text.ts";
+import { familyOf } from "../../kernel/sockets/inet.ts";
+import { baseChain, chain, DSTNAT, namedMap, type PlannedTable, SRCNAT, tableOf } from "../plan/nft-table.ts";
+import { quoted } from "./nft-fragments.ts";
 import type { HostBridge, PublishedHostPort, HostState } from "./types.ts";
 
 const everywhere = new Set(["", "0.0.0.0", "::"]);

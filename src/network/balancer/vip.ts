@@ -16,8 +16,8 @@
  * What a connection costs does not depend on the number of services. When a task goes, its connections are forgotten in conntrack:
  * their next packet is then dealt to another task, which resets what it does not know.
  */
-import { maxOf } from "../../base/list.ts";
-import { oncePer } from "../../base/memo.ts";
+import { maxOf } from "../../base/collections/list.ts";
+import { oncePer } from "../../base/collections/memo.ts";
 import {
   baseChain,
   chain,
@@ -28,9 +28,9 @@ import {
   type PlannedTable,
   replaceScript,
   tableOf,
-} from "../plan/table.ts";
+} from "../plan/nft-table.ts";
 import { inSlots } from "./slots.ts";
-import { dealing, refusalRules, refusalRules6 } from "./text.ts";
+import { dealing, refusalRules, refusalRules6 } from "./nft-fragments.ts";
 import type { VipService } from "./types.ts";
 
 const words = {

@@ -1,8 +1,8 @@
 /** From discovery to what the balancer is asked for, in its own words. Pure. */
-import { plainIp } from "../../base/address.ts";
-import { lastPer } from "../../base/memo.ts";
-import { subnetsOf } from "../../base/publish.ts";
-import { localToTasks } from "../balancer/text.ts";
+import { plainIp } from "../../base/net/address.ts";
+import { lastPer } from "../../base/collections/memo.ts";
+import { subnetsOf } from "../../base/net/publish-labels.ts";
+import { localToTasks } from "../balancer/nft-fragments.ts";
 import type {
   HostState,
   MeshBackend,
@@ -17,9 +17,9 @@ import type {
 } from "../balancer/types.ts";
 import type { EntryNode } from "../discovery/mesh-record.ts";
 import type { Participant } from "../discovery/records.ts";
-import { type Leg, legMac, LEG_NAME, legOf } from "../plan/leg.ts";
+import { type Leg, legMac, LEG_NAME, legOf } from "../plan/ingress-veth.ts";
 import { bridgesOf } from "../plan/bridges.ts";
-import { bridgeName, type NetworkWorld, wayOut } from "../plan/world.ts";
+import { bridgeName, type NetworkWorld, wayOut } from "../plan/inputs.ts";
 import { GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type NetworkState, type SandboxState } from "../state.ts";
 import type { Reach } from "./host-ports.ts";
 import { type ServiceBackends, servicesOf } from "./services.ts";

@@ -1,23 +1,23 @@
 /**
  * Encrypted overlay networks of this host: from the swarm's keys and the hosts that gossip tells to the host's IPsec
- * (`plan/ipsec.ts`) and the filter beside it (`plan/sealed.ts`). Where the kernel cannot encrypt, the network is refused.
+ * (`plan/ipsec.ts`) and the filter beside it (`plan/drop-plaintext.ts`). Where the kernel cannot encrypt, the network is refused.
  */
 import { isDeepStrictEqual } from "node:util";
 import { unavailable } from "../../base/errors.ts";
-import { readFileIfAny } from "../../base/file.ts";
+import { readFileIfAny } from "../../base/storage/file.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import { type IpsecKey, type KnownHosts, type PlannedIpsec, planIpsec, REQID } from "../plan/ipsec.ts";
-import { sealedTable, SEALED_TABLE_NAME } from "../plan/sealed.ts";
-import type { PlannedTable } from "../plan/table.ts";
+import { sealedTable, SEALED_TABLE_NAME } from "../plan/drop-plaintext.ts";
+import type { PlannedTable } from "../plan/nft-table.ts";
 import { diffIpsec, RENEWED_AFTER } from "../reconcile/ipsec.ts";
-import { encryptedBy } from "../plan/world.ts";
+import { encryptedBy } from "../plan/inputs.ts";
 import type { NetworkState } from "../state.ts";
 import type { ClusterNetworking, NetworkSpec } from "../types.ts";
-import { dropped, keysOf, statOf } from "../view/encryption.ts";
-import type { EncryptionLook, HostKeys } from "../view/types.ts";
+import { dropped, keysOf, statOf } from "../inspect/encryption.ts";
+import type { EncryptionLook, HostKeys } from "../inspect/types.ts";
 import type { WireguardTunnels } from "./wireguard.ts";
 
 export class NetworkEncryption {

@@ -4,12 +4,12 @@
  * what cannot be translated, IPv6 for a container without it, is carried from there by the daemon.
  */
 import { isIPv6 } from "node:net";
-import { parseIp, usualIp } from "../../base/address.ts";
+import { parseIp, usualIp } from "../../base/net/address.ts";
 import { errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { bindHostPort } from "../../kernel/socket.ts";
-import type { RelayedPort } from "../balancer/user.ts";
-import type { CarrierTarget, CarrierEnd } from "../carrier/types.ts";
+import { bindHostPort } from "../../kernel/sockets/socket.ts";
+import type { RelayedPort } from "../balancer/user-chain.ts";
+import type { CarrierTarget, CarrierEnd } from "../userland-proxy/types.ts";
 import type { PortBinding, PublishedPort } from "../types.ts";
 import { openRelay } from "./relay.ts";
 

@@ -4,10 +4,10 @@
  * IPv4 only. Each address is had or not had on its own: a host without IPv6, or a program that has the port already at
  * one address, takes nothing away from the others.
  */
-import { contains, formatIp, parseCidr, parseIp, sizeOf } from "../../base/address.ts";
+import { contains, formatIp, parseCidr, parseIp, sizeOf } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { subnetsOf } from "../../base/publish.ts";
+import { subnetsOf } from "../../base/net/publish-labels.ts";
 import type { MeshPort } from "../balancer/types.ts";
 import type { HostPorts } from "./host-ports.ts";
 

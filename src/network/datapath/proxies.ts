@@ -3,11 +3,11 @@
  * such tasks, wherever they are, for clients whom the mesh cannot carry as themselves.
  */
 import { randomInt } from "node:crypto";
-import { plainIp } from "../../base/address.ts";
-import { duplicate } from "../../kernel/epoll.ts";
+import { plainIp } from "../../base/net/address.ts";
+import { duplicate } from "../../kernel/sockets/epoll.ts";
 import type { MeshPort } from "../balancer/types.ts";
-import { proxyHeader } from "../carrier/header.ts";
-import type { CarrierTarget, CarrierEnd } from "../carrier/types.ts";
+import { proxyHeader } from "../userland-proxy/proxy-protocol.ts";
+import type { CarrierTarget, CarrierEnd } from "../userland-proxy/types.ts";
 import type { Core } from "../core.ts";
 import { INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "../state.ts";
 import { openProxy, type ProxiedPort } from "./proxy.ts";

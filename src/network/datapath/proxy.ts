@@ -12,15 +12,15 @@
  * it: that one says the header itself, from ingress_sbox to a second socket here (`headed`), behind which
  * nothing is added. Only our entry nodes get there.
  *
- * All of it happens in the carrier's thread (../carrier), so that what passes here holds up nothing else of the daemon.
+ * All of it happens in the carrier's thread (../userland-proxy), so that what passes here holds up nothing else of the daemon.
  * Nobody else gets past this: the target port itself is closed on the ingress network, so that no header can be forged
  * there. Connections end with the daemon, unlike those that the kernel translates.
  */
 import type { Logger } from "../../base/log.ts";
-import { duplicate } from "../../kernel/epoll.ts";
-import { listeningSocketIn } from "../../kernel/socket.ts";
+import { duplicate } from "../../kernel/sockets/epoll.ts";
+import { listeningSocketIn } from "../../kernel/sockets/socket.ts";
 import type { NetNs } from "../../kernel/types.ts";
-import { type CarriedListener, carrier } from "../carrier/carrier.ts";
+import { type CarriedListener, carrier } from "../userland-proxy/proxy.ts";
 
 export interface ProxyOptions {
   /** The task's namespace. */

@@ -8,12 +8,12 @@
  */
 import dgram from "node:dgram";
 import net from "node:net";
-import { type Clock, systemClock } from "../../base/clock.ts";
+import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { hostSocket } from "../../kernel/socket.ts";
-import { carrier } from "../carrier/carrier.ts";
-import type { CarrierTarget, CarrierEnd } from "../carrier/types.ts";
+import { hostSocket } from "../../kernel/sockets/socket.ts";
+import { carrier } from "../userland-proxy/proxy.ts";
+import type { CarrierTarget, CarrierEnd } from "../userland-proxy/types.ts";
 
 export interface RelayOptions {
   readonly protocol: "tcp" | "udp";
@@ -44,7 +44,7 @@ export function openRelay(options: RelayOptions): Relay {
   return options.protocol === "tcp" ? relayTcp(options) : relayUdp(options);
 }
 
-/** Carried in a thread of its own (../carrier), which asks for each client. */
+/** Carried in a thread of its own (../userland-proxy), which asks for each client. */
 function relayTcp({ address, target, routeOf, lingers, log, ...options }: RelayOptions): Relay {
   const { fd, port } = hostSocket("tcp", address, options.port);
   const route = (client: CarrierEnd, at: CarrierEnd) => routeOf?.(client, at) ?? target();

@@ -1,6 +1,6 @@
 /** From the participants of a network to its services and their backends, as the balancers want them. Pure. */
-import { pushAll } from "../../base/list.ts";
-import { oncePerList } from "../../base/memo.ts";
+import { pushAll } from "../../base/collections/list.ts";
+import { oncePerList } from "../../base/collections/memo.ts";
 import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { IngressPort } from "../types.ts";

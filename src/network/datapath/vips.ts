@@ -3,15 +3,15 @@
  * containers show it.
  */
 import { isDeepStrictEqual } from "node:util";
-import { toIpv4 } from "../../base/dual-stack.ts";
+import { toIpv4 } from "../../base/net/dual-stack.ts";
 import type { VipService } from "../balancer/types.ts";
 import { vipTable } from "../balancer/vip.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { dualStack } from "../drivers/overlay.ts";
-import type { PlannedTable } from "../plan/table.ts";
+import type { PlannedTable } from "../plan/nft-table.ts";
 import type { SandboxState } from "../state.ts";
-import type { Callable } from "./at-connect.ts";
+import type { Callable } from "./vip-bpf-maps.ts";
 import { callableNetworks, vipsOf } from "./balancer-state.ts";
 
 type Family = 4 | 6;

@@ -7,7 +7,7 @@ import { isDeepStrictEqual } from "node:util";
 import { messageOf } from "../../base/errors.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import type { WireguardDevice, WireguardPeer } from "../../kernel/types.ts";
-import { openWireguard } from "../../kernel/wireguard.ts";
+import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import type { Core } from "../core.ts";
 import {
   DEVICE_NAME,
@@ -22,10 +22,10 @@ import {
   type WireguardKey,
   type WireguardWorld,
 } from "../plan/wireguard.ts";
-import { encryptedBy } from "../plan/world.ts";
+import { encryptedBy } from "../plan/inputs.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
 import type { WireguardHost } from "../types.ts";
-import type { HostKeys } from "../view/types.ts";
+import type { HostKeys } from "../inspect/types.ts";
 
 export class WireguardTunnels {
   readonly #core: Core;

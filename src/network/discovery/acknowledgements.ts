@@ -9,8 +9,8 @@
  */
 import * as z from "zod";
 import { type Deferred, deferred } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/clock.ts";
-import { Histogram } from "../../base/histogram.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
+import { Histogram } from "../../base/collections/histogram.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Gossip } from "../../gossip/types.ts";
 

@@ -1,24 +1,24 @@
 /**
  * This node among the others: gossip, and what is known of the swarm's networks by it. What this node tells is
  * `own-records.ts`; what it hears comes in at `#heard` and `#node`, is decoded by `tables.ts` and
- * `entry-nodes.ts`, and reaches the rest of the room in bursts, by `onChange`.
+ * `ingress-nodes.ts`, and reaches the rest of the room in bursts, by `onChange`.
  */
 import { isDeepStrictEqual } from "node:util";
-import { plainIp } from "../../base/address.ts";
+import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
-import { lastPer } from "../../base/memo.ts";
+import { lastPer } from "../../base/collections/memo.ts";
 import { createGossip } from "../../gossip/gossip.ts";
 import { type KeyId, keyIds } from "../../gossip/keys.ts";
 import type { Gossip, GossipKey, NodeEvent, TableEvent } from "../../gossip/types.ts";
 import type { Core } from "../core.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
-import { attachedTo } from "../plan/world.ts";
+import { attachedTo } from "../plan/inputs.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
 import type { ClusterNetworking } from "../types.ts";
-import { EntryNodes } from "./entry-nodes.ts";
+import { EntryNodes } from "./ingress-nodes.ts";
 import { HostProbes, probeHost } from "./host-probes.ts";
-import { type HeardRecord, KeptRecords } from "./kept-records.ts";
+import { type HeardRecord, KeptRecords } from "./record-cache.ts";
 import { LastResort } from "./last-resort.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";

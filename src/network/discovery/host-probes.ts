@@ -3,10 +3,10 @@
  * containers keep running.
  */
 import { connect } from "node:net";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { errnoOf } from "../../base/errors.ts";
-import { echo } from "../../kernel/echo.ts";
-import { tcpConnectIn } from "../../kernel/socket.ts";
+import { echo } from "../../kernel/sockets/icmp-probe.ts";
+import { tcpConnectIn } from "../../kernel/sockets/socket.ts";
 import type { NetNs } from "../../kernel/types.ts";
 
 const GOSSIP_PORT = 7946;

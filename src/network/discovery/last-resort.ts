@@ -2,8 +2,8 @@
  * Endpoints of a node that gossip suspects or has lost leave DNS and the balancers. Where nothing takes their place, that
  * would turn a stalled daemon into an outage. So they remain in use for as long as their host's kernel responds.
  */
-import type { Clock } from "../../base/clock.ts";
-import { lastPer } from "../../base/memo.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { lastPer } from "../../base/collections/memo.ts";
 import type { Participant } from "./records.ts";
 
 const PROBE_INTERVAL_MS = 1_000;

@@ -4,7 +4,7 @@
  * treatment (the entry node hides the client's address).
  */
 import * as z from "zod";
-import { isMac, parseIp } from "../../base/address.ts";
+import { isMac, parseIp } from "../../base/net/address.ts";
 
 export const MESH_TABLE = "skein_mesh";
 

@@ -4,12 +4,12 @@
  * backwards at the end. A draining task's record is updated as disabled: no names, no new connections. A peer record is
  * never updated: Docker's nodes take an update of `overlay_peer_table` for a delete.
  */
-import { plainIp } from "../../base/address.ts";
+import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Gossip } from "../../gossip/types.ts";
 import { hasFeature } from "../../kernel/feature.ts";
-import { legMac } from "../plan/leg.ts";
+import { legMac } from "../plan/ingress-veth.ts";
 import type { Activity, EndpointState } from "../state.ts";
 import { encodeEntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { encodeEndpoint, encodePeer, ENDPOINT_TABLE, PEER_TABLE } from "./records.ts";

@@ -1,9 +1,9 @@
 /** Who takes part in discovery on a network, here and elsewhere. Pure; each is the same object for as long as it is the same. */
-import { plainIp } from "../../base/address.ts";
-import { toIpv6 } from "../../base/dual-stack.ts";
-import { lastPer } from "../../base/memo.ts";
+import { plainIp } from "../../base/net/address.ts";
+import { toIpv6 } from "../../base/net/dual-stack.ts";
+import { lastPer } from "../../base/collections/memo.ts";
 import { dualStack } from "../drivers/overlay.ts";
-import { attachedTo, type NetworkWorld } from "../plan/world.ts";
+import { attachedTo, type NetworkWorld } from "../plan/inputs.ts";
 import type { EndpointState } from "../state.ts";
 import type { NetworkSpec, ServiceBinding } from "../types.ts";
 import type { Participant } from "./records.ts";

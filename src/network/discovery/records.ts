@@ -10,8 +10,8 @@ import {
   PortConfig_Protocol,
   type ProxiedPort,
 } from "#proto/docker/networkdb/records_pb.js";
-import { isMac, parseCidr, parseIp, plainIp } from "../../base/address.ts";
-import type { PublishOptions } from "../../base/publish.ts";
+import { isMac, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
+import type { PublishOptions } from "../../base/net/publish-labels.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
 import type { EndpointState } from "../state.ts";
 import type { IngressPort, ServiceBinding } from "../types.ts";
@@ -26,7 +26,7 @@ export interface Participant {
   readonly aliases: readonly string[];
   /** Plain address. */
   readonly address: string;
-  /** Plain address, "" for none. Not told between nodes: it follows from the IPv4 one (`base/dual-stack.ts`). */
+  /** Plain address, "" for none. Not told between nodes: it follows from the IPv4 one (`base/net/dual-stack.ts`). */
   readonly address6: string;
   /** The service's virtual address in IPv6, for participants who are reached over it. Follows from `service.vip`. */
   readonly vip6?: string;

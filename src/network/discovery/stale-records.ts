@@ -4,9 +4,9 @@
  * until the host has told all it has without them, or does not come back. While the host's kernel responds to probes, its
  * tasks keep their connections.
  */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Gossip, NodeEvent, TableEvent } from "../../gossip/types.ts";
-import type { EntryNodes } from "./entry-nodes.ts";
+import type { EntryNodes } from "./ingress-nodes.ts";
 import type { HostProbes, HostStatus } from "./host-probes.ts";
 import { PEER_TABLE } from "./records.ts";
 import type { Changed, NetworkTables, StaleRecord } from "./tables.ts";

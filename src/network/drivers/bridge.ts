@@ -1,5 +1,5 @@
 /** Options of bridge networks, by Docker's names. */
-import { parseIp, usualIp } from "../../base/address.ts";
+import { parseIp, usualIp } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 import type { NetworkSpec } from "../types.ts";
 import { booleanOption, mtuOption } from "./options.ts";

@@ -1,6 +1,6 @@
 /** Options of overlay networks. */
-import { parseCidr, type Subnet } from "../../base/address.ts";
-import { type DualStack, dualStackOf } from "../../base/dual-stack.ts";
+import { parseCidr, type Subnet } from "../../base/net/address.ts";
+import { type DualStack, dualStackOf } from "../../base/net/dual-stack.ts";
 import { invalid, notImplemented } from "../../base/errors.ts";
 import type { IpamPool, NetworkSpec } from "../types.ts";
 import { mtuOption } from "./options.ts";

@@ -1,6 +1,6 @@
-/** The addresses of one subnet of this host, leased in Docker's words; a released one rests (`base/address-pool.ts`). */
-import { contains, type Ip, lastOf, type Subnet, sizeOf } from "../../base/address.ts";
-import { AddressPool } from "../../base/address-pool.ts";
+/** The addresses of one subnet of this host, leased in Docker's words; a released one rests (`base/net/address-pool.ts`). */
+import { contains, type Ip, lastOf, type Subnet, sizeOf } from "../../base/net/address.ts";
+import { AddressPool } from "../../base/net/address-pool.ts";
 import { conflict, forbidden, invalid, SkeinError } from "../../base/errors.ts";
 
 export interface PoolOptions {

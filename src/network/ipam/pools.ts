@@ -1,5 +1,5 @@
 /** The address pools of all networks whose addresses are decided on this host. */
-import { type Family, formatIp, parseIp, type Subnet } from "../../base/address.ts";
+import { type Family, formatIp, parseIp, type Subnet } from "../../base/net/address.ts";
 import { SkeinError } from "../../base/errors.ts";
 import type { NetworkSpec } from "../types.ts";
 import { exhausted, LeasePool } from "./pool.ts";

@@ -14,7 +14,7 @@ import {
   type Subnet,
   sizeOf,
   subnetOf,
-} from "../../base/address.ts";
+} from "../../base/net/address.ts";
 import { forbidden, invalid, notFound } from "../../base/errors.ts";
 import type { IpamPool } from "../types.ts";
 

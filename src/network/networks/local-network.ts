@@ -3,7 +3,7 @@
  * options, complete pools. State and kernel are read and left as they are.
  */
 import { createHash } from "node:crypto";
-import { formatSubnet, parseCidr } from "../../base/address.ts";
+import { formatSubnet, parseCidr } from "../../base/net/address.ts";
 import { conflict, forbidden, invalid, notFound, SkeinError } from "../../base/errors.ts";
 import { missingFeature } from "../../kernel/feature.ts";
 import type { Link } from "../../kernel/types.ts";

@@ -1,14 +1,14 @@
 /** Life of networks, local and swarm-wide: what every host has, creation, removal. */
 import { randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
-import { parseCidr } from "../../base/address.ts";
+import { parseCidr } from "../../base/net/address.ts";
 import { conflict, forbidden } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
-import { wordsOf } from "../../base/unread.ts";
+import { wordsOf } from "../../base/storage/unreadable-records.ts";
 import type { Core } from "../core.ts";
 import { defaultBridgeOptions, gatewayBridgeOptions } from "../drivers/bridge.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
-import { attachedTo } from "../plan/world.ts";
+import { attachedTo } from "../plan/inputs.ts";
 import { GATEWAY_BRIDGE, type NetworkState } from "../state.ts";
 import type { DefaultBridge, NetworkSpec } from "../types.ts";
 import { completeLocal } from "./local-network.ts";

@@ -3,7 +3,7 @@
  * The ingress network's balancer is `ingress_sbox`, which also has a way to the host.
  */
 import { KeyedMutex } from "../../base/async.ts";
-import { sleepWhile } from "../../base/clock.ts";
+import { sleepWhile } from "../../base/time/clock.ts";
 import { messageOf, unavailable } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
 import type { WireguardTunnels } from "../datapath/wireguard.ts";
@@ -11,7 +11,7 @@ import type { GossipCluster } from "../discovery/cluster.ts";
 import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import type { NamespaceKey } from "../plan/types.ts";
 import { WIREGUARD_KEY } from "../plan/wireguard.ts";
-import { attachedTo } from "../plan/world.ts";
+import { attachedTo } from "../plan/inputs.ts";
 import type { Sandboxes } from "../sandboxes/sandboxes.ts";
 import { INGRESS_SANDBOX_ID, lbSandboxId, type NetworkState, overlayKey, sandboxKey } from "../state.ts";
 import type { NetworkSpec } from "../types.ts";

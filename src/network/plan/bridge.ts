@@ -3,7 +3,7 @@
  * out once: a host with a thousand networks plans the one that is new.
  */
 import { createHash } from "node:crypto";
-import { formatSubnet, parseCidr, randomMac } from "../../base/address.ts";
+import { formatSubnet, parseCidr, randomMac } from "../../base/net/address.ts";
 import { type BridgeOptions, parseBridge } from "../drivers/bridge.ts";
 import type { NetworkState } from "../state.ts";
 import type { NetworkSpec } from "../types.ts";

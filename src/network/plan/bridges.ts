@@ -4,7 +4,7 @@
  */
 import type { NetworkState } from "../state.ts";
 import { type BridgePart, bridgePart } from "./bridge.ts";
-import { between, type Listed } from "./table.ts";
+import { between, type Listed } from "./nft-table.ts";
 import type { PlannedAddr, PlannedLink } from "./types.ts";
 
 export interface Bridges {

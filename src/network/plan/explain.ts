@@ -1,6 +1,6 @@
 /** A plan as a person reads it: what is there, line by line, in the order of how a packet meets it. */
-import { pushAll } from "../../base/list.ts";
-import { tableId } from "./table.ts";
+import { pushAll } from "../../base/collections/list.ts";
+import { tableId } from "./nft-table.ts";
 import { type NamespacePlan, type PlannedLink, settingPath, settingsOf } from "./types.ts";
 
 export function explain(plan: NamespacePlan, options: { tables: boolean } = { tables: false }): string {

@@ -2,10 +2,10 @@
  * FDB and neighbour entries of an overlay network's switch: which host each container elsewhere is on, and which MAC it
  * has, from the peer records of gossip. `reconcile/` writes them into the kernel, by `kernel/rtnl/fdb.ts` and `neighs.ts`.
  */
-import { contains, parseCidr } from "../../base/address.ts";
-import { toIpv6 } from "../../base/dual-stack.ts";
-import { Grouped } from "../../base/grouped.ts";
-import { lastPer, oncePer } from "../../base/memo.ts";
+import { contains, parseCidr } from "../../base/net/address.ts";
+import { toIpv6 } from "../../base/net/dual-stack.ts";
+import { Grouped } from "../../base/collections/incremental-index.ts";
+import { lastPer, oncePer } from "../../base/collections/memo.ts";
 import { type OverlayOptions, type OverlaySpec, parseOverlay } from "../drivers/overlay.ts";
 import type { NamespacePlan, PlannedFdb, PlannedNeigh } from "./types.ts";
 

@@ -10,11 +10,11 @@
  * those of trusted devices, at published ports; "nat-unprotected" ones at every port.
  */
 
-import { plainIp } from "../../base/address.ts";
+import { plainIp } from "../../base/net/address.ts";
 import type { BridgePart } from "./bridge.ts";
 import type { Bridges } from "./bridges.ts";
-import { baseChain, FILTER, namedSet, type PlannedTable, RAW, SRCNAT, type TablePart, tableOf } from "./table.ts";
-import { type NetworkWorld, wayOut } from "./world.ts";
+import { baseChain, FILTER, namedSet, type PlannedTable, RAW, SRCNAT, type TablePart, tableOf } from "./nft-table.ts";
+import { type NetworkWorld, wayOut } from "./inputs.ts";
 
 const quoted = (name: string) => `"${name}"`;
 

@@ -17,10 +17,10 @@ import { bridgePart } from "./bridge.ts";
 import { bridgesOf } from "./bridges.ts";
 import { bridgeFirewall, openPorts } from "./firewall.ts";
 import type { PlannedIpsec } from "./ipsec.ts";
-import { legOnHost } from "./leg.ts";
-import type { PlannedTable } from "./table.ts";
+import { legOnHost } from "./ingress-veth.ts";
+import type { PlannedTable } from "./nft-table.ts";
 import { ALIAS_PREFIX, type NamespacePlan, type PlannedLink } from "./types.ts";
-import { type Attached, innerHalf, type NetworkWorld } from "./world.ts";
+import { type Attached, innerHalf, type NetworkWorld } from "./inputs.ts";
 
 /** Neighbour table thresholds as Docker raises them: overlays of thousands of containers outgrow the defaults. */
 const neighbourLimits = {

@@ -4,10 +4,10 @@
  *
  * Nothing leaves in clear, whatever else fails: VXLAN devices of encrypted networks send from source ports of their own, and
  * a policy drops everything from those ports that no other host's policy encrypts. It depends on no mark, no firewall
- * and no list of hosts. What comes in, and a second look at what goes out, is `sealed.ts`.
+ * and no list of hosts. What comes in, and a second look at what goes out, is `drop-plaintext.ts`.
  */
 
-import { toBytes } from "../../kernel/inet.ts";
+import { toBytes } from "../../kernel/sockets/inet.ts";
 import type { PortRange, XfrmPolicy, XfrmState } from "../../kernel/types.ts";
 import type { ClusterNetworking } from "../types.ts";
 

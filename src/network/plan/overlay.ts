@@ -11,10 +11,10 @@ import { type EncryptionMode, parseOverlay } from "../drivers/overlay.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
 import { type RemotePeer, subnetIndex, type TunnelEnds, wayToOthers } from "./fdb.ts";
 import { plainSources, sealedSources } from "./ipsec.ts";
-import { legOnSwitch } from "./leg.ts";
+import { legOnSwitch } from "./ingress-veth.ts";
 import { ALIAS_PREFIX, bridgedIsNotRouted, type NamespacePlan, type PlannedAddr, type PlannedLink } from "./types.ts";
 import { insideAddress, WIREGUARD_KEY } from "./wireguard.ts";
-import { attachedTo, encryptedBy, gsoMaxOf, innerHalf, type NetworkWorld } from "./world.ts";
+import { attachedTo, encryptedBy, gsoMaxOf, innerHalf, type NetworkWorld } from "./inputs.ts";
 
 /** Beside an encrypted network the others must keep out of its ports. */
 function sourcesOf(world: NetworkWorld, encryption: EncryptionMode) {

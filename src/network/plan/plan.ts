@@ -4,8 +4,8 @@ import { planOverlay } from "./overlay.ts";
 import { planSandbox, sandboxTables } from "./sandbox.ts";
 import type { NamespaceKey, NamespacePlan } from "./types.ts";
 import { WIREGUARD_KEY } from "./wireguard.ts";
-import { planWireguard } from "./wireguard-space.ts";
-import { encryptedBy, type NetworkWorld } from "./world.ts";
+import { planWireguard } from "./wireguard-netns.ts";
+import { encryptedBy, type NetworkWorld } from "./inputs.ts";
 
 /** For who brings only tables up to date: of a sandbox the rest stays that of `last`. A service's change concerns hundreds. */
 export function planForTables(world: NetworkWorld, key: NamespaceKey, last?: NamespacePlan): NamespacePlan | undefined {

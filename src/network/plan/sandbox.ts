@@ -4,14 +4,14 @@
  * One device per network, `eth0` first, the way out last; the default route leads through a bridge
  * network, or docker_gwbridge where there are only overlays; internal networks give none.
  */
-import { overlaps, parseCidr } from "../../base/address.ts";
+import { overlaps, parseCidr } from "../../base/net/address.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import { parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
 import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
-import { keptInTable } from "./sealed.ts";
-import type { PlannedTable } from "./table.ts";
-import { trackingTable } from "./tracking.ts";
+import { keptInTable } from "./drop-plaintext.ts";
+import type { PlannedTable } from "./nft-table.ts";
+import { trackingTable } from "./conntrack-pin.ts";
 import {
   type NamespacePlan,
   type PlannedAddr,
@@ -20,7 +20,7 @@ import {
   type SandboxExtras,
   sysctlName,
 } from "./types.ts";
-import { gatewayOf, gsoMaxOf, type NetworkWorld, wayOut } from "./world.ts";
+import { gatewayOf, gsoMaxOf, type NetworkWorld, wayOut } from "./inputs.ts";
 
 export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: SandboxExtras): NamespacePlan {
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];

@@ -4,7 +4,7 @@
  */
 import type { DeviceSetting, PortRange } from "../../kernel/types.ts";
 import type { PlannedIpsec } from "./ipsec.ts";
-import type { PlannedTable } from "./table.ts";
+import type { PlannedTable } from "./nft-table.ts";
 import type { PlannedWireguard } from "./wireguard.ts";
 
 /** "host", "wireguard" (`wireguard.ts`), "overlay/<network id>" or "sandbox/<sandbox id>". */
@@ -131,7 +131,7 @@ export interface NamespacePlan {
    * a container's own things stay; only what carries our alias is ours.
    */
   readonly ownership: "ours" | "shared";
-  /** Of a container that administers its own network: each thing is put there once, but for these sysctls (`reconcile/handed-over.ts`). */
+  /** Of a container that administers its own network: each thing is put there once, but for these sysctls (`reconcile/net-admin.ts`). */
   readonly handedOver?: { readonly ours: readonly string[] };
   readonly links: readonly PlannedLink[];
   readonly addrs: readonly PlannedAddr[];

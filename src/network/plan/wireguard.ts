@@ -1,5 +1,5 @@
 /**
- * Overlay networks by WireGuard. One device per host, alone in a namespace of its own (`wireguard-space.ts`); its encrypted packets
+ * Overlay networks by WireGuard. One device per host, alone in a namespace of its own (`wireguard-netns.ts`); its encrypted packets
  * leave by the host's namespace, where it was made. The tunnels of these networks are made in there, so that they have no
  * other way out than to be encrypted, whatever becomes of firewall, routes and device; and plain VXLAN that comes to
  * the host finds no tunnel of theirs.
@@ -7,7 +7,7 @@
  * Inside, each host has an address that is made of its public key, and WireGuard takes packets with it by that key only. Pure.
  */
 import { createHash } from "node:crypto";
-import { fromBytes } from "../../base/ip-bytes.ts";
+import { fromBytes } from "../../base/net/ip-bytes.ts";
 import type { WireguardPeer } from "../../kernel/types.ts";
 import type { WireguardHost } from "../types.ts";
 

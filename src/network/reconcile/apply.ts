@@ -1,17 +1,17 @@
 /** Carries the steps of a difference out. One function per kind of step; a step without one does not compile. */
 import { randomBytes } from "node:crypto";
-import { breather } from "../../base/breath.ts";
+import { breather } from "../../base/yield.ts";
 import { errnoOf } from "../../base/errors.ts";
-import { closeRule, passageRule, policyScript } from "../../kernel/forward-policy.ts";
+import { closeRule, passageRule, policyScript } from "../../kernel/netfilter/forward-policy.ts";
 import { currentNetNs } from "../../kernel/netns.ts";
 import { readSysctl, writeSysctl } from "../../kernel/sysctl.ts";
-import { tableId } from "../plan/table.ts";
+import { tableId } from "../plan/nft-table.ts";
 import { ALIAS_PREFIX, type PlannedLink, type PlannedRoute, RULE_MARK, sysctlName } from "../plan/types.ts";
 import type { RepairStep } from "./diff.ts";
 import { forwardingSwitches } from "./forwarding.ts";
 import { type IpsecStep, performAll } from "./ipsec.ts";
 import type { Namespaces, OpenNamespace } from "./namespaces.ts";
-import { loadTable } from "./tables.ts";
+import { loadTable } from "./nft-apply.ts";
 import { performWireguard } from "./wireguard.ts";
 
 /** Gives what went wrong with IPsec: nothing is sent in clear for it, and the rest need not wait. */

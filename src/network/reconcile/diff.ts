@@ -4,7 +4,7 @@
  * Order matters: switches and filters before anything can flow, old links away before new ones want
  * their names, a bridge before its ports, addresses before the routes that need them.
  */
-import { type ForwardPolicy, type Passage, passageChanges } from "../../kernel/forward-policy.ts";
+import { type ForwardPolicy, type Passage, passageChanges } from "../../kernel/netfilter/forward-policy.ts";
 import {
   type Addr,
   type FdbEntry,
@@ -15,8 +15,8 @@ import {
   type Route,
   type Rule,
 } from "../../kernel/types.ts";
-import { type PlannedTable, tableId, TABLE_PREFIX } from "../plan/table.ts";
-import { TRACKING_ID } from "../plan/tracking.ts";
+import { type PlannedTable, tableId, TABLE_PREFIX } from "../plan/nft-table.ts";
+import { TRACKING_ID } from "../plan/conntrack-pin.ts";
 import {
   ALIAS_PREFIX,
   type NamespacePlan,

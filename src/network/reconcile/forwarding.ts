@@ -2,13 +2,13 @@
  * A host that forwards does so for everybody: whoever is on one of its wires may send to the others through it. Where that was
  * off until our networks needed it, nobody counts on it, and it is to stay so: what no rule lets pass is dropped, by the policy
  * of iptables' own forward chain. That is Docker's way, which every other program that forwards knows: its rules are in that
- * chain. Our devices have theirs there, too (kernel/forward-policy.ts).
+ * chain. Our devices have theirs there, too (kernel/netfilter/forward-policy.ts).
  *
  * The policy is set once, before forwarding is switched on. An operator who changes it later has decided; only when the whole
  * chain is gone, as after `nft flush ruleset`, it is made again. What we closed is noted until the next boot.
  */
-import { readFileIfAny, writeFileAtomic } from "../../base/file.ts";
-import type { ForwardPolicy, PolicyFamily } from "../../kernel/forward-policy.ts";
+import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
+import type { ForwardPolicy, PolicyFamily } from "../../kernel/netfilter/forward-policy.ts";
 import type { NamespacePlan } from "../plan/types.ts";
 
 export const forwardingSwitches: Readonly<Record<PolicyFamily, string>> = {

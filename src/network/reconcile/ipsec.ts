@@ -5,7 +5,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { errnoOf, messageOf } from "../../base/errors.ts";
 import type { Xfrm, XfrmPolicy, XfrmState } from "../../kernel/types.ts";
-import { openXfrm } from "../../kernel/xfrm.ts";
+import { openXfrm } from "../../kernel/encryption/xfrm.ts";
 import {
   type PlannedHosts,
   type PlannedIpsec,

@@ -2,17 +2,17 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
-import { bindMount, touch } from "../../kernel/mount.ts";
+import { bindMount, touch } from "../../kernel/mounts/mount.ts";
 import { createNetNs, destroyNetNs, isNetNs, openNetNs } from "../../kernel/netns.ts";
-import { openNft } from "../../kernel/nft.ts";
+import { openNft } from "../../kernel/netfilter/nft.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
 import type { NetNs, Nft, Rtnl } from "../../kernel/types.ts";
-import { openWatch, type Touched, type KernelWatch } from "../../kernel/watch.ts";
+import { openWatch, type Touched, type KernelWatch } from "../../kernel/netns-watch.ts";
 import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
-import type { KnownEntries } from "./entries.ts";
+import type { KnownEntries } from "./fdb-cache.ts";
 import { ClosedNote } from "./forwarding.ts";
 import { HostIpsec } from "./ipsec.ts";
-import { type LoadedTable, TablesNote, type ToldTables } from "./tables-note.ts";
+import { type LoadedTable, TablesNote, type ToldTables } from "./nft-checkpoint.ts";
 
 const untouched: Touched = { routing: false, tables: false };
 

@@ -4,13 +4,13 @@ import { KeyedMutex } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
 import { apply } from "./apply.ts";
-import { planChange } from "./change.ts";
+import { planChange } from "./incremental.ts";
 import { type Actual, describe, diff, diffTables, driftAmong, type RepairStep } from "./diff.ts";
-import { entriesAfter, entriesChange } from "./entries.ts";
-import { stepsToTake } from "./handed-over.ts";
+import { entriesAfter, entriesChange } from "./fdb-cache.ts";
+import { stepsToTake } from "./net-admin.ts";
 import type { Namespaces, OpenNamespace } from "./namespaces.ts";
 import { type Depth, glance, snapshot } from "./snapshot.ts";
-import { recall } from "./tables-note.ts";
+import { recall } from "./nft-checkpoint.ts";
 
 /** A namespace as it should be, as it is, and what would be done about the difference. */
 export interface Comparison {

@@ -1,21 +1,21 @@
 /** Reads from the kernel what a plan is compared with: only the kinds of things that the plan can concern. */
 import { errnoOf } from "../../base/errors.ts";
-import { sameList } from "../../base/list.ts";
-import { forwardPolicies } from "../../kernel/forward-policy.ts";
+import { sameList } from "../../base/collections/list.ts";
+import { forwardPolicies } from "../../kernel/netfilter/forward-policy.ts";
 import { readSysctl } from "../../kernel/sysctl.ts";
-import { TABLE_PREFIX } from "../plan/table.ts";
+import { TABLE_PREFIX } from "../plan/nft-table.ts";
 import { type NamespacePlan, RULE_MARK } from "../plan/types.ts";
 import type { Actual } from "./diff.ts";
 import { beginsToForward } from "./forwarding.ts";
-import { intact } from "./intact.ts";
+import { intact } from "./nft-verify.ts";
 import type { OpenNamespace } from "./namespaces.ts";
 import { readWireguard } from "./wireguard.ts";
 
 /**
  * "tables": only nftables, against what was loaded last; for changes of discovery, which come in bursts.
  * "change": what the plan has and the last one had not; for a change of our own, where all else is as we left it.
- * "quick": all, with nftables as loaded last and a tunnel's entries as we left them (`entries.ts`).
- * "deep": those as the kernel lists them, too (`intact.ts`).
+ * "quick": all, with nftables as loaded last and a tunnel's entries as we left them (`fdb-cache.ts`).
+ * "deep": those as the kernel lists them, too (`nft-verify.ts`).
  * "plan": nothing, where all was found right with the same plan; else "deep". For what the kernel would have told of.
  */
 export type Depth = "tables" | "change" | "quick" | "deep" | "plan";

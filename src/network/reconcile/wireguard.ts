@@ -1,7 +1,7 @@
 /** Keys and peers of the WireGuard device: the difference between plan and kernel (pure), and its steps carried out. */
 import { setTimeout as pause } from "node:timers/promises";
 import type { NetNs, WireguardDevice } from "../../kernel/types.ts";
-import { openWireguard } from "../../kernel/wireguard.ts";
+import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import { isAlive, type PlannedPeer, type PlannedWireguard, sameEndpoint } from "../plan/wireguard.ts";
 
 export interface ActualWireguard {

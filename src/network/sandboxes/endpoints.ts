@@ -3,8 +3,8 @@
  * overlays the managers decided the address; elsewhere this host's pools do.
  */
 import { randomBytes } from "node:crypto";
-import { contains, macOf, parseCidr, parseIp, plainIp, randomMac, usualMac } from "../../base/address.ts";
-import { toIpv6 } from "../../base/dual-stack.ts";
+import { contains, macOf, parseCidr, parseIp, plainIp, randomMac, usualMac } from "../../base/net/address.ts";
+import { toIpv6 } from "../../base/net/dual-stack.ts";
 import { forbidden, invalid } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Core } from "../core.ts";
@@ -12,7 +12,7 @@ import { parseBridge } from "../drivers/bridge.ts";
 import { parseEndpoint } from "../drivers/endpoint.ts";
 import { dualStack } from "../drivers/overlay.ts";
 import { sysctlName } from "../plan/types.ts";
-import { attachedTo } from "../plan/world.ts";
+import { attachedTo } from "../plan/inputs.ts";
 import type { EndpointState, NetworkState, SandboxState } from "../state.ts";
 import type { EndpointRequest } from "../types.ts";
 

@@ -6,14 +6,14 @@
  * sandbox for itself. The swarm lets addresses rest, but not when there are few, nor for ever. So whenever a network's
  * peers change, what contradicts them is forgotten, and asked again with the next packet.
  */
-import { plainIp } from "../../base/address.ts";
+import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
-import { Grouped } from "../../base/grouped.ts";
+import { Grouped } from "../../base/collections/incremental-index.ts";
 import type { Neigh } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
-import { LEG_NAME, legOf } from "../plan/leg.ts";
+import { LEG_NAME, legOf } from "../plan/ingress-veth.ts";
 import type { NamespaceKey, PlannedNeigh } from "../plan/types.ts";
-import { attachedTo } from "../plan/world.ts";
+import { attachedTo } from "../plan/inputs.ts";
 import { overlayKey, sandboxKey } from "../state.ts";
 
 type Known = Pick<ReadonlyMap<string, string>, "get">;

@@ -1,13 +1,13 @@
 /** Sandboxes and their endpoints: making, connecting, disconnecting, removing. */
 import { inBatches } from "../../base/async.ts";
-import { turnstile } from "../../base/breath.ts";
+import { turnstile } from "../../base/yield.ts";
 import { forbidden, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
-import { forgetTranslated, forgetUntranslated } from "../datapath/datagrams.ts";
+import { forgetTranslated, forgetUntranslated } from "../datapath/udp-conntrack.ts";
 import type { HostPorts } from "../datapath/host-ports.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import type { NamespaceKey } from "../plan/types.ts";
-import { attachedTo, gatewayOf, wayOut } from "../plan/world.ts";
+import { attachedTo, gatewayOf, wayOut } from "../plan/inputs.ts";
 import {
   type EndpointState,
   type NetworkState,

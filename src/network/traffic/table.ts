@@ -5,7 +5,7 @@
  * one. Peers on the container's overlay networks are counted one by one, in sets that packets fill; everybody else together,
  * however many clients a published port has. Pure.
  */
-import { baseChain, counter, DSTNAT, filledSet, FILTER, type PlannedTable, SRCNAT, tableOf } from "../plan/table.ts";
+import { baseChain, counter, DSTNAT, filledSet, FILTER, type PlannedTable, SRCNAT, tableOf } from "../plan/nft-table.ts";
 
 /** What the container calls, and who calls it. */
 export const ways = ["calls", "called"] as const;

@@ -1,10 +1,10 @@
 /** Whom containers talk with, by services' names. Counted only in the containers that somebody asks about, while they ask. */
-import { contains, parseCidr, parseIp, type Subnet } from "../../base/address.ts";
-import { openNft } from "../../kernel/nft.ts";
-import { tcpSockets } from "../../kernel/sockdiag.ts";
+import { contains, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
+import { openNft } from "../../kernel/netfilter/nft.ts";
+import { tcpSockets } from "../../kernel/sockets/sockdiag.ts";
 import type { Core } from "../core.ts";
 import type { Participant } from "../discovery/records.ts";
-import type { PlannedTable } from "../plan/table.ts";
+import type { PlannedTable } from "../plan/nft-table.ts";
 import { connectionsOf } from "../sandboxes/connections.ts";
 import { type SandboxState, sandboxKey } from "../state.ts";
 import type { PeerTraffic } from "../types.ts";

@@ -8,7 +8,7 @@ import { Leases } from "#proto/containerd/services/leases/v1/leases_pb.js";
 import { Snapshots } from "#proto/containerd/services/snapshots/v1/snapshots_pb.js";
 import { Tasks } from "#proto/containerd/services/tasks/v1/tasks_pb.js";
 import { Version } from "#proto/containerd/services/version/v1/version_pb.js";
-import { type BytesStream, type CallOptions, Channel, credentials, type GrpcClient } from "../../base/grpc.ts";
+import { type BytesStream, type CallOptions, Channel, credentials, type GrpcClient } from "../../base/grpc/grpc.ts";
 import { hexId } from "../../base/id.ts";
 import type { BlobFiles } from "../images/blob-files.ts";
 import type { Room } from "../images/disk-space.ts";

@@ -1,7 +1,7 @@
 /** containerd's gRPC errors in the words of the error catalogue. */
 import { conflict, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
-import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc.ts";
-import { inRuncWords } from "../oci-words.ts";
+import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
+import { inRuncWords } from "../crun-errors.ts";
 
 const isNotFound = (error: unknown): boolean => grpcCodeOf(error) === status.NOT_FOUND;
 export const isAlreadyExists = (error: unknown): boolean => grpcCodeOf(error) === status.ALREADY_EXISTS;

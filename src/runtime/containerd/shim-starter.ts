@@ -1,11 +1,11 @@
 /**
  * What containerd calls for a container's shim: a program that starts it and tells its address, and later, when the shim has
  * cleared the container away and is gone, the same again to clear away what is left. The first is needless where the shim runs
- * already (`tasks/early-shims.ts`), the second where nothing is left, which is nearly always; and each is two starts of programs
+ * already (`tasks/shim-prestart.ts`), the second where nothing is left, which is nearly always; and each is two starts of programs
  * written in Go. So a few lines of shell look first.
  */
 import { rmSync } from "node:fs";
-import { writeFileWhole } from "../../base/file.ts";
+import { writeFileWhole } from "../../base/storage/file.ts";
 import { findProgram } from "../oci.ts";
 import type { OwnPaths } from "./config.ts";
 

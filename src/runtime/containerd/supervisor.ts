@@ -1,16 +1,16 @@
 /**
- * Skein's own containerd, kept running by `base/child-daemon.ts`: found again after a crash of ours by its pid file and
+ * Skein's own containerd, kept running by `base/process/process-supervisor.ts`: found again after a crash of ours by its pid file and
  * an answering socket, stopped on dispose. Its shims, and so the containers, do not mind any of that.
  */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
-import { ChildDaemon, endSurely, type Launched } from "../../base/child-daemon.ts";
-import { type Clock, sleep, systemClock } from "../../base/clock.ts";
+import { ChildDaemon, endSurely, type Launched } from "../../base/process/process-supervisor.ts";
+import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, unavailable } from "../../base/errors.ts";
-import { isSameFile, readFileIfAny } from "../../base/file.ts";
-import { grpcMessageOf } from "../../base/grpc.ts";
+import { isSameFile, readFileIfAny } from "../../base/storage/file.ts";
+import { grpcMessageOf } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
-import { type ProcessRef, processRef } from "../../base/process.ts";
+import { type ProcessRef, processRef } from "../../base/process/process.ts";
 import { findProgram } from "../oci.ts";
 import { type Containerd, SNAPSHOTTER } from "./client.ts";
 import { containerdConfig, containerdEnvironment, type OwnPaths } from "./config.ts";

@@ -14,7 +14,7 @@ import {
 } from "@bufbuild/protobuf";
 import { RequestSchema, ResponseSchema } from "#proto/containerd/ttrpc/call_pb.js";
 import { type Deferred, deferred } from "../../base/async.ts";
-import { type CallOptions, GrpcError, status } from "../../base/grpc.ts";
+import { type CallOptions, GrpcError, status } from "../../base/grpc/grpc.ts";
 
 const HEAD = 10;
 const ASKS = 1;

@@ -8,7 +8,7 @@ import { createReadStream, mkdirSync } from "node:fs";
 import { type FileHandle, link, mkdir, open, rm } from "node:fs/promises";
 import { errnoOf } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 
 export interface BlobFiles {
   /** Where containerd has its blobs: one file each, named by its digest. */

@@ -5,7 +5,7 @@ import { type Containerd, withLease } from "../containerd/client.ts";
 import type { CommitOptions, OpenLayer } from "../types.ts";
 import { keepImage } from "./assemble.ts";
 import { readBytes, sha256 } from "./content.ts";
-import { archiveLayer } from "./difference.ts";
+import { archiveLayer } from "./layer-diff.ts";
 import { parseConfig } from "./manifest.ts";
 import type { Records, StoredImage } from "./records.ts";
 import { unpack } from "./unpack.ts";

@@ -1,6 +1,6 @@
 /** Images by what users call them: by name first, then by id or a prefix of it, as Docker does. */
 import { invalid } from "../../base/errors.ts";
-import { oncePer } from "../../base/memo.ts";
+import { oncePer } from "../../base/collections/memo.ts";
 import type { Image } from "../types.ts";
 import { familiar, normalise, parseReference, repositoryOf } from "./reference.ts";
 

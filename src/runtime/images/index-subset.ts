@@ -5,7 +5,7 @@ import type { Containerd } from "../containerd/client.ts";
 import type { AttestationStatement } from "../types.ts";
 import { readBytes } from "./content.ts";
 import { type ManifestDescriptor, parseIndex, parseManifest } from "./manifest.ts";
-import { membersOf } from "./several.ts";
+import { membersOf } from "./multi-platform.ts";
 
 /** The digest of the image manifest that an attestation manifest describes. */
 const subjectOf = ({ annotations }: ManifestDescriptor) => annotations?.["vnd.docker.reference.digest"];

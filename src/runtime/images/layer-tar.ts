@@ -7,7 +7,7 @@ import { once } from "node:events";
 import { basename, dirname, join } from "node:path";
 import { buffer, text } from "node:stream/consumers";
 import { pack } from "tar-stream";
-import { breather } from "../../base/breath.ts";
+import { breather } from "../../base/yield.ts";
 
 /** Paths from the layer's root. */
 export interface LayerListing {

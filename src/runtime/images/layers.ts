@@ -31,12 +31,12 @@ import type {
 import { type AssembledImage, keepImage, keepManifest } from "./assemble.ts";
 import { birthOf, commitChain, hasChain, holdChain } from "./chains.ts";
 import { gcLabels, readBytes, sha256 } from "./content.ts";
-import { archiveLayer } from "./difference.ts";
-import { sendIndex, takeLayer } from "./elsewhere.ts";
+import { archiveLayer } from "./layer-diff.ts";
+import { sendIndex, takeLayer } from "./remote-content.ts";
 import { chainIds } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { normalise } from "./reference.ts";
-import { writeIndex } from "./several.ts";
+import { writeIndex } from "./multi-platform.ts";
 import { viewOf } from "./view.ts";
 import { writeBytes } from "./write.ts";
 

@@ -16,7 +16,7 @@ import { indexFor } from "./index-subset.ts";
 import { type Manifest, mediaTypes, parseConfig, parseIndex, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { normalise, parseReference } from "./reference.ts";
-import { keepIndex } from "./several.ts";
+import { keepIndex } from "./multi-platform.ts";
 import type { Compression } from "./sniff.ts";
 import { compressionIn, unpack } from "./unpack.ts";
 import { writeBlob, writeBytes } from "./write.ts";

@@ -6,12 +6,12 @@ import { formatPlatform, hostPlatform, normalPlatform, parsePlatform } from "../
 import { type Containerd, type Lease, withLease } from "../containerd/client.ts";
 import { ifFound } from "../containerd/errors.ts";
 import { type FetchedManifest, RegistryClient } from "../registry/client.ts";
-import type { RegistryRules } from "../registry/rules.ts";
+import type { RegistryRules } from "../registry/registry-config.ts";
 import type { BlobSource, Progress, RegistryAuth } from "../types.ts";
 import { keepImage } from "./assemble.ts";
 import { hasChain } from "./chains.ts";
 import { readBytes } from "./content.ts";
-import { choose } from "./elsewhere.ts";
+import { choose } from "./remote-content.ts";
 import { chainIds, type ManifestDescriptor, parseConfig, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { familiar, fullName, type Reference, repositoryOf } from "./reference.ts";

@@ -5,15 +5,15 @@ import { inParallel, type Slots } from "../../base/async.ts";
 import { notFound, SkeinError } from "../../base/errors.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { RegistryClient } from "../registry/client.ts";
-import type { RegistryRules } from "../registry/rules.ts";
+import type { RegistryRules } from "../registry/registry-config.ts";
 import { hasBlob, mountBlob, putBlob, putManifest, putUnknown } from "../registry/upload.ts";
 import type { Progress, PushedTag, RegistryAuth } from "../types.ts";
 import { type Descriptor, readBlob, readBytes, sha256 } from "./content.ts";
 import { type Manifest, type ManifestDescriptor, mediaTypes, parseManifest } from "./manifest.ts";
-import { isPacked, knownPacked, Packing, withOthers } from "./packed.ts";
+import { isPacked, knownPacked, Packing, withOthers } from "./compressed-layers.ts";
 import type { Records, StoredImage } from "./records.ts";
 import { parseReference, type Reference, repositoryOf } from "./reference.ts";
-import { membersOf } from "./several.ts";
+import { membersOf } from "./multi-platform.ts";
 
 /** Bytes between two lines of progress. */
 const STRIDE = 512 * 1024;

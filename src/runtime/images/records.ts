@@ -3,16 +3,16 @@
  * while it has no other name, and one per reference. All point at the same manifest.
  */
 import { KeyedMutex } from "../../base/async.ts";
-import { systemClock } from "../../base/clock.ts";
+import { systemClock } from "../../base/time/clock.ts";
 import { notFound } from "../../base/errors.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
 import { SNAPSHOTTER } from "../containerd/client.ts";
 import { ifFound, isAlreadyExists } from "../containerd/errors.ts";
 import type { Image, ImageConfig } from "../types.ts";
 import { type Descriptor, readBytes } from "./content.ts";
-import { Holds } from "./holds.ts";
+import { Holds } from "./lazy-leases.ts";
 import { type ConfigDocument, chainIds, type Manifest, parseConfig, parseManifest } from "./manifest.ts";
-import { RecordMirror, RecordSet } from "./mirror.ts";
+import { RecordMirror, RecordSet } from "./record-cache.ts";
 
 const ID_LABEL = "skein.image.id";
 /** The index that a name stands for, where that has more than this image. */

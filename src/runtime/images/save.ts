@@ -9,7 +9,7 @@ import { type Descriptor, readBlob, readBytes, requireLayers } from "./content.t
 import { mediaTypes, parseManifest } from "./manifest.ts";
 import type { StoredImage } from "./records.ts";
 import { familiar } from "./reference.ts";
-import { membersOf } from "./several.ts";
+import { membersOf } from "./multi-platform.ts";
 
 /** An image, and the full name by which it was asked for, if by name. */
 export interface Saved {

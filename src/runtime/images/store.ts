@@ -6,7 +6,7 @@ import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
 import { type Containerd, collectGarbage, endLostLeases, type Lease, withLease } from "../containerd/client.ts";
 import { login } from "../registry/login.ts";
-import { noRules, type RegistryRules } from "../registry/rules.ts";
+import { noRules, type RegistryRules } from "../registry/registry-config.ts";
 import type {
   AttestationStatement,
   BlobSink,
@@ -30,7 +30,7 @@ import type {
 import { imageOfLayer, keepImage } from "./assemble.ts";
 import { commitContainer } from "./commit.ts";
 import { inspectDistribution } from "./distribution.ts";
-import { registrySink, registrySource } from "./elsewhere.ts";
+import { registrySink, registrySource } from "./remote-content.ts";
 import { finderOf, withAllTags } from "./find.ts";
 import { indexFor, statementsOf } from "./index-subset.ts";
 import { ContainerdLayers } from "./layers.ts";
@@ -42,7 +42,7 @@ import { Records, type StoredImage } from "./records.ts";
 import { familiar, normalise, parseReference } from "./reference.ts";
 import { LayerUsers, planRemoval, removalList } from "./remove.ts";
 import { saveArchive } from "./save.ts";
-import { imageFor, keepIndex, membersOf, othersOf } from "./several.ts";
+import { imageFor, keepIndex, membersOf, othersOf } from "./multi-platform.ts";
 import { type Compression, sniff } from "./sniff.ts";
 import { writeBlob } from "./write.ts";
 

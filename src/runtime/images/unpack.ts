@@ -1,6 +1,6 @@
 /** Layers from the content store into snapshots. */
 import { invalid, notImplemented } from "../../base/errors.ts";
-import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc.ts";
+import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { hexId } from "../../base/id.ts";
 import { type Containerd, type Lease, SNAPSHOTTER } from "../containerd/client.ts";
 import { commitChain, takeChain } from "./chains.ts";

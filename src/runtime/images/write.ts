@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { WriteAction, WriteContentRequestSchema } from "#proto/containerd/services/content/v1/content_pb.js";
 import { invalid } from "../../base/errors.ts";
-import { bytesOf, grpcCodeOf, status } from "../../base/grpc.ts";
+import { bytesOf, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import { hexId } from "../../base/id.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
 import { ifFound, isAlreadyExists } from "../containerd/errors.ts";

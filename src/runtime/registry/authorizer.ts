@@ -1,9 +1,9 @@
 /** The Authorization header for one registry: Basic credentials, or a bearer token that is renewed before it expires. */
 import * as z from "zod";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 import type { RegistryAuth } from "../types.ts";
-import { type Challenge, mergeScopes, parseChallenge } from "./challenge.ts";
+import { type Challenge, mergeScopes, parseChallenge } from "./auth-challenge.ts";
 import { bodyOf, type RequestOptions, type Response } from "./http.ts";
 import { reasonOf } from "./reason.ts";
 import { transientAfter, waitAfterError, waitAfterResponse } from "./retry.ts";

@@ -1,8 +1,8 @@
 /** A client of one repository in a registry: OCI distribution v2 with token or basic authentication. */
 import * as z from "zod";
-import { type Clock, sleep, systemClock } from "../../base/clock.ts";
+import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { notFound, SkeinError } from "../../base/errors.ts";
-import { pushAll } from "../../base/list.ts";
+import { pushAll } from "../../base/collections/list.ts";
 import { sha256 } from "../images/content.ts";
 import { mediaTypes } from "../images/manifest.ts";
 import { digestPattern, familiar, type Reference, repositoryOf } from "../images/reference.ts";

@@ -1,13 +1,13 @@
 /** Requests to one registry: over TLS or, where allowed, plain HTTP; with authorization and retries. */
 import type { LookupAddress } from "node:dns";
-import { type Clock, systemClock } from "../../base/clock.ts";
+import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, messageOf, SkeinError } from "../../base/errors.ts";
 import type { RegistryAuth } from "../types.ts";
 import { Authorizer } from "./authorizer.ts";
 import { type RequestOptions, type Response, send } from "./http.ts";
 import { resolveHost } from "./resolver.ts";
 import { noRetries, type RetryOptions, requestRetries, retry, retryRequest } from "./retry.ts";
-import { isInsecure, isInsecureAddress, noRules, type RegistryRules } from "./rules.ts";
+import { isInsecure, isInsecureAddress, noRules, type RegistryRules } from "./registry-config.ts";
 
 const DOCKER_HUB = "registry-1.docker.io";
 

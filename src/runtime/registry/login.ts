@@ -3,7 +3,7 @@ import { STATUS_CODES } from "node:http";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import type { RegistryAuth } from "../types.ts";
 import { apiRootOf, RegistryConnection } from "./connection.ts";
-import type { RegistryRules } from "./rules.ts";
+import type { RegistryRules } from "./registry-config.ts";
 
 /** The host in "https://index.docker.io/v1/", "localhost:5000" or "harbor". Unlike in an image name, a bare word is a host. */
 function registryHost(address: string): string {

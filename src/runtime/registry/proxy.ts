@@ -2,7 +2,7 @@
  * Which proxy a request goes by: the rules of Go's `httpproxy`, which dockerd has, and which Node's own for NO_PROXY are not
  * (no CIDRs, and a name does not stand for its subdomains). Pure.
  */
-import { contains, type Ip, parseCidr, parseIp, type Subnet } from "../../base/address.ts";
+import { contains, type Ip, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 
 export interface ProxySettings {

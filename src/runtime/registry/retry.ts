@@ -1,5 +1,5 @@
 /** Retries of registry requests: which failures are transient, and how long to wait. */
-import { type Clock, sleep } from "../../base/clock.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { errnoOf } from "../../base/errors.ts";
 import type { Response } from "./http.ts";
 

@@ -8,7 +8,7 @@ import { maskedPaths, readonlyPaths } from "./masked.ts";
 import { INIT_PATH, ociMounts, rootPropagation } from "./mounts.ts";
 import type { OciProcess, OciSpec, OciUser } from "./oci.ts";
 import { ociResources } from "./resources.ts";
-import { scopeAnnotations } from "./scope.ts";
+import { scopeAnnotations } from "./systemd-scope.ts";
 import { customSeccomp, defaultSeccomp } from "./seccomp.ts";
 
 /** `home`: what HOME is where nobody sets it; crun leaves it out for a command of a user that has no name. */

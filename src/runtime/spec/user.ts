@@ -1,6 +1,6 @@
 /** From "user[:group]" to numbers, by the container's own /etc/passwd and /etc/group. Pure. */
 import { invalid } from "../../base/errors.ts";
-import { pushAll } from "../../base/list.ts";
+import { pushAll } from "../../base/collections/list.ts";
 import type { OciUser } from "./oci.ts";
 
 interface Account {

@@ -1,12 +1,12 @@
 /**
  * Commands that run in a container beside its first process. Each has FIFOs in a directory of its own, which outlives the
- * daemon: by it the next one finds what still runs (`leftovers.ts`).
+ * daemon: by it the next one finds what still runs (`crash-cleanup.ts`).
  */
 import { writeFileSync } from "node:fs";
 import { KeyedSlots } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
-import { removeTree } from "../../base/remove-tree.ts";
-import { withQuickMoves } from "../../kernel/cgroup-moves.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
+import { withQuickMoves } from "../../kernel/process/cgroup-migration-warmup.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { isUnanswered, translateStart } from "../containerd/errors.ts";
 import { execProcess } from "../spec/generate.ts";
@@ -14,7 +14,7 @@ import type { ExecSpec, StartedProcess } from "../types.ts";
 import { processAny } from "./encode.ts";
 import { ExecRoutes } from "./exec-calls.ts";
 import { type Exits, exitStatus } from "./exits.ts";
-import { LeftExecs } from "./leftovers.ts";
+import { LeftExecs } from "./crash-cleanup.ts";
 import { takeNullBack } from "./null-device.ts";
 import { DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";

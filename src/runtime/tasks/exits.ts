@@ -7,7 +7,7 @@ import { type Timestamp, timestampDate } from "@bufbuild/protobuf/wkt";
 import { TaskExitSchema, TaskOOMSchema } from "#proto/containerd/events/task_pb.js";
 import { Status } from "#proto/containerd/v1/types/task_pb.js";
 import { type Deferred, deferred } from "../../base/async.ts";
-import { type Clock, sleep, systemClock } from "../../base/clock.ts";
+import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Containerd } from "../containerd/client.ts";

@@ -1,6 +1,6 @@
 /** /dev/shm of containers whose IPC namespace others may join: a tmpfs of the host, bound into all of them. */
 import { existsSync, mkdirSync, rmdirSync } from "node:fs";
-import { mountWith, unmount } from "../../kernel/mount.ts";
+import { mountWith, unmount } from "../../kernel/mounts/mount.ts";
 import type { ContainerSpec } from "../types.ts";
 
 const DEFAULT_SIZE = 64 * 1024 * 1024;

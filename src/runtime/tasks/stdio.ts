@@ -11,7 +11,7 @@ import type { Writable } from "node:stream";
 import { setTimeout as delay } from "node:timers/promises";
 import { deferred, Emitter } from "../../base/async.ts";
 import { errnoOf } from "../../base/errors.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { ignoreNotFound } from "../containerd/errors.ts";
 import { mkfifo } from "../libc.ts";

@@ -7,8 +7,8 @@ import { AgentInstanceSchema, type SessionMessage } from "#proto/docker/swarmkit
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type NodeDescription, NodeDescriptionSchema, type NodeTLSInfo } from "#proto/docker/swarmkit/types_pb.js";
 import { type Deferred, deferred } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/clock.ts";
-import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
+import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { swarmId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
 import { isDuplicateText } from "../duplicates.ts";

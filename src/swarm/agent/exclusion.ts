@@ -6,7 +6,7 @@
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { taskContainerName } from "../expand.ts";
+import { taskContainerName } from "../templates.ts";
 import { storageName, storageOf } from "../storage.ts";
 
 /** Global services have slot 0 on each node, so within a node the slot identifies the replica in every mode. */

@@ -11,10 +11,10 @@ import {
 import { type Node, NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { EncryptionKey } from "#proto/docker/swarmkit/types_pb.js";
 import { Emitter } from "../../base/async.ts";
-import { type Clock, sleepWhile } from "../../base/clock.ts";
+import { type Clock, sleepWhile } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Executor } from "../types.ts";
-import { Latest } from "./latest.ts";
+import { Latest } from "./coalescing-runner.ts";
 import type { Remotes } from "./remotes.ts";
 
 /** A new node may be registered before it has its address on ingress, and in a swarm without that network none comes. */

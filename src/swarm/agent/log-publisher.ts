@@ -12,7 +12,7 @@ import {
 } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { deferred, Mutex } from "../../base/async.ts";
-import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc.ts";
+import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { searchOf } from "../log-search.ts";
 import type { TaskLogLine } from "../types.ts";

@@ -5,11 +5,11 @@
 
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { ResourceAllocator } from "#proto/docker/swarmkit/resource_pb.js";
-import { type Clock, sleep, timeLimit } from "../../base/clock.ts";
+import { type Clock, sleep, timeLimit } from "../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../base/errors.ts";
-import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc.ts";
+import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
-import { rpcErrorText } from "../../base/rpc-error.ts";
+import { rpcErrorText } from "../../base/grpc/rpc-error.ts";
 import type { Attachments } from "./attachments.ts";
 import type { RegisteredSession } from "./session.ts";
 import { isTerminal } from "./transitions.ts";

@@ -7,7 +7,7 @@
  * five reports, each with its write to the managers' disks, while the processors are wanted for the containers.
  */
 import type { TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 
 export interface StatusUpdate {

@@ -14,12 +14,12 @@ import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
 import type { NodeDescription } from "#proto/docker/swarmkit/types_pb.js";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { orAbort } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/clock.ts";
-import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
+import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
-import { responsiveLimit } from "../../base/responsive-time.ts";
+import { responsiveLimit } from "../../base/time/responsive-time.ts";
 import type { Executor } from "../types.ts";
-import { answerManagers } from "./answering.ts";
+import { answerManagers } from "./reverse-tunnel.ts";
 import { follows } from "./assignments.ts";
 import { serveLogSubscriptions } from "./log-publisher.ts";
 import type { StatusUpdate } from "./reporter.ts";
@@ -30,7 +30,7 @@ const ANSWER_MS = 5_000;
 /** A report is answered when it is on the managers' disks, which may be busy. That a manager is lost, heartbeats tell sooner. */
 const REPORT_MS = 60_000;
 
-/** A connection that can make clients; `base/grpc.ts`'s Channel is one. */
+/** A connection that can make clients; `base/grpc/grpc.ts`'s Channel is one. */
 export interface Connection {
   client<S extends DescService>(service: S): GrpcClient<S>;
   close(): void;

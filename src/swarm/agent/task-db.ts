@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Logger } from "../../base/log.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 
 export interface StoredTask {
   readonly task: Task;

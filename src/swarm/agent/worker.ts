@@ -7,8 +7,8 @@ import type { AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
 import { deferred, Emitter, Mutex } from "../../base/async.ts";
-import { breather } from "../../base/breath.ts";
-import { type Clock, sleep } from "../../base/clock.ts";
+import { breather } from "../../base/yield.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Executor, TaskController } from "../types.ts";

@@ -2,7 +2,7 @@
  * What is said to an external certificate authority, and what it answers: the `sign` call of cfssl's API, as SwarmKit's
  * managers say it. (SwarmKit: ca/external.go; cfssl: doc/api/endpoint_sign.txt) Pure: `external.ts` carries it.
  */
-import { type Shape, struct } from "../../base/shape.ts";
+import { type Shape, struct } from "../../base/go-json.ts";
 import { MANAGER_OU, type NodeOu, ROOT_CN, splitPem } from "./certificates.ts";
 
 /** No answer with a chain of certificates is longer; the limit is SwarmKit's. Bytes. */

@@ -7,9 +7,9 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { unavailable } from "../../base/errors.ts";
-import { readFileIfAny, writeFileAtomic } from "../../base/file.ts";
+import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import { type Identity, identityOf, keyMatches } from "./certificates.ts";
-import { seal, unseal } from "./seal.ts";
+import { seal, unseal } from "./encryption-at-rest.ts";
 
 /** Paths of the certificate files below the swarm's state directory. */
 export function certificatePaths(stateDir: string): { root: string; rootKey: string; cert: string; key: string } {

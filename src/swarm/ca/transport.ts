@@ -8,7 +8,7 @@
  */
 import { X509Certificate } from "node:crypto";
 import { createSecureContext, TLSSocket } from "node:tls";
-import { Channel, type ChannelCredentials, credentials } from "../../base/grpc.ts";
+import { Channel, type ChannelCredentials, credentials } from "../../base/grpc/grpc.ts";
 import { chainOf, verifyChain } from "./certificates.ts";
 
 /** Names in the managers' certificates that a client asks for. */

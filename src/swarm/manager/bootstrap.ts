@@ -18,16 +18,16 @@ import {
   RaftMemberStatus_Reachability,
   TaskDefaultsSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { type Clock, systemClock } from "../../base/clock.ts";
+import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { unavailable } from "../../base/errors.ts";
 import { swarmId } from "../../base/id.ts";
 import { createCsr, createRootCa, MANAGER_OU, signCsr } from "../ca/certificates.ts";
 import { type NodeCredentials, readRootKey, writeCredentials } from "../ca/files.ts";
-import { KEY_BYTES } from "../ca/seal.ts";
+import { KEY_BYTES } from "../ca/encryption-at-rest.ts";
 import { makeToken } from "../ca/token.ts";
 import type { ObjectStore } from "../store/store.ts";
-import { unlockKeysFor } from "./autolock.ts";
-import { firstKeys } from "./keys.ts";
+import { unlockKeysFor } from "./keys/autolock.ts";
+import { firstKeys } from "./keys/network-keys.ts";
 import type { BootstrapOptions, BootstrapResult } from "./types.ts";
 
 const DAY_S = 86_400n;

@@ -2,7 +2,7 @@
  * The shape of every loop of the manager that keeps something true: events only mark, a tick does the work, one tick at
  * a time. A tick that fails is logged and comes again with a growing pause.
  */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 
 interface LoopOptions {

@@ -1,14 +1,14 @@
 /**
  * One manager put together. Every manager has a member of the store, a copy of it to read from, and the port that nodes
- * and other managers talk to (`port.ts`). The one that leads (`leadership/standing.ts`, `leadership/lead.ts`) also runs
- * what keeps the swarm true (`reign.ts`); the others pass calls on to it (`leadership/forward.ts`).
+ * and other managers talk to (`server/grpc-services.ts`). The one that leads (`leadership/leader-watch.ts`, `leadership/leadership.ts`) also runs
+ * what keeps the swarm true (`leader-services.ts`); the others pass calls on to it (`leadership/forward.ts`).
  */
 import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { deferred, Emitter } from "../../base/async.ts";
-import { sleep } from "../../base/clock.ts";
+import { sleep } from "../../base/time/clock.ts";
 import { type SkeinError, unavailable } from "../../base/errors.ts";
-import { GrpcError, status } from "../../base/grpc.ts";
+import { GrpcError, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { MANAGER_OU } from "../ca/certificates.ts";
 import { dropRootKey, heldUnlockKey, type NodeCredentials, readCredentials, writeCredentials } from "../ca/files.ts";
@@ -20,29 +20,29 @@ import { supportedVersionOf } from "../store/etcd/version.ts";
 import type { ObjectStore } from "../store/store.ts";
 import type { ControlApi } from "../types.ts";
 import { createFirstObjects } from "./bootstrap.ts";
-import { keepInStep, lockAsWanted } from "./in-step.ts";
-import { askForKey, bringKey, receivedKeys } from "./key-exchange.ts";
-import { KeyPurge } from "./key-purge.ts";
+import { keepInStep, lockAsWanted } from "./cluster-watch.ts";
+import { askForKey, bringKey, receivedKeys } from "./keys/key-exchange.ts";
+import { KeyPurge } from "./keys/key-purge.ts";
 import { AddressBook } from "./leadership/address-book.ts";
-import { createAnyControl } from "./leadership/any-control.ts";
+import { createAnyControl } from "./leadership/control-proxy.ts";
 import { noLeader, noLeaderNow } from "./leadership/errors.ts";
 import { forgetOtherManagers } from "./leadership/force-new.ts";
-import { FreshKeys } from "./leadership/fresh-key.ts";
+import { FreshKeys } from "./leadership/data-key-rotation.ts";
 import { askToJoin } from "./leadership/join.ts";
-import { Lead } from "./leadership/lead.ts";
+import { Lead } from "./leadership/leadership.ts";
 import { LeaderLink, leaderAddr } from "./leadership/leader-link.ts";
-import { LeadershipLooks } from "./leadership/looks.ts";
+import { LeadershipLooks } from "./leadership/leader-poll.ts";
 import { Members } from "./leadership/members.ts";
 import type { ProbeLink } from "./leadership/probes.ts";
-import type { StandingWatch } from "./leadership/standing.ts";
+import type { StandingWatch } from "./leadership/leader-watch.ts";
 import { healthProbe, PeerFaults, STORE_SERVICE } from "./leadership/store-health.ts";
 import { MemberRebuild } from "./rebuild.ts";
-import { openPort, type Port } from "./port.ts";
-import { type Resignation, resign } from "./leadership/resign.ts";
-import { type Reign, startReign } from "./reign.ts";
-import { joinAddress, splitAddress } from "./server.ts";
+import { openPort, type Port } from "./server/grpc-services.ts";
+import { type Resignation, resign } from "./leadership/leave.ts";
+import { type Reign, startReign } from "./leader-services.ts";
+import { joinAddress, splitAddress } from "./server/server.ts";
 import { StoreMember } from "./store-member.ts";
-import { StoreUpkeep } from "./store-upkeep.ts";
+import { StoreUpkeep } from "./store-maintenance.ts";
 import type { Manager, ManagerOptions } from "./types.ts";
 
 /** Time for the last messages to nodes to leave this host. */

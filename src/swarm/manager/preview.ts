@@ -11,8 +11,8 @@ import {
   TaskState,
   UpdateConfig_UpdateOrder,
 } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../base/clock.ts";
-import { pushAll } from "../../base/list.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { pushAll } from "../../base/collections/list.ts";
 import type { Reader } from "../store/memory.ts";
 import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
 import { pinsAfterUpdate } from "./control/stay.ts";

@@ -3,7 +3,7 @@
  * lost, so its id must never be used again: the leader first removes it and adds a learner with a new id. That needs a quorum of
  * the other managers. Until then the data stays where it is, since it may be the only copy.
  */
-import { type Clock, timeLimit } from "../../base/clock.ts";
+import { type Clock, timeLimit } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { lastMovedAside, moveDataAside } from "../store/etcd/files.ts";

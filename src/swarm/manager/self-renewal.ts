@@ -9,9 +9,9 @@ import { cp } from "node:fs/promises";
 import { join } from "node:path";
 import type { Cluster, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 import {
   createCsr,
   createRootCa,
@@ -28,7 +28,7 @@ import { EtcdBackend } from "../store/etcd/backend.ts";
 import { connectEtcd } from "../store/etcd/client.ts";
 import { EtcdSupervisor, etcdDir, hasEtcdData } from "../store/etcd/supervisor.ts";
 import { durationMs } from "./defaults.ts";
-import { signerOf } from "./signing.ts";
+import { signerOf } from "./ca/signing.ts";
 
 export interface SelfRenewalOptions {
   readonly stateDir: string;

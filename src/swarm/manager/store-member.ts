@@ -4,14 +4,14 @@
  */
 
 import { orAbort } from "../../base/async.ts";
-import type { Clock } from "../../base/clock.ts";
-import { sleep } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { sleep } from "../../base/time/clock.ts";
 import { unavailable } from "../../base/errors.ts";
-import { grpcCodeOf, status as grpcStatus } from "../../base/grpc.ts";
-import { isUnresponsive } from "../../base/grpc-connection.ts";
+import { grpcCodeOf, status as grpcStatus } from "../../base/grpc/grpc.ts";
+import { isUnresponsive } from "../../base/grpc/grpc-connection.ts";
 import type { Logger } from "../../base/log.ts";
-import { isBusy } from "../../base/process.ts";
-import { responsiveLimit } from "../../base/responsive-time.ts";
+import { isBusy } from "../../base/process/process.ts";
+import { responsiveLimit } from "../../base/time/responsive-time.ts";
 import type { NodeCredentials } from "../ca/files.ts";
 import type { DataKeys } from "../store/data-keys.ts";
 import { EtcdBackend } from "../store/etcd/backend.ts";
@@ -19,7 +19,7 @@ import { connectEtcd, type EtcdClient } from "../store/etcd/client.ts";
 import { EtcdSupervisor, hasEtcdData } from "../store/etcd/supervisor.ts";
 import { EtcdWatchdog } from "../store/etcd/watchdog.ts";
 import { ObjectStore } from "../store/store.ts";
-import { ALONE_MS, StandingWatch } from "./leadership/standing.ts";
+import { ALONE_MS, StandingWatch } from "./leadership/leader-watch.ts";
 
 /** Between two managers that start their etcd again; longer than one takes to be back: the others keep the quorum meanwhile. */
 const ROOTS_APART_MS = 5_000;

@@ -9,10 +9,10 @@
 
 import { join } from "node:path";
 import type { ClusterSpec, NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { ControlApi } from "../types.ts";
 
 /** What `bootstrapCluster` made: files in `<stateDir>/certificates`. */

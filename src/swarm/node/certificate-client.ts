@@ -5,11 +5,11 @@
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import type { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
-import { type Clock, sleep } from "../../base/clock.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { SkeinError } from "../../base/errors.ts";
-import { type CallOptions, type Channel, grpcCodeOf, status } from "../../base/grpc.ts";
+import { type CallOptions, type Channel, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
-import { rpcErrorText } from "../../base/rpc-error.ts";
+import { rpcErrorText } from "../../base/grpc/rpc-error.ts";
 import { createCsr, keyMatches, splitPem, verifyChain } from "../ca/certificates.ts";
 import { parseToken, rootDigest } from "../ca/token.ts";
 import { unverifiedConnection } from "../ca/transport.ts";

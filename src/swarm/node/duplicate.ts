@@ -4,7 +4,7 @@
  */
 import { connect } from "node:tls";
 import { Directory, Nodes } from "#proto/skein/swarm/nodes_pb.js";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import { chainOf, identityOf } from "../ca/certificates.ts";
 import { wasIssuedUnder } from "../ca/possession.ts";

@@ -1,5 +1,5 @@
 /** From a join token to a certificate: the part of joining that needs patience. */
-import { type Clock, sleep } from "../../base/clock.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { anonymousConnection } from "../ca/transport.ts";

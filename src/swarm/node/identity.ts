@@ -2,7 +2,7 @@
 import { X509Certificate } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { type NodeTLSInfo, NodeTLSInfoSchema } from "#proto/docker/swarmkit/types_pb.js";
-import type { Channel } from "../../base/grpc.ts";
+import type { Channel } from "../../base/grpc/grpc.ts";
 import { identityOf, issuerOf, MANAGER_OU, splitPem, validityOf, verifyChain } from "../ca/certificates.ts";
 import { type NodeCredentials, readCredentials, writeCredentials } from "../ca/files.ts";
 import { signRequest } from "../ca/possession.ts";

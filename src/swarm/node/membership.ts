@@ -3,7 +3,7 @@
  * address changes or its certificate expires. The user's commands are in `node.ts`.
  */
 import { Emitter, Mutex } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/clock.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import { validityOf } from "../ca/certificates.ts";
 import { forgetUnlockKey } from "../ca/files.ts";

@@ -2,11 +2,11 @@
  * This host's part in a swarm: none, joining, or member. Start reading here.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
-import { type Clock, systemClock } from "../../base/clock.ts";
+import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { messageOf, SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { forgetUnlockKey, Locked, unlockKeys } from "../ca/files.ts";
-import { invalidUnlockKey, parseUnlockKey } from "../ca/seal.ts";
+import { invalidUnlockKey, parseUnlockKey } from "../ca/encryption-at-rest.ts";
 import { parseToken } from "../ca/token.ts";
 import type { ControlApi, Executor, InitRequest, JoinRequest, LocalNode, SwarmNode } from "../types.ts";
 import { type HostPort, sourceAddressTo } from "./addresses.ts";

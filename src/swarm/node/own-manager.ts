@@ -1,6 +1,6 @@
 /** The manager on this host: where it comes from, how it is started, what is told of it and the others. */
 import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { SelfRenewalOptions } from "../manager/self-renewal.ts";
 import type { BootstrapCluster, Manager, StartManager } from "../manager/types.ts";

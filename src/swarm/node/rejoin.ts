@@ -3,8 +3,8 @@
  * its managers' have changed, or it was refused as a duplicate. The node keeps its ID and everything on its disk.
  */
 import { Nodes } from "#proto/skein/swarm/nodes_pb.js";
-import type { Clock } from "../../base/clock.ts";
-import { grpcCodeOf, status } from "../../base/grpc.ts";
+import type { Clock } from "../../base/time/clock.ts";
+import { grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { forgetDataKeys } from "../ca/files.ts";
 import { wasIssuedUnder } from "../ca/possession.ts";

@@ -1,5 +1,5 @@
 /** Renews the node's certificate well before it ends, and at once when asked. (SwarmKit: ca/renewer.go) */
-import { type Clock, sleep } from "../../base/clock.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import { READMISSION } from "./messages.ts";
 

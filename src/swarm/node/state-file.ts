@@ -3,9 +3,9 @@ import { existsSync, readdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
 import { errnoOf } from "../../base/errors.ts";
-import { readFileIfAny, writeFileAtomic } from "../../base/file.ts";
-import { parseDocument } from "../../base/format.ts";
-import { removeTree } from "../../base/remove-tree.ts";
+import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
+import { parseDocument } from "../../base/storage/storage-versions.ts";
+import { removeTree } from "../../base/storage/remove-tree.ts";
 
 /** What a later version keeps beside these is written back as it came. */
 const schema = z.looseObject({

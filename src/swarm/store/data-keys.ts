@@ -5,8 +5,8 @@
 import { createSecretKey, type KeyObject } from "node:crypto";
 import { unavailable } from "../../base/errors.ts";
 import type { DataKey } from "../ca/files.ts";
-import { isSealed, keyId, seal, sealAs, sealedAs, unseal, unsealNamed } from "../ca/seal.ts";
-import { bounded, isNeeded, type Ring } from "./ring.ts";
+import { isSealed, keyId, seal, sealAs, sealedAs, unseal, unsealNamed } from "../ca/encryption-at-rest.ts";
+import { bounded, isNeeded, type Ring } from "./keyring.ts";
 
 interface Known {
   readonly key: DataKey;

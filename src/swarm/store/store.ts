@@ -5,9 +5,9 @@
  * on its way are committed together: the cost of a flush is shared, the order is kept. Every object carries the
  * backend's revision as its version, and the backend compares it, so two writers can never both win.
  */
-import type { Clock } from "../../base/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { SkeinError, unavailable } from "../../base/errors.ts";
-import { pushAll } from "../../base/list.ts";
+import { pushAll } from "../../base/collections/list.ts";
 import type { Logger } from "../../base/log.ts";
 import { type StoreBackend, type Entry, TooLarge } from "./backend.ts";
 import { type Reader, ObjectTables } from "./memory.ts";

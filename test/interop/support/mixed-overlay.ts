@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { it } from "node:test";
-import { sleep, systemClock } from "../../../src/base/clock.ts";
+import { sleep, systemClock } from "../../../src/base/time/clock.ts";
 import { cable } from "../../support/faults.ts";
 import {
   agreed,

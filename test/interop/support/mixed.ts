@@ -8,11 +8,11 @@ import { hasFeature } from "../../../src/kernel/feature.ts";
 import { patience } from "../../../src/lab/host.ts";
 import { down, up } from "../../../src/lab/lab.ts";
 import type { EngineKind } from "../../../src/lab/state.ts";
-import { makeImages } from "../../../src/lab/tour.ts";
+import { makeImages } from "../../../src/lab/demo.ts";
 import { inconsistencies } from "../../support/consistency.ts";
 import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { eventually as soon, TestLab } from "../../support/lab.ts";
-import { serveNoNames } from "./no-names.ts";
+import { serveNoNames } from "./nxdomain-server.ts";
 
 /** As the labs' own, with the patience that three engines on a slow machine need. */
 export const eventually: typeof soon = (what, attempt, ms = 60_000) => soon(what, attempt, ms);

@@ -3,7 +3,7 @@ import http2 from "node:http2";
 import { connect as connectTcp, createServer, type Socket } from "node:net";
 import { connect as connectTls, type TLSSocket } from "node:tls";
 import { NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
-import { Channel, credentials } from "../../../src/base/grpc.ts";
+import { Channel, credentials } from "../../../src/base/grpc/grpc.ts";
 import { createCsr, type NodeOu, type RootCa, signCsr } from "../../../src/swarm/ca/certificates.ts";
 
 export interface Pair {

@@ -15,9 +15,9 @@ import { Router, route } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { createUnframer, frame } from "../../../src/api/http/stdcopy.ts";
 import { conflict } from "../../../src/base/errors.ts";
-import { GrpcError, status as grpcStatus } from "../../../src/base/grpc.ts";
+import { GrpcError, status as grpcStatus } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { int, list, optional, str, struct } from "../../../src/base/shape.ts";
+import { int, list, optional, str, struct } from "../../../src/base/go-json.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-api-"));
 const socketPath = join(dir, "s.sock");

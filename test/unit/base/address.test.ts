@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { usualMac } from "../../../src/base/address.ts";
+import { usualMac } from "../../../src/base/net/address.ts";
 
 test("a MAC address has three spellings, which do not mix", () => {
   for (const text of ["02:42:AC:11:00:0a", "02-42-ac-11-00-0A", "0242.ac11.000a"]) {

@@ -8,9 +8,9 @@ import { PassThrough, Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { runApart } from "../../../src/base/apart.ts";
+import { runApart } from "../../../src/base/process/subprocess-job.ts";
 import { conflict } from "../../../src/base/errors.ts";
-import { isAlive, processRef } from "../../../src/base/process.ts";
+import { isAlive, processRef } from "../../../src/base/process/process.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-apart-"));
 after(() => rmSync(dir, { recursive: true }));

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inParallel } from "../../../src/base/async.ts";
-import { breather, turnstile } from "../../../src/base/breath.ts";
+import { breather, turnstile } from "../../../src/base/yield.ts";
 
 test("several who work side by side leave others their turn together, not one after the other", async () => {
   const breathe = breather();

@@ -4,10 +4,10 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { ChildDaemon, type ChildDaemonOptions } from "../../../src/base/child-daemon.ts";
-import { sleep, systemClock } from "../../../src/base/clock.ts";
+import { ChildDaemon, type ChildDaemonOptions } from "../../../src/base/process/process-supervisor.ts";
+import { sleep, systemClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { isAlive, type ProcessRef, processRef, signal, startDetached } from "../../../src/base/process.ts";
+import { isAlive, type ProcessRef, processRef, signal, startDetached } from "../../../src/base/process/process.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "child-daemon-"));
 after(() => rmSync(dir, { recursive: true, force: true }));

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { sleep, VirtualClock } from "../../../src/base/clock.ts";
+import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
 
 test("timers fire in order of time, then of creation", () => {
   const clock = new VirtualClock();

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { dualStackOf, toIpv4, toIpv6 } from "../../../src/base/dual-stack.ts";
+import { dualStackOf, toIpv4, toIpv6 } from "../../../src/base/net/dual-stack.ts";
 
 test("an address of one family tells that of the other", () => {
   const dual = dualStackOf([{ subnet: "10.0.1.0/24" }, { subnet: "fd00:1::/64" }]);

@@ -4,8 +4,8 @@ import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
-import { DurableFiles } from "../../../src/base/durable.ts";
-import { removeTree } from "../../../src/base/remove-tree.ts";
+import { DurableFiles } from "../../../src/base/storage/durable-files.ts";
+import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { SlowDisk } from "../../support/disks.ts";
 
 function place(t: TestContext) {

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Grouped } from "../../../src/base/grouped.ts";
-import { changesBetween, sameList } from "../../../src/base/list.ts";
-import { lastPer, oncePerList } from "../../../src/base/memo.ts";
+import { Grouped } from "../../../src/base/collections/incremental-index.ts";
+import { changesBetween, sameList } from "../../../src/base/collections/list.ts";
+import { lastPer, oncePerList } from "../../../src/base/collections/memo.ts";
 import { random } from "../../support/random.ts";
 
 interface Entry {

@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { performServerHandshake, type ServerHttp2Stream } from "node:http2";
 import { test } from "node:test";
-import { connectionPair } from "../../../src/base/connection-pair.ts";
-import { GrpcError } from "../../../src/base/grpc.ts";
-import { DuplexChannel } from "../../../src/base/grpc-duplex.ts";
+import { connectionPair } from "../../../src/base/net/connection-pair.ts";
+import { GrpcError } from "../../../src/base/grpc/grpc.ts";
+import { DuplexChannel } from "../../../src/base/grpc/grpc-duplex.ts";
 
 function served(serve: (stream: ServerHttp2Stream) => void): DuplexChannel {
   const [client, server] = connectionPair();

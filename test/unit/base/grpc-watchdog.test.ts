@@ -5,9 +5,9 @@ import { type TestContext, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { CA } from "#proto/docker/swarmkit/ca_pb.js";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { Channel, credentials, status } from "../../../src/base/grpc.ts";
-import { addService, Server, ServerCredentials } from "../../../src/base/grpc-server.ts";
-import { afterResponsive } from "../../../src/base/responsive-time.ts";
+import { Channel, credentials, status } from "../../../src/base/grpc/grpc.ts";
+import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
+import { afterResponsive } from "../../../src/base/time/responsive-time.ts";
 import { eventually } from "../../support/lab.ts";
 
 const PROBE_MS = 300;

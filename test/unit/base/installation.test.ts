@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { commitOf, packageRoot } from "../../../src/base/installation.ts";
-import { checkPrograms } from "../../../src/lab/machine.ts";
+import { checkPrograms } from "../../../src/lab/preflight.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-installation-"));
 after(() => rmSync(dir, { recursive: true }));

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { linearPattern } from "../../../src/base/pattern.ts";
+import { linearPattern } from "../../../src/base/safe-regexp.ts";
 import { pattern } from "../../../src/engine/filters.ts";
 import { matchesReference } from "../../../src/engine/images/images.ts";
 

@@ -7,7 +7,7 @@ import {
   publishOptions,
   publishProblem,
   subnetsOf,
-} from "../../../src/base/publish.ts";
+} from "../../../src/base/net/publish-labels.ts";
 
 const tcp = (publishedPort: number) => ({ protocol: "tcp", publishedPort, mode: "ingress" }) as const;
 const udp = (publishedPort: number) => ({ protocol: "udp", publishedPort, mode: "ingress" }) as const;

@@ -23,5 +23,5 @@ test("nobody but removeTree removes recursively", () => {
     return own.some((pattern) => pattern.test(code));
   });
   // Directories of control groups have no files of their own.
-  assert.deepEqual(guilty, ["kernel/cgroup.ts"]);
+  assert.deepEqual(guilty, ["kernel/process/cgroup.ts"]);
 });

@@ -20,7 +20,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { removeTree, removeTreeLater } from "../../../src/base/remove-tree.ts";
+import { removeTree, removeTreeLater } from "../../../src/base/storage/remove-tree.ts";
 
 let dir = "";
 let mounts: string[] = [];

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { watchStolen } from "../../../bench/support/stolen.ts";
+import { watchStolen } from "../../../bench/support/cpu-steal.ts";
 
 test("what a host took is counted against the time that was wanted, not against idle time", () => {
   let stat = "cpu  100 0 50 1000 7 0 10 40 0 0\ncpu0 1 2 3\n";

@@ -1,7 +1,7 @@
 /** Which records of the build cache go. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { choose, unasked } from "../../../src/build/cache/choose.ts";
+import { choose, unasked } from "../../../src/build/cache/eviction.ts";
 import type { CacheRecord, PruneOptions } from "../../../src/build/types.ts";
 
 const HOUR = 3_600_000;

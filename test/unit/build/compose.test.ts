@@ -13,7 +13,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { Composer } from "../../../src/build/files/compose.ts";
+import { Composer } from "../../../src/build/files/layer-writer.ts";
 import { digestOf } from "../../../src/build/files/digest.ts";
 import { Patterns } from "../../../src/build/files/patterns.ts";
 import { select } from "../../../src/build/files/select.ts";

@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { Mirror } from "../../../src/build/buildkit/sync/mirror.ts";
+import { Mirror } from "../../../src/build/buildkit/sync/context-copy.ts";
 import type { Told } from "../../../src/build/buildkit/sync/transfer.ts";
 
 const file = (path: string, size: number): Told => ({

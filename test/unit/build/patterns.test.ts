@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decodeText } from "../../../src/build/dockerfile/encoding.ts";
 import { ignoreLines, Patterns } from "../../../src/build/files/patterns.ts";
-import { rawOf } from "../../../src/build/files/raw.ts";
+import { rawOf } from "../../../src/build/files/byte-paths.ts";
 
 /** Whether a path is left out, asked as files are gone through: directory by directory. */
 function ignored(text: string, path: string): boolean {

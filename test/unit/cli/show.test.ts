@@ -12,8 +12,8 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { ago, fields, table } from "../../../src/cli/show/table.ts";
 import { networkText, onePortText, serviceText, statusText } from "../../../src/cli/show/text.ts";
 import { ask, targetOf } from "../../../src/console/client.ts";
-import type { StatusView } from "../../../src/engine/view/types.ts";
-import type { NetworkLook } from "../../../src/network/view/types.ts";
+import type { StatusView } from "../../../src/engine/inspect/types.ts";
+import type { NetworkLook } from "../../../src/network/inspect/types.ts";
 import { writeCertificates } from "../../support/certificates.ts";
 
 test("the engine is found as docker finds it", () => {

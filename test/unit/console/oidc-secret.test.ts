@@ -1,7 +1,7 @@
 /** The console sends its OIDC secret by the method that its client is registered for. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { systemClock } from "../../../src/base/clock.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
 import { Oidc } from "../../../src/console/team/oidc.ts";
 import { parseUsers } from "../../../src/console/team/users.ts";
 import { authorize, type IdentityProvider, identityProvider } from "../../support/identity-provider.ts";

@@ -1,15 +1,15 @@
 /** What the page works out by itself: filters, words. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { inWords, layoutFor } from "../../../console/crowd.ts";
+import { inWords, layoutFor } from "../../../console/task-layout.ts";
 import { editsBetween } from "../../../console/edits.ts";
 import { matches, parseFilter } from "../../../console/filter.ts";
 import { fields, specFrom } from "../../../console/form.ts";
 import { planSentence } from "../../../console/plan.ts";
-import { folded } from "../../../console/happenings.ts";
-import { add } from "../../../console/ring.ts";
-import { ago, byName, bytes, count, list, number, rate } from "../../../console/words.ts";
-import type { Happening } from "../../../src/engine/view/types.ts";
+import { folded } from "../../../console/event-format.ts";
+import { add } from "../../../console/log-buffer.ts";
+import { ago, byName, bytes, count, list, number, rate } from "../../../console/format.ts";
+import type { Happening } from "../../../src/engine/inspect/types.ts";
 
 test("one grammar for every list", () => {
   const rows = [

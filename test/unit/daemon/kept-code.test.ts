@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
-import { loadKept } from "../../../src/daemon/kept-code.ts";
+import { loadKept } from "../../../src/daemon/code-cache.ts";
 
 /** A module as the bundle has it. */
 const code = (word: string) =>

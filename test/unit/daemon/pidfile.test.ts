@@ -3,7 +3,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "no
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { processRef } from "../../../src/base/process.ts";
+import { processRef } from "../../../src/base/process/process.ts";
 import { takePidfile } from "../../../src/daemon/pidfile.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-pidfile-"));

@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { Writable } from "node:stream";
 import { test } from "node:test";
 import { errorOutput, isJournal, lossy } from "../../../src/daemon/journal.ts";
-import { isShutdown } from "../../../src/daemon/machine.ts";
-import { systemdSupervisor } from "../../../src/daemon/notify.ts";
+import { isShutdown } from "../../../src/daemon/shutdown-detect.ts";
+import { systemdSupervisor } from "../../../src/daemon/sd-notify.ts";
 import * as libc from "../../../src/kernel/libc.ts";
 
 const AF_UNIX = 1;

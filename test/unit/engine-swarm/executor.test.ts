@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { EncryptionKeySchema } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { parseGenericResources } from "../../../src/engine/generic-resources.ts";
 import { HostExecutor } from "../../../src/engine/swarm/executor.ts";

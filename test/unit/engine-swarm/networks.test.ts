@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { NodeSchema, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { Emitter } from "../../../src/base/async.ts";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { NetworkDirectory } from "../../../src/engine/networks/directory.ts";
 import { eventOf } from "../../../src/engine/swarm/events.ts";

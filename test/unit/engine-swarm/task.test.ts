@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
-import { networkCreate } from "../../../src/engine/shapes.ts";
+import { networkCreate } from "../../../src/engine/request-schemas.ts";
 import { taskAttachments } from "../../../src/engine/swarm/attachments.ts";
 import { checkMounts, containerCreate } from "../../../src/engine/swarm/container.ts";
 import { fromNetworkCreate } from "../../../src/engine/swarm/network-spec.ts";

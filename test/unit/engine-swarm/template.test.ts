@@ -4,8 +4,8 @@ import { create } from "@bufbuild/protobuf";
 import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { payloadFiles } from "../../../src/engine/swarm/payload.ts";
-import { expandContainerSpec, taskContainerName, templateContext } from "../../../src/swarm/expand.ts";
+import { payloadFiles } from "../../../src/engine/swarm/secret-files.ts";
+import { expandContainerSpec, taskContainerName, templateContext } from "../../../src/swarm/templates.ts";
 
 const task = create(TaskSchema, {
   id: "t1",

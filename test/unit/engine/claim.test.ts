@@ -6,8 +6,8 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { claim } from "../../../src/daemon/claim.ts";
-import { configOf, runtimePlaces } from "../../../src/daemon/survivors.ts";
+import { claim } from "../../../src/daemon/directory-locks.ts";
+import { configOf, runtimePlaces } from "../../../src/daemon/previous-runtime.ts";
 import { containerdConfig, ownPaths } from "../../../src/runtime/containerd/config.ts";
 
 function places() {
@@ -43,7 +43,7 @@ test("a lock dies with its process, and its children do not inherit it", { timeo
   using at = places();
   const script = `
     import { spawn } from "node:child_process";
-    import { claim } from ${JSON.stringify(new URL("../../../src/daemon/claim.ts", import.meta.url).href)};
+    import { claim } from ${JSON.stringify(new URL("../../../src/daemon/directory-locks.ts", import.meta.url).href)};
     globalThis.held = claim(${JSON.stringify({ dataRoot: at.dataRoot, runDir: at.runDir })});
     const child = spawn("sleep", ["60"], { detached: true, stdio: "ignore" });
     console.log(child.pid);

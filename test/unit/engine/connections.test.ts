@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { Emitter } from "../../../src/base/async.ts";
 import { hexId } from "../../../src/base/id.ts";
-import { endpointSettings } from "../../../src/engine/shapes.ts";
+import { endpointSettings } from "../../../src/engine/request-schemas.ts";
 import type { NetworkSpec } from "../../../src/network/types.ts";
 import { request, settle, type TestHost, testHost } from "./fakes.ts";
 

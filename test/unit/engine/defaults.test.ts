@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { deferred, Slots } from "../../../src/base/async.ts";
 import { containerDefaults, logWithDefaults, networkWithDefaults } from "../../../src/engine/defaults.ts";
-import { networkCreate } from "../../../src/engine/shapes.ts";
+import { networkCreate } from "../../../src/engine/request-schemas.ts";
 
 test("log options are of their driver; those of the local copy hold for every driver that sends lines on", () => {
   const defaults = { ...containerDefaults, log: { Type: "syslog", Config: { tag: "t", "cache-max-size": "1m" } } };

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { DiskPressure, type DiskUsage } from "../../../src/engine/disk-pressure.ts";
 

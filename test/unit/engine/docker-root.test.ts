@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
-import { volumeCreate } from "../../../src/engine/shapes.ts";
+import { volumeCreate } from "../../../src/engine/request-schemas.ts";
 import { request, testHost } from "./fakes.ts";
 
 async function hostWith(files: readonly string[] = []) {

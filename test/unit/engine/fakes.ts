@@ -4,15 +4,15 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { deferred, Emitter } from "../../../src/base/async.ts";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { notFound, notImplemented } from "../../../src/base/errors.ts";
-import { Histogram } from "../../../src/base/histogram.ts";
+import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { hexId } from "../../../src/base/id.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Buildkit } from "../../../src/build/buildkit/buildkit.ts";
 import type { Builder } from "../../../src/build/types.ts";
 import { createEngine } from "../../../src/engine/engine.ts";
-import { containerConfig, hostConfig, networkingConfig } from "../../../src/engine/shapes.ts";
+import { containerConfig, hostConfig, networkingConfig } from "../../../src/engine/request-schemas.ts";
 import type { ContainerCreate, Engine } from "../../../src/engine/types.ts";
 import type { Endpoint, NetworkController, NetworkEvent, NetworkSpec, Sandbox } from "../../../src/network/types.ts";
 import type {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fileSystemOf, withAddress, withoutPasswords } from "../../../src/engine/volumes/file-system.ts";
-import { hasFileServers, hasFileServersIn } from "../../../src/kernel/file-servers.ts";
+import { hasFileServers, hasFileServersIn } from "../../../src/kernel/mounts/network-fs.ts";
 
 test("a file server that is named gets its address", async () => {
   const find = async (name: string) => (name === "nas" ? "192.0.2.7" : assert.fail(`asked for ${name}`));

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Backlog, Flow } from "../../../src/engine/containers/flow.ts";
+import { Backlog, Flow } from "../../../src/engine/containers/io/backpressure.ts";
 
 function io() {
   const calls: string[] = [];

@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { formats, parseDocument } from "../../../src/base/format.ts";
+import { formats, parseDocument } from "../../../src/base/storage/storage-versions.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { readVolume } from "../../../src/engine/volumes/stored.ts";
 import { NetworkStore } from "../../../src/network/store.ts";

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { sleep, VirtualClock } from "../../../src/base/clock.ts";
-import { HealthMonitor, type HealthMonitorOptions } from "../../../src/engine/containers/health.ts";
+import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
+import { HealthMonitor, type HealthMonitorOptions } from "../../../src/engine/containers/lifecycle/health.ts";
 
 const SECOND_NS = 1e9;
 

@@ -5,7 +5,7 @@ import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { SkeinError, unavailable } from "../../../src/base/errors.ts";
-import { execConfig, volumeCreate } from "../../../src/engine/shapes.ts";
+import { execConfig, volumeCreate } from "../../../src/engine/request-schemas.ts";
 import { request, settle, type TestHost, testHost } from "./fakes.ts";
 
 const start = async (host: TestHost, fields: Parameters<typeof request>[0] = {}) => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { LineBatch } from "../../../src/engine/logs/batch.ts";
+import { LineBatch } from "../../../src/engine/logs/json-file-encoder.ts";
 import { MAX_LINE } from "../../../src/engine/logs/lines.ts";
 import { random } from "../../support/random.ts";
 

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { parse } from "yaml";
 import * as z from "zod";
-import { Histogram } from "../../../src/base/histogram.ts";
+import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { serveMetrics } from "../../../src/daemon/metrics.ts";
 import { exposition } from "../../../src/engine/metrics/text.ts";

@@ -5,13 +5,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
-import { removeTree } from "../../../src/base/remove-tree.ts";
-import { discardUnsupported, verifyLimits } from "../../../src/engine/containers/limits.ts";
-import { parseLink } from "../../../src/engine/containers/links.ts";
+import { removeTree } from "../../../src/base/storage/remove-tree.ts";
+import { discardUnsupported, verifyLimits } from "../../../src/engine/containers/config/limits.ts";
+import { parseLink } from "../../../src/engine/containers/network/links.ts";
 import { detailsText, logAttributes, verifyLogAttributes } from "../../../src/engine/logs/attributes.ts";
-import { type HostConfig, hostConfig } from "../../../src/engine/shapes.ts";
+import { type HostConfig, hostConfig } from "../../../src/engine/request-schemas.ts";
 import { verifyOptions } from "../../../src/engine/volumes/options.ts";
-import { mountHolding, mountsOfFormer } from "../../../src/kernel/mount-table.ts";
+import { mountHolding, mountsOfFormer } from "../../../src/kernel/mounts/mount-table.ts";
 import { request, settle, testHost } from "./fakes.ts";
 
 const host = (fields: object) => hostConfig(fields, "");

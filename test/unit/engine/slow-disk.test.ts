@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { volumeCreate } from "../../../src/engine/shapes.ts";
+import { volumeCreate } from "../../../src/engine/request-schemas.ts";
 import { SlowDisk } from "../../support/disks.ts";
 import { request, settle, type TestHost, testHost } from "./fakes.ts";
 

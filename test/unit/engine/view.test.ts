@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VERSION } from "../../../src/engine/version.ts";
-import type { StatusView } from "../../../src/engine/view/types.ts";
-import { warningsOf } from "../../../src/engine/view/warnings.ts";
+import type { StatusView } from "../../../src/engine/inspect/types.ts";
+import { warningsOf } from "../../../src/engine/inspect/warnings.ts";
 import { testHost } from "./fakes.ts";
 
 const well: Omit<StatusView, "warnings"> = {

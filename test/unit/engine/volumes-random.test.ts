@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { volumeCreate } from "../../../src/engine/shapes.ts";
+import { volumeCreate } from "../../../src/engine/request-schemas.ts";
 import { random } from "../../support/random.ts";
 import { FakeProcess, request, settle, type TestHost, testHost } from "./fakes.ts";
 

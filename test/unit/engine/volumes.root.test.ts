@@ -18,8 +18,8 @@ import {
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
-import { removeTree } from "../../../src/base/remove-tree.ts";
-import { volumeCreate } from "../../../src/engine/shapes.ts";
+import { removeTree } from "../../../src/base/storage/remove-tree.ts";
+import { volumeCreate } from "../../../src/engine/request-schemas.ts";
 import { request, settle, type TestHost, testHost } from "./fakes.ts";
 
 const run = (command: string, ...args: string[]) => execFileSync(command, args, { timeout: 10_000 });

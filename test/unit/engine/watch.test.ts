@@ -12,7 +12,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { serviceMark } from "../../../src/engine/watch/marks.ts";
+import { serviceMark } from "../../../src/engine/watch/findings.ts";
 import { serviceRow } from "../../../src/engine/watch/rows.ts";
 import { WatchTable } from "../../../src/engine/watch/table.ts";
 import type { PlacementRow, ServiceRow, Summary, WatchLine } from "../../../src/engine/watch/types.ts";

@@ -8,7 +8,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { picture } from "./harness.ts";
-import { type Chances, networks, replayed, Storm, table } from "./storm.ts";
+import { type Chances, networks, replayed, Storm, table } from "./chaos.ts";
 
 interface Shape {
   readonly name: string;

@@ -1,7 +1,7 @@
 /** The regular exchange between nodes of ours: digests go, and entries only where those differ. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { Counters } from "../../../src/gossip/memberlist/counters.ts";
 import { BulkSyncer } from "../../../src/gossip/networkdb/bulksync.ts";

@@ -14,7 +14,7 @@ import {
   encodePushPull,
   encodeUserStream,
 } from "../../../src/gossip/memberlist/pushpull.ts";
-import { openStream, StreamError } from "../../../src/gossip/memberlist/stream.ts";
+import { openStream, StreamError } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { type DbMessage, decodeDb, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import { decodeEntryNode } from "../../../src/network/discovery/mesh-record.ts";
 import { decodeEndpoint, decodePeer } from "../../../src/network/discovery/records.ts";

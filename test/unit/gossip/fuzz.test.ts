@@ -12,7 +12,7 @@ import { lzwDecode, lzwEncode } from "../../../src/gossip/memberlist/lzw.ts";
 import { encodeMessage } from "../../../src/gossip/memberlist/messages.ts";
 import { encodeCompounds, encodeCompress, openPacket, sealPacket } from "../../../src/gossip/memberlist/packet.ts";
 import { decodePushPull, encodePushPull, encodeUserStream } from "../../../src/gossip/memberlist/pushpull.ts";
-import { sealStream } from "../../../src/gossip/memberlist/stream.ts";
+import { sealStream } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import type { GossipStream, Transport } from "../../../src/gossip/types.ts";
 import { Cluster, seeded, testKeys } from "./harness.ts";

@@ -6,13 +6,13 @@ import { encodeMessage } from "../../../src/gossip/memberlist/messages.ts";
 import { encodeCompounds, encodeCompress, sealPacket } from "../../../src/gossip/memberlist/packet.ts";
 import { encodeUserStream } from "../../../src/gossip/memberlist/pushpull.ts";
 import { MemberState } from "../../../src/gossip/memberlist/state.ts";
-import { sealStream } from "../../../src/gossip/memberlist/stream.ts";
+import { sealStream } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import { Peers } from "../../../src/gossip/networkdb/peers.ts";
 import { GossipTables } from "../../../src/gossip/networkdb/tables.ts";
 import type { TableMessage } from "../../../src/gossip/networkdb/wire.ts";
 import { Cluster, picture, type TestNode } from "./harness.ts";
-import { hand, ring, setUp } from "./stranger.ts";
+import { hand, ring, setUp } from "./fake-peer.ts";
 
 const wrong = new Keyring([new Uint8Array(16).fill(99)]);
 const ping = encodeMessage({ kind: "ping", seqNo: 1, node: "" });

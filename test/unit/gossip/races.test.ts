@@ -1,9 +1,9 @@
 /** Order is not the network's to keep: a stranger's packets, sent by hand, arrive in the worst one. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { systemClock } from "../../../src/base/clock.ts";
-import { afterReading } from "../../../src/gossip/memberlist/after-reading.ts";
-import { hand, setUp } from "./stranger.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
+import { afterReading } from "../../../src/gossip/memberlist/late-timer.ts";
+import { hand, setUp } from "./fake-peer.ts";
 
 test("a table event before its owner's network event, before the owner itself", async () => {
   const { cluster, node, alive, network, table, values } = await setUp(1);

@@ -26,7 +26,7 @@ import {
   encodePushPull,
   encodeUserStream,
 } from "../../../src/gossip/memberlist/pushpull.ts";
-import { openStream } from "../../../src/gossip/memberlist/stream.ts";
+import { openStream } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { type DbMessage, decodeDb, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import type { TableMessage } from "../../../src/gossip/networkdb/wire.ts";
 import { seeded } from "./harness.ts";

@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
 import { after, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { ownProcs, withQuickMoves } from "../../../src/kernel/cgroup-moves.ts";
+import { ownProcs, withQuickMoves } from "../../../src/kernel/process/cgroup-migration-warmup.ts";
 
 const home = ownProcs() ?? "";
 const away = `${dirname(home)}/skein-moves-${process.pid}`;

@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { openConntrack } from "../../../src/kernel/conntrack.ts";
+import { openConntrack } from "../../../src/kernel/netfilter/conntrack.ts";
 import { NetlinkSocket } from "../../../src/kernel/netlink/socket.ts";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import type { NetNs } from "../../../src/kernel/types.ts";
 
 const CLIENTS = 50;

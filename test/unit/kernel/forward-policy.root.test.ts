@@ -7,9 +7,9 @@ import {
   forwardPolicies,
   passageChanges,
   passageRule,
-} from "../../../src/kernel/forward-policy.ts";
+} from "../../../src/kernel/netfilter/forward-policy.ts";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 
 const chain = (policy: string) =>
   `add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy ${policy}; };`;

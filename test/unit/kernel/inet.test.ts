@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { fromBytes, macFromBytes, macToBytes, parseCidr, sockaddr, toBytes } from "../../../src/kernel/inet.ts";
+import { fromBytes, macFromBytes, macToBytes, parseCidr, sockaddr, toBytes } from "../../../src/kernel/sockets/inet.ts";
 
 test("addresses go to bytes and back in canonical form", () => {
   const cases: [string, string][] = [

@@ -7,8 +7,8 @@ import type { AddressInfo, Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { overlaps, parseCidr } from "../../../src/base/address.ts";
-import { openConntrack } from "../../../src/kernel/conntrack.ts";
+import { overlaps, parseCidr } from "../../../src/base/net/address.ts";
+import { openConntrack } from "../../../src/kernel/netfilter/conntrack.ts";
 import { KernelError } from "../../../src/kernel/error.ts";
 import { hasFeature } from "../../../src/kernel/feature.ts";
 import {
@@ -19,10 +19,10 @@ import {
   openNetNs,
   scratchNetNs,
 } from "../../../src/kernel/netns.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
-import { bindHostPort, tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../src/kernel/socket.ts";
-import { servingTcpSockets, tcpListeners, tcpSockets } from "../../../src/kernel/sockdiag.ts";
+import { bindHostPort, tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../src/kernel/sockets/socket.ts";
+import { servingTcpSockets, tcpListeners, tcpSockets } from "../../../src/kernel/sockets/sockdiag.ts";
 import { readSysctl, writeSysctl } from "../../../src/kernel/sysctl.ts";
 import type { NetNs, Route, TcpSocket } from "../../../src/kernel/types.ts";
 import { random } from "../../support/random.ts";

@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { cleanMappings, isBusy } from "../../../src/kernel/memory.ts";
+import { cleanMappings, isBusy } from "../../../src/daemon/heap-tuning.ts";
 
 const mapping = (head: string, anonymous: number) =>
   `${head}\nSize:                 40 kB\nRss:                  40 kB\nAnonymous:             ${anonymous} kB\nVmFlags: rd ex mr\n`;
@@ -26,7 +26,7 @@ test("only what belongs to the program and was never written is let go", () => {
 });
 
 test("a process that gave its pages back goes on, with fewer of them", () => {
-  const residence = fileURLToPath(new URL("../../../src/kernel/memory.ts", import.meta.url));
+  const residence = fileURLToPath(new URL("../../../src/daemon/heap-tuning.ts", import.meta.url));
   const script = `
     import { readFileSync } from "node:fs";
     import { createHash } from "node:crypto";
@@ -47,7 +47,7 @@ test("a process that gave its pages back goes on, with fewer of them", () => {
 test("buffers that pass through are freed without collecting the whole heap", () => {
   const script = `
     import { GCProfiler } from "node:v8";
-    import { releaseStartup } from ${JSON.stringify(import.meta.resolve("../../../src/kernel/memory.ts"))};
+    import { releaseStartup } from ${JSON.stringify(import.meta.resolve("../../../src/daemon/heap-tuning.ts"))};
     releaseStartup();
     const profiler = new GCProfiler();
     profiler.start();

@@ -5,9 +5,9 @@ import { existsSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { removeTree } from "../../../src/base/remove-tree.ts";
+import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { staysOnRootMount } from "../../../src/kernel/libc.ts";
-import { bindMount, mountPointsIn, mountWith, unmount, unmountAll } from "../../../src/kernel/mount.ts";
+import { bindMount, mountPointsIn, mountWith, unmount, unmountAll } from "../../../src/kernel/mounts/mount.ts";
 
 test("what is unmounted leaves the disk that is mounted below its source", () => {
   const dir = mkdtempSync(join(tmpdir(), "mount-"));

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { closeSync, openSync, readdirSync, readlinkSync } from "node:fs";
 import { test } from "node:test";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import { eventually } from "../../support/lab.ts";
 
 openNft()[Symbol.dispose]();

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { kernelLog } from "../../../src/kernel/libc.ts";
-import { OomLog } from "../../../src/kernel/oom.ts";
+import { OomLog } from "../../../src/kernel/process/oom.ts";
 
 const CGROUP = "docker-12ab.scope";
 const killed = (cgroup: string, pid: number) =>

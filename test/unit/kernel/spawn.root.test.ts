@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { spawnQuickly } from "../../../src/kernel/spawn.ts";
+import { spawnQuickly } from "../../../src/kernel/process/spawn.ts";
 
 test("a child gets its directory, environment and descriptor, no signals of ours, and is reaped", async (t) => {
   const cwd = mkdtempSync(join(tmpdir(), "spawn-"));

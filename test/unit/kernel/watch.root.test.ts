@@ -3,11 +3,11 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { MountWatch } from "../../../src/kernel/mount-watch.ts";
+import { MountWatch } from "../../../src/kernel/mounts/mount-watch.ts";
 import { createNetNs, destroyNetNs, scratchNetNs } from "../../../src/kernel/netns.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
-import { openWatch } from "../../../src/kernel/watch.ts";
+import { openWatch } from "../../../src/kernel/netns-watch.ts";
 import { eventually } from "../../support/lab.ts";
 
 test("the stamp stays while nothing happens, and grows with transactions and with devices", () => {

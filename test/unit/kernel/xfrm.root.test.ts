@@ -7,7 +7,7 @@ import { scratchNetNs } from "../../../src/kernel/netns.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
 import { writeSysctl } from "../../../src/kernel/sysctl.ts";
 import type { XfrmPolicy } from "../../../src/kernel/types.ts";
-import { openXfrm } from "../../../src/kernel/xfrm.ts";
+import { openXfrm } from "../../../src/kernel/encryption/xfrm.ts";
 
 const [own, other, port] = ["192.0.2.1", "192.0.2.2", 4789];
 const common = { src: own, port, sources: { value: 61440, mask: 0xfc00 } };

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SkeinError } from "../../../src/base/errors.ts";
 import type { Feature } from "../../../src/kernel/feature.ts";
-import { checkDisk, checkHosts } from "../../../src/lab/machine.ts";
+import { checkDisk, checkHosts } from "../../../src/lab/preflight.ts";
 
 const rooted = () => ["65024:2", "65024:2"] as const;
 const refusal = (run: () => void): SkeinError => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Gossip, NodeEvent } from "../../../src/gossip/types.ts";
 import { Acknowledgements, type BackendState } from "../../../src/network/discovery/acknowledgements.ts";

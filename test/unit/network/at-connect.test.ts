@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
-import { addressValue, taskKey } from "../../../src/network/balancer/vip-program.ts";
-import { AtConnect } from "../../../src/network/datapath/at-connect.ts";
+import { addressValue, taskKey } from "../../../src/network/balancer/vip-bpf.ts";
+import { AtConnect } from "../../../src/network/datapath/vip-bpf-maps.ts";
 import type { NetNs } from "../../../src/kernel/types.ts";
 import { random } from "../../support/random.ts";
 

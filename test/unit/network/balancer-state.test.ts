@@ -12,7 +12,7 @@ import {
 import type { EntryNode } from "../../../src/network/discovery/mesh-record.ts";
 import { decodeEntryNode, encodeEntryNode } from "../../../src/network/discovery/mesh-record.ts";
 import type { Participant } from "../../../src/network/discovery/records.ts";
-import { tunnelTable } from "../../../src/network/plan/tunnels.ts";
+import { tunnelTable } from "../../../src/network/plan/vxlan-filter.ts";
 import { INGRESS_SANDBOX_ID } from "../../../src/network/state.ts";
 import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 

@@ -7,10 +7,10 @@ import net from "node:net";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createLogger } from "../../../src/base/log.ts";
-import { close } from "../../../src/kernel/epoll.ts";
-import { hostSocket } from "../../../src/kernel/socket.ts";
-import { Carrier } from "../../../src/network/carrier/carrier.ts";
-import type { FixedRoute } from "../../../src/network/carrier/types.ts";
+import { close } from "../../../src/kernel/sockets/epoll.ts";
+import { hostSocket } from "../../../src/kernel/sockets/socket.ts";
+import { Carrier } from "../../../src/network/userland-proxy/proxy.ts";
+import type { FixedRoute } from "../../../src/network/userland-proxy/types.ts";
 
 const carrier = new Carrier();
 const lines: string[] = [];

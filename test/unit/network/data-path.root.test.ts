@@ -1,7 +1,7 @@
 /** Where tunnels end on hosts whose address is not simply that of their network card. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { RefusedTunnels } from "../../../src/network/view/types.ts";
+import type { RefusedTunnels } from "../../../src/network/inspect/types.ts";
 import { ipam, spec } from "./fixtures.ts";
 import { eventually, type TestHost, testLab } from "./lab.ts";
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Link, NO_TABLE } from "../../../src/kernel/types.ts";
 import { planOverlay } from "../../../src/network/plan/overlay.ts";
-import { chain, tableOf } from "../../../src/network/plan/table.ts";
+import { chain, tableOf } from "../../../src/network/plan/nft-table.ts";
 import { ALIAS_PREFIX, emptyPlan, type NamespacePlan, type PlannedLink } from "../../../src/network/plan/types.ts";
 import { type Actual, describe, diff, driftAmong } from "../../../src/network/reconcile/diff.ts";
 import { ipam, network, world } from "./fixtures.ts";

@@ -13,8 +13,8 @@ import {
   PEER_TABLE,
 } from "../../../src/network/discovery/records.ts";
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
-import { ServiceNames, type ServicePort } from "../../../src/network/names/service-names.ts";
-import { verboseOf } from "../../../src/network/view/verbose.ts";
+import { ServiceNames, type ServicePort } from "../../../src/network/dns/records.ts";
+import { verboseOf } from "../../../src/network/inspect/verbose.ts";
 import { endpoint } from "./fixtures.ts";
 
 const web = { id: "s1", name: "web", vip: "10.0.1.2", aliases: ["w"], ingressPorts: [] };

@@ -3,10 +3,10 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { Socket } from "node:net";
 import { test } from "node:test";
-import { abortTcp, hasUdpServer, servingTcpSockets } from "../../../src/kernel/sockdiag.ts";
-import { tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../src/kernel/socket.ts";
+import { abortTcp, hasUdpServer, servingTcpSockets } from "../../../src/kernel/sockets/sockdiag.ts";
+import { tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../src/kernel/sockets/socket.ts";
 import { busyConnections, hasClients } from "../../../src/network/sandboxes/connections.ts";
-import { Lab } from "./balancer/wires.ts";
+import { Lab } from "./balancer/topology.ts";
 
 function pair(lab: Lab) {
   const [overlay, caller, task] = [lab.namespace(), lab.namespace(), lab.namespace()];

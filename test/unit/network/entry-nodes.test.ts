@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { EntryNodes } from "../../../src/network/discovery/entry-nodes.ts";
+import { EntryNodes } from "../../../src/network/discovery/ingress-nodes.ts";
 import { encodeEntryNode } from "../../../src/network/discovery/mesh-record.ts";
 
 const value = (last: number) =>

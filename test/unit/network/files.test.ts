@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { hostsFile, parseResolvConf, resolvConf } from "../../../src/network/names/files.ts";
-import { hostDns, hostServers } from "../../../src/network/names/host-dns.ts";
+import { hostsFile, parseResolvConf, resolvConf } from "../../../src/network/dns/files.ts";
+import { hostDns, hostServers } from "../../../src/network/dns/host-dns.ts";
 
 const none = { servers: [], search: [], options: [] };
 const host = parseResolvConf(

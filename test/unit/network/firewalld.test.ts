@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
-import { Firewalld } from "../../../src/network/upkeep/firewalld.ts";
+import { Firewalld } from "../../../src/network/maintenance/firewalld.ts";
 
 class FakeFirewalld {
   table: number | undefined = 7;

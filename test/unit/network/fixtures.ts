@@ -1,6 +1,6 @@
 /** States for tests: small, named, complete. */
-import { NetworkTable } from "../../../src/network/networks/table.ts";
-import { nothingDiscovered, type NetworkWorld } from "../../../src/network/plan/world.ts";
+import { NetworkTable } from "../../../src/network/networks/network-index.ts";
+import { nothingDiscovered, type NetworkWorld } from "../../../src/network/plan/inputs.ts";
 import type { EndpointState, NetworkState, SandboxState } from "../../../src/network/state.ts";
 import type { IpamPool, NetworkSpec } from "../../../src/network/types.ts";
 

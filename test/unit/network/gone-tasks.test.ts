@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { systemClock } from "../../../src/base/clock.ts";
-import { GoneTasks } from "../../../src/network/datapath/gone-tasks.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
+import { GoneTasks } from "../../../src/network/datapath/stale-connections.ts";
 import { Propagation } from "../../../src/network/propagation.ts";
 import { endpoint, network, sandbox, world } from "./fixtures.ts";
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
-import { bindHostPort } from "../../../src/kernel/socket.ts";
+import { bindHostPort } from "../../../src/kernel/sockets/socket.ts";
 import { HostPorts } from "../../../src/network/datapath/host-ports.ts";
 
 const MANY = 200;

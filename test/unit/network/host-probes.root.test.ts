@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { systemClock } from "../../../src/base/clock.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
 import { probeHost } from "../../../src/network/discovery/host-probes.ts";
-import { Lab } from "./balancer/wires.ts";
+import { Lab } from "./balancer/topology.ts";
 
 test("a host is up if its kernel responds to TCP or to ICMP", async () => {
   await using lab = new Lab();

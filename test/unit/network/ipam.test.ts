@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { formatIp, formatSubnet, overlaps, parseCidr, parseIp, type Subnet } from "../../../src/base/address.ts";
+import { formatIp, formatSubnet, overlaps, parseCidr, parseIp, type Subnet } from "../../../src/base/net/address.ts";
 import { LeasePool } from "../../../src/network/ipam/pool.ts";
 import { chooseSubnet, completePools, defaultLocalPools, parsePool } from "../../../src/network/ipam/request.ts";
 

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { type HeardRecord, KeptRecords } from "../../../src/network/discovery/kept-records.ts";
+import { type HeardRecord, KeptRecords } from "../../../src/network/discovery/record-cache.ts";
 import type { KeptRecord } from "../../../src/network/store.ts";
 
 const record = (key: string): HeardRecord => ({

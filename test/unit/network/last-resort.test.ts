@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { LastResort } from "../../../src/network/discovery/last-resort.ts";
 import type { Participant } from "../../../src/network/discovery/records.ts";
 import type { ServiceBinding } from "../../../src/network/types.ts";

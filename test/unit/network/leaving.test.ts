@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
-import { LeavingLinks } from "../../../src/network/reconcile/leaving.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
+import { LeavingLinks } from "../../../src/network/reconcile/veth-cleanup.ts";
 
 test("the kernel has half a second for each link, however many came before it", () => {
   const clock = new VirtualClock();

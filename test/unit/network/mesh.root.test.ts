@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ipam, spec } from "./fixtures.ts";
 import { eventually, type TestHost, testLab } from "./lab.ts";
-import { answersOf } from "../../support/spread.ts";
+import { answersOf } from "../../support/backend-sampling.ts";
 
 const keys = [1, 2, 3].map((n) => ({ key: `${n}`.repeat(32), lamportTime: String(100 + n) }));
 const overlay = (id: string, name: string, net: string, vni: string, ingress = false) =>

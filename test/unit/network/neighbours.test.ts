@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import type { Neigh } from "../../../src/kernel/types.ts";
-import { NetworkTable } from "../../../src/network/networks/table.ts";
+import { NetworkTable } from "../../../src/network/networks/network-index.ts";
 import { Neighbours, outdated } from "../../../src/network/sandboxes/neighbours.ts";
 
 const entry = (address: string, mac: string, rest: Partial<Neigh> = {}): Neigh => ({

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { NetworkTable } from "../../../src/network/networks/table.ts";
+import { NetworkTable } from "../../../src/network/networks/network-index.ts";
 import { network } from "./fixtures.ts";
 
 test("networks are found by name and kind, as they come, change and go", () => {

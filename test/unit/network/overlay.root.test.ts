@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { hasFeature } from "../../../src/kernel/feature.ts";
 import { openNetNs } from "../../../src/kernel/netns.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
-import type { GossipView, NetworkLook, Trace } from "../../../src/network/view/types.ts";
+import type { GossipView, NetworkLook, Trace } from "../../../src/network/inspect/types.ts";
 import { ipam, spec } from "./fixtures.ts";
 import { eventually, type TestHost, testLab } from "./lab.ts";
 

@@ -7,7 +7,7 @@ import { planHost } from "../../../src/network/plan/host.ts";
 import { planOverlay } from "../../../src/network/plan/overlay.ts";
 import { planSandbox } from "../../../src/network/plan/sandbox.ts";
 import type { NamespacePlan } from "../../../src/network/plan/types.ts";
-import { resolverTable, translatingTable } from "../../../src/network/resolver/table.ts";
+import { resolverTable, translatingTable } from "../../../src/network/dns/resolver/nft-redirect.ts";
 import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 
 const bridge = network({

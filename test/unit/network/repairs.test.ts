@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { tableOf } from "../../../src/network/plan/table.ts";
+import { tableOf } from "../../../src/network/plan/nft-table.ts";
 import { describe, type RepairStep } from "../../../src/network/reconcile/diff.ts";
-import { Repairs } from "../../../src/network/upkeep/repairs.ts";
+import { Repairs } from "../../../src/network/maintenance/repairs.ts";
 
 test("every step is counted under what it mends", () => {
   const route = { dst: "default", family: 4, link: "eth0" } as const;

@@ -4,10 +4,10 @@ import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { hasFeature } from "../../../src/kernel/feature.ts";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
-import { sealedTable, SEALED_TABLE_NAME } from "../../../src/network/plan/sealed.ts";
-import { replaceScript } from "../../../src/network/plan/table.ts";
-import { dropped } from "../../../src/network/view/encryption.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
+import { sealedTable, SEALED_TABLE_NAME } from "../../../src/network/plan/drop-plaintext.ts";
+import { replaceScript } from "../../../src/network/plan/nft-table.ts";
+import { dropped } from "../../../src/network/inspect/encryption.ts";
 
 test("plain VXLAN of an encrypted network is dropped and counted, both ways", { skip: !hasFeature("xfrm") }, () => {
   using ns = scratchNetNs();

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { inSearchOrder } from "../../../src/network/names/search-order.ts";
+import { inSearchOrder } from "../../../src/network/dns/search-order.ts";
 import { endpoint, network } from "./fixtures.ts";
 
 type Options = { scope?: "swarm"; internal?: boolean; gatewayPriority?: number; ipv6?: string };

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { intact, lookIntoLarge } from "../../../src/network/reconcile/intact.ts";
-import { chain, tableOf } from "../../../src/network/plan/table.ts";
-import type { LoadedTable } from "../../../src/network/reconcile/tables-note.ts";
+import { intact, lookIntoLarge } from "../../../src/network/reconcile/nft-verify.ts";
+import { chain, tableOf } from "../../../src/network/plan/nft-table.ts";
+import type { LoadedTable } from "../../../src/network/reconcile/nft-checkpoint.ts";
 
 const ID = "ip skein-t";
 

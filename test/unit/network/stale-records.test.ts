@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import type { TableEvent } from "../../../src/gossip/types.ts";
-import { EntryNodes } from "../../../src/network/discovery/entry-nodes.ts";
+import { EntryNodes } from "../../../src/network/discovery/ingress-nodes.ts";
 import { HostProbes } from "../../../src/network/discovery/host-probes.ts";
 import { encodeEntryNode } from "../../../src/network/discovery/mesh-record.ts";
 import { ENDPOINT_TABLE, encodeEndpoint, encodePeer, PEER_TABLE } from "../../../src/network/discovery/records.ts";

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { mock, test } from "node:test";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import type { Nft } from "../../../src/kernel/types.ts";
 import type { VipService } from "../../../src/network/balancer/types.ts";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
@@ -18,9 +18,9 @@ import {
   replaceScript,
   tableId,
   tableOf,
-} from "../../../src/network/plan/table.ts";
-import type { LoadedTable } from "../../../src/network/reconcile/tables-note.ts";
-import { loadTable } from "../../../src/network/reconcile/tables.ts";
+} from "../../../src/network/plan/nft-table.ts";
+import type { LoadedTable } from "../../../src/network/reconcile/nft-checkpoint.ts";
+import { loadTable } from "../../../src/network/reconcile/nft-apply.ts";
 import { seeded } from "../../support/faults.ts";
 import { change } from "./balancer/change.ts";
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
 import { apart } from "../../../src/network/datapath/vips.ts";
-import { stepBetween } from "../../../src/network/plan/step.ts";
+import { stepBetween } from "../../../src/network/plan/nft-diff.ts";
 import {
   baseChain,
   chain,
@@ -12,7 +12,7 @@ import {
   namedSet,
   type TablePart,
   tableOf,
-} from "../../../src/network/plan/table.ts";
+} from "../../../src/network/plan/nft-table.ts";
 
 const table = (...parts: TablePart[]) => tableOf("inet", "skein-t", parts);
 

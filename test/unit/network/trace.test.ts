@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type TraceInputs, trace } from "../../../src/network/view/trace.ts";
-import type { BackendView, NetworkLook, RemoteEndpoint, ServiceLook } from "../../../src/network/view/types.ts";
+import { type TraceInputs, trace } from "../../../src/network/inspect/trace.ts";
+import type { BackendView, NetworkLook, RemoteEndpoint, ServiceLook } from "../../../src/network/inspect/types.ts";
 import { endpoint, sandbox } from "./fixtures.ts";
 
 const far: RemoteEndpoint = {

@@ -4,12 +4,12 @@ import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import type { NetNs } from "../../../src/kernel/types.ts";
 import { renderVips } from "../../../src/network/balancer/vip.ts";
-import { replaceScript } from "../../../src/network/plan/table.ts";
-import { trackingTable } from "../../../src/network/plan/tracking.ts";
+import { replaceScript } from "../../../src/network/plan/nft-table.ts";
+import { trackingTable } from "../../../src/network/plan/conntrack-pin.ts";
 import { countedIn, TRAFFIC_TABLE, trafficTable } from "../../../src/network/traffic/table.ts";
 import type { PeerTraffic } from "../../../src/network/types.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
-import { askTcp, askUdp, Lab } from "./balancer/wires.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
+import { askTcp, askUdp, Lab } from "./balancer/topology.ts";
 import { ipam, spec } from "./fixtures.ts";
 import { eventually, testLab } from "./lab.ts";
 

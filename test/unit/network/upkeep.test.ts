@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Core } from "../../../src/network/core.ts";
-import { Repairs } from "../../../src/network/upkeep/repairs.ts";
-import { Upkeep } from "../../../src/network/upkeep/upkeep.ts";
+import { Repairs } from "../../../src/network/maintenance/repairs.ts";
+import { Upkeep } from "../../../src/network/maintenance/resync.ts";
 
 /** A host of twenty namespaces, each of which holds the thread for 5 ms. */
 function host() {

@@ -5,9 +5,9 @@ import { encodeEndpoint, encodePeer } from "../../../src/network/discovery/recor
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
 import { planOverlay } from "../../../src/network/plan/overlay.ts";
 import type { Actual } from "../../../src/network/reconcile/diff.ts";
-import { gossipView } from "../../../src/network/view/gossip.ts";
-import { compareAddresses, linkLooks, localEndpoints, remoteEndpoints } from "../../../src/network/view/overlay.ts";
-import { containerPortLooks, meshLooks, serviceLooks } from "../../../src/network/view/services.ts";
+import { gossipView } from "../../../src/network/inspect/gossip.ts";
+import { compareAddresses, linkLooks, localEndpoints, remoteEndpoints } from "../../../src/network/inspect/overlay.ts";
+import { containerPortLooks, meshLooks, serviceLooks } from "../../../src/network/inspect/services.ts";
 import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 
 const overlay = network({

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import type { WireguardPeer } from "../../../src/kernel/types.ts";
 import { parseOverlay } from "../../../src/network/drivers/overlay.ts";
 import { planOf } from "../../../src/network/plan/plan.ts";
-import { sealedTable } from "../../../src/network/plan/sealed.ts";
+import { sealedTable } from "../../../src/network/plan/drop-plaintext.ts";
 import {
   type HostEndpoint,
   insideAddress,
@@ -12,8 +12,8 @@ import {
   WIREGUARD_KEY,
   type WireguardWorld,
 } from "../../../src/network/plan/wireguard.ts";
-import { planWireguard } from "../../../src/network/plan/wireguard-space.ts";
-import { nothingDiscovered } from "../../../src/network/plan/world.ts";
+import { planWireguard } from "../../../src/network/plan/wireguard-netns.ts";
+import { nothingDiscovered } from "../../../src/network/plan/inputs.ts";
 import { describeWireguard, diffWireguard } from "../../../src/network/reconcile/wireguard.ts";
 import { ipam, network, world } from "./fixtures.ts";
 

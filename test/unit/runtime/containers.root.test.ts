@@ -7,10 +7,10 @@ import { after, before, describe, test } from "node:test";
 import { pack } from "tar-stream";
 import { SkeinError } from "../../../src/base/errors.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { unmount } from "../../../src/kernel/mount.ts";
+import { unmount } from "../../../src/kernel/mounts/mount.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import type { ExecSpec, Mount } from "../../../src/runtime/types.ts";
-import { outside } from "../../support/outside.ts";
+import { outside } from "../../support/external-resources.ts";
 import { type Bench, bench, busyboxTar, output, specOf } from "./support.ts";
 
 const execSpec = (execId: string, args: string[], more: Partial<ExecSpec> = {}): ExecSpec => ({

@@ -5,12 +5,12 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { sleep, systemClock } from "../../../src/base/clock.ts";
-import { parentOf } from "../../../src/base/process.ts";
+import { sleep, systemClock } from "../../../src/base/time/clock.ts";
+import { parentOf } from "../../../src/base/process/process.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { ownPaths } from "../../../src/runtime/containerd/config.ts";
 import { shimStarter } from "../../../src/runtime/containerd/shim-starter.ts";
-import { EarlyShims } from "../../../src/runtime/tasks/early-shims.ts";
+import { EarlyShims } from "../../../src/runtime/tasks/shim-prestart.ts";
 import { shims } from "../../../src/runtime/tasks/shims.ts";
 import { eventually } from "../../support/lab.ts";
 import { bench, output } from "./support.ts";

@@ -11,7 +11,7 @@ import { after, before, describe, mock, test } from "node:test";
 import { gunzipSync, gzipSync, zstdCompressSync } from "node:zlib";
 import { type Pack, pack } from "tar-stream";
 import { orAbort } from "../../../src/base/async.ts";
-import { sleep, systemClock } from "../../../src/base/clock.ts";
+import { sleep, systemClock } from "../../../src/base/time/clock.ts";
 import { connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
 import { roomAt } from "../../../src/runtime/images/disk-space.ts";
 import { Records } from "../../../src/runtime/images/records.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { inRuncWords } from "../../../src/runtime/oci-words.ts";
+import { inRuncWords } from "../../../src/runtime/crun-errors.ts";
 
 const start = "unable to start container process: ";
 

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { VirtualClock } from "../../../src/base/clock.ts";
-import { Pace } from "../../../src/runtime/tasks/pace.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
+import { Pace } from "../../../src/runtime/tasks/shim-limiter.ts";
 
 test("calls begin a few at a time, and one that hangs keeps no other from beginning", async () => {
   const clock = new VirtualClock();

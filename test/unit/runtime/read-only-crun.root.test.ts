@@ -6,10 +6,10 @@ import { copyFileSync, mkdirSync, readFileSync, readlinkSync, renameSync } from 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { isSameFile } from "../../../src/base/file.ts";
-import { isMounted } from "../../../src/kernel/mount.ts";
+import { isSameFile } from "../../../src/base/storage/file.ts";
+import { isMounted } from "../../../src/kernel/mounts/mount.ts";
 import { findProgram } from "../../../src/runtime/oci.ts";
-import { outside } from "../../support/outside.ts";
+import { outside } from "../../support/external-resources.ts";
 import { bench, output } from "./support.ts";
 
 const plain = { env: [], cwd: "/", user: "", tty: false, stdin: false, privileged: false };

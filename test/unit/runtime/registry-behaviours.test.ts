@@ -9,20 +9,20 @@ import { after, afterEach, beforeEach, describe, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { connect } from "node:tls";
 import { registryAuth as apiAuth } from "../../../src/api/images.ts";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { registryAuth as taskAuth } from "../../../src/engine/swarm/task-io.ts";
 import { mediaTypes } from "../../../src/runtime/images/manifest.ts";
 import { parseReference } from "../../../src/runtime/images/reference.ts";
 import { useProxies } from "../../../src/runtime/registry/agents.ts";
 import { secureContextFor } from "../../../src/runtime/registry/certificates.ts";
-import { mergeScopes, parseChallenge } from "../../../src/runtime/registry/challenge.ts";
+import { mergeScopes, parseChallenge } from "../../../src/runtime/registry/auth-challenge.ts";
 import { RegistryClient } from "../../../src/runtime/registry/client.ts";
 import { send } from "../../../src/runtime/registry/http.ts";
 import { login } from "../../../src/runtime/registry/login.ts";
 import { noProxies } from "../../../src/runtime/registry/proxy.ts";
 import { useResolver } from "../../../src/runtime/registry/resolver.ts";
 import { requestRetries, retry } from "../../../src/runtime/registry/retry.ts";
-import { noRules, parseRules } from "../../../src/runtime/registry/rules.ts";
+import { noRules, parseRules } from "../../../src/runtime/registry/registry-config.ts";
 import { hasBlob, putBlob, putManifest } from "../../../src/runtime/registry/upload.ts";
 import {
   account,

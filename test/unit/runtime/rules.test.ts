@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { readSettings } from "../../../src/daemon/settings.ts";
 import { parseReference } from "../../../src/runtime/images/reference.ts";
 import { RegistryClient } from "../../../src/runtime/registry/client.ts";
-import { isInsecure, noRules, parseRules } from "../../../src/runtime/registry/rules.ts";
+import { isInsecure, noRules, parseRules } from "../../../src/runtime/registry/registry-config.ts";
 
 test("which registries may be without TLS: this machine's own, those that are named, those in a CIDR", () => {
   const rules = parseRules(["10.77.0.0/24", "reg.example:5000", "plain.example", "fd00::/64"], []);

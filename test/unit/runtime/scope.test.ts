@@ -1,7 +1,7 @@
 /** Limits as systemd is told them, when a scope begins and later. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { scopeAnnotations, scopeAssignments, scopeProcessors } from "../../../src/runtime/spec/scope.ts";
+import { scopeAnnotations, scopeAssignments, scopeProcessors } from "../../../src/runtime/spec/systemd-scope.ts";
 import type { Resources } from "../../../src/runtime/types.ts";
 
 const MB = 2 ** 20;

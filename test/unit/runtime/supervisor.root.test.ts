@@ -3,10 +3,10 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { sleep, systemClock } from "../../../src/base/clock.ts";
-import { readFileIfAny } from "../../../src/base/file.ts";
+import { sleep, systemClock } from "../../../src/base/time/clock.ts";
+import { readFileIfAny } from "../../../src/base/storage/file.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { parentOf } from "../../../src/base/process.ts";
+import { parentOf } from "../../../src/base/process/process.ts";
 import { findRuntimes } from "../../../src/runtime/oci.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import { shims } from "../../../src/runtime/tasks/shims.ts";

@@ -16,7 +16,7 @@ import type {
   RuntimeOptions,
   StartedProcess,
 } from "../../../src/runtime/types.ts";
-import { outside } from "../../support/outside.ts";
+import { outside } from "../../support/external-resources.ts";
 
 const applets =
   "sh true false echo cat sleep id env hostname ls mount grep sed head dd stty rm mkdir wc ps tr yes kill pwd ip test uname od touch cut";

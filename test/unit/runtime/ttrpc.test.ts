@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Task } from "#proto/containerd/task/v2/shim_pb.js";
-import { connectionPair } from "../../../src/base/connection-pair.ts";
-import { status } from "../../../src/base/grpc.ts";
+import { connectionPair } from "../../../src/base/net/connection-pair.ts";
+import { status } from "../../../src/base/grpc/grpc.ts";
 import { TtrpcClient } from "../../../src/runtime/containerd/ttrpc.ts";
 
 function connected() {

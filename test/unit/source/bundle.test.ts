@@ -15,7 +15,7 @@ test("an engine needs one byte for each of its characters", () => {
 });
 
 test("of Node's own modules it loads none that nobody uses", () => {
-  const loader = pathToFileURL(join(root, "src/daemon/kept-code.ts"));
+  const loader = pathToFileURL(join(root, "src/daemon/code-cache.ts"));
   const script = `const { loadKept } = await import(${JSON.stringify(loader)});
 loadKept(${JSON.stringify(daemon)}, "/nowhere");
 console.log(process.moduleLoadList.join("\\n"))`;

@@ -113,7 +113,7 @@ test("every room keeps to its rule", () => {
 
 test("others know the network and gossip by their doors only", () => {
   const doors: Record<string, readonly string[]> = {
-    network: ["src/network/types.ts", "src/network/controller.ts", "src/network/view/types.ts"],
+    network: ["src/network/types.ts", "src/network/controller.ts", "src/network/inspect/types.ts"],
     gossip: ["src/gossip/types.ts", "src/gossip/gossip.ts", "src/gossip/keys.ts"],
   };
   const roomOf = (file: string) => file.split("/")[1] ?? "";

@@ -5,7 +5,7 @@ import { mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { removeTree } from "../../../src/base/remove-tree.ts";
+import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { batchesOf } from "../../support/batches.ts";
 
 test("the unit tests of a folder go together; what needs the machine, or is set apart, goes alone", () => {
@@ -40,7 +40,7 @@ test("files in one process keep their hooks to themselves, and one that cannot b
       return join(dir, `${name}.mjs`);
     },
   );
-  const together = join(import.meta.dirname, "../../support/together.ts");
+  const together = join(import.meta.dirname, "../../support/batch-entry.ts");
   const { status, stdout, stderr } = spawnSync(process.execPath, [together, ...files], { encoding: "utf8", env: {} });
   assert.deepEqual(
     stderr.trim().split("\n"),

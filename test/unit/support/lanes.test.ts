@@ -1,7 +1,7 @@
 /** How many files of tests run side by side. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { inLanes, lanesAfter } from "../../support/lanes.ts";
+import { inLanes, lanesAfter } from "../../support/concurrency.ts";
 
 const GB = 2 ** 30;
 

@@ -7,12 +7,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { isAlive, parentOf, processRef } from "../../../src/base/process.ts";
-import { removeTree } from "../../../src/base/remove-tree.ts";
+import { isAlive, parentOf, processRef } from "../../../src/base/process/process.ts";
+import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { leftoverCgroups } from "../../../src/lab/cgroup.ts";
 import { eventually } from "../../support/lab.ts";
 import { removeLeftovers } from "../../support/leftovers.ts";
-import { outside } from "../../support/outside.ts";
+import { outside } from "../../support/external-resources.ts";
 import { bench } from "../runtime/support.ts";
 
 async function makeAndWait(report: string): Promise<void> {

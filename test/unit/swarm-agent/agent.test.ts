@@ -8,8 +8,8 @@ import {
   AssignmentsMessage_Type as Type,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { NodeTLSInfoSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { sleep, VirtualClock } from "../../../src/base/clock.ts";
-import { GrpcError, status } from "../../../src/base/grpc.ts";
+import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
+import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { type Logger, nullLogger } from "../../../src/base/log.ts";
 import { Agent } from "../../../src/swarm/agent/agent.ts";
 import { Remotes } from "../../../src/swarm/agent/remotes.ts";

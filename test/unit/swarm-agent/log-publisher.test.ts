@@ -12,7 +12,7 @@ import {
   SubscriptionMessageSchema,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { AsyncQueue, Emitter } from "../../../src/base/async.ts";
-import type { GrpcClient } from "../../../src/base/grpc.ts";
+import type { GrpcClient } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { selects, serveLogSubscriptions } from "../../../src/swarm/agent/log-publisher.ts";
 import type { TaskRunner } from "../../../src/swarm/agent/task-runner.ts";

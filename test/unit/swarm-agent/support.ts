@@ -16,8 +16,8 @@ import {
 import { type Node, type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { type EncryptionKey, NodeDescriptionSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { AsyncQueue, deferred } from "../../../src/base/async.ts";
-import type { GrpcClient } from "../../../src/base/grpc.ts";
-import { GrpcError, status } from "../../../src/base/grpc.ts";
+import type { GrpcClient } from "../../../src/base/grpc/grpc.ts";
+import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import type { StatusUpdate } from "../../../src/swarm/agent/reporter.ts";
 import type { Connection } from "../../../src/swarm/agent/session.ts";
 import { type Dependencies, type Executor, type TaskController, TaskRejected } from "../../../src/swarm/types.ts";

@@ -3,7 +3,7 @@ import { describe, it } from "node:test";
 import { clone } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { TaskRunner } from "../../../src/swarm/agent/task-runner.ts";
 import { TaskFailed, TaskRetry } from "../../../src/swarm/types.ts";

@@ -7,7 +7,7 @@ import {
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { systemClock } from "../../../src/base/clock.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Attachments } from "../../../src/swarm/agent/attachments.ts";
 import { memoryTaskDb } from "../../../src/swarm/agent/task-db.ts";

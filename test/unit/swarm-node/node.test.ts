@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { formatHostPort, parseHostPort } from "../../../src/swarm/node/addresses.ts";
 import { leavingManager } from "../../../src/swarm/node/messages.ts";

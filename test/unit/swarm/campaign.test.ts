@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
-import { sleep, systemClock } from "../../../src/base/clock.ts";
+import { sleep, systemClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { certificatePaths } from "../../../src/swarm/ca/files.ts";
 import { leadAlone } from "../../../src/swarm/store/etcd/campaign.ts";

@@ -11,7 +11,7 @@ import {
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
-import { Heartbeats } from "../../../src/swarm/manager/dispatcher/liveness.ts";
+import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts";
 import { byAge } from "../../../src/swarm/manager/orchestrator/task.ts";
 import { stateOf } from "../../../src/swarm/manager/tasks.ts";
 import { createWorld, service, type World } from "./support/world.ts";

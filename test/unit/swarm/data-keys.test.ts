@@ -8,12 +8,12 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { SecretSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { deferred } from "../../../src/base/async.ts";
-import { sleep, VirtualClock } from "../../../src/base/clock.ts";
+import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { DataKey } from "../../../src/swarm/ca/files.ts";
-import { keyId, sealAs, sealedAs, unsealNamed } from "../../../src/swarm/ca/seal.ts";
-import { KeyPurge } from "../../../src/swarm/manager/key-purge.ts";
-import { FreshKeys } from "../../../src/swarm/manager/leadership/fresh-key.ts";
+import { keyId, sealAs, sealedAs, unsealNamed } from "../../../src/swarm/ca/encryption-at-rest.ts";
+import { KeyPurge } from "../../../src/swarm/manager/keys/key-purge.ts";
+import { FreshKeys } from "../../../src/swarm/manager/leadership/data-key-rotation.ts";
 import { DataKeys } from "../../../src/swarm/store/data-keys.ts";
 import { EtcdBackend } from "../../../src/swarm/store/etcd/backend.ts";
 import {
@@ -26,7 +26,7 @@ import {
   nextGeneration,
   parseRing,
   settled,
-} from "../../../src/swarm/store/ring.ts";
+} from "../../../src/swarm/store/keyring.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { FakeEtcd } from "./support/fake-etcd.ts";
 

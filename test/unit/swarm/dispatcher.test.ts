@@ -12,16 +12,16 @@ import {
 } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { ClusterSchema, NodeSchema, SecretSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/clock.ts";
-import { GrpcError, grpcCodeOf, status } from "../../../src/base/grpc.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
+import { GrpcError, grpcCodeOf, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments.ts";
-import { ToldBalancers } from "../../../src/swarm/manager/dispatcher/balancers.ts";
+import { ToldBalancers } from "../../../src/swarm/manager/dispatcher/lb-attachments.ts";
 import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
-import { Heartbeats } from "../../../src/swarm/manager/dispatcher/liveness.ts";
-import { knock } from "../../../src/swarm/manager/dispatcher/knock.ts";
-import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys.ts";
-import { LogBroker } from "../../../src/swarm/manager/log-broker.ts";
+import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts";
+import { knock } from "../../../src/swarm/manager/dispatcher/tcp-probe.ts";
+import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys/network-keys.ts";
+import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
 import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 

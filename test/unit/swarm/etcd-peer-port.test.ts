@@ -5,9 +5,9 @@ import { get, type RequestOptions } from "node:https";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { type TestContext, test } from "node:test";
-import { systemClock } from "../../../src/base/clock.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { isAlive, signal, startDetached } from "../../../src/base/process.ts";
+import { isAlive, signal, startDetached } from "../../../src/base/process/process.ts";
 import { EtcdSupervisor } from "../../../src/swarm/store/etcd/supervisor.ts";
 import { managerState } from "./support/manager-state.ts";
 

@@ -11,7 +11,7 @@ import * as x509 from "@peculiar/x509";
 import { ClusterSchema, type Node, NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ClusterSpecSchema, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import {
   createCsr,
@@ -24,10 +24,10 @@ import {
 } from "../../../src/swarm/ca/certificates.ts";
 import { certificatesOf, crossSignRequest, nodeRequest } from "../../../src/swarm/ca/cfssl.ts";
 import { type SigningCaller, callAuthority, checkReachable, Unreachable } from "../../../src/swarm/ca/external.ts";
-import { whyNotCrossed, whyNotIssued } from "../../../src/swarm/ca/issued.ts";
-import { addressesFor, ExternalAuthorities } from "../../../src/swarm/manager/authorities.ts";
-import { rootAfter } from "../../../src/swarm/manager/root-wanted.ts";
-import { Signing } from "../../../src/swarm/manager/signing.ts";
+import { whyNotCrossed, whyNotIssued } from "../../../src/swarm/ca/verify-issued.ts";
+import { addressesFor, ExternalAuthorities } from "../../../src/swarm/manager/ca/external-cas.ts";
+import { rootAfter } from "../../../src/swarm/manager/ca/desired-root-ca.ts";
+import { Signing } from "../../../src/swarm/manager/ca/signing.ts";
 import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 

@@ -7,7 +7,7 @@ import {
   LogMessageSchema,
   LogSubscriptionOptionsSchema,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { FollowedLogs } from "../../../src/swarm/manager/followed-logs.ts";
+import { FollowedLogs } from "../../../src/swarm/manager/logs/log-dedup.ts";
 import { seeded } from "../../support/faults.ts";
 
 const line = (ms: number, text: string, taskId = "old") =>

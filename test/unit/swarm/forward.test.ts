@@ -3,8 +3,8 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { Channel, credentials, GrpcError, grpcCodeOf, grpcMessageOf, status } from "../../../src/base/grpc.ts";
-import { addService, type Handlers, Server, ServerCredentials } from "../../../src/base/grpc-server.ts";
+import { Channel, credentials, GrpcError, grpcCodeOf, grpcMessageOf, status } from "../../../src/base/grpc/grpc.ts";
+import { addService, type Handlers, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
 import { addRoutedService } from "../../../src/swarm/manager/leadership/forward.ts";
 
 const leader = new Server();

@@ -3,9 +3,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ClusterSchema, NetworkSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { VirtualClock } from "../../../src/base/clock.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { firstKeys, KeyManager, rotationsDue } from "../../../src/swarm/manager/keys.ts";
+import { firstKeys, KeyManager, rotationsDue } from "../../../src/swarm/manager/keys/network-keys.ts";
 import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
 

@@ -28,8 +28,8 @@ import {
   ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { IssuanceStatus_State, NodeRole, NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { systemClock } from "../../../src/base/clock.ts";
-import { Channel, credentials, grpcCodeOf, status } from "../../../src/base/grpc.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
+import { Channel, credentials, grpcCodeOf, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import {
   createCsr,
@@ -362,7 +362,7 @@ test("a manager that is killed finds everything again", { timeout: 30_000 }, asy
     const { bootstrapCluster, startManager } = await import("./src/swarm/manager/manager.ts");
     const { create } = await import("@bufbuild/protobuf");
     const { ClusterSpecSchema, SecretSpecSchema } = await import("#proto/docker/swarmkit/specs_pb.js");
-    const { systemClock } = await import("./src/base/clock.ts");
+    const { systemClock } = await import("./src/base/time/clock.ts");
     const { nullLogger } = await import("./src/base/log.ts");
     await bootstrapCluster(${JSON.stringify(dir)});
     const manager = await startManager({

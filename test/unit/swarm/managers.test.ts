@@ -12,11 +12,11 @@ import { ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { type StatusResponse, StatusResponseSchema } from "#proto/etcd/rpc_pb.js";
 import type { WriteRequest } from "#proto/skein/swarm/managers_pb.js";
-import { VirtualClock } from "../../../src/base/clock.ts";
-import { SocketDirectory } from "../../../src/base/file.ts";
+import { VirtualClock } from "../../../src/base/time/clock.ts";
+import { SocketDirectory } from "../../../src/base/storage/file.ts";
 import { SkeinError } from "../../../src/base/errors.ts";
-import { GrpcError, Metadata, status } from "../../../src/base/grpc.ts";
-import type { CallContext } from "../../../src/base/grpc-server.ts";
+import { GrpcError, Metadata, status } from "../../../src/base/grpc/grpc.ts";
+import type { CallContext } from "../../../src/base/grpc/grpc-server.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import {
   certificatePaths,
@@ -25,14 +25,14 @@ import {
   readCredentials,
   unlockKeys,
 } from "../../../src/swarm/ca/files.ts";
-import { formatUnlockKey, isSealed, parseUnlockKey, seal, unseal } from "../../../src/swarm/ca/seal.ts";
-import { createAuthority } from "../../../src/swarm/manager/auth.ts";
+import { formatUnlockKey, isSealed, parseUnlockKey, seal, unseal } from "../../../src/swarm/ca/encryption-at-rest.ts";
+import { createAuthority } from "../../../src/swarm/manager/server/auth.ts";
 import { bootstrapCluster } from "../../../src/swarm/manager/bootstrap.ts";
 import { checkDemotable, checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
-import { type AnyControlOptions, createAnyControl } from "../../../src/swarm/manager/leadership/any-control.ts";
-import { Callers, forwardingMetadata, refuseSecondHop } from "../../../src/swarm/manager/leadership/callers.ts";
+import { type AnyControlOptions, createAnyControl } from "../../../src/swarm/manager/leadership/control-proxy.ts";
+import { Callers, forwardingMetadata, refuseSecondHop } from "../../../src/swarm/manager/leadership/forwarded-identity.ts";
 import { type EtcdMember, planMembership } from "../../../src/swarm/manager/leadership/plan.ts";
-import { StandingWatch } from "../../../src/swarm/manager/leadership/standing.ts";
+import { StandingWatch } from "../../../src/swarm/manager/leadership/leader-watch.ts";
 import { forwardedWrites, performWrite, writeError } from "../../../src/swarm/manager/leadership/writes.ts";
 import { nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/etcd/tunnel.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";

@@ -5,14 +5,14 @@ import type { Duplex } from "node:stream";
 import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
-import { systemClock, VirtualClock } from "../../../src/base/clock.ts";
-import { connectionPair } from "../../../src/base/connection-pair.ts";
-import { Channel, credentials } from "../../../src/base/grpc.ts";
-import { addService, Server, ServerCredentials } from "../../../src/base/grpc-server.ts";
+import { systemClock, VirtualClock } from "../../../src/base/time/clock.ts";
+import { connectionPair } from "../../../src/base/net/connection-pair.ts";
+import { Channel, credentials } from "../../../src/base/grpc/grpc.ts";
+import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { answerManagers } from "../../../src/swarm/agent/answering.ts";
-import type { Authority } from "../../../src/swarm/manager/auth.ts";
-import { Switchboard } from "../../../src/swarm/manager/switchboard.ts";
+import { answerManagers } from "../../../src/swarm/agent/reverse-tunnel.ts";
+import type { Authority } from "../../../src/swarm/manager/server/auth.ts";
+import { Switchboard } from "../../../src/swarm/manager/server/node-tunnels.ts";
 
 const authority: Authority = {
   caller: () => undefined,

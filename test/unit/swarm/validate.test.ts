@@ -18,7 +18,7 @@ import {
 import { messageOf } from "../../../src/base/errors.ts";
 import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
 import { checkNetwork, checkService } from "../../../src/swarm/manager/control/validate.ts";
-import { canEncrypt, passedOver } from "../../../src/swarm/manager/encryption.ts";
+import { canEncrypt, passedOver } from "../../../src/swarm/manager/overlay/encryption.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 import { service } from "./support/world.ts";
 

@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
-import { signal } from "../../../src/base/process.ts";
+import { signal } from "../../../src/base/process/process.ts";
 import { hostOf } from "../../../src/lab/lab.ts";
 import { run } from "../../../src/lab/process.ts";
 import { cable, ensureDaemon, killDaemon } from "../../support/faults.ts";

@@ -10,14 +10,14 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
-import { openNft } from "../../../src/kernel/nft.ts";
+import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
 import type { NetNs } from "../../../src/kernel/types.ts";
 import { type IpsecKey, planIpsec, sealedSources } from "../../../src/network/plan/ipsec.ts";
-import { sealedTable } from "../../../src/network/plan/sealed.ts";
-import { replaceScript } from "../../../src/network/plan/table.ts";
+import { sealedTable } from "../../../src/network/plan/drop-plaintext.ts";
+import { replaceScript } from "../../../src/network/plan/nft-table.ts";
 import { describeIpsec, diffIpsec, HostIpsec, performAll } from "../../../src/network/reconcile/ipsec.ts";
-import { dropped } from "../../../src/network/view/encryption.ts";
+import { dropped } from "../../../src/network/inspect/encryption.ts";
 import { closed, Wire } from "../wire.ts";
 
 const [port, vni] = [4790, 4097];

@@ -4,7 +4,7 @@ import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ClusterSpec, ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { type ExternalCA, ExternalCA_CAProtocol, ExternalCASchema } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import { issuerOf } from "../../../swarm/ca/certificates.ts";
 import {
   annotationFields,

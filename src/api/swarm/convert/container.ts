@@ -7,7 +7,7 @@ import {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { HealthConfig } from "#proto/docker/swarmkit/types_pb.js";
 import { notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, strOrList, struct } from "../../../base/shape.ts";
+import { bool, dict, int, list, optional, type ShapeOf, str, strOrList, struct } from "../../../base/go-json.ts";
 import { mountShape, mountToJson, mountToProto } from "./mount.ts";
 import { privileges, privilegesToJson, privilegesToProto } from "./privileges.ts";
 import {

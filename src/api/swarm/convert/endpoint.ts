@@ -13,7 +13,7 @@ import {
   type PortConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { int, list, type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import { uint32 } from "./common.ts";
 import { enumValue, nz, ptr, wordOf } from "./render.ts";
 

@@ -7,7 +7,7 @@ import {
   type MountSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../../swarm/tmpfs-options.ts";
 import { driver, driverToJson, driverToProto, uint32 } from "./common.ts";
 import { enumValue, nz, ptr, wordOf } from "./render.ts";

@@ -16,7 +16,7 @@ import {
   RaftMemberStatus_Reachability,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import { annotationFields, annotationsToJson, annotationsToProto, metaToJson } from "./common.ts";
 import { bytesToJson, enumValue, nz, ptr, wordOf } from "./render.ts";
 import { genericToJson } from "./resources.ts";

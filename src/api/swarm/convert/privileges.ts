@@ -6,7 +6,7 @@ import {
   type PrivilegesSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { bool, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { bool, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import { bytesToJson, enumValue, ptr, wordOf } from "./render.ts";
 import { base64, refused } from "./shapes.ts";
 

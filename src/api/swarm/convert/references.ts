@@ -8,7 +8,7 @@ import type {
   SecretReferenceSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { int, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import { uint32 } from "./common.ts";
 import { marker } from "./shapes.ts";
 

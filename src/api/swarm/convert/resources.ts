@@ -7,7 +7,7 @@ import type {
   ResourceRequirementsSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { int, list, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import { nz, ptr } from "./render.ts";
 
 const genericResource = struct({

@@ -7,7 +7,7 @@ import {
   type SecretSpec,
   SecretSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
-import { type ShapeOf, struct } from "../../../base/shape.ts";
+import { type ShapeOf, struct } from "../../../base/go-json.ts";
 import {
   annotationFields,
   annotationsToJson,

@@ -11,7 +11,7 @@ import {
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, num, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { int, list, num, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import type { ServiceStatus } from "../../../swarm/service-status.ts";
 import {
   annotationFields,

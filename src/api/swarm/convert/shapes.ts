@@ -1,6 +1,6 @@
-/** Decoders that swarm specs need beyond those of `base/shape.ts`. */
+/** Decoders that swarm specs need beyond those of `base/go-json.ts`. */
 import { notImplemented } from "../../../base/errors.ts";
-import { type Shape, struct } from "../../../base/shape.ts";
+import { type Shape, struct } from "../../../base/go-json.ts";
 
 function isZero(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;

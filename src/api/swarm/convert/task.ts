@@ -13,7 +13,7 @@ import {
   TaskState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/shape.ts";
+import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
 import { taskError } from "../../../swarm/service-status.ts";
 import { annotationsToJson, driver, driverToJson, driverToProto, metaToJson, uint64, versionToJson } from "./common.ts";
 import { containerSpec, containerSpecToJson, containerSpecToProto } from "./container.ts";

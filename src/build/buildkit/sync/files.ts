@@ -1,11 +1,11 @@
 /** Directories that a client offers on its session, as the builder's `Files`. */
 import { posix } from "node:path";
 import { invalid } from "../../../base/errors.ts";
-import type { DuplexCall } from "../../../base/grpc-duplex.ts";
-import { type Raw, rawOf } from "../../files/raw.ts";
+import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
+import { type Raw, rawOf } from "../../files/byte-paths.ts";
 import type { ContextMirrors, Files, FileTree } from "../../types.ts";
 import type { BuildSession } from "../sessions.ts";
-import { Mirror } from "./mirror.ts";
+import { Mirror } from "./context-copy.ts";
 import { receive, type Told } from "./transfer.ts";
 
 const METHOD = "/moby.filesync.v1.FileSync/DiffCopy";

@@ -4,8 +4,8 @@ import { createReadStream, readFileSync, readlinkSync, type Stats } from "node:f
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { Packet_PacketType as Kind, PacketSchema } from "#proto/docker/buildkit/fsutil_pb.js";
 import { invalid, messageOf } from "../../../base/errors.ts";
-import type { DuplexCall } from "../../../base/grpc-duplex.ts";
-import { place, type Raw } from "../../files/raw.ts";
+import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
+import { place, type Raw } from "../../files/byte-paths.ts";
 import type { Node, Tree } from "../../files/tree.ts";
 
 /** Read at once; larger files come by pieces, each of which costs a turn of another thread. */

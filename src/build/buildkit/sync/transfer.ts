@@ -5,8 +5,8 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Packet_PacketType as Kind, type Packet, PacketSchema } from "#proto/docker/buildkit/fsutil_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import type { DuplexCall } from "../../../base/grpc-duplex.ts";
-import type { Raw } from "../../files/raw.ts";
+import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
+import type { Raw } from "../../files/byte-paths.ts";
 
 /** A file as its client tells it. */
 export interface Told {

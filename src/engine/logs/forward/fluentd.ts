@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { decode, ExtData, encode } from "@msgpack/msgpack";
 import { invalid } from "../../../base/errors.ts";
-import { parseDuration } from "../../../base/duration.ts";
+import { parseDuration } from "../../../base/time/duration.ts";
 import { parseRfc3339 } from "../../time.ts";
 import { parseBool, parseSize } from "../../values.ts";
 import { hostAndPort, hostOr, parseAddress, unreadable } from "./address.ts";

@@ -10,13 +10,13 @@
  * line that is settled.
  */
 import { deferred, Emitter } from "../../../base/async.ts";
-import { type Clock, sleep } from "../../../base/clock.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
-import { readFileIfAny, writeFileWhole } from "../../../base/file.ts";
+import { readFileIfAny, writeFileWhole } from "../../../base/storage/file.ts";
 import type { Logger } from "../../../base/log.ts";
-import type { Growth } from "../growth.ts";
-import { type ReceiverLink, openLink, withinMs } from "./link.ts";
-import { Pieces } from "./pieces.ts";
+import type { Growth } from "../follow-notifier.ts";
+import { type ReceiverLink, openLink, withinMs } from "./connection.ts";
+import { Pieces } from "./partial-lines.ts";
 import { type LogPosition, type Spot, Tail } from "./tail.ts";
 import type { LogConfig, LogDriver, LogFacts, Sink } from "./types.ts";
 

@@ -4,17 +4,17 @@
  */
 import { mkdirSync, readdirSync, renameSync, statSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { type Clock, sleep } from "../../../base/clock.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
-import { readFileIfAny, writeFileWhole } from "../../../base/file.ts";
-import { parseDocument } from "../../../base/format.ts";
+import { readFileIfAny, writeFileWhole } from "../../../base/storage/file.ts";
+import { parseDocument } from "../../../base/storage/storage-versions.ts";
 import { hexId } from "../../../base/id.ts";
 import type { Logger } from "../../../base/log.ts";
-import { dict, type ShapeOf, str, struct } from "../../../base/shape.ts";
-import type { Leftovers } from "../../leftovers.ts";
-import type { HostConfig } from "../../shapes.ts";
+import { dict, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import type { Leftovers } from "../../deferred-cleanup.ts";
+import type { HostConfig } from "../../request-schemas.ts";
 import { forwardingDriver } from "../drivers.ts";
-import { Growth } from "../growth.ts";
+import { Growth } from "../follow-notifier.ts";
 import { LogForwarder } from "./forwarder.ts";
 import type { LogFacts } from "./types.ts";
 

@@ -6,7 +6,7 @@ import { closeSync, fstatSync, readSync } from "node:fs";
 import type { LogEntry } from "../../types.ts";
 import { openLogFile } from "../files.ts";
 import { decodeEntry } from "../format.ts";
-import type { Growth, LogPlace } from "../growth.ts";
+import type { Growth, LogPlace } from "../follow-notifier.ts";
 import { openPlain } from "../read.ts";
 
 const BLOCK = 128 * 1024;

@@ -6,8 +6,8 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { parseIpv4Subnet } from "../../../base/address.ts";
-import type { Clock } from "../../../base/clock.ts";
+import { parseIpv4Subnet } from "../../../base/net/address.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import { type AnyObject, type ObjectKind, type ObjectOf, versionOf } from "../../store/objects.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";

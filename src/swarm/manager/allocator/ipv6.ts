@@ -1,10 +1,10 @@
-/** IPv6 of swarm networks: its subnet here, its addresses by `base/dual-stack.ts`. */
+/** IPv6 of swarm networks: its subnet here, its addresses by `base/net/dual-stack.ts`. */
 import { createHash } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import type { Network } from "#proto/docker/swarmkit/objects_pb.js";
 import { type IPAMConfig, IPAMConfig_AddressFamily, IPAMConfigSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { formatSubnet, parseCidr } from "../../../base/address.ts";
-import { type DualStack, dualStackOf, toIpv6 } from "../../../base/dual-stack.ts";
+import { formatSubnet, parseCidr } from "../../../base/net/address.ts";
+import { type DualStack, dualStackOf, toIpv6 } from "../../../base/net/dual-stack.ts";
 
 export const isIpv6Config = ({ subnet }: Pick<IPAMConfig, "subnet">): boolean => subnet.includes(":");
 

@@ -31,9 +31,9 @@ import {
   parseIpv4Subnet,
   plainIp,
   type Subnet,
-} from "../../../base/address.ts";
-import { toIpv4 } from "../../../base/dual-stack.ts";
-import { pushAll } from "../../../base/list.ts";
+} from "../../../base/net/address.ts";
+import { toIpv4 } from "../../../base/net/dual-stack.ts";
+import { pushAll } from "../../../base/collections/list.ts";
 import type { Reader } from "../../store/memory.ts";
 import { isLost } from "../tasks.ts";
 import { driverName, isAllocated, isIngress, isNodeLocal, VNI_OPTION } from "./drivers.ts";

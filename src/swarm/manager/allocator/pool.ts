@@ -1,9 +1,9 @@
 /**
  * The addresses of one subnet of the swarm, given out one after another as "ip/prefix"; a freed one rests
- * (`base/address-pool.ts`). One that was asked for (`isAsked`) has no part in that order: who names .100 names .101 next.
+ * (`base/net/address-pool.ts`). One that was asked for (`isAsked`) has no part in that order: who names .100 names .101 next.
  */
-import { contains, formatIp, type Ip, lastOf, parseIp, plainIp, type Subnet } from "../../../base/address.ts";
-import { AddressPool } from "../../../base/address-pool.ts";
+import { contains, formatIp, type Ip, lastOf, parseIp, plainIp, type Subnet } from "../../../base/net/address.ts";
+import { AddressPool } from "../../../base/net/address-pool.ts";
 
 const larger = (a: bigint, b: bigint): bigint => (a > b ? a : b);
 const smaller = (a: bigint, b: bigint): bigint => (a < b ? a : b);

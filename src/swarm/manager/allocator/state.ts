@@ -16,9 +16,9 @@ import {
   type Subnet,
   sizeOf,
   subnetOf,
-} from "../../../base/address.ts";
-import type { Clock } from "../../../base/clock.ts";
-import { toIpv4 } from "../../../base/dual-stack.ts";
+} from "../../../base/net/address.ts";
+import type { Clock } from "../../../base/time/clock.ts";
+import { toIpv4 } from "../../../base/net/dual-stack.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { isAllocated, isNodeLocal, VNI_OPTION } from "./drivers.ts";

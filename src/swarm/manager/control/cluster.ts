@@ -5,7 +5,7 @@ import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { JoinTokensSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { MIN_NODE_EXPIRY_MS } from "../../ca/certificates.ts";
 import { makeToken } from "../../ca/token.ts";
-import { unlockKeysFor } from "../autolock.ts";
+import { unlockKeysFor } from "../keys/autolock.ts";
 import { durationMs } from "../defaults.ts";
 import { rpcError } from "./errors.ts";
 

@@ -21,11 +21,11 @@ import {
   TaskState,
   VersionSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../../base/clock.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import { notFound } from "../../../base/errors.ts";
 import { swarmId } from "../../../base/id.ts";
 import { validityOf } from "../../ca/certificates.ts";
-import { formatUnlockKey } from "../../ca/seal.ts";
+import { formatUnlockKey } from "../../ca/encryption-at-rest.ts";
 import type { Reader } from "../../store/memory.ts";
 import { type ObjectKind, type ObjectOf, versionOf } from "../../store/objects.ts";
 import type { ObjectStore } from "../../store/store.ts";
@@ -33,14 +33,14 @@ import type { Transaction } from "../../store/transaction.ts";
 import type { ControlApi } from "../../types.ts";
 import { isIngress } from "../allocator/drivers.ts";
 import type { AllocatorState } from "../allocator/state.ts";
-import type { Authorities } from "../authorities.ts";
-import { makesUnlockKey, unlockKeyOf } from "../autolock.ts";
+import type { Authorities } from "../ca/external-cas.ts";
+import { makesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
 import { PREDEFINED_LABEL, withDefaults } from "../bootstrap.ts";
-import { rotationsDue } from "../keys.ts";
-import type { LogBroker } from "../log-broker.ts";
+import { rotationsDue } from "../keys/network-keys.ts";
+import type { LogBroker } from "../logs/log-broker.ts";
 import { rolledBack } from "../orchestrator/updater.ts";
 import { previewNode, previewService } from "../preview.ts";
-import { rootAfter } from "../root-wanted.ts";
+import { rootAfter } from "../ca/desired-root-ca.ts";
 import { isOver } from "../tasks.ts";
 import { checkCluster, updatedCluster } from "./cluster.ts";
 import { dependencyApi } from "./dependencies.ts";
@@ -48,7 +48,7 @@ import { rpcError } from "./errors.ts";
 import { checkDemotable, checkPromotable } from "./roles.ts";
 import { pinsAfterUpdate, releaseSlot, writePins } from "./stay.ts";
 import { checkNetwork, checkService, obstacleTo, resolveNetworks, usersOfNetwork } from "./validate.ts";
-import { atSpecVersion, atVersion, canonical, creating } from "./writing.ts";
+import { atSpecVersion, atVersion, canonical, creating } from "./preconditions.ts";
 
 interface ControlOptions {
   readonly store: ObjectStore;

@@ -15,7 +15,7 @@ import type { ControlApi } from "../../types.ts";
 import { dependenciesOf } from "../dispatcher/assignments.ts";
 import { rpcError } from "./errors.ts";
 import { checkFileName } from "./validate.ts";
-import { atVersion, canonical, creating } from "./writing.ts";
+import { atVersion, canonical, creating } from "./preconditions.ts";
 
 const MAX_SECRET_BYTES = 500 * 1024;
 const MAX_CONFIG_BYTES = 1000 * 1024;

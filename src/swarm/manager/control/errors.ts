@@ -1,6 +1,6 @@
 /** Errors as a Docker manager words them: the CLI's users, scripts and libraries match on these texts. */
 import { SkeinError } from "../../../base/errors.ts";
-import { rpcText } from "../../../base/rpc-error.ts";
+import { rpcText } from "../../../base/grpc/rpc-error.ts";
 
 const codes = {
   InvalidArgument: "invalid",

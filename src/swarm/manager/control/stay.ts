@@ -1,7 +1,7 @@
 /** Changes of volume pins that users cause: adding the label `skein.placement.stay`, and releasing a slot. */
 import type { Service, Task, VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { taskContainerName } from "../../expand.ts";
+import { taskContainerName } from "../../templates.ts";
 import { STAY_LABEL } from "../../labels.ts";
 import { storageName } from "../../storage.ts";
 import type { Reader } from "../../store/memory.ts";

@@ -24,11 +24,11 @@ import {
   parseIpv4,
   parseIpv4Subnet,
   type Subnet,
-} from "../../../base/address.ts";
+} from "../../../base/net/address.ts";
 import { invalid, messageOf } from "../../../base/errors.ts";
-import { type PublishedPortSpec, publishProblem } from "../../../base/publish.ts";
-import { rpcText } from "../../../base/rpc-error.ts";
-import { checkTemplates } from "../../expand.ts";
+import { type PublishedPortSpec, publishProblem } from "../../../base/net/publish-labels.ts";
+import { rpcText } from "../../../base/grpc/rpc-error.ts";
+import { checkTemplates } from "../../templates.ts";
 import { serviceLabelProblem } from "../../labels.ts";
 import type { Reader } from "../../store/memory.ts";
 import { driverName, isAllocated, isIngress, isKnownDriver, isNodeLocal, VNI_OPTION } from "../allocator/drivers.ts";
@@ -37,7 +37,7 @@ import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL } from "../bootstrap.ts";
 import { durationMs } from "../defaults.ts";
-import { encryptionOf, nobodyCan, words } from "../encryption.ts";
+import { encryptionOf, nobodyCan, words } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
 import { rpcError } from "./errors.ts";
 
@@ -385,7 +385,7 @@ function checkOverlayOptions(options: Readonly<Record<string, string>>, state: A
   }
 }
 
-/** What IPv6 on an overlay network needs (`base/dual-stack.ts`). */
+/** What IPv6 on an overlay network needs (`base/net/dual-stack.ts`). */
 function checkIpv6(spec: NetworkSpec, store: Reader): void {
   const configs = spec.ipam?.configs ?? [];
   const asked = configs.filter(isIpv6Config);

@@ -4,8 +4,8 @@
  * of them: the second was sent in response to the first, so the holder was alive after the claimant connected.
  */
 import type { AgentInstance } from "#proto/docker/swarmkit/dispatcher_pb.js";
-import { type Clock, sleep } from "../../../base/clock.ts";
-import { GrpcError, status } from "../../../base/grpc.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
+import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import { duplicateText } from "../../duplicates.ts";
 
 const PROOF_BEATS = 2;

@@ -2,7 +2,7 @@
 import { isIP } from "node:net";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../../base/clock.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import { duplicateText, isDuplicateText } from "../../duplicates.ts";
 import type { ObjectStore } from "../../store/store.ts";

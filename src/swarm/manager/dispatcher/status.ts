@@ -11,8 +11,8 @@ import {
   type TaskStatus,
   TaskStatusSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../../base/clock.ts";
-import { pushAll } from "../../../base/list.ts";
+import type { Clock } from "../../../base/time/clock.ts";
+import { pushAll } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";

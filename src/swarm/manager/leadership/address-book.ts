@@ -1,7 +1,7 @@
 /** Where the managers are: from the store, and on disk for the time before the store can be read. */
 import { join } from "node:path";
 import * as z from "zod";
-import { readFileIfAny, writeFileAtomic } from "../../../base/file.ts";
+import { readFileIfAny, writeFileAtomic } from "../../../base/storage/file.ts";
 import type { Reader } from "../../store/memory.ts";
 
 const schema = z.record(z.string(), z.string());

@@ -1,7 +1,7 @@
 /** What nodes and users are told when nobody leads. (SwarmKit: manager/state/raft) */
 import { unavailable } from "../../../base/errors.ts";
-import { GrpcError, grpcMessageOf, status } from "../../../base/grpc.ts";
-import { rpcText } from "../../../base/rpc-error.ts";
+import { GrpcError, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
+import { rpcText } from "../../../base/grpc/rpc-error.ts";
 
 const NO_LEADER =
   "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.";

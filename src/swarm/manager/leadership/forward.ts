@@ -11,7 +11,7 @@ import {
   GrpcError,
   grpcCodeOf,
   status,
-} from "../../../base/grpc.ts";
+} from "../../../base/grpc/grpc.ts";
 import {
   type AnyHandler,
   addPassingService,
@@ -21,7 +21,7 @@ import {
   type Handlers,
   readRequest,
   type Server,
-} from "../../../base/grpc-server.ts";
+} from "../../../base/grpc/grpc-server.ts";
 
 const notServed = (method: DescMethod) => new GrpcError(status.UNIMPLEMENTED, `no handler for ${method.name}`);
 

@@ -1,8 +1,8 @@
 /** How a manager asks the others to take it in. */
 import { type JoinResponse, Managers } from "#proto/skein/swarm/managers_pb.js";
-import { type Clock, sleep } from "../../../base/clock.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { SkeinError } from "../../../base/errors.ts";
-import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc.ts";
+import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
 
 const CALL_MS = 10_000;

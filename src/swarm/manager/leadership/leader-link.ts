@@ -1,7 +1,7 @@
 /** The way to the manager that leads, while that is another one. */
-import { type Channel, GrpcError, status } from "../../../base/grpc.ts";
+import { type Channel, GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { Reader } from "../../store/memory.ts";
-import type { Standing } from "./standing.ts";
+import type { Standing } from "./leader-watch.ts";
 
 const CONNECT_MS = 500;
 

@@ -3,9 +3,9 @@
  * its etcd has a fault, and with UNAVAILABLE when its etcd knows no leader. Older managers always pass.
  */
 import { Health } from "#proto/docker/swarmkit/health_pb.js";
-import type { Clock } from "../../../base/clock.ts";
-import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc.ts";
-import { responsiveLimit } from "../../../base/responsive-time.ts";
+import type { Clock } from "../../../base/time/clock.ts";
+import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
+import { responsiveLimit } from "../../../base/time/responsive-time.ts";
 import type { ProbeLink } from "./probes.ts";
 
 export const STORE_SERVICE = "Store";

@@ -10,7 +10,7 @@ import {
   WriteResponseSchema,
 } from "#proto/skein/swarm/managers_pb.js";
 import { type ErrorCode, errorCodes, messageOf, SkeinError } from "../../../base/errors.ts";
-import { grpcMessageOf } from "../../../base/grpc.ts";
+import { grpcMessageOf } from "../../../base/grpc/grpc.ts";
 import type { ControlApi } from "../../types.ts";
 import { resultUnavailable } from "./errors.ts";
 

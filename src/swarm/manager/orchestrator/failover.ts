@@ -4,7 +4,7 @@
  */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { lastPer } from "../../../base/memo.ts";
+import { lastPer } from "../../../base/collections/memo.ts";
 import { serviceOptions } from "../../labels.ts";
 import { isStateful } from "../../storage.ts";
 import { durationMs, RESTART_DELAY_MS, timestampMs } from "../defaults.ts";

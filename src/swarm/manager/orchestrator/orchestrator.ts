@@ -5,9 +5,9 @@
 
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../../base/clock.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
-import { minOf } from "../../../base/list.ts";
+import { minOf } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { obstacleTo } from "../control/validate.ts";

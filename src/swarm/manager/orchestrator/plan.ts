@@ -9,7 +9,7 @@
 import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { taskContainerName } from "../../expand.ts";
+import { taskContainerName } from "../../templates.ts";
 import { serviceOptions } from "../../labels.ts";
 import { isStateful } from "../../storage.ts";
 import { timestampMs } from "../defaults.ts";

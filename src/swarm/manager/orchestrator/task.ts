@@ -13,9 +13,9 @@ import {
 import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState, UpdateConfig_UpdateOrder, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { swarmId } from "../../../base/id.ts";
-import { sameList } from "../../../base/list.ts";
-import { oncePer } from "../../../base/memo.ts";
-import { publishLabels } from "../../../base/publish.ts";
+import { sameList } from "../../../base/collections/list.ts";
+import { oncePer } from "../../../base/collections/memo.ts";
+import { publishLabels } from "../../../base/net/publish-labels.ts";
 import { taskWithDefaults } from "../../defaults.ts";
 import { serviceOptions } from "../../labels.ts";
 import { attachmentConfigs, hasIngressPort } from "../allocator/plan.ts";

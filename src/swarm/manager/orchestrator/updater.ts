@@ -15,7 +15,7 @@ import {
   UpdateStatus_UpdateState,
   UpdateStatusSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { maxOf } from "../../../base/list.ts";
+import { maxOf } from "../../../base/collections/list.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
 import { isGlobal, isInvalid, isLost, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";

@@ -2,11 +2,11 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { type EngineDescription, Mount_Type, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import { oncePer } from "../../../base/memo.ts";
-import { hasPublishLabels } from "../../../base/publish.ts";
+import { oncePer } from "../../../base/collections/memo.ts";
+import { hasPublishLabels } from "../../../base/net/publish-labels.ts";
 import { isOurs } from "../control/roles.ts";
-import { canEncrypt, encryptionOf, words } from "../encryption.ts";
-import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../tunnels.ts";
+import { canEncrypt, encryptionOf, words } from "../overlay/encryption.ts";
+import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
 import { type Constraint, meets, parseConstraints } from "./constraints.ts";
 import { hostPorts, type NodeInfo } from "./nodes.ts";
 

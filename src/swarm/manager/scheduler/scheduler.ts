@@ -2,8 +2,8 @@
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import type { Clock } from "../../../base/clock.ts";
-import { pushAll } from "../../../base/list.ts";
+import type { Clock } from "../../../base/time/clock.ts";
+import { pushAll } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import { isStateful } from "../../storage.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";

@@ -18,9 +18,9 @@ import {
   TxnRequestSchema,
   type TxnResponse,
 } from "#proto/etcd/rpc_pb.js";
-import { type Clock, sleep } from "../../../base/clock.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf, unavailable } from "../../../base/errors.ts";
-import { grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc.ts";
+import { grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
 import {
   type StoreBackend,
@@ -32,7 +32,7 @@ import {
 } from "../backend.ts";
 import type { DataKeys } from "../data-keys.ts";
 import { decode, encode, isKind, type ObjectKind } from "../objects.ts";
-import { formatRing, parseRing, type Ring } from "../ring.ts";
+import { formatRing, parseRing, type Ring } from "../keyring.ts";
 import type { Write } from "../transaction.ts";
 import type { EtcdClient } from "./client.ts";
 
@@ -82,7 +82,7 @@ function isTooLarge(error: unknown): boolean {
 
 /** Under this key the leading manager puts its name. Inside of the watched range: taking it is told like any change. */
 const leaderKey = bytes(`${PREFIX}leader`);
-/** Which data key the values are encrypted under (`../ring.ts`). Watched, too. */
+/** Which data key the values are encrypted under (`../keyring.ts`). Watched, too. */
 const ringKey = bytes(`${PREFIX}ring`);
 
 /** All keys of objects, and the two above. */

@@ -8,7 +8,7 @@ import type { IncomingHttpHeaders } from "node:http";
 import { request } from "node:https";
 import { text } from "node:stream/consumers";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
-import { type Clock, sleep } from "../../../base/clock.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { MANAGER_OU } from "../../ca/certificates.ts";
 import type { TlsFiles } from "./tls-files.ts";
 

@@ -1,8 +1,8 @@
 /** A connection to the local etcd over mutual TLS with the swarm's certificates. */
 
 import { Cluster, KV, Maintenance, Watch } from "#proto/etcd/rpc_pb.js";
-import type { GrpcClient } from "../../../base/grpc.ts";
-import { Channel, credentials } from "../../../base/grpc.ts";
+import type { GrpcClient } from "../../../base/grpc/grpc.ts";
+import { Channel, credentials } from "../../../base/grpc/grpc.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
 
 export interface EtcdClient {

@@ -11,8 +11,8 @@ import {
   statSync,
 } from "node:fs";
 import { join } from "node:path";
-import { readFileIfAny, syncDirectory, writeFileAtomic } from "../../../base/file.ts";
-import { removeTree } from "../../../base/remove-tree.ts";
+import { readFileIfAny, syncDirectory, writeFileAtomic } from "../../../base/storage/file.ts";
+import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { type EtcdVersion, parseEtcdVersion } from "./version.ts";
 
 const DAMAGED = "damaged-";

@@ -1,21 +1,21 @@
 /**
  * Runs the `etcd` binary for a manager: its own data directory, client port on loopback, mutual TLS with the
  * swarm's certificates, where only a manager's certificate opens the client port. Members of other hosts are reached
- * through `tunnel.ts`. `base/child-daemon.ts` keeps it running and finds it again after a crash of ours. Its writes are flushed to disk (etcd's default).
+ * through `tunnel.ts`. `base/process/process-supervisor.ts` keeps it running and finds it again after a crash of ours. Its writes are flushed to disk (etcd's default).
  */
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { join } from "node:path";
 import * as z from "zod";
-import { ChildDaemon, endSurely, type Launched } from "../../../base/child-daemon.ts";
-import { type Clock, sleep } from "../../../base/clock.ts";
+import { ChildDaemon, endSurely, type Launched } from "../../../base/process/process-supervisor.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf, unavailable } from "../../../base/errors.ts";
-import { readFileIfAny, syncDirectory, writeFileAtomic } from "../../../base/file.ts";
+import { readFileIfAny, syncDirectory, writeFileAtomic } from "../../../base/storage/file.ts";
 import type { Logger } from "../../../base/log.ts";
-import { isAlive, isStopped, type ProcessRef } from "../../../base/process.ts";
-import { removeTree } from "../../../base/remove-tree.ts";
-import { responsiveLimit } from "../../../base/responsive-time.ts";
+import { isAlive, isStopped, type ProcessRef } from "../../../base/process/process.ts";
+import { removeTree } from "../../../base/storage/remove-tree.ts";
+import { responsiveLimit } from "../../../base/time/responsive-time.ts";
 import { verifyChain } from "../../ca/certificates.ts";
 import { certificatePaths, type NodeCredentials } from "../../ca/files.ts";
 import { leadAlone } from "./campaign.ts";
@@ -78,7 +78,7 @@ const READY_TIMEOUT_MS = 15_000;
 const CONNECT_MS = 250;
 /** Bytes of the log in which an adopted process's reason to exit is expected: a panic is followed by its stack. */
 const ADOPTED_OUTPUT = 16_000;
-/** 4 GiB for users, and as much in reserve: beyond its quota etcd refuses removals, too (`manager/store-upkeep.ts`). */
+/** 4 GiB for users, and as much in reserve: beyond its quota etcd refuses removals, too (`manager/store-maintenance.ts`). */
 export const QUOTA_BYTES = 8 * 2 ** 30;
 const STOP_TIMEOUT_MS = 5_000;
 /** As long as other managers are given. */

@@ -6,8 +6,8 @@
 import { accessSync, constants, existsSync, mkdirSync, readdirSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { readFileIfAny, writeFileAtomic } from "../../../base/file.ts";
-import { removeTree } from "../../../base/remove-tree.ts";
+import { readFileIfAny, writeFileAtomic } from "../../../base/storage/file.ts";
+import { removeTree } from "../../../base/storage/remove-tree.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
 
 /** Names the state directory that the files belong to. */

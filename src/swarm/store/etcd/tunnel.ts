@@ -14,8 +14,8 @@ import { connect as connectLocal, createServer, type Server, type Socket } from 
 import type { Duplex } from "node:stream";
 import { connect as connectTls, createSecureContext, type SecureContext, type TLSSocket } from "node:tls";
 import { messageOf } from "../../../base/errors.ts";
-import { SocketDirectory } from "../../../base/file.ts";
-import { keepAlive } from "../../../base/keep-alive.ts";
+import { SocketDirectory } from "../../../base/storage/file.ts";
+import { keepAlive } from "../../../base/net/keep-alive.ts";
 import type { Logger } from "../../../base/log.ts";
 import { chainOf, identityOf, MANAGER_OU, verifyChain } from "../../ca/certificates.ts";
 import type { NodeCredentials } from "../../ca/files.ts";

@@ -2,7 +2,7 @@
  * Decides when an etcd that runs but does not respond is restarted. Left alone it could remain the Raft leader, and then no
  * manager would lead the swarm. Time is counted in samples, so a stall of this process counts as one sample.
  */
-import { type Clock, sleep } from "../../../base/clock.ts";
+import { type Clock, sleep } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 
 const SAMPLE_MS = 500;

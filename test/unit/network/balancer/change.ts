@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import type { Nft } from "../../../../src/kernel/types.ts";
 import type { VipService } from "../../../../src/network/balancer/types.ts";
 import { vipTable } from "../../../../src/network/balancer/vip.ts";
-import { stepBetween } from "../../../../src/network/plan/step.ts";
-import type { PlannedTable } from "../../../../src/network/plan/table.ts";
+import { stepBetween } from "../../../../src/network/plan/nft-diff.ts";
+import type { PlannedTable } from "../../../../src/network/plan/nft-table.ts";
 
 /** Changes a loaded table without replacing it. */
 export function change(nft: Nft, from: PlannedTable, to: PlannedTable): void {

@@ -10,8 +10,8 @@ import { meshHostSysctls, meshHostTable } from "../../../../src/network/balancer
 import { meshSandboxTable } from "../../../../src/network/balancer/mesh-sandbox.ts";
 import { planMeshTask } from "../../../../src/network/balancer/mesh-task.ts";
 import type { MeshTask } from "../../../../src/network/balancer/types.ts";
-import { replaceScript } from "../../../../src/network/plan/table.ts";
-import type { Lab } from "./wires.ts";
+import { replaceScript } from "../../../../src/network/plan/nft-table.ts";
+import type { Lab } from "./topology.ts";
 
 interface Host {
   readonly ns: NetNs;

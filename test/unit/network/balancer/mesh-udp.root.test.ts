@@ -5,10 +5,10 @@ import type dgram from "node:dgram";
 import { once } from "node:events";
 import { test } from "node:test";
 import { missingFeature } from "../../../../src/kernel/feature.ts";
-import { udpSocketIn } from "../../../../src/kernel/socket.ts";
+import { udpSocketIn } from "../../../../src/kernel/sockets/socket.ts";
 import type { NetNs } from "../../../../src/kernel/types.ts";
 import { build } from "./mesh-lab.ts";
-import { Lab } from "./wires.ts";
+import { Lab } from "./topology.ts";
 
 const skip = missingFeature("nftEgress") ?? missingFeature("nftSocket");
 const CLIENT = "192.168.50.100";

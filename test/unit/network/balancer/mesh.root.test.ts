@@ -4,22 +4,22 @@ import { execFile, execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { Socket } from "node:net";
 import { test } from "node:test";
-import { subnetsOf } from "../../../../src/base/publish.ts";
-import { openConntrack } from "../../../../src/kernel/conntrack.ts";
+import { subnetsOf } from "../../../../src/base/net/publish-labels.ts";
+import { openConntrack } from "../../../../src/kernel/netfilter/conntrack.ts";
 import { hasFeature, missingFeature } from "../../../../src/kernel/feature.ts";
 import * as libc from "../../../../src/kernel/libc.ts";
 import { openRtnl } from "../../../../src/kernel/rtnl.ts";
-import { tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../../src/kernel/socket.ts";
+import { tcpConnectIn, tcpListenerIn, udpSocketIn } from "../../../../src/kernel/sockets/socket.ts";
 import { readSysctl, writeSysctl } from "../../../../src/kernel/sysctl.ts";
 import { meshHostTable } from "../../../../src/network/balancer/mesh-host.ts";
 import { meshSandboxTable } from "../../../../src/network/balancer/mesh-sandbox.ts";
 import { planMeshTask } from "../../../../src/network/balancer/mesh-task.ts";
 import { bridgesOf } from "../../../../src/network/plan/bridges.ts";
 import { bridgeFirewall } from "../../../../src/network/plan/firewall.ts";
-import { replaceScript } from "../../../../src/network/plan/table.ts";
+import { replaceScript } from "../../../../src/network/plan/nft-table.ts";
 import { network, world } from "../fixtures.ts";
 import { build } from "./mesh-lab.ts";
-import { askTcp, askUdp, Lab } from "./wires.ts";
+import { askTcp, askUdp, Lab } from "./topology.ts";
 
 const skip = missingFeature("nftEgress");
 

@@ -1,15 +1,15 @@
 /** Published ports with real packets: a client, a host with two bridges, a container on each. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { openNft } from "../../../../src/kernel/nft.ts";
+import { openNft } from "../../../../src/kernel/netfilter/nft.ts";
 import { openRtnl } from "../../../../src/kernel/rtnl.ts";
-import { bindHostPort } from "../../../../src/kernel/socket.ts";
+import { bindHostPort } from "../../../../src/kernel/sockets/socket.ts";
 import { writeSysctl } from "../../../../src/kernel/sysctl.ts";
 import { portsTable } from "../../../../src/network/balancer/ports.ts";
 import type { PublishedHostPort } from "../../../../src/network/balancer/types.ts";
-import { isUserChainWhole, userChainScript } from "../../../../src/network/balancer/user.ts";
-import { replaceScript } from "../../../../src/network/plan/table.ts";
-import { askTcp, askUdp, Lab } from "./wires.ts";
+import { isUserChainWhole, userChainScript } from "../../../../src/network/balancer/user-chain.ts";
+import { replaceScript } from "../../../../src/network/plan/nft-table.ts";
+import { askTcp, askUdp, Lab } from "./topology.ts";
 
 const ports: PublishedHostPort[] = (["tcp", "udp"] as const).flatMap((protocol) => [
   { protocol, hostIp: "", hostPort: 8080, address: "172.20.0.2", containerPort: 80 },

@@ -6,8 +6,8 @@ import { test } from "node:test";
 import { nullLogger } from "../../../../src/base/log.ts";
 import { scratchNetNs } from "../../../../src/kernel/netns.ts";
 import { openRtnl } from "../../../../src/kernel/rtnl.ts";
-import { tcpConnectIn, tcpListenerIn } from "../../../../src/kernel/socket.ts";
-import { proxyHeader } from "../../../../src/network/carrier/header.ts";
+import { tcpConnectIn, tcpListenerIn } from "../../../../src/kernel/sockets/socket.ts";
+import { proxyHeader } from "../../../../src/network/userland-proxy/proxy-protocol.ts";
 import { openProxy } from "../../../../src/network/datapath/proxy.ts";
 
 const address = "10.0.0.5";

@@ -3,9 +3,9 @@ import dgram from "node:dgram";
 import { once } from "node:events";
 import net from "node:net";
 import { after, test } from "node:test";
-import { VirtualClock } from "../../../../src/base/clock.ts";
+import { VirtualClock } from "../../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../../src/base/log.ts";
-import type { CarrierEnd } from "../../../../src/network/carrier/types.ts";
+import type { CarrierEnd } from "../../../../src/network/userland-proxy/types.ts";
 import { openRelay } from "../../../../src/network/datapath/relay.ts";
 
 const echo = net.createServer({ allowHalfOpen: true }, (socket) => {

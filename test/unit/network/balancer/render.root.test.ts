@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 import { missingFeature } from "../../../../src/kernel/feature.ts";
 import { scratchNetNs } from "../../../../src/kernel/netns.ts";
-import { openNft } from "../../../../src/kernel/nft.ts";
+import { openNft } from "../../../../src/kernel/netfilter/nft.ts";
 import { openRtnl } from "../../../../src/kernel/rtnl.ts";
 
 const golden = new URL("golden/", import.meta.url);

@@ -8,11 +8,11 @@ import { meshHostSysctls, meshHostTable } from "../../../../src/network/balancer
 import { meshSandboxTable } from "../../../../src/network/balancer/mesh-sandbox.ts";
 import { markOf, planMeshTask } from "../../../../src/network/balancer/mesh-task.ts";
 import { portsTable } from "../../../../src/network/balancer/ports.ts";
-import { userChainScript } from "../../../../src/network/balancer/user.ts";
+import { userChainScript } from "../../../../src/network/balancer/user-chain.ts";
 import { renderVips } from "../../../../src/network/balancer/vip.ts";
-import { stepBetween } from "../../../../src/network/plan/step.ts";
-import { replaceScript } from "../../../../src/network/plan/table.ts";
-import { nftTable, translatingTable } from "../../../../src/network/resolver/table.ts";
+import { stepBetween } from "../../../../src/network/plan/nft-diff.ts";
+import { replaceScript } from "../../../../src/network/plan/nft-table.ts";
+import { nftTable, translatingTable } from "../../../../src/network/dns/resolver/nft-redirect.ts";
 import { examples } from "./examples.ts";
 
 function golden(name: string, text: string): void {

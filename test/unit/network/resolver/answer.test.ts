@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decode, encode, type Packet } from "dns-packet";
-import { addressOf, answer } from "../../../../src/network/resolver/answer.ts";
-import type { AnswerOptions, NameNetwork, NameRecord, NameView } from "../../../../src/network/resolver/types.ts";
-import { answers, codeReply, inWordsOf, NXDOMAIN } from "../../../../src/network/resolver/wire.ts";
+import { addressOf, answer } from "../../../../src/network/dns/resolver/answer.ts";
+import type { AnswerOptions, NameNetwork, NameRecord, NameView } from "../../../../src/network/dns/resolver/types.ts";
+import { answers, codeReply, inWordsOf, NXDOMAIN } from "../../../../src/network/dns/resolver/wire.ts";
 
 const record = (...addresses: string[]): NameRecord => ({
   ipv4: addresses.filter((one) => !one.includes(":")),

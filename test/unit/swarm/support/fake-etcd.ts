@@ -18,7 +18,7 @@ import {
   WatchResponseSchema,
 } from "#proto/etcd/rpc_pb.js";
 import { AsyncQueue } from "../../../../src/base/async.ts";
-import { GrpcError, status } from "../../../../src/base/grpc.ts";
+import { GrpcError, status } from "../../../../src/base/grpc/grpc.ts";
 import type { EtcdClient } from "../../../../src/swarm/store/etcd/client.ts";
 
 const nameOf = (key: Uint8Array) => Buffer.from(key).toString("latin1");

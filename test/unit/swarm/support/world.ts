@@ -9,13 +9,13 @@ import {
   ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, NodeStatusSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { sleep, VirtualClock } from "../../../../src/base/clock.ts";
+import { sleep, VirtualClock } from "../../../../src/base/time/clock.ts";
 import { swarmId } from "../../../../src/base/id.ts";
 import { nullLogger } from "../../../../src/base/log.ts";
 import { Allocator } from "../../../../src/swarm/manager/allocator/allocator.ts";
 import { withDefaults } from "../../../../src/swarm/manager/bootstrap.ts";
 import { createControl } from "../../../../src/swarm/manager/control/control.ts";
-import { LogBroker } from "../../../../src/swarm/manager/log-broker.ts";
+import { LogBroker } from "../../../../src/swarm/manager/logs/log-broker.ts";
 import { Enforcer } from "../../../../src/swarm/manager/orchestrator/enforcer.ts";
 import { Orchestrator } from "../../../../src/swarm/manager/orchestrator/orchestrator.ts";
 import { Reaper } from "../../../../src/swarm/manager/orchestrator/reaper.ts";

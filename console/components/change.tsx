@@ -1,0 +1,219 @@
+/** A change on its way: what it will do by the engine's own planner, then the button that does it. */
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import type { PlanView } from "../../src/engine/inspect/types.ts";
+import { ask } from "../api.ts";
+import type { FieldChange } from "../edits.ts";
+import { planSentence } from "../plan.ts";
+import { count, reasonIn } from "../format.ts";
+import { Command, Dialog, Failure } from "./common.tsx";
+
+export interface Wish {
+  readonly kind: "services" | "nodes";
+  readonly id: string;
+  readonly title: string;
+  readonly act: "edit" | "force" | "rollback" | "remove";
+  readonly edits?: readonly FieldChange[];
+  /** The same on a command line; "" where that is not one line. */
+  readonly command: string;
+  /** What removing loses, in words. */
+  readonly loses?: readonly string[];
+  /** To be typed before it is removed. */
+  readonly confirm?: string;
+  /** Where to go afterwards. */
+  readonly done?: () => void;
+}
+
+const shown = (value: unknown): string =>
+  value === undefined || value === null ? "nothing" : typeof value === "object" ? JSON.stringify(value) : String(value);
+
+/** What changes, place by place. */
+export function Edits({ edits }: { readonly edits: readonly FieldChange[] }) {
+  if (edits.length === 0) return null;
+  return (
+    <ul class="edits">
+      {edits.map((edit) => (
+        <li key={edit.path.join(".")}>
+          <span class="soft">{edit.path.join(".")}</span>{" "}
+          {edit.from !== undefined && (
+            <>
+              <del>{shown(edit.from)}</del> <span aria-hidden="true">→</span>{" "}
+            </>
+          )}
+          <ins>{shown(edit.to)}</ins>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+export function Change({ wish, close }: { readonly wish: Wish; readonly close: () => void }) {
+  const { act, command, confirm, done, edits = [], id, kind, loses = [], title } = wish;
+  const [plan, setPlan] = useState<PlanView>();
+  const [error, setError] = useState("");
+  const [busy, setBusy] = useState(false);
+  const [typed, setTyped] = useState("");
+  const path = `/api/${kind}/${encodeURIComponent(id)}`;
+  const isRemoval = act === "remove";
+  useEffect(() => {
+    if (isRemoval) return;
+    let current = true;
+    ask<PlanView>(`${path}/plan`, { act, edits }).then(
+      (value) => current && setPlan(value),
+      (reason: Error) => current && setError(reason.message),
+    );
+    return () => {
+      current = false;
+    };
+  }, []);
+  const button = useRef<HTMLButtonElement>(null);
+  // Read, then Enter: at once, for who is quick. What removes is to be gone to.
+  useLayoutEffect(() => {
+    if (plan) button.current?.focus();
+  }, [plan]);
+  const apply = async () => {
+    setBusy(true);
+    setError("");
+    try {
+      await ask(`${path}/${isRemoval ? "remove" : "apply"}`, isRemoval ? {} : { act, edits });
+      close();
+      done?.();
+    } catch (reason) {
+      setError(reasonIn(reason));
+    }
+    setBusy(false);
+  };
+  const isReady = isRemoval ? !confirm || typed === confirm : plan !== undefined;
+  return (
+    <Dialog label={title} className="change" close={close}>
+      <form
+        onSubmit={(event) => {
+          event.preventDefault();
+          if (isReady && !busy) void apply();
+        }}
+      >
+        <h2>{title}</h2>
+        <Edits edits={edits} />
+        {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Asking the engine what it will do …</p>}
+        {loses.map((text) => (
+          <p key={text}>{text}</p>
+        ))}
+        {confirm && (
+          <label class="field">
+            <span>
+              Type <b>{confirm}</b> to remove it
+            </span>
+            <input value={typed} onInput={(event) => setTyped(event.currentTarget.value)} />
+          </label>
+        )}
+        <Failure text={error} />
+        <div class="buttons end">
+          <button type="button" onClick={close}>
+            Cancel
+          </button>
+          <button ref={button} type="submit" class={isRemoval ? "danger" : "main"} disabled={!isReady || busy}>
+            {isRemoval ? "Remove" : "Apply"}
+          </button>
+        </div>
+        {command && <Command text={command} />}
+      </form>
+    </Dialog>
+  );
+}
+
+const FEW = 8;
+
+function Plan({ plan }: { readonly plan: PlanView }) {
+  const [all, setAll] = useState(false);
+  const steps = all ? plan.steps : plan.steps.slice(0, FEW);
+  const { managers } = plan;
+  return (
+    <>
+      <p class="verdict" role="status">
+        {planSentence(plan)}
+      </p>
+      {managers && (
+        <p class={managers.after.mayFail === 0 && managers.after.total > 1 ? "warn" : ""}>
+          {count(managers.after.total, "manager")} instead of {managers.before.total}:{" "}
+          {managers.after.mayFail === 0 ? "none may fail" : `${managers.after.mayFail} may fail`}, before it was{" "}
+          {managers.before.mayFail === 0 ? "none" : managers.before.mayFail}.
+        </p>
+      )}
+      {steps.length > 0 && (
+        <ul class="steps">
+          {steps.map((step) => (
+            <li key={`${step.service}${step.slot}${step.from}${step.what}`}>
+              <b>{step.slot > 0 ? `${step.service}.${step.slot}` : step.service}</b> {step.what}{" "}
+              {step.why ? <span class="bad">nowhere: {step.why}</span> : <span class="soft">{whereOf(step)}</span>}
+              {step.warning && <span class="why warn">{step.warning}</span>}
+            </li>
+          ))}
+        </ul>
+      )}
+      {!all && plan.steps.length > FEW && (
+        <button type="button" class="plain" onClick={() => setAll(true)}>
+          {plan.steps.length - FEW} more
+        </button>
+      )}
+    </>
+  );
+}
+
+function whereOf({ from, to }: PlanView["steps"][number]): string {
+  if (from === "") return `on ${to}`;
+  if (to === "" || to === from) return `on ${from}`;
+  return `from ${from} to ${to}`;
+}
+
+/** How many tasks a service is to have. */
+export function Scale({
+  name,
+  id,
+  wanted,
+  change,
+}: {
+  readonly name: string;
+  readonly id: string;
+  readonly wanted: number;
+  readonly change: (wish: Wish) => void;
+}) {
+  const [draft, setDraft] = useState<number>();
+  const value = draft ?? wanted;
+  const set = (next: number) => setDraft(next === wanted ? undefined : Math.max(0, Math.min(100_000, next)));
+  useEffect(() => setDraft(undefined), [wanted]);
+  return (
+    <form
+      class="scale"
+      onSubmit={(event) => {
+        event.preventDefault();
+        if (value === wanted) return;
+        change({
+          ...{ kind: "services", id, act: "edit" },
+          title: `Scale ${name} to ${value}`,
+          edits: [{ path: ["Mode", "Replicated", "Replicas"], from: wanted, to: value }],
+          command: `docker service scale ${name}=${value}`,
+        });
+      }}
+    >
+      <button type="button" aria-label={`One task less of ${name}`} onClick={() => set(value - 1)}>
+        −
+      </button>
+      <input
+        inputMode="numeric"
+        aria-label={`Tasks of ${name}`}
+        value={value}
+        onInput={(event) => {
+          const next = Number(event.currentTarget.value);
+          if (Number.isInteger(next)) set(next);
+        }}
+      />
+      <button type="button" aria-label={`One task more of ${name}`} onClick={() => set(value + 1)}>
+        +
+      </button>
+      {value !== wanted && (
+        <button type="submit" class="main">
+          Scale
+        </button>
+      )}
+    </form>
+  );
+}

@@ -1,0 +1,264 @@
+/**
+ * All that runs, where it runs: a tile a node, a dot a task. Grey is well and colour is news; one chosen service is lit. What is
+ * not well also stands below in words.
+ */
+import type { NodeRow, PlacementRow } from "../../src/engine/watch/types.ts";
+import { inWords, type Layout, layoutFor, MAX_DOTS } from "../task-layout.ts";
+import { matches, parseFilter } from "../filter.ts";
+import { useLook } from "../subscriptions.ts";
+import { choose, go, nodeAt, serviceAt, usePlace } from "../router.ts";
+import { byName, count, number } from "../format.ts";
+import { Nothing } from "./containers.tsx";
+import { type Colours, Picture } from "./canvas-grid.tsx";
+import { Filter } from "./common.tsx";
+import { stateOf, toneOf } from "./tiles.tsx";
+
+type OfNode = Extract<PlacementRow, { running: unknown }>;
+type OfService = Extract<PlacementRow, { service: unknown }>;
+
+interface Place {
+  readonly name: string;
+  /** Undefined for the tasks that no node was found for. */
+  readonly node: NodeRow | undefined;
+  readonly tasks: OfNode;
+}
+
+/** Lines of news below the picture. */
+const MAX_NEWS = 12;
+/** Services that are named in one line. */
+const FEW = 5;
+
+export function HostsLayer() {
+  const { rows, ready } = useLook("nodes");
+  const placement = [...useLook("placement").rows.values()];
+  const { query } = usePlace();
+  const terms = parseFilter(query.get("q") ?? "", ["node", "state", "role", "service"]);
+  const services = placement.filter((row): row is OfService => "service" in row);
+  const ofService = new Map(services.map((row) => [row.service, row]));
+  const nameOf = (service: number) => ofService.get(service)?.name ?? "";
+  const chosen = query.get("service") ?? "";
+  const lit = services.find(({ name }) => name === chosen)?.service;
+
+  const all = placement
+    .flatMap((tasks): Place[] => {
+      if (!("running" in tasks)) return [];
+      const node = rows.get(tasks.id);
+      if (node) return [{ name: node.name, node, tasks }];
+      return tasks.id === "unplaced" && tasks.waiting.length > 0 ? [{ name: "on no node", node, tasks }] : [];
+    })
+    .sort((a, b) => Number(!a.node) - Number(!b.node) || byName(a, b));
+  const places = all.filter(({ name, node, tasks: { running, waiting } }) => {
+    if (terms.length === 0) return true;
+    const service = [...new Set([...running, ...waiting])].map(nameOf).join(" ");
+    return matches({ node: name, state: node ? stateOf(node) : "", role: node?.role ?? "", service }, terms);
+  });
+  const say = ({ name, node, tasks: { running, waiting } }: Place) =>
+    [
+      `${name}: ${node ? `${stateOf(node)}, ` : ""}${count(running.length, "task")}`,
+      ...(running.length > 0 ? [inWords(running, nameOf)] : []),
+      ...(waiting.length > 0 ? [`not running: ${inWords(waiting, nameOf)}`] : []),
+    ].join("; ");
+  const placeOf = (at: number) => places[at] as Place;
+  const most = Math.max(0, ...places.map(({ tasks: { running, waiting } }) => running.length + waiting.length));
+  return (
+    <>
+      <div class="head">
+        <h1>Networks</h1>
+        <Layers on="nodes" />
+        <span class="push">
+          <Filter value={query.get("q") ?? ""} example="service:web -state:ready" />
+        </span>
+      </div>
+      {ready && rows.size === 0 && <Nothing otherwise="No nodes." />}
+      {all.length > 0 && places.length === 0 && <p class="none">No node fits the filter.</p>}
+      {places.length > 0 && (
+        <>
+          <Lit services={services} chosen={chosen} places={places} lit={lit} />
+          <Picture
+            label="Tasks on their nodes"
+            count={places.length}
+            gridFor={(width) => layoutFor(width, places.length, most)}
+            about={(at) => {
+              const { name, node, tasks } = placeOf(at);
+              const fails = tasks.waiting.map((service) => ofService.get(service)?.fails).join("");
+              return [name, node ? toneOf(node) : "warn", tasks, lit, fails];
+            }}
+            paint={(pen, at, layout, colours) => {
+              const { name, node, tasks } = placeOf(at);
+              const isFailing = (service: number) => ofService.get(service)?.fails === true;
+              paintTile(pen, layout, colours, { name, tone: node ? toneOf(node) : "warn", tasks, lit, isFailing });
+            }}
+            say={(at) => say(placeOf(at))}
+            open={(at) => {
+              const { node } = placeOf(at);
+              go(node ? nodeAt(node.name) : "/");
+            }}
+          />
+        </>
+      )}
+      <News places={places} ofService={ofService} />
+    </>
+  );
+}
+
+/** The two pictures of the same services. */
+export function Layers({ on }: { readonly on: "networks" | "nodes" }) {
+  const service = usePlace().query.get("service") ?? "";
+  return (
+    <span class="layers">
+      {(["networks", "nodes"] as const).map((one) => {
+        const query = new URLSearchParams({ ...(one === "nodes" && { on: one }), ...(service && { service }) });
+        return (
+          <a
+            key={one}
+            href={`/networks${query.size > 0 ? `?${query}` : ""}`}
+            {...(one === on && { "aria-current": "true" as const })}
+          >
+            On {one}
+          </a>
+        );
+      })}
+    </span>
+  );
+}
+
+interface Tile {
+  readonly name: string;
+  readonly tone: "well" | "warn" | "bad";
+  readonly tasks: OfNode;
+  readonly lit: number | undefined;
+  readonly isFailing: (service: number) => boolean;
+}
+
+function paintTile(
+  pen: CanvasRenderingContext2D,
+  { dot, gap, head, height, pad, perRow, width }: Layout,
+  colours: Colours,
+  { name, tone, tasks, lit, isFailing }: Tile,
+): void {
+  const [right, bottom] = [width - gap, height - gap];
+  pen.beginPath();
+  pen.roundRect(0.5, 0.5, right - 1, bottom - 1, Math.min(6, dot));
+  pen.fillStyle = colours.raised;
+  pen.fill();
+  pen.strokeStyle = tone === "well" ? colours.line : colours[tone];
+  // Where there are many, lines around all of them would be all that is seen.
+  if (head > 0 || tone !== "well") pen.stroke();
+  if (head > 0) {
+    pen.fillStyle = colours.ink;
+    pen.fillText(shortened(pen, name, right - 2 * pad), pad, pad);
+  }
+  // What is news has a place, however many there are.
+  const news = tasks.waiting.slice(0, MAX_DOTS).map((service) => ({ service, runs: false }));
+  const well = tasks.running.slice(0, MAX_DOTS - news.length).map((service) => ({ service, runs: true }));
+  const dots = [...well, ...news].sort((a, b) => a.service - b.service);
+  const room = dot > 6 ? 3 : 1;
+  for (const [at, { service, runs }] of dots.entries()) {
+    const isLit = service === lit;
+    pen.fillStyle = runs ? (isLit ? colours.link : colours.well) : isFailing(service) ? colours.bad : colours.warn;
+    pen.globalAlpha = runs && lit !== undefined && !isLit ? 0.35 : 1;
+    const [x, y] = [pad + (at % perRow) * dot, pad + head + Math.floor(at / perRow) * dot];
+    // The smallest would not be seen among the others.
+    const size = dot < 5 && (isLit || !runs) ? dot : dot - room;
+    if (size < 5) pen.fillRect(x, y, size, size);
+    else {
+      pen.beginPath();
+      // Another form, too: not everybody tells the colours apart.
+      pen.roundRect(x, y, size, size, runs ? size / 2 : 1);
+      pen.fill();
+    }
+  }
+}
+
+function shortened(pen: CanvasRenderingContext2D, text: string, width: number): string {
+  if (pen.measureText(text).width <= width) return text;
+  let end = text.length - 1;
+  while (end > 1 && pen.measureText(`${text.slice(0, end)}…`).width > width) end--;
+  return `${text.slice(0, end)}…`;
+}
+
+interface Choice {
+  readonly services: readonly OfService[];
+  readonly chosen: string;
+  readonly places: readonly Place[];
+  readonly lit: number | undefined;
+}
+
+function Lit({ services, chosen, places, lit }: Choice) {
+  const counts = places.map(({ tasks: { running } }) => running.filter((service) => service === lit).length);
+  const on = counts.filter((n) => n > 0).length;
+  const nodes = places.filter(({ node }) => node).length;
+  return (
+    <p class="lit">
+      <label>
+        Show one service{" "}
+        <select value={chosen} onChange={({ currentTarget }) => choose({ service: currentTarget.value })}>
+          <option value="">none</option>
+          {[...services].sort(byName).map(({ id, name }) => (
+            <option key={id} value={name}>
+              {name}
+            </option>
+          ))}
+        </select>
+      </label>
+      {lit !== undefined && (
+        <span role="status">
+          <a href={serviceAt(chosen)}>{chosen}</a> runs{" "}
+          {on === 0
+            ? "nowhere here"
+            : `${count(
+                counts.reduce((sum, n) => sum + n, 0),
+                "task",
+              )} on ${number(on)} of ${count(nodes, "node")}`}
+        </span>
+      )}
+    </p>
+  );
+}
+
+interface NewsOf {
+  readonly places: readonly Place[];
+  readonly ofService: ReadonlyMap<number, OfService>;
+}
+
+/** All that has a colour, in words, with the engine's reason. */
+function News({ places, ofService }: NewsOf) {
+  const news = places.filter(({ node, tasks }) => !node || toneOf(node) !== "well" || tasks.waiting.length > 0);
+  if (places.length === 0) return null;
+  if (news.length === 0) return <p class="soft">Every node is well, and all its tasks run.</p>;
+  return (
+    <ul class="marks">
+      {news.slice(0, MAX_NEWS).map(({ name, node, tasks: { id, waiting } }) => {
+        const isBad = node && toneOf(node) === "bad";
+        const lacking = [...new Set(waiting)].flatMap((service) => ofService.get(service) ?? []);
+        return (
+          <li key={id} class={isBad || lacking.some(({ fails }) => fails) ? "is-bad" : ""}>
+            <span>
+              <b>{name}</b>
+              {node && toneOf(node) !== "well" && ` is ${stateOf(node)}`}
+              {waiting.length > 0 && ` ${count(waiting.length, "task does not run", "tasks do not run")}`}
+            </span>
+            {lacking.length > 0 && (
+              <span class="why">
+                {lacking.slice(0, FEW).map(({ name: service, why }, at) => (
+                  <span key={service}>
+                    {at > 0 && "; "}
+                    <a href={serviceAt(service)}>{service}</a>
+                    {why && `: ${why}`}
+                  </span>
+                ))}
+                {lacking.length > FEW && ` and ${count(lacking.length - FEW, "other")}`}
+              </span>
+            )}
+            {node && (
+              <a class="next" href={nodeAt(name)}>
+                See the node<span class="unseen"> {name}</span>
+              </a>
+            )}
+          </li>
+        );
+      })}
+      {news.length > MAX_NEWS && <li>{count(news.length - MAX_NEWS, "more node")}</li>}
+    </ul>
+  );
+}

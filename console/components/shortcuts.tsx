@@ -1,0 +1,149 @@
+/** Everything can be done by keyboard: one key for each thing, `?` shows them, `:` jumps to anything by a few letters. */
+import { useEffect, useState } from "preact/hooks";
+import { useLook } from "../subscriptions.ts";
+import { go, nodeAt, serviceAt } from "../router.ts";
+import { Dialog } from "./common.tsx";
+
+interface Shown {
+  readonly open: boolean;
+  readonly show: (what: "" | "help" | "jump") => void;
+}
+
+const keys: readonly (readonly [string, string])[] = [
+  ["/", "filter the list"],
+  [": or Ctrl K", "jump to a service or node"],
+  ["j, k", "down and up in a list"],
+  ["Enter", "open"],
+  ["g, then n s w o k l e", "Now, Services, netWorks, nOdes, stacKs, Logs, Events"],
+  ["Esc", "leave the filter, close"],
+  ["?", "this"],
+];
+
+const isTyping = (target: EventTarget | null) =>
+  target instanceof HTMLElement && target.matches("input, textarea, select, [contenteditable]");
+
+/** The next link of a list from the one that has the focus. */
+function step(by: 1 | -1): void {
+  const links = [...document.querySelectorAll<HTMLElement>("main [data-row]")];
+  const at = links.indexOf(document.activeElement as HTMLElement);
+  const next = at < 0 ? (by > 0 ? links[0] : links.at(-1)) : links[at + by];
+  next?.focus();
+  next?.scrollIntoView({ block: "nearest" });
+}
+
+const places: Readonly<Record<string, string>> = {
+  n: "/",
+  s: "/services",
+  w: "/networks",
+  o: "/nodes",
+  k: "/stacks",
+  l: "/logs",
+  e: "/events",
+};
+
+export function Help({ open, show }: Shown) {
+  useEffect(() => {
+    let before = "";
+    const press = (event: KeyboardEvent) => {
+      const { key } = event;
+      if ((event.ctrlKey || event.metaKey) && key === "k") {
+        event.preventDefault();
+        show("jump");
+        return;
+      }
+      if (event.ctrlKey || event.metaKey || event.altKey) return;
+      const filter = document.querySelector<HTMLInputElement>("main .filter");
+      if (isTyping(event.target)) {
+        if (key === "Escape") (event.target as HTMLElement).blur();
+        if (key === "Enter" && event.target === filter) step(1);
+        return;
+      }
+      const last = before;
+      before = key;
+      const place = last === "g" ? places[key] : undefined;
+      if (place) go(place);
+      else if (key === "/" && filter) filter.focus();
+      else if (key === ":") show("jump");
+      else if (key === "?") show("help");
+      else if (key === "j") step(1);
+      else if (key === "k") step(-1);
+      else return;
+      event.preventDefault();
+    };
+    addEventListener("keydown", press);
+    return () => removeEventListener("keydown", press);
+  }, []);
+  if (!open) return null;
+  return (
+    <Dialog label="Keys" close={() => show("")}>
+      <h2>Keys</h2>
+      <dl class="facts">
+        {keys.map(([key, what]) => (
+          <>
+            <dt>
+              <kbd>{key}</kbd>
+            </dt>
+            <dd>{what}</dd>
+          </>
+        ))}
+      </dl>
+    </Dialog>
+  );
+}
+
+/** The letters in their order, not necessarily side by side; the shorter the name, the better it fits. */
+function fits(name: string, letters: string): boolean {
+  let at = 0;
+  for (const letter of letters.toLowerCase()) {
+    at = name.toLowerCase().indexOf(letter, at) + 1;
+    if (at === 0) return false;
+  }
+  return true;
+}
+
+const MOST = 12;
+
+export function Jump({ open, show }: Shown) {
+  return open ? <Finder close={() => show("")} /> : null;
+}
+
+function Finder({ close }: { readonly close: () => void }) {
+  const [text, set] = useState("");
+  const services = [...useLook("services").rows.values()].map(({ name }) => ({
+    name,
+    kind: "service",
+    at: serviceAt(name),
+  }));
+  const nodes = [...useLook("nodes").rows.values()].map(({ name }) => ({ name, kind: "node", at: nodeAt(name) }));
+  const found = [...services, ...nodes]
+    .filter(({ name }) => fits(name, text))
+    .sort((a, b) => a.name.length - b.name.length || (a.name < b.name ? -1 : 1))
+    .slice(0, MOST);
+  const open = (at: string | undefined) => {
+    if (at === undefined) return;
+    close();
+    go(at);
+  };
+  return (
+    <Dialog label="Jump" className="jump" close={close}>
+      <input
+        aria-label="Name of a service or node"
+        placeholder="A service or node, by a few letters"
+        value={text}
+        onInput={(event) => set(event.currentTarget.value)}
+        onKeyDown={(event) => {
+          if (event.key === "Enter") open(found[0]?.at);
+        }}
+      />
+      <ul>
+        {found.map(({ name, kind, at }, index) => (
+          <li key={at}>
+            <a href={at} class={index === 0 ? "first" : ""} onClick={close}>
+              {name} <span class="soft">{kind}</span>
+            </a>
+          </li>
+        ))}
+      </ul>
+    </Dialog>
+  );
+}

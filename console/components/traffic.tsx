@@ -1,0 +1,102 @@
+/** With whom a service talks at the moment. Its nodes count while this is on the screen, in its own containers. */
+import { useEffect, useState } from "preact/hooks";
+import type { TrafficRow } from "../../src/engine/watch/types.ts";
+import { useLook, useLooks } from "../subscriptions.ts";
+import { serviceAt } from "../router.ts";
+import { count, number, rate } from "../format.ts";
+import { MAX_ASKED, traffic } from "./load.tsx";
+
+export interface Talk {
+  readonly rows: readonly TrafficRow[];
+  /** Nodes that the service runs on, and those that do not tell. */
+  readonly nodes: number;
+  readonly silent: readonly string[];
+}
+
+/** Of all its nodes together; `service`: a name, "" for none. */
+export function useTraffic(service: string): Talk {
+  const tasks = [...useLook(service && `tasks:${service}`).rows.values()].filter(({ state }) => state === "running");
+  const nodes = new Map(tasks.map(({ node, nodeName }) => [node, nodeName]));
+  const asked = [...nodes.keys()].sort().slice(0, MAX_ASKED);
+  const tables = useLooks(asked.map((node) => `traffic:${service}@${node}` as const));
+  const rows = new Map<string, TrafficRow>();
+  for (const row of tables.flatMap((table) => [...table.rows.values()])) {
+    const known = rows.get(row.id);
+    rows.set(row.id, known ? sum(known, row) : row);
+  }
+  const silent = asked.filter((_, at) => tables[at]?.refused).map((node) => nodes.get(node) ?? node);
+  return { rows: [...rows.values()].sort((a, b) => weight(b) - weight(a)), nodes: nodes.size, silent };
+}
+
+const weight = ({ sent, received }: TrafficRow) => sent + received;
+
+const sum = (a: TrafficRow, b: TrafficRow): TrafficRow => ({
+  ...a,
+  opened: a.opened + b.opened,
+  open: a.open + b.open,
+  sent: a.sent + b.sent,
+  received: a.received + b.received,
+});
+
+/** A silence is one after so long: a rate takes two readings. */
+const PATIENCE_MS = 4_000;
+
+export function TrafficOf({ service, talk }: { readonly service: string; readonly talk: Talk }) {
+  const [isLate, setLate] = useState(false);
+  useEffect(() => {
+    setLate(false);
+    const timer = setTimeout(() => setLate(true), PATIENCE_MS);
+    return () => clearTimeout(timer);
+  }, [service]);
+  const { rows, nodes, silent } = talk;
+  if (nodes === 0) return null;
+  return (
+    <section class="traffic">
+      {rows.length === 0 && <p class="soft">{isLate ? `Nobody talks with ${service} now.` : "Counting …"}</p>}
+      {rows.length > 0 && (
+        <table class="fold">
+          <caption class="unseen">With whom {service} talks now</caption>
+          <thead>
+            <tr>
+              <th>{service} now</th>
+              <th>Connections</th>
+              <th>Traffic</th>
+            </tr>
+          </thead>
+          <tbody>
+            {rows.map((row) => (
+              <tr key={row.id}>
+                <td class="name">
+                  <With row={row} />
+                </td>
+                <td class="tight">
+                  {rate(row.opened)} new, {number(row.open)} open
+                </td>
+                <td class="tight">{traffic(row)}</td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      )}
+      {nodes > MAX_ASKED && (
+        <p class="soft">
+          Counted on {MAX_ASKED} of its {count(nodes, "node")}.
+        </p>
+      )}
+      {silent.length > 0 && <p class="soft">Not counted on {silent.join(", ")}.</p>}
+    </section>
+  );
+}
+
+function With({ row: { way, service, network } }: { readonly row: TrafficRow }) {
+  if (service === "") {
+    const where = network === "" ? "beyond its networks" : `others on ${network}`;
+    return way === "calls" ? <>calls {where}</> : <>called from {network === "" ? "outside" : where}</>;
+  }
+  return (
+    <>
+      {way === "calls" ? "calls " : "called by "}
+      <a href={serviceAt(service)}>{service}</a> <span class="soft">on {network}</span>
+    </>
+  );
+}

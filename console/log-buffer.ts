@@ -1,0 +1,15 @@
+/** The last lines of many logs, in the order of their times. Pure. */
+import type { LogRow } from "../src/engine/inspect/types.ts";
+
+export const MAX_LINES = 50_000;
+
+/** Lines of several hosts come a moment apart: each finds its place from the end. */
+export function add(lines: LogRow[], fresh: readonly LogRow[], max = MAX_LINES): void {
+  for (const line of fresh) {
+    let at = lines.length;
+    while (at > 0 && (lines[at - 1]?.time ?? 0) > line.time) at--;
+    if (at === lines.length) lines.push(line);
+    else lines.splice(at, 0, line);
+  }
+  if (lines.length > max) lines.splice(0, lines.length - max);
+}

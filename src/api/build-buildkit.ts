@@ -1,0 +1,121 @@
+/**
+ * `POST /build?version=2`: BuildKit by one request, as `docker build` up to 20.10 asks for it. Its parameters become the
+ * frontend's attributes; files and logins come over the client's session, an archive by a second request of the same build.
+ */
+import type { Readable } from "node:stream";
+import { finished } from "node:stream/promises";
+import { type Deferred, deferred } from "../base/async.ts";
+import { notFound } from "../base/errors.ts";
+import { hexId } from "../base/id.ts";
+import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import type { Buildkit, WholeBuild } from "../build/buildkit/buildkit.ts";
+import type { Json } from "../engine/types.ts";
+import { empty, jsonStream, type Reply } from "./http/reply.ts";
+import { type ApiRequest, asJson, type Query } from "./http/request.ts";
+
+const UPLOAD = "upload-request";
+const WAIT_MS = 5000;
+
+export function wholeBuilds(buildkit: Buildkit) {
+  const running = new Map<string, AbortController>();
+  const uploads = new Map<string, Deferred<Readable>>();
+  const upload = (id: string): Deferred<Readable> => {
+    const one = uploads.get(id) ?? deferred<Readable>();
+    uploads.set(id, one);
+    return one;
+  };
+  const archiveOf = async ({ query, body }: ApiRequest): Promise<Readable | undefined> => {
+    const remote = query.string("remote");
+    if (remote === "") return body;
+    if (remote !== UPLOAD) return undefined;
+    const id = query.string("buildid");
+    const timer = setTimeout(() => upload(id).reject(notFound("the build's archive did not come")), WAIT_MS);
+    try {
+      return await upload(id).promise;
+    } finally {
+      clearTimeout(timer);
+      uploads.delete(id);
+    }
+  };
+  const askedOf = async (request: ApiRequest) => {
+    const session = request.query.string("session");
+    // Nothing is refused sooner: the command line waits for ever if its build ends before it serves on its session.
+    if (session !== "") await buildkit.sessionAnswered(session);
+    const archive = await archiveOf(request);
+    return { ...wholeBuildOf(request.query), archive };
+  };
+  return {
+    async build(request: ApiRequest): Promise<Reply> {
+      const { query, signal } = request;
+      const id = query.string("buildid") || hexId();
+      if (id.startsWith(`${UPLOAD}:`)) {
+        upload(id.slice(UPLOAD.length + 1)).resolve(request.body);
+        await finished(request.body).catch(() => {});
+        return empty(200);
+      }
+      const over = new AbortController();
+      running.set(id, over);
+      const asked = await askedOf(request).catch((error: unknown) => {
+        running.delete(id);
+        throw error;
+      });
+      const lines = async function* (): AsyncGenerator<Json> {
+        try {
+          for await (const event of buildkit.build({ ...asked, signal: AbortSignal.any([signal, over.signal]) })) {
+            if ("image" in event) {
+              yield { id: "moby.image.id", aux: { ID: event.image } };
+              // All that `docker build -q` prints.
+              if (query.bool("q")) yield { stream: `${event.image}\n` };
+            } else yield { id: "moby.buildkit.trace", aux: Buffer.from(event.status).toString("base64") };
+          }
+        } finally {
+          running.delete(id);
+        }
+      };
+      return jsonStream(lines(), { patient: true });
+    },
+    cancel: (id: string) => running.get(id)?.abort(new Error("context canceled")),
+  };
+}
+
+const outputs = list(struct({ Type: str, Attrs: dict(str) }));
+const ulimits = list(struct({ Name: str, Soft: int, Hard: int }));
+
+function wholeBuildOf(query: Query): Omit<WholeBuild, "archive" | "signal"> {
+  const [network, remote, shmSize] = [query.string("networkmode"), query.string("remote"), query.string("shmsize")];
+  const named = (prefix: string, values: Readonly<Record<string, string | undefined>>) =>
+    Object.entries(values).flatMap(([name, value]) => (value === undefined ? [] : [[prefix + name, value] as const]));
+  const attributes: Record<string, string> = {
+    filename: query.string("dockerfile"),
+    target: query.string("target"),
+    platform: query.string("platform"),
+    "cache-from": asJson(query, "cachefrom", list(str)).join(),
+    "image-resolve-mode": query.bool("pull") ? "pull" : "default",
+    "add-hosts": query
+      .all("extrahosts")
+      .map((entry) => entry.replace(":", "="))
+      .join(),
+    ulimit: asJson(query, "ulimits", ulimits)
+      .map(({ Name, Soft, Hard }) => `${Name}=${Soft}:${Hard}`)
+      .join(),
+    ...(remote !== "client-session" && remote !== UPLOAD && { context: remote }),
+    ...(network !== "" && network !== "default" && { "force-network-mode": network }),
+    ...(query.bool("nocache") && { "no-cache": "" }),
+    ...(shmSize && { "shm-size": shmSize }),
+    ...Object.fromEntries(named("build-arg:", asJson(query, "buildargs", dict(optional(str))))),
+    ...Object.fromEntries(named("label:", asJson(query, "labels", dict(str)))),
+  };
+  const names = query.all("t").filter(Boolean).join();
+  const asked = asJson(query, "outputs", outputs);
+  const exporters = asked.length > 0 ? asked : [{ Type: "moby", Attrs: {} }];
+  return {
+    ref: hexId(),
+    session: query.string("session"),
+    cacheExports: [],
+    entitlements: network === "host" ? ["network.host"] : [],
+    exporters: exporters
+      .filter(({ Type }) => Type !== "cacheonly")
+      .map(({ Type, Attrs }) => ({ type: Type, attrs: { ...(names && { name: names }), ...Attrs } })),
+    attributes,
+  };
+}

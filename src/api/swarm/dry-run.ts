@@ -1,0 +1,74 @@
+/** /skein/v1: what a change of a service or node would do, and the way to a single node. */
+import type { PlanView } from "../../engine/inspect/types.ts";
+import type { Preview } from "../../swarm/types.ts";
+import { json, type Reply, upgrade } from "../http/reply.ts";
+import type { ApiRoute } from "../http/router.ts";
+import { controlOf, findNode, findService, nodeName, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
+import { nodeSpec, nodeSpecToProto } from "./convert/node.ts";
+import { readSpec } from "./services.ts";
+
+/** A change of ten thousand tasks is told by its numbers; so many are named. */
+const MAX_STEPS = 500;
+
+function previewReply(api: SwarmApi, preview: Preview): Reply {
+  const control = controlOf(api);
+  const nameOf = (id: string) => {
+    const node = id === "" ? undefined : control.node(id);
+    return node ? nodeName(node) : id;
+  };
+  const counts: Record<string, number> = {};
+  for (const { what } of preview.steps) counts[what] = (counts[what] ?? 0) + 1;
+  const leaveVolumes = preview.steps.filter(({ warning }) => warning).length;
+  const plan: PlanView = {
+    ...preview,
+    counts,
+    ...(leaveVolumes > 0 && { leaveVolumes }),
+    nowhere: preview.steps.filter(({ why }) => why !== "").length,
+    // Those without a place first: they are why somebody looks.
+    steps: preview.steps
+      .toSorted((a, b) => Number(b.why !== "") - Number(a.why !== "") || Number(!a.warning) - Number(!b.warning))
+      .slice(0, MAX_STEPS)
+      .map(({ from, serviceId, to, ...step }) => ({
+        ...step,
+        service: control.service(serviceId)?.spec?.annotations?.name ?? serviceId,
+        from: nameOf(from),
+        to: nameOf(to),
+      })),
+  };
+  return json(plan);
+}
+
+export function planRoutes(api: SwarmApi): ApiRoute[] {
+  return [
+    swarmRoute("POST", "/skein/v1/services/:id/plan", async (request) => {
+      const control = controlOf(api);
+      const version = versionOf(request, "service");
+      const { spec } = await readSpec(api, control, request, request.params.id);
+      const service = findService(control, request.params.id);
+      const rollback = request.query.string("rollback") === "previous";
+      return previewReply(api, control.previewService(service.id, version, spec, rollback));
+    }),
+
+    swarmRoute("POST", "/skein/v1/nodes/:id/plan", async (request) => {
+      const spec = nodeSpecToProto(await request.json(nodeSpec));
+      const version = versionOf(request, "node");
+      const control = controlOf(api);
+      const node = findNode(control, request.params.id);
+      if (node.spec) spec.membership = node.spec.membership;
+      return previewReply(api, control.previewNode(node.id, version, spec));
+    }),
+
+    swarmRoute("POST", "/skein/v1/nodes/:id/connect", async (request) => {
+      const control = controlOf(api);
+      const node = findNode(control, request.params.id);
+      const there = await control.connect(node.id, request.signal);
+      return upgrade("tcp", (here) => {
+        here.on("error", () => there.destroy());
+        here.once("close", () => there.destroy());
+        // What has ended well is still on its way to the client.
+        there.once("close", () => there.readableEnded || here.destroy());
+        here.pipe(there).pipe(here);
+      });
+    }),
+  ];
+}

@@ -1,0 +1,57 @@
+/** `GET /skein/v1/logs`: lines of any set of services, nodes and tasks, a JSON document each, searched where they are. */
+import type { LogMessage } from "#proto/docker/swarmkit/logbroker_pb.js";
+import { LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
+import { invalid } from "../../base/errors.ts";
+import { grpcMessageOf } from "../../base/grpc/grpc.ts";
+import type { ControlApi } from "../../swarm/types.ts";
+import { jsonStream } from "../http/reply.ts";
+import type { ApiRoute } from "../http/router.ts";
+import { controlOf, findNode, findService, findTask, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
+import { logOptions } from "./logs.ts";
+
+const MAX_SEARCH = 256;
+
+export function searchRoutes(api: SwarmApi): ApiRoute[] {
+  return [
+    swarmRoute("GET", "/skein/v1/logs", (request) => {
+      const control = controlOf(api);
+      const { query } = request;
+      const search = query.string("search");
+      if (search.length > MAX_SEARCH) throw invalid(`search for at most ${MAX_SEARCH} characters`);
+      const options = { ...logOptions(request, Date.now()), search };
+      const selector = {
+        serviceIds: query.all("service").map((ref) => findService(control, ref).id),
+        nodeIds: query.all("node").map((ref) => findNode(control, ref).id),
+        taskIds: query.all("task").map((ref) => findTask(control, ref).id),
+      };
+      if (Object.values(selector).every((ids) => ids.length === 0))
+        throw invalid("whose logs? service=, node= or task=");
+      return jsonStream(documents(control, control.logs(selector, options, request.signal)));
+    }),
+  ];
+}
+
+async function* documents(control: ControlApi, parcels: AsyncIterable<LogMessage[]>): AsyncIterable<unknown> {
+  try {
+    for await (const messages of parcels) for (const message of messages) yield documentOf(control, message);
+  } catch (error) {
+    // A node that is away is no reason to lose the others' lines.
+    yield { warning: grpcMessageOf(error) };
+  }
+}
+
+const text = new TextDecoder();
+
+function documentOf(control: ControlApi, { context, data, stream, timestamp }: LogMessage): unknown {
+  const task = control.task(context?.taskId ?? "");
+  const node = control.node(context?.nodeId ?? "");
+  return {
+    time: Number(timestamp?.seconds ?? 0n) * 1000 + (timestamp?.nanos ?? 0) / 1e6,
+    stream: stream === LogStream.STDERR ? "stderr" : "stdout",
+    service: task?.serviceAnnotations?.name ?? context?.serviceId ?? "",
+    slot: Number(task?.slot ?? 0n),
+    task: context?.taskId ?? "",
+    node: node ? nodeName(node) : (context?.nodeId ?? ""),
+    line: text.decode(data).replace(/\r?\n$/, ""),
+  };
+}

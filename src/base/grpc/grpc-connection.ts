@@ -1,0 +1,160 @@
+/**
+ * One grpc-js client and its watchdog. grpc-js has no deadline for a handshake and can miss the end of a connection; its calls
+ * then wait for ever, or all time out. HTTP/2 pings would not cover the handshake, and Go servers disconnect a client that pings
+ * more often than every five minutes, so the watchdog makes an ordinary call. Any response will do, including UNIMPLEMENTED.
+ */
+import type { Socket } from "node:net";
+import * as grpc from "@grpc/grpc-js";
+import { keepAlive } from "../net/keep-alive.ts";
+import { afterResponsive } from "../time/responsive-time.ts";
+
+const PROBE_PATH = "/grpc.health.v1.Health/Check";
+const UNRESPONSIVE = "the server did not respond; the connection was closed";
+
+export interface WatchdogTimeouts {
+  /** The server is probed when calls are open and none has succeeded for this long, and immediately when one times out. */
+  readonly quietMs: number;
+  /** The connection is given up when the probe takes this long. */
+  readonly probeMs: number;
+}
+
+/** Whether a call failed because the watchdog closed its connection. */
+export const isUnresponsive = (error: unknown): boolean =>
+  error instanceof Error && "details" in error && error.details === UNRESPONSIVE;
+
+/** The watchdog alone does not keep the process alive. */
+const background = {
+  after(ms: number, fn: () => void): () => void {
+    const timer = setTimeout(fn, ms).unref();
+    return () => clearTimeout(timer);
+  },
+};
+
+export class WatchedConnection {
+  readonly raw: grpc.Client;
+  readonly #timeouts: WatchdogTimeouts;
+  readonly #onDead: (everResponded: boolean) => void;
+  readonly #calls = new Set<grpc.Call>();
+  readonly #sockets = new Set<Socket>();
+  #responded = false;
+  #respondedRecently = false;
+  #cancelCheck: (() => void) | undefined;
+  #cancelProbe: (() => void) | undefined;
+  #state: "open" | "draining" | "closed" = "open";
+
+  /** `onDead` is called before the open calls fail with UNAVAILABLE. */
+  constructor(
+    address: string,
+    credentials: grpc.ChannelCredentials,
+    options: grpc.ClientOptions,
+    timeouts: WatchdogTimeouts,
+    onDead: (everResponded: boolean) => void,
+  ) {
+    this.#timeouts = timeouts;
+    this.#onDead = onDead;
+    const observed = observeSockets(credentials, (socket) => {
+      if (this.#state === "closed") socket.destroy();
+      this.#sockets.add(keepAlive(socket));
+      socket.once("close", () => this.#sockets.delete(socket));
+    });
+    // With the shared pool, a replacement would be handed the same dead connection.
+    this.raw = new grpc.Client(address, observed, { ...options, "grpc.use_local_subchannel_pool": 1 });
+  }
+
+  get isReady(): boolean {
+    return this.raw.getChannel().getConnectivityState(false) === grpc.connectivityState.READY;
+  }
+
+  watch(call: grpc.Call): void {
+    this.#calls.add(call);
+    call.on("status", ({ code }: grpc.StatusObject) => {
+      this.#calls.delete(call);
+      if (code === grpc.status.OK) this.#onResponse();
+      if (this.#state === "draining" && this.#calls.size === 0) this.#shutDown();
+      // While a reconnection attempt hangs, every call fails immediately with the error of the attempt before.
+      else if (code === grpc.status.DEADLINE_EXCEEDED || (code === grpc.status.UNAVAILABLE && !this.isReady)) {
+        this.probe();
+      }
+    });
+    this.#scheduleCheck();
+  }
+
+  /** Finds out whether the connection is dead, unless that is already in progress. */
+  probe(): void {
+    if (this.#cancelProbe || this.#state === "closed") return;
+    const same = (bytes: Buffer) => bytes;
+    const metadata = new grpc.Metadata({ waitForReady: true });
+    const cancelTimer = afterResponsive(background, this.#timeouts.probeMs, () => this.#giveUp());
+    const call = this.raw.makeUnaryRequest(PROBE_PATH, same, same, Buffer.alloc(0), metadata, () => {
+      cancelTimer();
+      this.#cancelProbe = undefined;
+      this.#responded = true;
+    });
+    this.#cancelProbe = () => {
+      cancelTimer();
+      call.cancel();
+    };
+  }
+
+  /** Calls that have reached the server run to their end, still watched. */
+  close(): void {
+    if (this.#state !== "open") return;
+    if (this.#calls.size > 0 && this.isReady) this.#state = "draining";
+    else this.#shutDown();
+  }
+
+  #onResponse(): void {
+    this.#responded = true;
+    this.#respondedRecently = true;
+    this.#cancelProbe?.();
+  }
+
+  #scheduleCheck(): void {
+    this.#cancelCheck ??= background.after(this.#timeouts.quietMs, () => {
+      this.#cancelCheck = undefined;
+      const quiet = !this.#respondedRecently;
+      this.#respondedRecently = false;
+      if (this.#calls.size === 0) return;
+      if (quiet) this.probe();
+      this.#scheduleCheck();
+    });
+  }
+
+  #giveUp(): void {
+    if (this.#state === "open") this.#onDead(this.#responded);
+    for (const call of [...this.#calls]) call.call?.cancelWithStatus(grpc.status.UNAVAILABLE, UNRESPONSIVE);
+    this.#shutDown();
+    for (const socket of this.#sockets) socket.destroy();
+  }
+
+  #shutDown(): void {
+    if (this.#state === "closed") return;
+    this.#state = "closed";
+    this.#cancelCheck?.();
+    this.#cancelProbe?.();
+    this.raw.close();
+    // grpc-js closes gracefully, which never completes with an unresponsive server, and forgets a socket in its handshake.
+    if (this.#sockets.size === 0) return;
+    afterResponsive(background, this.#timeouts.probeMs, () => {
+      for (const socket of this.#sockets) socket.destroy();
+    });
+  }
+}
+
+/** The same credentials, which also report each socket before its handshake. */
+function observeSockets(inner: grpc.ChannelCredentials, onSocket: (socket: Socket) => void): grpc.ChannelCredentials {
+  const observed: grpc.ChannelCredentials = Object.create(inner);
+  observed._createSecureConnector = (...args) => {
+    const connector = inner._createSecureConnector(...args);
+    return {
+      waitForReady: () => connector.waitForReady(),
+      getCallCredentials: () => connector.getCallCredentials(),
+      destroy: () => connector.destroy(),
+      connect(socket) {
+        onSocket(socket);
+        return connector.connect(socket);
+      },
+    };
+  };
+  return observed;
+}

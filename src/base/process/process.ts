@@ -1,0 +1,115 @@
+/**
+ * Processes of the host, known by pid and start time: a stranger that got the same pid later is never taken for the process
+ * that was remembered, nor signalled.
+ */
+import { type ChildProcess, type SpawnOptions, spawn } from "node:child_process";
+import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
+import { type Clock, sleep, systemClock } from "../time/clock.ts";
+import { errnoOf, SkeinError } from "../errors.ts";
+
+export interface ProcessRef {
+  readonly pid: number;
+  /** Clock ticks since boot. */
+  readonly startTime: string;
+}
+
+/** The fields of /proc/<pid>/stat from the third on: state first, start time at 19. */
+function statFields(pid: number): string[] | undefined {
+  try {
+    const text = readFileSync(`/proc/${pid}/stat`, "utf8");
+    return text.slice(text.lastIndexOf(")") + 2).split(" ");
+  } catch {
+    return undefined;
+  }
+}
+
+/** Undefined for one that is gone, or only waits to be reaped. */
+export function processRef(pid: number): ProcessRef | undefined {
+  const fields = statFields(pid);
+  return fields && fields[0] !== "Z" && fields[0] !== "X" ? { pid, startTime: fields[19] ?? "" } : undefined;
+}
+
+export function isAlive(ref: ProcessRef | undefined): boolean {
+  return ref !== undefined && processRef(ref.pid)?.startTime === ref.startTime;
+}
+
+/** Whether SIGSTOP holds it. */
+export const isStopped = (ref: ProcessRef): boolean => statFields(ref.pid)?.[0] === "T";
+
+/** Whether any of its threads is running, waiting for a CPU or waiting for the disk. */
+export function isBusy(pid: number): boolean {
+  try {
+    return readdirSync(`/proc/${pid}/task`).some((thread) => /^[RD]$/.test(statFields(Number(thread))?.[0] ?? ""));
+  } catch {
+    return false;
+  }
+}
+
+/** Sends a signal if the process is still the one that was remembered. */
+export function signal(ref: ProcessRef, name: NodeJS.Signals): void {
+  if (!isAlive(ref)) return;
+  try {
+    process.kill(ref.pid, name);
+  } catch (error) {
+    if (errnoOf(error) !== "ESRCH") throw error;
+  }
+}
+
+/** Signals, and waits until the process is gone; false when it is still there after that time. */
+export async function end(
+  ref: ProcessRef,
+  name: NodeJS.Signals,
+  timeoutMs: number,
+  clock: Clock = systemClock,
+): Promise<boolean> {
+  signal(ref, name);
+  const deadline = clock.steady() + timeoutMs;
+  while (isAlive(ref)) {
+    if (clock.steady() > deadline) return false;
+    await sleep(clock, 10);
+  }
+  return true;
+}
+
+export function parentOf(pid: number): number | undefined {
+  const parent = statFields(pid)?.[1];
+  return parent === undefined ? undefined : Number(parent);
+}
+
+/** Direct children of a process. */
+export function childrenOf(pid: number): number[] {
+  try {
+    return readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8").trim().split(" ").filter(Boolean).map(Number);
+  } catch {
+    return [];
+  }
+}
+
+/** Starts a process that outlives this one, in a session of its own; its output is appended to a file. */
+export function spawnDetached(
+  command: readonly string[],
+  logFile: string,
+  options: SpawnOptions = {},
+  logMode = 0o600,
+): ChildProcess {
+  const [file, ...args] = command;
+  if (!file) throw new Error("no command");
+  const log = openSync(logFile, "a", logMode);
+  try {
+    const child = spawn(file, args, { ...options, detached: true, stdio: ["ignore", log, log] });
+    // Somebody must listen, or a program that is not there ends this process.
+    child.on("error", () => {});
+    child.unref();
+    return child;
+  } finally {
+    closeSync(log);
+  }
+}
+
+/** As `spawnDetached`, for one that is looked after by its pid and start time only. */
+export function startDetached(command: readonly string[], logFile: string, options: SpawnOptions = {}): ProcessRef {
+  const { pid } = spawnDetached(command, logFile, options, 0o640);
+  const ref = pid === undefined ? undefined : processRef(pid);
+  if (!ref) throw new SkeinError("internal", `cannot start ${command[0]}: see ${logFile}`);
+  return ref;
+}

@@ -1,0 +1,299 @@
+/**
+ * A client's directory as it lies here. What did not change since the last build is not sent again: `index` tells what each
+ * file is. It is gone while the mirror changes, and counts for the boot of the host that wrote it, so that neither a crash
+ * nor a lost page leaves a file that is not what the index says.
+ */
+import { createHash, type Hash } from "node:crypto";
+import {
+  chmodSync,
+  closeSync,
+  fchmodSync,
+  futimesSync,
+  linkSync,
+  lstatSync,
+  lutimesSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  renameSync,
+  symlinkSync,
+  unlinkSync,
+  write,
+  writeSync,
+} from "node:fs";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { errnoOf, invalid } from "../../../base/errors.ts";
+import { readFileIfAny, writeFileWhole } from "../../../base/storage/file.ts";
+import { removeTree } from "../../../base/storage/remove-tree.ts";
+import { makeNode, setExtendedAttribute } from "../../../runtime/libc.ts";
+import { place, type Raw } from "../../files/byte-paths.ts";
+import type { Receiver, Told } from "./transfer.ts";
+
+/** A mirror of another version is discarded. Those of version 1 may contain mount points that their index does not list. */
+const VERSION = 2;
+/** Smaller files are written at once when they are whole, larger ones piece by piece on another thread. */
+const PIECE = 1024 * 1024;
+const writeLater = promisify(write);
+
+async function writeWhole(fd: number, bytes: Buffer): Promise<void> {
+  for (let done = 0; done < bytes.length; ) done += (await writeLater(fd, bytes, done)).bytesWritten;
+}
+
+interface Entry {
+  /** All that a client tells of a file, as text: what is equal is the same. */
+  readonly told: string;
+  readonly directory: boolean;
+  digest?: string;
+}
+
+interface Incoming {
+  readonly file: Told;
+  readonly entry: Entry;
+  readonly hash: Hash;
+  /** What is not written yet: the first `waiting` bytes. */
+  room: Buffer | undefined;
+  waiting: number;
+  fd: number | undefined;
+}
+
+const boot = (): string => readFileIfAny("/proc/sys/kernel/random/boot_id")?.trim() ?? "";
+
+export class Mirror implements Receiver {
+  /** Where the files are. */
+  readonly files: string;
+  readonly #index: string;
+  readonly #temporary: string;
+  readonly #before: Map<Raw, Entry>;
+  readonly #now = new Map<Raw, Entry>();
+  readonly #incoming = new Map<number, Incoming>();
+  readonly #directories: Told[] = [];
+  readonly #links: Told[] = [];
+  /** Used again for one file after the other: each new buffer of this size would bring a garbage collection. */
+  readonly #rooms: Buffer[] = [];
+  /** The piece that is being written while the next one comes. */
+  #writing: Promise<void> | undefined;
+  readonly onProgress: (bytes: number) => void;
+
+  constructor(dir: string, onProgress: (bytes: number) => void) {
+    this.files = join(dir, "files");
+    this.#index = join(dir, "index");
+    this.#temporary = join(dir, "new");
+    this.onProgress = onProgress;
+    this.#before = this.#load();
+    // A daemon that was killed had no time for it.
+    removeTree(this.#temporary);
+    mkdirSync(this.#temporary, { recursive: true, mode: 0o700 });
+    if (this.#before.size === 0) removeTree(this.files);
+    mkdirSync(this.files, { recursive: true, mode: 0o700 });
+    // Steps of any user may mount it.
+    chmodSync(this.files, 0o755);
+    try {
+      unlinkSync(this.#index);
+    } catch (error) {
+      if (errnoOf(error) !== "ENOENT") throw error;
+    }
+  }
+
+  #load(): Map<Raw, Entry> {
+    try {
+      const [head = "", ...lines] = readFileSync(this.#index, "utf8").split("\n");
+      if (head !== `${VERSION} ${boot()}`) return new Map();
+      return new Map(
+        lines.filter(Boolean).map((line) => {
+          const [path, told, directory, digest]: [string, string, boolean, string?] = JSON.parse(line);
+          return [path, { told, directory, ...(digest && { digest }) }];
+        }),
+      );
+    } catch {
+      return new Map();
+    }
+  }
+
+  digestOf(path: Raw): string | undefined {
+    return this.#now.get(path)?.digest;
+  }
+
+  told(file: Told, id: number): boolean {
+    const { path, kind } = file;
+    const old = this.#before.get(path);
+    const entry: Entry = { told: summaryOf(file), directory: kind === "directory" };
+    this.#now.set(path, entry);
+    this.#before.delete(path);
+    if (old?.told === entry.told) {
+      if (old.digest !== undefined) entry.digest = old.digest;
+      // Another name of a file goes where that file went.
+      if (kind === "file" && file.link !== "") this.#links.push(file);
+      if (kind === "directory") this.#directories.push(file);
+      return false;
+    }
+    if (old && !(old.directory && entry.directory)) this.#remove(path, old);
+    const at = this.#at(path);
+    if (kind === "file") {
+      if (file.link !== "") this.#links.push(file);
+      else
+        this.#incoming.set(id, { file, entry, hash: createHash("sha256"), room: undefined, waiting: 0, fd: undefined });
+      return file.link === "";
+    }
+    if (kind === "directory") {
+      if (!old?.directory) mkdirSync(at, { mode: 0o700 });
+      this.#directories.push(file);
+      return false;
+    }
+    if (kind === "symlink") symlinkSync(place(file.link), at);
+    else {
+      const { major, minor } = file.device;
+      makeNode(at, file.mode | formats[kind], ((minor & ~0xff) << 12) | (major << 8) | (minor & 0xff));
+      chmodSync(at, file.mode);
+    }
+    const time = secondsOf(file);
+    lutimesSync(at, time, time);
+    return false;
+  }
+
+  data(id: number, bytes: Uint8Array): Promise<void> | undefined {
+    const incoming = this.#get(id);
+    incoming.hash.update(bytes);
+    const rest = this.#keep(incoming, bytes);
+    return incoming.waiting < PIECE ? undefined : this.#pieces(id, incoming, rest);
+  }
+
+  /** Gives what had no room. */
+  #keep(incoming: Incoming, bytes: Uint8Array): Uint8Array {
+    incoming.room ??= this.#rooms.pop() ?? Buffer.allocUnsafeSlow(PIECE);
+    const taken = bytes.subarray(0, PIECE - incoming.waiting);
+    incoming.room.set(taken, incoming.waiting);
+    incoming.waiting += taken.length;
+    return bytes.subarray(taken.length);
+  }
+
+  async #pieces(id: number, incoming: Incoming, bytes: Uint8Array): Promise<void> {
+    for (let rest = bytes; incoming.waiting === PIECE; rest = this.#keep(incoming, rest)) {
+      await this.#write(id, incoming);
+    }
+  }
+
+  /** Resolves when the piece before is written: the next one may come meanwhile. */
+  async #write(id: number, incoming: Incoming): Promise<void> {
+    const { room, waiting } = incoming;
+    if (!room) return;
+    incoming.room = undefined;
+    incoming.waiting = 0;
+    incoming.fd ??= openSync(this.#temporaryOf(id), "wx", 0o600);
+    await this.#writing;
+    this.#writing = writeWhole(incoming.fd, room.subarray(0, waiting)).finally(() => this.#rooms.push(room));
+    this.#writing.catch(() => {});
+  }
+
+  end(id: number): Promise<void> | undefined {
+    const incoming = this.#get(id);
+    if (incoming.fd !== undefined) return this.#last(id, incoming);
+    incoming.fd = openSync(this.#temporaryOf(id), "wx", 0o600);
+    const { room, waiting } = incoming;
+    for (let done = 0; room && done < waiting; ) done += writeSync(incoming.fd, room, done, waiting - done);
+    if (room) this.#rooms.push(room);
+    this.#whole(id, incoming);
+    return undefined;
+  }
+
+  async #last(id: number, incoming: Incoming): Promise<void> {
+    await this.#write(id, incoming);
+    await this.#writing;
+    this.#whole(id, incoming);
+  }
+
+  #whole(id: number, { file, entry, hash, fd = -1 }: Incoming): void {
+    fchmodSync(fd, file.mode);
+    for (const [name, value] of Object.entries(file.attributes)) setAttribute(fd, name, value);
+    const time = secondsOf(file);
+    futimesSync(fd, time, time);
+    this.#incoming.delete(id);
+    closeSync(fd);
+    entry.digest = `sha256:${hash.digest("hex")}`;
+    renameSync(this.#temporaryOf(id), this.#at(file.path));
+  }
+
+  #get(id: number): Incoming {
+    const incoming = this.#incoming.get(id);
+    if (!incoming) throw invalid(`invalid file request ${id}`);
+    return incoming;
+  }
+
+  /** What the client has no more goes; what waits for the contents follows. Then the index is true again. */
+  finish(): void {
+    for (const [path, entry] of this.#before) if (!this.#goneWithParent(path)) this.#remove(path, entry);
+    for (const { path, link } of this.#links) {
+      const [from, to] = [this.#at(link), this.#at(path)];
+      const there = lstatSync(to, { throwIfNoEntry: false });
+      if (there?.ino !== lstatSync(from).ino) {
+        if (there) unlinkSync(to);
+        linkSync(from, to);
+      }
+      const entry = this.#now.get(path);
+      const digest = this.#now.get(link)?.digest;
+      if (entry && digest !== undefined) entry.digest = digest;
+    }
+    for (const file of this.#directories.reverse()) {
+      const at = this.#at(file.path);
+      chmodSync(at, file.mode);
+      const time = secondsOf(file);
+      lutimesSync(at, time, time);
+    }
+    const lines = [...this.#now].map(([path, { told, directory, digest }]) =>
+      JSON.stringify([path, told, directory, ...(digest ? [digest] : [])]),
+    );
+    writeFileWhole(this.#index, [`${VERSION} ${boot()}`, ...lines].join("\n"));
+  }
+
+  /** After a failure: nothing stays open. What was there is whole or gone, and all is asked for anew. */
+  async abandon(): Promise<void> {
+    await this.#writing?.catch(() => {});
+    for (const { fd } of this.#incoming.values()) if (fd !== undefined) closeSync(fd);
+    this.#incoming.clear();
+    removeTree(this.#temporary);
+  }
+
+  #at(path: Raw): string | Buffer {
+    return place(`${Buffer.from(this.files).toString("latin1")}/${path}`);
+  }
+
+  #temporaryOf(id: number): string {
+    return join(this.#temporary, String(id));
+  }
+
+  #goneWithParent(path: Raw): boolean {
+    const slash = path.lastIndexOf("/");
+    return slash > 0 && !this.#now.get(path.slice(0, slash))?.directory;
+  }
+
+  #remove(path: Raw, { directory }: Entry): void {
+    const at = this.#at(path);
+    if (directory) removeTree(at);
+    else unlinkSync(at);
+  }
+}
+
+const formats = {
+  fifo: 0o010000,
+  "character-device": 0o020000,
+  "block-device": 0o060000,
+} as const;
+
+const secondsOf = ({ modified }: Told): number => Number(modified) / 1e9;
+
+function summaryOf({ kind, mode, size, modified, link, device, attributes }: Told): string {
+  const extra = Object.entries(attributes).map(([name, value]) => [name, Buffer.from(value).toString("base64")]);
+  // The time of a directory changes with each file in it, and nobody asks for it.
+  const time = kind === "directory" ? "" : String(modified);
+  return JSON.stringify([kind, mode, size, time, link, device.major, device.minor, ...extra.sort()]);
+}
+
+function setAttribute(fd: number, name: string, value: Uint8Array): void {
+  if (name !== "security.capability" && !name.startsWith("user.")) return;
+  try {
+    setExtendedAttribute(fd, name, Buffer.from(value));
+  } catch (error) {
+    // As Docker: not every file system has them.
+    if (errnoOf(error) !== "ENOTSUP" && errnoOf(error) !== "EOPNOTSUPP") throw error;
+  }
+}

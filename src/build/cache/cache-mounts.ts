@@ -1,0 +1,110 @@
+/** Directories that `RUN --mount=type=cache` keeps from build to build. */
+
+import { createHash } from "node:crypto";
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync, utimesSync } from "node:fs";
+import { join } from "node:path";
+import { deferred } from "../../base/async.ts";
+import { readFileIfAny, writeFileWhole } from "../../base/storage/file.ts";
+import { hexId } from "../../base/id.ts";
+import { removeTree, removeTreeLater } from "../../base/storage/remove-tree.ts";
+import type { RunMount } from "../plan/mounts.ts";
+
+export interface KeptDirectory {
+  readonly id: string;
+  readonly path: string;
+  readonly createdAt: number;
+  readonly lastUsedAt: number;
+  readonly inUse: boolean;
+}
+
+export interface CacheDirectory extends KeptDirectory {
+  /** What the Dockerfile calls it. */
+  readonly name: string;
+}
+
+interface Use {
+  readonly sharing: RunMount["sharing"];
+  readonly over: Promise<void>;
+  /** That of its step, which must not wait for itself. */
+  readonly undo: AsyncDisposableStack;
+}
+
+export class CacheDirectories {
+  readonly #root: string;
+  readonly #uses = new Map<string, Use[]>();
+
+  constructor(root: string) {
+    this.#root = root;
+    mkdirSync(root, { recursive: true, mode: 0o700 });
+    // Made, and no build got as far as to use it; or half removed.
+    for (const entry of readdirSync(root)) if (!existsSync(join(root, entry, "name"))) removeTree(join(root, entry));
+  }
+
+  /**
+   * The directory of a name, from now until `undo` runs. "locked": nobody else has it meanwhile; "private": whoever comes
+   * while it is used gets another one. `fresh`: nothing is in it yet.
+   */
+  async take(
+    name: string,
+    { sharing }: Pick<RunMount, "sharing">,
+    signal: AbortSignal,
+    undo: AsyncDisposableStack,
+  ): Promise<{ path: string; fresh: boolean }> {
+    const first = createHash("sha256").update(name).digest("hex").slice(0, 32);
+    let id = first;
+    for (let others = this.#uses.get(id) ?? []; others.length > 0; others = this.#uses.get(id) ?? []) {
+      if (others.some((other) => other.undo === undo)) break;
+      if (sharing === "private") {
+        const place = Number(id.split("-")[1] ?? "0") + 1;
+        id = `${first}-${place}`;
+        continue;
+      }
+      const exclusive = others.filter((other) => sharing === "locked" || other.sharing !== "shared");
+      if (exclusive.length === 0) break;
+      await Promise.race([Promise.all(exclusive.map(({ over }) => over)), aborted(signal)]);
+    }
+    const { promise: over, resolve } = deferred<void>();
+    const use = { sharing, over, undo };
+    this.#uses.set(id, [...(this.#uses.get(id) ?? []), use]);
+    undo.defer(() => {
+      const left = (this.#uses.get(id) ?? []).filter((one) => one !== use);
+      if (left.length > 0) this.#uses.set(id, left);
+      else this.#uses.delete(id);
+      resolve();
+    });
+    const dir = join(this.#root, id);
+    const fresh = !existsSync(join(dir, "name"));
+    mkdirSync(join(dir, "files"), { recursive: true, mode: 0o755 });
+    if (fresh) writeFileWhole(join(dir, "name"), name, 0o600);
+    const now = new Date();
+    utimesSync(join(dir, "name"), now, now);
+    return { path: join(dir, "files"), fresh };
+  }
+
+  list(): CacheDirectory[] {
+    return readdirSync(this.#root).flatMap((id) => {
+      const dir = join(this.#root, id);
+      const name = readFileIfAny(join(dir, "name"));
+      if (name === undefined) return [];
+      const { birthtimeMs: createdAt, mtimeMs: lastUsedAt } = statSync(join(dir, "name"));
+      return [{ id, name, path: join(dir, "files"), createdAt, lastUsedAt, inUse: this.#uses.has(id) }];
+    });
+  }
+
+  /** Gives false for one that is used. */
+  async remove(id: string): Promise<boolean> {
+    if (this.#uses.has(id)) return false;
+    // A build that comes meanwhile gets a new one.
+    const gone = join(this.#root, hexId());
+    rmSync(join(this.#root, id, "name"), { force: true });
+    if (existsSync(join(this.#root, id))) renameSync(join(this.#root, id), gone);
+    await removeTreeLater(gone);
+    return true;
+  }
+}
+
+const aborted = (signal: AbortSignal): Promise<never> =>
+  new Promise((_, reject) => {
+    if (signal.aborted) reject(signal.reason);
+    signal.addEventListener("abort", () => reject(signal.reason), { once: true });
+  });

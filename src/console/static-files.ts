@@ -1,0 +1,62 @@
+/** The page's own files, as bin/bundle.ts has made them. Nothing of the engine is in them. */
+import { existsSync, readFileSync } from "node:fs";
+import type { IncomingMessage } from "node:http";
+import { join } from "node:path";
+import { SkeinError } from "../base/errors.ts";
+import { terminalHeaders } from "./origin-check.ts";
+import { type ConsoleRoute, openRoute, type PageAnswer } from "./routes.ts";
+
+/** Addresses within the page: the page itself finds out which one it is. */
+const pages = [
+  "/",
+  "/services",
+  "/services/:name",
+  "/networks",
+  "/nodes",
+  "/nodes/:name",
+  "/logs",
+  "/events",
+  "/stacks",
+  "/stacks/:name",
+];
+
+const types: Readonly<Record<string, string>> = {
+  "page.js": "text/javascript; charset=utf-8",
+  "page.css": "text/css; charset=utf-8",
+  "icon.svg": "image/svg+xml",
+  "terminal.js": "text/javascript; charset=utf-8",
+  "terminal.css": "text/css; charset=utf-8",
+};
+
+/** The page, whatever its address. */
+export const indexOf = (dir: string): PageAnswer => ({
+  kind: "file",
+  type: "text/html; charset=utf-8",
+  data: readFileSync(join(dir, "index.html")),
+});
+
+export function fileRoutes(dir: string): ConsoleRoute[] {
+  if (!existsSync(join(dir, "index.html"))) {
+    throw new SkeinError("unavailable", `the console's page is not built: there is no ${join(dir, "index.html")}`, {
+      hint: "run bin/setup, or bin/build",
+    });
+  }
+  const file = (name: string) => readFileSync(join(dir, name));
+  /** Packed where the browser takes it so: whoever looks from elsewhere waits for a third of the bytes. */
+  const packed = (name: string, { headers }: IncomingMessage) => {
+    const isPacked = /\bbr\b/.test(String(headers["accept-encoding"])) && existsSync(join(dir, `${name}.br`));
+    return isPacked ? { data: file(`${name}.br`), headers: { "Content-Encoding": "br" } } : { data: file(name) };
+  };
+  return [
+    openRoute("GET", "/terminal", () => ({
+      kind: "file",
+      type: "text/html; charset=utf-8",
+      data: file("terminal.html"),
+      headers: terminalHeaders,
+    })),
+    ...pages.map((pattern) => openRoute("GET", pattern, () => indexOf(dir))),
+    ...Object.entries(types).map(([name, type]) =>
+      openRoute("GET", `/${name}`, ({ request }) => ({ kind: "file", type, ...packed(name, request) })),
+    ),
+  ];
+}

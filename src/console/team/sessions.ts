@@ -1,0 +1,61 @@
+/** Who is signed in. Only hashes of the keys are kept, in memory: a restart signs everybody out. */
+import { createHash, randomBytes } from "node:crypto";
+import type { Clock } from "../../base/time/clock.ts";
+import type { TeamIdentity } from "./users.ts";
+
+const HOUR_MS = 3_600_000;
+/** Whatever is done in it. */
+const LONGEST_MS = 7 * 24 * HOUR_MS;
+const MAX = 10_000;
+
+interface Session {
+  readonly identity: TeamIdentity;
+  readonly began: number;
+  used: number;
+}
+
+const hashOf = (key: string) => createHash("sha256").update(key).digest("base64url");
+
+export class SignIns {
+  readonly #clock: Clock;
+  readonly #idleMs: number;
+  readonly #sessions = new Map<string, Session>();
+
+  constructor(clock: Clock, idleHours: number) {
+    this.#clock = clock;
+    this.#idleMs = idleHours * HOUR_MS;
+  }
+
+  open(identity: TeamIdentity): string {
+    const key = randomBytes(32).toString("base64url");
+    const now = this.#clock.steady();
+    for (const [known, session] of this.#sessions) if (this.#isOver(session, now)) this.#sessions.delete(known);
+    const [oldest] = this.#sessions.keys();
+    if (oldest !== undefined && this.#sessions.size >= MAX) this.#sessions.delete(oldest);
+    this.#sessions.set(hashOf(key), { identity, began: now, used: now });
+    return key;
+  }
+
+  /** `isUse`: somebody asks for something; a page that is merely open renews nothing. */
+  find(key: string, isUse: boolean): TeamIdentity | undefined {
+    if (key === "") return undefined;
+    const hash = hashOf(key);
+    const session = this.#sessions.get(hash);
+    if (!session) return undefined;
+    const now = this.#clock.steady();
+    if (this.#isOver(session, now)) {
+      this.#sessions.delete(hash);
+      return undefined;
+    }
+    if (isUse) session.used = now;
+    return session.identity;
+  }
+
+  end(key: string): void {
+    this.#sessions.delete(hashOf(key));
+  }
+
+  #isOver({ began, used }: Session, now: number): boolean {
+    return now - used >= this.#idleMs || now - began >= LONGEST_MS;
+  }
+}

@@ -1,0 +1,74 @@
+/** Values that are objects in Docker's `daemon.json`, as its flags have them. Each throws a few words for what it cannot be. */
+import { isObject } from "../base/collections/object.ts";
+
+type Fields = Readonly<Record<string, unknown>>;
+
+function fieldsOf(value: unknown, names: readonly string[]): Fields {
+  if (!isObject(value)) throw new Error("must be an object");
+  for (const name of Object.keys(value)) if (!names.includes(name)) throw new Error(`has an unknown field ${name}`);
+  return value;
+}
+
+/** `{"base": "10.10.0.0/16", "size": 24}` */
+export function poolText(value: unknown): string[] {
+  const { base, size } = fieldsOf(value, ["base", "size"]);
+  if (typeof base !== "string" || typeof size !== "number") throw new Error("must have a base and a size");
+  return [`base=${base},size=${size}`];
+}
+
+/** `"nofile": {"Name": "nofile", "Soft": 1024, "Hard": 4096}` */
+export function ulimitText(value: unknown, key: string): string[] {
+  const { Name = key, Soft = 0, Hard = 0 } = fieldsOf(value, ["Name", "Soft", "Hard"]);
+  if (Name !== key) throw new Error(`must have the name ${key}, not ${String(Name)}`);
+  if (typeof Soft !== "number" || typeof Hard !== "number") throw new Error("must have numbers as Soft and Hard");
+  return [`${key}=${Soft}:${Hard}`];
+}
+
+const RUNC_SHIM = "io.containerd.runc.v2";
+const isNothing = (value: unknown): boolean =>
+  value === undefined ||
+  value === null ||
+  value === "" ||
+  (typeof value === "object" && Object.keys(value).length === 0);
+
+/** `"crun": {"path": "/usr/bin/crun"}`, or as containerd's shim has it: `{"options": {"BinaryName": "/usr/bin/crun"}}` */
+export function runtimeText(value: unknown, key: string): string[] {
+  if (!isObject(value)) throw new Error("must be an object");
+  const { path, runtimeType, options, ...rest } = value;
+  // nvidia-ctk writes "args": [], which Docker does not know either.
+  const [more] = Object.entries(rest).filter(([, given]) => !isNothing(given));
+  if (more) throw new Error(`cannot have ${more[0]}: name a program, which may be a script that adds what it needs`);
+  if (!isNothing(runtimeType) && runtimeType !== RUNC_SHIM)
+    throw new Error(`cannot have runtimeType ${String(runtimeType)}: name a program that is used as runc is`);
+  const { BinaryName = path } = isNothing(options) ? {} : fieldsOf(options, ["BinaryName"]);
+  if (typeof BinaryName !== "string" || BinaryName === "") throw new Error("must have a path");
+  return [`${key}=${BinaryName}`];
+}
+
+/** `"bridge": {"com.docker.network.driver.mtu": "1400"}` */
+export function networkOptionTexts(value: unknown, key: string): string[] {
+  if (!isObject(value)) throw new Error("must be an object");
+  return Object.entries(value).map(([name, text]) => {
+    if (typeof text !== "string") throw new Error(`must have a text as ${name}: ${JSON.stringify(String(text))}`);
+    return `${key}=${name}=${text}`;
+  });
+}
+
+const cacheFields: Readonly<Record<string, string>> = {
+  enabled: "gc",
+  defaultKeepStorage: "reserved",
+  defaultReservedSpace: "reserved",
+  defaultMaxUsedSpace: "max-used",
+  defaultMinFreeSpace: "min-free",
+};
+
+/** `"gc": {"enabled": true, "defaultKeepStorage": "20GB"}`; Docker reads these names in any case. */
+export function cacheTexts(value: unknown, key: string): string[] {
+  if (key !== "gc") throw new Error("is nothing that can be set: the builder has gc alone");
+  if (!isObject(value)) throw new Error("must be an object");
+  return Object.entries(value).flatMap(([name, given]) => {
+    const known = Object.keys(cacheFields).find((one) => one.toLowerCase() === name.toLowerCase());
+    if (!known) throw new Error(`cannot have ${name}: the cache is cleared by the time of last use`);
+    return given === "" ? [] : [`${cacheFields[known]}=${String(given)}`];
+  });
+}

@@ -1,0 +1,48 @@
+/** Containers whose namespaces another one joins: `--network`, `--pid` and `--ipc container:X`. They may end at any time. */
+import { conflict, type SkeinError } from "../../../base/errors.ts";
+import type { EngineContext } from "../../context.ts";
+import type { Container } from "../container.ts";
+import { END_TOLD_MS, hasEnded } from "../lifecycle/exit-race.ts";
+import { ownerIfAny, shares } from "../network/network-owner.ts";
+import { joined } from "./spec.ts";
+
+type Namespace = "network" | "PID namespace" | "IPC";
+
+export const notRunning = (what: Namespace, { id }: Container): SkeinError =>
+  conflict(`cannot join ${what} of a non running container: ${id}`);
+
+export function pidOf(ctx: EngineContext, ref: string): number {
+  const other = ctx.registry.get(ref);
+  if (!other.up) throw notRunning("PID namespace", other);
+  return other.record.state.pid;
+}
+
+export function ipcOf(ctx: EngineContext, ref: string): { containerPid: number; containerId: string } {
+  const other = ctx.registry.get(ref);
+  if (!other.up) throw notRunning("IPC", other);
+  if (other.record.hostConfig.IpcMode !== "shareable") {
+    throw conflict(
+      `cannot join IPC of container ${other.id}: non-shareable IPC (hint: use IpcMode:shareable for the donor container)`,
+    );
+  }
+  return { containerPid: other.record.state.pid, containerId: other.id };
+}
+
+/** Starts a container's process. Of a donor that ends meanwhile the runtime says many things, but not that. */
+export async function withDonors<T>(ctx: EngineContext, container: Container, start: () => Promise<T>): Promise<T> {
+  const { PidMode, IpcMode } = container.record.hostConfig;
+  const named = (ref: string | undefined) => (ref === undefined ? undefined : ctx.registry.find(ref));
+  const all: [Namespace, Container | undefined][] = [
+    ["network", shares(container) === undefined ? undefined : ownerIfAny(ctx, container)],
+    ["PID namespace", named(joined(PidMode))],
+    ["IPC", named(joined(IpcMode))],
+  ];
+  const donors = all.flatMap(([what, donor]) => (donor ? [{ what, donor, run: donor.run }] : []));
+  try {
+    return await start();
+  } catch (error) {
+    const ended = await Promise.all(donors.map(({ run }) => !run || hasEnded(ctx, run, END_TOLD_MS)));
+    const gone = donors[ended.indexOf(true)];
+    throw gone ? notRunning(gone.what, gone.donor) : error;
+  }
+}

@@ -1,0 +1,128 @@
+/** Files of containers as tar streams: `docker cp` and `export`. */
+import { posix } from "node:path";
+import { conflict, forbidden } from "../../../base/errors.ts";
+import type { EngineContext } from "../../context.ts";
+import type { InRoot } from "../../file-copy-process.ts";
+import type { Containers } from "../../types.ts";
+import { emitContainer } from "../event-attributes.ts";
+import type { Container } from "../container.ts";
+import { readFiles, writeFiles } from "./files.ts";
+import { givingWay } from "./stalled-upload.ts";
+import { openInRoot } from "./rootpath.ts";
+import { filled, pack } from "./tar.ts";
+
+interface Wanted {
+  /** The directory to open. */
+  readonly dir: string;
+  /** An entry of it; "." is the directory itself, and so is "/" of the root: clients replace that name in the archive. */
+  readonly name: string;
+  readonly follow: boolean;
+}
+
+/** "/a/b" is entry b of /a; "/a/.", "/a/b/.." and "/" are a directory itself. A last link is followed only before a slash. */
+function splitPath(path: string): Wanted {
+  const name = posix.basename(path);
+  if (name === "." || name === "..") return { dir: path, name: ".", follow: false };
+  if (name === "") return { dir: "/", name: "/", follow: false };
+  return { dir: posix.dirname(path), name, follow: path.endsWith("/") };
+}
+
+/** Removes ".." as text and keeps a trailing "/" or "/.". Docker does this for a download, but not for a stat. */
+function cleaned(path: string): string {
+  const absolute = posix.normalize(`/${path}`);
+  return posix.basename(path) === "." ? `${absolute.replace(/\/$/, "")}/.` : absolute;
+}
+
+/** Refuses a directory that the container itself could not write to, whatever links lead there. */
+async function requireWritable({ record }: Container, dir: string, inRoot: InRoot): Promise<void> {
+  const { mounts, hostConfig } = record;
+  if (!hostConfig.ReadonlyRootfs && mounts.every(({ rw }) => rw)) return;
+  const resolve = async (path: string) => String((await inRoot({ kind: "resolve", dir: path, shown: path })).path);
+  const path = await resolve(dir);
+  const around: { at: string; rw: boolean }[] = [];
+  for (const { target, rw } of mounts) {
+    // A look at a mount may have to wait for a file server.
+    const at = path === posix.resolve(dir) ? target : await resolve(target);
+    if (`${path}/`.startsWith(`${at}/`)) around.push({ at, rw });
+  }
+  const [mount] = around.sort((a, b) => b.at.length - a.at.length);
+  if (mount && !mount.rw) throw forbidden("mounted volume is marked read-only");
+  if (!mount && hostConfig.ReadonlyRootfs) throw forbidden("container rootfs is marked read-only");
+}
+
+export function archives(
+  ctx: EngineContext,
+): Pick<Containers, "export" | "changes" | "archiveStat" | "archiveGet" | "archivePut"> {
+  const get = (ref: string) => ctx.registry.get(ref);
+  const shown = (container: Container, path: string) => `${path} in container ${container.name}`;
+  /** Its files go after its record, and to tar one that is gone is no error. */
+  const requireWhole = (container: Container) => {
+    if (ctx.registry.byId(container.id) !== container)
+      throw conflict(`container ${container.name} was removed while it was read`);
+  };
+  const stat = async (container: Container, path: string, requested = path) => {
+    const { dir, name, follow } = splitPath(path);
+    // With "..", the path may pass through mounts that it does not end in.
+    const needed = path.split("/").includes("..") ? "/" : posix.join("/", dir, name);
+    const document = await readFiles(ctx, container, needed, (inRoot) =>
+      inRoot({ kind: "stat", dir, name, follow, shown: shown(container, requested) }),
+    );
+    return { name: posix.basename(path) || "/", ...document };
+  };
+  return {
+    async export(ref) {
+      const container = get(ref);
+      return filled((out) =>
+        // Secrets, volumes and other mounted files are not the container's own.
+        ctx.runtime.withLayers(container.id, async (root) => {
+          using open = openInRoot(root, "/");
+          await pack(open.fd, ".", out, ["--transform=flags=rSH;s,^\\./,,"]);
+          requireWhole(container);
+          emitContainer(ctx, container, "export");
+        }),
+      );
+    },
+
+    async changes(ref) {
+      const container = get(ref);
+      const kinds = { modified: 0, added: 1, deleted: 2 };
+      return (await ctx.runtime.changes(container.id)).map(({ path, kind }) => ({ Path: path, Kind: kinds[kind] }));
+    },
+
+    archiveStat: async (ref, path) => stat(get(ref), path),
+
+    async archiveGet(ref, path) {
+      const container = get(ref);
+      const document = await stat(container, cleaned(path), path);
+      const { dir, name, follow } = splitPath(cleaned(path));
+      const body = filled((out) =>
+        readFiles(ctx, container, posix.join(dir, name), async (inRoot) => {
+          await inRoot({ kind: "pack", dir, name, follow, shown: shown(container, path) }, { output: out });
+          requireWhole(container);
+          emitContainer(ctx, container, "archive-path");
+        }),
+      );
+      return { stat: document, body };
+    },
+
+    async archivePut(ref, path, tar, options) {
+      const container = get(ref);
+      const { record } = container;
+      const dir = posix.normalize(`/${path}`);
+      // With -a everything gets the container's user; one that has none keeps what the archive says.
+      const owner =
+        options.copyUidGid && record.config.User !== ""
+          ? await ctx.runtime.userOf(container.id, record.config.User)
+          : undefined;
+      const how = { noOverwriteDirNonDir: options.noOverwriteDirNonDir, ...(owner && { owner }) };
+      await writeFiles(ctx, container, dir, async (inRoot) => {
+        await requireWritable(container, dir, inRoot);
+        await inRoot(
+          { kind: "extract", dir, shown: shown(container, path), options: how },
+          { input: givingWay(ctx.clock, tar, () => container.awaitsWrites || ctx.locks.isAwaited(container.id)) },
+        );
+      });
+      emitContainer(ctx, container, "extract-to-dir");
+    },
+  };
+}

@@ -1,0 +1,61 @@
+/** A fresh volume takes over what the image has at its place, owners and modes included. */
+import { lstatSync, readlinkSync } from "node:fs";
+import { join, posix } from "node:path";
+import { errnoOf, invalid } from "../../../base/errors.ts";
+import type { EngineContext } from "../../context.ts";
+import { borrowVolumes } from "../../volumes/mounting.ts";
+import type { Container } from "../container.ts";
+
+const MAX_LINKS = 40;
+
+/**
+ * The host path of a path inside a root file system. Links are followed as the container would follow them: an absolute
+ * one starts at the root, ".." stops there. Parts that do not exist are kept as they are.
+ */
+export function resolveInRoot(root: string, path: string, options: { followLast?: boolean } = {}): string {
+  let rest = path.split("/").filter(Boolean);
+  let at: string[] = [];
+  let links = 0;
+  while (rest.length > 0) {
+    const [part = "", ...after] = rest;
+    rest = after;
+    if (part === ".") continue;
+    if (part === "..") {
+      at = at.slice(0, -1);
+      continue;
+    }
+    const here = join(root, ...at, part);
+    if (rest.length === 0 && options.followLast === false) return here;
+    let target: string | undefined;
+    try {
+      if (lstatSync(here).isSymbolicLink()) target = readlinkSync(here);
+    } catch (error) {
+      if (!["ENOENT", "ENOTDIR"].includes(errnoOf(error) ?? "")) throw error;
+    }
+    if (target === undefined) {
+      at.push(part);
+      continue;
+    }
+    if (++links > MAX_LINKS) throw invalid(`too many levels of symbolic links in ${path}`);
+    if (posix.isAbsolute(target)) at = [];
+    rest = [...target.split("/").filter(Boolean), ...rest];
+  }
+  return join(root, ...at);
+}
+
+export async function copyUp(ctx: EngineContext, container: Container): Promise<void> {
+  const { record } = container;
+  const fresh = record.mounts.filter((mount) => mount.copyUp);
+  if (fresh.length === 0) return;
+  // Read-only: the end of a mount that can be written to waits until the whole disk is flushed.
+  await ctx.runtime.withLayers(record.id, async (root) => {
+    const sources = fresh.flatMap(({ name, target, subpath }) => {
+      const path = resolveInRoot(root, target);
+      return lstatSync(path, { throwIfNoEntry: false })?.isDirectory() ? [{ name, path, subpath }] : [];
+    });
+    // A file server that is away is in the way of nobody who needs no copy.
+    await using _ = await borrowVolumes(ctx, container, new Set(sources.map(({ name }) => name)));
+    for (const { name, path, subpath } of sources) await ctx.volumes.fill(name, path, subpath);
+  });
+  for (const mount of fresh) mount.copyUp = false;
+}

@@ -1,0 +1,88 @@
+/**
+ * Binds of Docker's data directory. Portainer's agent, log collectors and backup jobs name `/var/lib/docker/volumes` or
+ * `/var/lib/docker/containers` in their published stacks. Where Docker keeps no data there, they get this engine's directories,
+ * which have the same layout. Nothing is created in Docker's directory: a link or a mount there would let a purge of Docker
+ * delete our data.
+ */
+import { existsSync, readdirSync } from "node:fs";
+import { posix } from "node:path";
+import { errnoOf } from "../../../base/errors.ts";
+import { isEmptyDirectory } from "../../../base/storage/file.ts";
+import type { EnginePaths } from "../../context.ts";
+import { canReceiveMounts } from "./propagation.ts";
+import type { MountPoint } from "../record.ts";
+
+export const DOCKER_ROOT = "/var/lib/docker";
+const shared = ["volumes", "containers"] as const;
+/** Every Docker Engine creates one of these at its first start. */
+const dockerMarkers = ["engine-id", "image"];
+
+type Paths = Pick<EnginePaths, "dockerRoot" | "volumes" | "containers">;
+
+const isWithin = (path: string, dir: string): boolean => path === dir || path.startsWith(`${dir}/`);
+const clean = (path: string): string => posix.normalize(path).replace(/(.)\/$/, "$1");
+
+/** Missing, or an empty directory such as `-v` leaves behind. */
+function holdsNothing(path: string): boolean {
+  try {
+    return isEmptyDirectory(path);
+  } catch (error) {
+    return errnoOf(error) === "ENOENT";
+  }
+}
+
+/** Whether a bind of `source` means Docker's whole directory, and that holds no data. */
+export function isUnusedDockerRoot({ dockerRoot }: Paths, source: string): boolean {
+  if (clean(source) !== dockerRoot) return false;
+  try {
+    return readdirSync(dockerRoot).every((name) => holdsNothing(`${dockerRoot}/${name}`));
+  } catch (error) {
+    return errnoOf(error) === "ENOENT";
+  }
+}
+
+/** The path on this host that a bind of `source` mounts. Data that is at `source` itself always wins. */
+export function bindSource(paths: Paths, source: string): string {
+  const path = clean(source);
+  const kind = shared.find((name) => isWithin(path, `${paths.dockerRoot}/${name}`));
+  if (!kind) return source;
+  const theirs = `${paths.dockerRoot}/${kind}`;
+  const rest = path.slice(theirs.length);
+  const hasDocker = dockerMarkers.some((name) => existsSync(`${paths.dockerRoot}/${name}`));
+  if (!hasDocker && holdsNothing(theirs)) return paths[kind] + rest;
+  // Next to Docker, a path into one volume or container belongs to the engine that has it.
+  const [, name] = rest.split("/");
+  const isOurs = name !== undefined && !existsSync(`${theirs}/${name}`) && existsSync(`${paths[kind]}/${name}`);
+  return isOurs ? paths[kind] + rest : source;
+}
+
+/** The mounts of a container, with its own binds of Docker's directory replaced by what stands in for them. */
+export function redirectDockerBinds(paths: Paths, mounts: readonly MountPoint[]): MountPoint[] {
+  const isFree = (target: string) => !mounts.some((other) => other.target === target);
+  return mounts.flatMap((mount): MountPoint[] => {
+    if (mount.type !== "bind") return [mount];
+    if (isUnusedDockerRoot(paths, mount.source)) {
+      // Read-only whatever was requested: a Docker daemon in the container would take our data for its own.
+      const readOnly = { ...mount, rw: false };
+      const parts = shared
+        .map((name) => ({ ...readOnly, source: `${paths.dockerRoot}/${name}`, target: `${mount.target}/${name}` }))
+        .filter(({ target }) => isFree(target));
+      const root: MountPoint = { ...readOnly, type: "tmpfs", source: "", propagation: "", options: ["mode=755"] };
+      return [root, ...parts.flatMap((part) => redirect(paths, part, mounts))];
+    }
+    return redirect(paths, mount, mounts);
+  });
+}
+
+function redirect(paths: Paths, mount: MountPoint, all: readonly MountPoint[]): MountPoint[] {
+  const source = bindSource(paths, mount.source);
+  if (source === mount.source) return [mount];
+  // As in Docker, so that a backup job sees a volume that is mounted later (NFS) and not the empty directory below it.
+  const propagation =
+    mount.propagation === "rprivate" && canReceiveMounts(paths.volumes) ? "rslave" : mount.propagation;
+  const redirected = { ...mount, source, propagation };
+  // A program that binds the directory at its own path opens what the API reports (`Mountpoint`, `LogPath`), which is ours.
+  const followsApi = mount.target === clean(mount.source);
+  const collides = all.some(({ target }) => isWithin(source, target) || isWithin(target, source));
+  return followsApi && !collides ? [redirected, { ...redirected, target: source }] : [redirected];
+}

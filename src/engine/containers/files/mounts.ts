@@ -1,0 +1,294 @@
+/** Where the files of a container come from: -v, --mount, --tmpfs, --volumes-from and the image's VOLUMEs. */
+import { mkdirSync, statSync } from "node:fs";
+import { posix } from "node:path";
+import { errnoOf, invalid, notImplemented } from "../../../base/errors.ts";
+import type { Image } from "../../../runtime/types.ts";
+import type { ContainerConfig, HostConfig, MountSpec } from "../../request-schemas.ts";
+import type { Volume } from "../../volumes/stored.ts";
+import type { ContainerRecord, MountPoint } from "../record.ts";
+
+/** What the planning needs of the host. */
+export interface MountHost {
+  /** Creates or finds a volume; "" makes one for this mount alone. */
+  volume(request: {
+    name: string;
+    driver?: string;
+    labels?: Record<string, string>;
+    options?: Record<string, string>;
+  }): Volume;
+  isEmpty(volume: Volume): boolean;
+  /** Mounts of another container, for --volumes-from. */
+  mountsOf(ref: string): readonly MountPoint[];
+  /** Makes sure that the source of a bind exists: see `provideSource`. */
+  provide(source: string, mayMake: boolean): void;
+  /** An image that is here, by any of its names. */
+  image(ref: string): Image | undefined;
+  /** The client is of a time when read-only mounts left what is mounted below them writable. */
+  readonly flatReadOnly: boolean;
+}
+
+const propagations = ["private", "rprivate", "shared", "rshared", "slave", "rslave"];
+const accessModes = [...propagations, "ro", "rw", "z", "Z", "nocopy", "cached", "delegated", "consistent", "default"];
+
+const point = (target: string, part: Partial<MountPoint>): MountPoint => ({
+  type: "bind",
+  name: "",
+  image: "",
+  source: "",
+  target,
+  mode: "",
+  rw: true,
+  below: "",
+  propagation: "",
+  options: [],
+  own: false,
+  anonymous: false,
+  copyUp: false,
+  fromMounts: false,
+  subpath: "",
+  ...part,
+});
+
+function checkTarget(target: string, spec: string): string {
+  if (!posix.isAbsolute(target)) {
+    throw invalid(
+      `invalid volume specification: '${spec}': invalid mount config: mount path must be absolute: ${target}`,
+    );
+  }
+  const clean = posix.normalize(target).replace(/(.)\/$/, "$1");
+  if (clean === "/")
+    throw invalid(`invalid volume specification: '${spec}': invalid specification: destination can't be '/'`);
+  return clean;
+}
+
+/**
+ * The mount of a volume, found or made. Whether it goes with the container is decided here, by what was asked for: a name
+ * means somebody else's volume, even one that has no better name than that which it was given when it was made.
+ */
+function volumeMount(
+  host: MountHost,
+  wanted: Parameters<MountHost["volume"]>[0],
+  target: string,
+  part: Partial<MountPoint> & { nocopy?: boolean },
+): MountPoint {
+  const { nocopy, ...rest } = part;
+  const volume = host.volume(wanted);
+  return point(target, {
+    type: "volume",
+    name: volume.name,
+    source: volume.path,
+    own: wanted.name === "",
+    // What one holds that is a mount itself shows when it is mounted; what a part holds, when it is opened.
+    copyUp: !nocopy && (volume.options.type !== undefined || Boolean(part.subpath) || host.isEmpty(volume)),
+    mode: "z",
+    ...rest,
+  });
+}
+
+/** `--volume-driver`, where a volume needs it. 400, where Docker has 404: the command line would take that for a missing image. */
+function knownDriver(driver: string): string {
+  if (driver === "" || driver === "local") return driver;
+  throw invalid(`error looking up volume plugin ${driver}: plugin "${driver}" not found`);
+}
+
+/** A path of the host that is to be mounted: where nothing is there, a directory is made or the mount refused. */
+export function provideSource(source: string, mayMake: boolean): void {
+  try {
+    statSync(source);
+  } catch (error) {
+    if (errnoOf(error) !== "ENOENT") throw error;
+    if (!mayMake) throw invalid(`invalid mount config for type "bind": bind source path does not exist: ${source}`);
+    mkdirSync(source, { recursive: true });
+  }
+}
+
+function modesOf(mode: string): string[] {
+  const modes = mode.split(",").filter(Boolean);
+  if (modes.some((word) => !accessModes.includes(word))) throw invalid(`invalid mode: ${mode}`);
+  return modes;
+}
+
+/** "src:dst[:mode]" */
+function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
+  const parts = spec.split(":");
+  if (parts.length > 3 || parts.some((part) => part === "")) throw invalid(`invalid volume specification: '${spec}'`);
+  const [first = "", second, third] = parts;
+  const target = checkTarget(second ?? first, spec);
+  const mode = third ?? "";
+  const modes = modesOf(mode);
+  const common = {
+    mode,
+    rw: !modes.includes("ro"),
+    propagation: modes.find((word) => propagations.includes(word)) ?? "",
+  };
+  if (second === undefined) return volumeMount(host, { name: "", driver: knownDriver(driver) }, target, {});
+  if (!posix.isAbsolute(first)) {
+    if (first.includes("/")) {
+      throw invalid(
+        `create ${first}: "${first}" includes invalid characters for a local volume name, only "[a-zA-Z0-9][a-zA-Z0-9_.-]" are allowed. ` +
+          "If you intended to pass a host directory, use absolute path",
+      );
+    }
+    return volumeMount(host, { name: first, driver: knownDriver(driver) }, target, {
+      ...common,
+      mode: mode || "z",
+      nocopy: modes.includes("nocopy"),
+    });
+  }
+  const source = posix.normalize(first);
+  host.provide(source, true);
+  const below = host.flatReadOnly && !common.rw ? "writable" : "";
+  return point(target, { source, ...common, below, propagation: common.propagation || "rprivate" });
+}
+
+/** Whether a path stays below where it begins, by its text. */
+function isLocal(path: string): boolean {
+  const clean = posix.normalize(path);
+  return !posix.isAbsolute(path) && clean !== ".." && !clean.startsWith("../") && !path.includes("\0");
+}
+
+function parseMount(host: MountHost, spec: MountSpec): MountPoint {
+  const bad = (what: string) => invalid(`invalid mount config for type "${spec.Type}": ${what}`);
+  if (spec.Target === "") throw bad("field Target must not be empty");
+  if (!posix.isAbsolute(spec.Target)) throw bad(`invalid mount path: '${spec.Target}' mount path must be absolute`);
+  const target = posix.normalize(spec.Target).replace(/(.)\/$/, "$1");
+  if (target === "/") throw bad("invalid specification: destination can't be '/'");
+  const common = { rw: !spec.ReadOnly, fromMounts: true };
+  switch (spec.Type) {
+    case "bind":
+      return bindMount(host, spec, target, common, bad);
+    case "volume": {
+      const options = spec.VolumeOptions;
+      const subpath = options?.Subpath ?? "";
+      if (subpath !== "" && spec.Source === "") throw bad("must not set Subpath when using anonymous volumes");
+      if (!isLocal(subpath)) throw bad("subpath must be a relative path within the volume");
+      const wanted = {
+        name: spec.Source,
+        ...(options?.DriverConfig?.Name && { driver: options.DriverConfig.Name }),
+        ...(options?.DriverConfig && { options: options.DriverConfig.Options }),
+        ...(options && { labels: options.Labels }),
+      };
+      return volumeMount(host, wanted, target, { ...common, nocopy: options?.NoCopy ?? false, subpath });
+    }
+    case "tmpfs": {
+      if (spec.Source !== "") throw bad("field Source must not be specified");
+      const { SizeBytes = 0, Mode = 0, Options } = spec.TmpfsOptions ?? {};
+      if (Options?.some(({ length }) => length < 1 || length > 2)) throw bad("invalid option array length");
+      const options = (Options ?? []).map((pair) => pair.join("="));
+      if (SizeBytes > 0) options.push(`size=${SizeBytes}`);
+      if (Mode > 0) options.push(`mode=${Mode.toString(8)}`);
+      return point(target, { type: "tmpfs", options, ...common });
+    }
+    case "image": {
+      if (spec.Source === "") throw bad("field Source must not be empty");
+      const subpath = spec.ImageOptions?.Subpath ?? "";
+      if (!isLocal(subpath)) throw bad("subpath must be a relative path within the image");
+      const image = host.image(spec.Source);
+      // 400 and not 404, which the command line takes for a missing image of the container itself.
+      if (!image) throw invalid(`No such image: ${spec.Source}`);
+      if (image.layers.length === 0) throw bad(`image ${spec.Source} has no files`);
+      return point(target, { type: "image", name: spec.Source, image: image.id, subpath, ...common, rw: false });
+    }
+    case "npipe":
+    case "cluster":
+      throw notImplemented(`mounts of type ${spec.Type}`);
+    default:
+      throw bad("mount type unknown");
+  }
+}
+
+function bindMount(
+  host: MountHost,
+  spec: MountSpec,
+  target: string,
+  common: { rw: boolean; fromMounts: boolean },
+  bad: (what: string) => Error,
+): MountPoint {
+  if (spec.Source === "") throw bad("field Source must not be empty");
+  if (!posix.isAbsolute(spec.Source)) throw bad(`invalid mount path: '${spec.Source}' mount path must be absolute`);
+  const options = spec.BindOptions;
+  if (options?.Propagation && !propagations.includes(options.Propagation)) {
+    throw bad(`invalid propagation mode: ${options.Propagation}`);
+  }
+  const { ReadOnlyForceRecursive: always = false, ReadOnlyNonRecursive: never = false } = options ?? {};
+  if (always && never) throw bad("options conflict: ReadOnlyNonRecursive && ReadOnlyForceRecursive");
+  if (always && !spec.ReadOnly) throw bad("options conflict: Writable && ReadOnlyForceRecursive");
+  if (never && !spec.ReadOnly) throw bad("options conflict: Writable && ReadOnlyNonRecursive");
+  const flat = never || (spec.ReadOnly && host.flatReadOnly);
+  const source = posix.normalize(spec.Source);
+  host.provide(source, options?.CreateMountpoint ?? false);
+  return point(target, {
+    source,
+    propagation: options?.Propagation || "rprivate",
+    options: options?.NonRecursive ? ["bind"] : [],
+    below: always ? "readonly" : flat ? "writable" : "",
+    ...common,
+  });
+}
+
+/** The paths of the host that `planMounts` looks at. */
+export const hostPaths = ({ Binds, Mounts }: HostConfig): string[] =>
+  [
+    ...Binds.flatMap((spec) => (spec.includes(":") ? spec.slice(0, spec.indexOf(":")) : [])),
+    ...Mounts.flatMap(({ Type, Source }) => (Type === "bind" ? Source : [])),
+  ].filter((path) => posix.isAbsolute(path));
+
+/** Every mount of a new container, one per target, in the order of Docker's precedence. */
+export function planMounts(
+  config: Pick<ContainerConfig, "Volumes">,
+  hostConfig: HostConfig,
+  host: MountHost,
+): MountPoint[] {
+  const byTarget = new Map<string, MountPoint>();
+  for (const spec of hostConfig.VolumesFrom) {
+    const [ref = "", mode = ""] = spec.split(":");
+    const modes = modesOf(mode);
+    for (const mount of host.mountsOf(ref)) {
+      if (mount.type !== "tmpfs")
+        byTarget.set(mount.target, {
+          ...mount,
+          rw: mount.rw && !modes.includes("ro"),
+          own: false,
+          anonymous: false,
+          copyUp: false,
+        });
+    }
+  }
+  const own = new Set<string>();
+  const add = (mount: MountPoint) => {
+    if (own.has(mount.target)) throw invalid(`Duplicate mount point: ${mount.target}`);
+    own.add(mount.target);
+    byTarget.set(mount.target, mount);
+  };
+  for (const spec of hostConfig.Binds) add(parseBind(host, spec, hostConfig.VolumeDriver));
+  for (const spec of hostConfig.Mounts) add(parseMount(host, spec));
+  for (const [target, options] of Object.entries(hostConfig.Tmpfs)) {
+    add(point(checkTarget(target, target), { type: "tmpfs", options: options.split(",").filter(Boolean) }));
+  }
+  for (const wanted of Object.keys(config.Volumes)) {
+    const target = checkTarget(wanted, wanted);
+    if (!byTarget.has(target))
+      byTarget.set(
+        target,
+        volumeMount(host, { name: "", driver: knownDriver(hostConfig.VolumeDriver) }, target, { mode: "" }),
+      );
+  }
+  return [...byTarget.values()];
+}
+
+/** The volumes that were made for unnamed mounts of this container: the only ones that may go with it. */
+export function ownVolumes({ mounts, hostConfig }: Pick<ContainerRecord, "mounts" | "hostConfig">): string[] {
+  return mounts
+    .filter((mount) => mount.type === "volume" && (mount.own ?? wasOwn(mount, hostConfig)))
+    .map(({ name }) => name);
+}
+
+/**
+ * Format 1 has only the volume's `anonymous`. A volume that the request names, or that may have come from another container,
+ * is not ours; in doubt it stays, for `docker volume prune`.
+ */
+const wasOwn = ({ name, anonymous }: MountPoint, { Binds, Mounts, VolumesFrom }: HostConfig): boolean =>
+  anonymous &&
+  VolumesFrom.length === 0 &&
+  !Binds.some((bind) => bind.startsWith(`${name}:`)) &&
+  !Mounts.some(({ Source }) => Source === name);

@@ -1,0 +1,102 @@
+/**
+ * What a swarm task brings along: its secrets and configs as files, and its attachments.
+ *
+ * The files lie in a tmpfs of their own, whatever the run directory is on: secrets are never written to a disk, and nobody
+ * but root gets to them. A container has each mounted by itself, so its user needs no way there. The tmpfs is there from the
+ * first task to the last; daemons that come and go leave it.
+ */
+import { chmodSync, chownSync, cpSync, mkdirSync, readdirSync, rmdirSync, statSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { makeDirectory } from "../../../base/storage/file.ts";
+import { removeTree } from "../../../base/storage/remove-tree.ts";
+import { mountWith, moveMount, unmount } from "../../../kernel/mounts/mount.ts";
+import type { EngineContext } from "../../context.ts";
+import type { TaskExtras } from "../../types.ts";
+import type { ContainerRecord } from "../record.ts";
+
+const homeOf = (ctx: EngineContext): string => join(ctx.paths.run, "tasks");
+const taskDir = (ctx: EngineContext, id: string): string => join(homeOf(ctx), id);
+
+const isMounted = (dir: string): boolean => statSync(dir).dev !== statSync(dirname(dir)).dev;
+
+/** Files that lie there without a tmpfs, of an earlier version, come along. */
+function openHome(home: string): void {
+  makeDirectory(home, 0o700);
+  if (isMounted(home)) return;
+  const fresh = `${home}.new`;
+  mkdirSync(fresh, { recursive: true, mode: 0o700 });
+  if (isMounted(fresh)) unmount(fresh);
+  mountWith("tmpfs", "skein-tasks", fresh, ["mode=0700"]);
+  for (const name of readdirSync(home)) {
+    cpSync(join(home, name), join(fresh, name), { recursive: true, preserveTimestamps: true });
+    copyOwners(join(home, name), join(fresh, name));
+    removeTree(join(home, name));
+  }
+  moveMount(fresh, home);
+  rmdirSync(fresh);
+}
+
+/** Which `cpSync` does not copy. */
+function copyOwners(from: string, to: string): void {
+  const { uid, gid, mode } = statSync(from);
+  chownSync(to, uid, gid);
+  chmodSync(to, mode & 0o7777);
+  if (statSync(from).isDirectory()) {
+    for (const name of readdirSync(from)) copyOwners(join(from, name), join(to, name));
+  }
+}
+
+/** Of a daemon's start: what an earlier version left open to others is closed. */
+export function adoptTaskFiles(ctx: Pick<EngineContext, "paths">): void {
+  const home = join(ctx.paths.run, "tasks");
+  if (statSync(home, { throwIfNoEntry: false })) openHome(home);
+}
+
+/** Never throws: its container is on its way out, and would stay there. */
+export function removeTaskFiles(ctx: EngineContext, id: string): void {
+  const home = homeOf(ctx);
+  ctx.leftovers.remove(taskDir(ctx, id));
+  try {
+    if (!statSync(home, { throwIfNoEntry: false }) || readdirSync(home).length > 0) return;
+    if (isMounted(home)) unmount(home);
+    rmdirSync(home);
+  } catch {
+    // It stays for the next task.
+  }
+}
+
+export function storeTask(
+  ctx: EngineContext,
+  id: string,
+  task: TaskExtras,
+  undo: AsyncDisposableStack,
+): ContainerRecord["task"] {
+  const dir = taskDir(ctx, id);
+  undo.defer(() => removeTaskFiles(ctx, id));
+  if (task.files.length > 0) {
+    openHome(homeOf(ctx));
+    mkdirSync(dir, { recursive: true, mode: 0o700 });
+  }
+  const files = task.files.map((file, index) => {
+    const path = join(dir, String(index));
+    writeFileSync(path, file.data, { mode: 0o600 });
+    chownSync(path, file.uid, file.gid);
+    chmodSync(path, file.mode);
+    return { target: file.target, path };
+  });
+  const attachments = task.attachments.map(({ network, lbAddress, request }) => ({
+    networkId: network.id,
+    networkName: network.name,
+    lbAddress: lbAddress ?? "",
+    request: {
+      name: request.name,
+      aliases: request.aliases,
+      ipv4: request.ipv4 ?? "",
+      ipv6: request.ipv6 ?? "",
+      mac: request.mac ?? "",
+      driverOptions: request.driverOptions ?? {},
+      service: request.service,
+    },
+  }));
+  return { attachments, files };
+}

@@ -1,0 +1,196 @@
+/** `docker exec`: a further process in a running container. */
+import { AsyncQueue } from "../../../base/async.ts";
+import { conflict, messageOf, notFound, SkeinError } from "../../../base/errors.ts";
+import { hexId } from "../../../base/id.ts";
+import type { OutputChunk, StartedProcess } from "../../../runtime/types.ts";
+import type { EngineContext } from "../../context.ts";
+import type { ExecConfig } from "../../request-schemas.ts";
+import type { AttachIo, AttachSession, Json } from "../../types.ts";
+import { emitContainer } from "../event-attributes.ts";
+import type { Container, Exec } from "../container.ts";
+import { parseDetachKeys } from "./detach.ts";
+import { Backlog, CLIENT_HIGH, Flow } from "./backpressure.ts";
+import { END_TOLD_MS, hasEnded } from "../lifecycle/exit-race.ts";
+import { processEnv } from "../config/merge-config.ts";
+import { handOverNetwork, hostNames } from "../network/network-owner.ts";
+import { runSession } from "./session.ts";
+
+/** How many ended execs a container remembers for `exec inspect`. */
+const REMEMBERED = 100;
+
+export function requireRunning(container: Container, doing: string): void {
+  const { status } = container.record.state;
+  if (container.frozen) throw conflict(`Container ${container.name} is paused, unpause the container before ${doing}`);
+  if (status === "restarting")
+    throw conflict(`Container ${container.id} is restarting, wait until the container is running`);
+  if (status !== "running") throw conflict(`container ${container.id} is not running`);
+}
+
+export function createExec(ctx: EngineContext, container: Container, config: ExecConfig): Exec {
+  requireRunning(container, "exec");
+  if (config.Cmd.length === 0) throw new SkeinError("invalid", "No exec command specified");
+  parseDetachKeys(config.DetachKeys);
+  ctx.runtime.expectExec();
+  const exec: Exec = { id: hexId(), config, state: "created", process: undefined, exitCode: null, size: undefined };
+  const ended = [...container.execs.values()].filter((known) => known.state === "exited");
+  for (const old of ended.slice(0, Math.max(0, ended.length - REMEMBERED))) container.execs.delete(old.id);
+  container.execs.set(exec.id, exec);
+  emitContainer(ctx, container, `exec_create: ${config.Cmd.join(" ")}`, { execID: exec.id });
+  return exec;
+}
+
+export function findExec(ctx: EngineContext, id: string): { container: Container; exec: Exec } {
+  for (const container of ctx.registry.all()) {
+    const exec = container.execs.get(id);
+    if (exec) return { container, exec };
+  }
+  throw notFound(`No such exec instance: ${id}`);
+}
+
+/**
+ * Only the first start runs the process; undefined for that one. As in Docker, a later start that attaches gets the error in its
+ * stream and not as a status: Compose starts the execs of `watch` twice.
+ */
+export function claimExec(exec: Exec, { detach, tty }: { detach: boolean; tty: boolean }): AttachSession | undefined {
+  if (exec.state === "created") {
+    exec.state = "running";
+    return undefined;
+  }
+  const message = `exec command ${exec.id} ${exec.state === "running" ? "is already running" : "has already run"}`;
+  if (detach) throw conflict(message);
+  return { tty, run: async (io) => await io.write({ stream: "stdout", data: Buffer.from(`${message}\r\n`) }) };
+}
+
+/** Runs the process. Throws runc's message; the exec then has exit code 126 or 127. */
+export async function launch(ctx: EngineContext, container: Container, exec: Exec): Promise<StartedProcess> {
+  const { config, size } = exec;
+  const { run } = container;
+  const own = container.record.config;
+  emitContainer(ctx, container, `exec_start: ${config.Cmd.join(" ")}`, { execID: exec.id });
+  try {
+    if (config.Privileged) handOverNetwork(ctx, container);
+    const process = await ctx.runtime.exec(container.id, {
+      execId: exec.id,
+      args: config.Cmd,
+      env: processEnv({ Env: [...own.Env, ...config.Env], Tty: config.Tty }, hostNames(ctx, container).Hostname),
+      cwd: config.WorkingDir || own.WorkingDir || "/",
+      user: config.User || own.User,
+      groups: container.record.hostConfig.GroupAdd,
+      tty: config.Tty,
+      size,
+      stdin: config.AttachStdin,
+      privileged: config.Privileged,
+    });
+    exec.process = process;
+    void process.exit.then((status) => {
+      exec.state = "exited";
+      exec.exitCode = status.exitCode;
+      emitContainer(ctx, container, "exec_die", { execID: exec.id, exitCode: String(status.exitCode) });
+    });
+    if (exec.size) await ctx.runtime.resize(container.id, exec.size.width, exec.size.height, exec.id).catch(() => {});
+    return process;
+  } catch (error) {
+    exec.state = "exited";
+    exec.exitCode = startExitCode(messageOf(error));
+    const isOfRuntime = error instanceof SkeinError && ["internal", "unavailable", "notFound"].includes(error.code);
+    // Of a container that has just ended the runtime says many things, but not that.
+    if (isOfRuntime && (!run || (await hasEnded(ctx, run, END_TOLD_MS)))) {
+      throw conflict(`container ${container.id} is not running`);
+    }
+    throw error;
+  }
+}
+
+/** Docker's exit code for a process that could not be started. */
+export function startExitCode(message: string): number {
+  if (/executable file not found|no such file or directory|system cannot find the file specified/i.test(message))
+    return 127;
+  if (/permission denied|is a directory|not a directory/i.test(message)) return 126;
+  return 128;
+}
+
+/** Runs the process with nobody at its output. */
+export async function launchDetached(ctx: EngineContext, container: Container, exec: Exec): Promise<void> {
+  const { io } = await launch(ctx, container, exec);
+  io.discard();
+}
+
+/**
+ * As dockerd, a process that cannot be started is told in the stream, not as an HTTP error: the CLI then takes the exit
+ * code from `exec inspect`.
+ * `tty`: what the client that starts it takes its stream for, whatever the process has.
+ */
+export function execSession(
+  ctx: EngineContext,
+  container: Container,
+  exec: Exec,
+  { tty, detachKeys }: { tty: boolean; detachKeys: string },
+): AttachSession {
+  const keys = parseDetachKeys(detachKeys || exec.config.DetachKeys);
+  return {
+    tty,
+    async run(io) {
+      let process: StartedProcess;
+      try {
+        process = await launch(ctx, container, exec);
+      } catch (error) {
+        await io.write({ stream: "stdout", data: Buffer.from(`${messageOf(error)}\r\n`) });
+        return;
+      }
+      await converse(exec, process, io, keys);
+    },
+  };
+}
+
+async function converse(exec: Exec, process: StartedProcess, io: AttachIo, keys: Buffer): Promise<void> {
+  const { config } = exec;
+  const output = new AsyncQueue<OutputChunk>();
+  const flow = new Flow(process.io);
+  const backlog = new Backlog(() => flow, CLIENT_HIGH);
+  const stop = process.io.onOutput((chunk) => {
+    if (!(chunk.stream === "stdout" ? config.AttachStdout || config.Tty : config.AttachStderr)) return;
+    backlog.add(chunk.data.length);
+    output.push(chunk);
+  });
+  void Promise.all([process.exit, process.io.drained]).then(() => output.end());
+  try {
+    await runSession({
+      io,
+      output,
+      backlog,
+      stdin: config.AttachStdin ? Promise.resolve(process.io.stdin) : undefined,
+      // The end of input is no end of a terminal: the client left by its keys, and closing would hang the process up.
+      inputEnded: () => {
+        if (!config.Tty) void process.io.closeStdin().catch(() => {});
+      },
+      detachKeys: config.Tty && config.AttachStdin ? keys : undefined,
+    });
+  } finally {
+    stop();
+    backlog.close();
+  }
+}
+
+export function execDocument(container: Container, exec: Exec): Json {
+  const { config } = exec;
+  const [entrypoint = "", ...args] = config.Cmd;
+  return {
+    ID: exec.id,
+    Running: exec.state === "running",
+    ExitCode: exec.exitCode,
+    ProcessConfig: {
+      tty: config.Tty,
+      entrypoint,
+      arguments: args,
+      privileged: config.Privileged,
+      ...(config.User && { user: config.User }),
+    },
+    OpenStdin: config.AttachStdin,
+    OpenStderr: config.AttachStderr,
+    OpenStdout: config.AttachStdout,
+    CanRemove: exec.state === "exited",
+    ContainerID: container.id,
+    DetachKeys: config.DetachKeys,
+    Pid: exec.process?.pid ?? 0,
+  };
+}

@@ -1,0 +1,312 @@
+/**
+ * `docker create`: from a request to a container that is ready to start, or to nothing. Volumes that the request names stay
+ * in any case, as with Docker: somebody else may have come to use them.
+ */
+import { isIP } from "node:net";
+import { deferred } from "../../../base/async.ts";
+import { turnstile } from "../../../base/yield.ts";
+import { cpuPlatform } from "../../../base/cpu-level.ts";
+import { conflict, invalid, messageOf, notFound } from "../../../base/errors.ts";
+import { hexId, shortId } from "../../../base/id.ts";
+import { formatPlatform, isCompatible, normalPlatform, parsePlatform } from "../../../base/platform.ts";
+import { cgroupVersion } from "../../../kernel/process/cgroup.ts";
+import { untilServed } from "../../../kernel/mounts/network-fs.ts";
+import type { NetworkSpec } from "../../../network/types.ts";
+import { checkParent } from "../../../runtime/cgroups.ts";
+import { runtimeNamed } from "../../../runtime/oci.ts";
+import type { Image } from "../../../runtime/types.ts";
+import type { EngineContext } from "../../context.ts";
+import { type ContainerDefaults, logWithDefaults } from "../../defaults.ts";
+import { requirePlatform } from "../../images/platforms.ts";
+import type { EndpointSettings, HostConfig } from "../../request-schemas.ts";
+import { NEVER, rfc3339Nano } from "../../time.ts";
+import type { ContainerCreate } from "../../types.ts";
+import { emitContainer } from "../event-attributes.ts";
+import type { Container } from "../container.ts";
+import { copyUp } from "../files/copyup.ts";
+import { bindSource, isUnusedDockerRoot, redirectDockerBinds } from "../files/docker-root.ts";
+import { discardUnsupported } from "../config/limits.ts";
+import { checkLinks, parseLink } from "../network/links.ts";
+import { commandLine, mergeConfig } from "../config/merge-config.ts";
+import { hostPaths, planMounts, provideSource } from "../files/mounts.ts";
+import { checkName, randomName } from "../config/names.ts";
+import { type FindNetwork, findNetworks } from "../network/network-refs.ts";
+import { refuseOverlap } from "../network/subnet-overlap.ts";
+import type { ContainerRecord, NetworkUse } from "../record.ts";
+import { removeVolumes } from "./remove.ts";
+import { rootfsSpec } from "../config/spec.ts";
+import { storeTask } from "../files/task-files.ts";
+import { refuseConflicts, verifyConfig } from "../config/validate.ts";
+
+/** "alpine" is asked for as "alpine:latest"; digests and ids stay. */
+function withTag(reference: string): string {
+  return /[:@][^/]*$/.test(reference) ? reference : `${reference}:latest`;
+}
+
+/** Hundreds may be asked for at once, each a millisecond of work and a file. */
+const turn = turnstile();
+
+export async function createContainer(
+  ctx: EngineContext,
+  request: ContainerCreate,
+): Promise<{ Id: string; Warnings: string[] }> {
+  if (request.config.Image === "") throw invalid("no image specified");
+  const id = hexId();
+  const wanted = request.name && checkName(request.name);
+  const platform = request.platform ? parsePlatform(request.platform) : undefined;
+  await turn();
+  const image = await ctx.runtime.images.find(request.config.Image, platform);
+  if (!image) throw notFound(`No such image: ${withTag(request.config.Image)}`);
+  requirePlatform(request.config.Image, image, platform, isCompatible);
+  // Chosen and taken at once: others choose at the same time.
+  const name = wanted || randomName((taken) => ctx.registry.nameTaken(taken));
+  ctx.registry.reserve(name, id);
+  // Others see it as soon as it has its volumes, so that nobody takes those away; they wait until it is whole.
+  return await ctx.locks.run(id, () => makeOrUndo(ctx, id, name, image, request));
+}
+
+async function makeOrUndo(
+  ctx: EngineContext,
+  id: string,
+  name: string,
+  image: Image,
+  request: ContainerCreate,
+): Promise<{ Id: string; Warnings: string[] }> {
+  const undo = new AsyncDisposableStack();
+  undo.defer(() => ctx.registry.release(name, id));
+  try {
+    const { container, warnings } = await build(ctx, id, name, image, request, undo);
+    undo.move();
+    emitContainer(ctx, container, "create");
+    return { Id: id, Warnings: warnings };
+  } catch (error) {
+    await undo.disposeAsync();
+    throw error;
+  }
+}
+
+/** Another container that this one needs; 400 and not 404, which the command line takes for a missing image. */
+function existing(ctx: EngineContext, ref: string): Container {
+  const found = ctx.registry.find(ref);
+  if (!found) throw invalid(`No such container: ${ref}`);
+  return found;
+}
+
+/** The images that mounts name, as far as they are here. */
+async function mountedImages(ctx: EngineContext, { Mounts }: HostConfig): Promise<Map<string, Image>> {
+  const images = new Map<string, Image>();
+  for (const { Type, Source } of Mounts) {
+    const image = Type === "image" && Source !== "" ? await ctx.runtime.images.find(Source) : undefined;
+    if (image) images.set(Source, image);
+  }
+  return images;
+}
+
+/** Docker's warning of an image that this machine may not be able to run, where nobody asked for its platform. */
+function platformWarning(request: ContainerCreate, image: Image): string[] {
+  const [host, actual] = [cpuPlatform(), normalPlatform(image)];
+  if (request.platform || isCompatible(host, actual)) return [];
+  return [
+    `The requested image's platform (${formatPlatform(actual)}) does not match the detected host platform ` +
+      `(${formatPlatform(host)}) and no specific platform was requested`,
+  ];
+}
+
+async function build(
+  ctx: EngineContext,
+  id: string,
+  name: string,
+  image: Image,
+  request: ContainerCreate,
+  undo: AsyncDisposableStack,
+): Promise<{ container: Container; warnings: string[] }> {
+  const wanted = withDefaults(request.hostConfig, ctx.defaults);
+  const config = mergeConfig(request.config, image.config);
+  refuseConflicts(request.config, wanted);
+  verifyConfig(config, wanted);
+  checkParent(ctx.runtime.cgroupDriver, wanted.CgroupParent);
+  wanted.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
+  runtimeNamed(ctx.runtime.ociRuntimes, wanted.Runtime);
+  const { host: hostConfig, warnings } = discardUnsupported(wanted);
+  // On other networks a link is a name, for whoever has it at the time.
+  if (hostConfig.NetworkMode === "bridge") checkLinks(ctx, hostConfig.Links);
+  else hostConfig.Links.forEach(parseLink);
+  if (!config.Hostname) {
+    config.Hostname = hostConfig.NetworkMode === "host" || hostConfig.UTSMode === "host" ? ctx.hostname : shortId(id);
+  }
+  const sources = hostPaths(hostConfig);
+  await untilServed(sources);
+  await untilServed(sources.map((source) => bindSource(ctx.paths, source)).filter((path) => !sources.includes(path)));
+  const images = await mountedImages(ctx, hostConfig);
+  const find = await findNetworks(ctx, id, [
+    hostConfig.NetworkMode,
+    ...Object.keys(request.networking.EndpointsConfig),
+  ]);
+  const planned = planMounts(config, hostConfig, {
+    volume: (wanted) => {
+      const { volume, made } = ctx.volumes.create(wanted);
+      if (made) {
+        ctx.events.emit({ type: "volume", action: "create", id: volume.name, attributes: { driver: "local" } });
+        if (wanted.name === "") undo.defer(() => removeVolumes(ctx, [volume.name]));
+      }
+      return volume;
+    },
+    isEmpty: (volume) => ctx.volumes.isEmpty(volume),
+    mountsOf: (ref) => existing(ctx, ref).record.mounts,
+    provide: (source, mayMake) => {
+      if (!isUnusedDockerRoot(ctx.paths, source)) provideSource(bindSource(ctx.paths, source), mayMake);
+    },
+    image: (ref) => images.get(ref),
+    flatReadOnly: request.flatReadOnly ?? false,
+  });
+  const mounts = redirectDockerBinds(ctx.paths, planned);
+  const { path, args } = commandLine(config);
+  const record: ContainerRecord = {
+    id,
+    name,
+    created: rfc3339Nano(ctx.clock.now()),
+    imageId: image.id,
+    path,
+    args,
+    config,
+    hostConfig,
+    networks: planNetworks(ctx, hostConfig, request, find),
+    mounts,
+    state: { status: "created", pid: 0, exitCode: 0, error: "", oomKilled: false, startedAt: NEVER, finishedAt: NEVER },
+    restartCount: 0,
+    restartDelay: 0,
+    manuallyStopped: false,
+    endedByHost: undefined,
+    started: false,
+    task: request.task && storeTask(ctx, id, request.task, undo),
+  };
+  const container = ctx.registry.add(record);
+  undo.defer(() => {
+    // For those who wait to start it.
+    record.state.status = "dead";
+    return ctx.registry.drop(container);
+  });
+  undo.defer(() =>
+    ctx.runtime.remove(id).catch((error) =>
+      ctx.log.warn("a container that could not be created is not removed: the next start removes it", {
+        container: id,
+        error: messageOf(error),
+      }),
+    ),
+  );
+  // Only now does it count as their user.
+  for (const [ref, { id }] of [[request.config.Image, image] as const, ...images]) {
+    if (!(await ctx.runtime.images.remains(id))) throw notFound(`No such image: ${withTag(ref)}`);
+  }
+  for (const { name } of mounts.filter(({ type }) => type === "volume")) {
+    await ctx.volumes.whole(name);
+    await ctx.volumes.filled(name);
+  }
+  const recorded = deferred<void>();
+  try {
+    const needsLayer = mounts.some((mount) => mount.copyUp);
+    await ctx.runtime.create(rootfsSpec(record), needsLayer ? undefined : recorded.promise);
+    await copyUp(ctx, container);
+    // Last: what has no record when a daemon was killed was promised to nobody, and is swept.
+    await ctx.registry.save(container);
+  } finally {
+    recorded.resolve();
+  }
+  return { container, warnings: [...platformWarning(request, image), ...warnings] };
+}
+
+function withDefaults(host: HostConfig, defaults: ContainerDefaults): HostConfig {
+  return {
+    ...host,
+    NetworkMode: host.NetworkMode === "" || host.NetworkMode === "default" ? "bridge" : host.NetworkMode,
+    LogConfig: logWithDefaults(host.LogConfig, defaults),
+    RestartPolicy: { ...host.RestartPolicy, Name: host.RestartPolicy.Name || "no" },
+    ShmSize: host.ShmSize || defaults.shmSize,
+    IpcMode: host.IpcMode || defaults.ipcMode,
+    // As much swap as memory.
+    MemorySwap: host.MemorySwap || Math.max(0, host.Memory) * 2,
+    CgroupnsMode: host.CgroupnsMode || cgroupnsMode(host, defaults),
+  };
+}
+
+function cgroupnsMode({ Privileged }: HostConfig, defaults: ContainerDefaults): string {
+  const v2 = cgroupVersion() === "2";
+  if (Privileged && !v2) return "host";
+  return defaults.cgroupnsMode ?? (v2 ? "private" : "host");
+}
+
+/** The networks of a new container by name, its main one first. */
+function planNetworks(
+  ctx: EngineContext,
+  host: HostConfig,
+  request: ContainerCreate,
+  find: FindNetwork,
+): Record<string, NetworkUse> {
+  const mode = host.NetworkMode;
+  if (request.config.NetworkDisabled) return {};
+  if (request.task && request.task.attachments.length > 0) {
+    return Object.fromEntries(
+      request.task.attachments.map(({ network }) => [network.name, use(emptySettings(), network.id)]),
+    );
+  }
+  if (mode.startsWith("container:")) {
+    const ref = mode.slice("container:".length);
+    if (ref === "") throw invalid("invalid container format container:<name|id>");
+    existing(ctx, ref);
+    return {};
+  }
+  const nameOf = (key: string) => (key === "default" ? "bridge" : (find(key)?.name ?? key));
+  const main = nameOf(mode);
+  const named = Object.entries(request.networking.EndpointsConfig).map(([key, one]) => [nameOf(key), one] as const);
+  // The default bridge is for who names no network: one that is to be on an internal one has no way out beside it.
+  const isImplied = named.length > 0 && ["", "default"].includes(request.hostConfig.NetworkMode);
+  const first = isImplied && !named.some(([name]) => name === main) ? [] : [[main, emptySettings()] as const];
+  const wanted = new Map<string, EndpointSettings>([...first, ...named]);
+  if (wanted.size > 1 && ["host", "none"].includes(main)) {
+    throw invalid(
+      main === "host"
+        ? "cannot connect container to host network - container must be in host network mode"
+        : "container cannot be connected to multiple networks with one of the networks in private (none) mode",
+    );
+  }
+  const out: Record<string, NetworkUse> = {};
+  for (const [name, settings] of wanted) {
+    const network = find(name);
+    checkSettings(name, settings, network);
+    refuseOverlap(ctx, network, Object.keys(out));
+    out[name] = use(settings, network?.id ?? "");
+  }
+  return out;
+}
+
+/** What only user-defined networks can do. */
+export function checkSettings(name: string, settings: EndpointSettings, network: NetworkSpec | undefined): void {
+  const isDefault = ["bridge", "host", "none"].includes(name);
+  const { IPv4Address = "", IPv6Address = "", LinkLocalIPs = [] } = settings.IPAMConfig ?? {};
+  if (IPv4Address && isIP(IPv4Address) !== 4) throw invalid(`invalid IPv4 address: ${IPv4Address}`);
+  if (IPv6Address && isIP(IPv6Address) !== 6) throw invalid(`invalid IPv6 address: ${IPv6Address}`);
+  if (isDefault && (IPv4Address || IPv6Address)) {
+    throw invalid("user specified IP address is supported on user defined networks only");
+  }
+  if (isDefault && settings.Aliases.length > 0) {
+    throw invalid("network-scoped aliases are only supported for user-defined networks");
+  }
+  if (LinkLocalIPs.length > 0) throw conflict("link-local addresses are not supported by skein");
+  if (network?.configOnly) throw invalid(`cannot connect container to config-only network ${name}`);
+}
+
+const emptySettings = (): EndpointSettings => ({
+  IPAMConfig: undefined,
+  Links: [],
+  Aliases: [],
+  MacAddress: "",
+  DriverOpts: {},
+  GwPriority: 0,
+});
+
+export const use = (settings: EndpointSettings, networkId: string): NetworkUse => ({
+  settings,
+  networkId,
+  endpoint: undefined,
+  attachmentId: "",
+});

@@ -1,0 +1,287 @@
+/**
+ * Runs of a container: how one begins, and what its end sets in motion.
+ *
+ *   start ──▶ sandbox, endpoints, files ──▶ runtime.start ──▶ running ──▶ exit
+ *                                                                        │ output drained (bounded)
+ *             removed (--rm) ◀── exited ◀──────────────┐                 ▼
+ *             start again ◀── delay ◀── restarting ◀── decision ◀── network left, log ended
+ */
+
+import { deferred } from "../../../base/async.ts";
+import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
+import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
+import type { EngineContext } from "../../context.ts";
+import { LogIntake } from "../../logs/write-buffer.ts";
+import { parseRfc3339, rfc3339Nano } from "../../time.ts";
+import { mountVolumes, tellVolumes, unmountVolumes } from "../../volumes/mounting.ts";
+import { openParts } from "../../volumes/subpath.ts";
+import { emitContainer } from "../event-attributes.ts";
+import { provideSources } from "../files/binds.ts";
+import type { Container, ContainerRun } from "../container.ts";
+import { ipcOf, pidOf, withDonors } from "../config/shared-namespaces.ts";
+import { updateEtc } from "../network/etc-files.ts";
+import { startExitCode } from "../io/exec.ts";
+import { Flow } from "../io/backpressure.ts";
+import { HealthMonitor, probeCommand } from "./health.ts";
+import { linkEnv, linkersOf } from "../network/links.ts";
+import { administers, handOverNetwork, hostNames } from "../network/network-owner.ts";
+import { joinNetworks, leaveNetworks } from "../network/networking.ts";
+import { runProbe } from "./probe.ts";
+import { checkPropagation } from "../files/propagation.ts";
+import { removeNow } from "./remove.ts";
+import { restartDelay, restarts } from "./restart-policy.ts";
+import { runtimeSpec } from "../config/spec.ts";
+import { next } from "./states.ts";
+import { cancelRestart } from "./stop.ts";
+
+/** Nobody wants the start that was under way. */
+class GivenUp extends Error {}
+
+/**
+ * Starts a container that does not run. Call it under the container's lock. `wanted` is asked on the way: a start by the
+ * restart policy takes a while, and somebody may stop the container meanwhile.
+ */
+export async function startNow(
+  ctx: EngineContext,
+  container: Container,
+  wanted: () => boolean = () => true,
+): Promise<void> {
+  const { record } = container;
+  const { state } = record;
+  if (container.writes.size > 0) {
+    // They go through the former run's mount of its layers: a second mount would not see all of them.
+    container.awaitsWrites = true;
+    await Promise.allSettled(container.writes);
+    container.awaitsWrites = false;
+  }
+  ctx.ending.signal.throwIfAborted();
+  if (container.removal || state.status === "removing" || state.status === "dead") {
+    throw conflict("container is marked for removal and cannot be started");
+  }
+  container.cancelRestart?.();
+  container.cancelRestart = undefined;
+  let process: StartedProcess;
+  let mounted = false;
+  try {
+    await mountVolumes(ctx, container);
+    provideSources(record);
+    checkPropagation(record.mounts);
+    tellVolumes(ctx, container, "mount");
+    mounted = true;
+    const place = await joinNetworks(ctx, container);
+    try {
+      if (administers(container)) handOverNetwork(ctx, container);
+      using parts = openParts(ctx.paths.run);
+      await parts.openImages(record.mounts, (image, path) => ctx.runtime.mountImage(record.id, image, path));
+      const spec = runtimeSpec(record, {
+        ...place,
+        partOf: parts.partOf,
+        extraMounts: (record.task?.files ?? []).map(({ target, path }) => ({
+          type: "bind",
+          source: path,
+          target,
+          readonly: true,
+          options: [],
+        })),
+        pidOf: (ref) => pidOf(ctx, ref),
+        ipcOf: (ref) => ipcOf(ctx, ref),
+        linkEnv: linkEnv(ctx, container),
+        defaults: ctx.defaults,
+        size: container.size,
+        names: hostNames(ctx, container),
+      });
+      if (!wanted()) throw new GivenUp("it was stopped meanwhile");
+      const activity = record.task || !place.own ? undefined : ctx.network.setActivity(record.id, "active");
+      [process] = await Promise.all([withDonors(ctx, container, () => ctx.runtime.start(spec)), activity]);
+    } catch (error) {
+      await leaveNetworks(ctx, container);
+      throw error;
+    }
+  } catch (error) {
+    if (mounted) tellVolumes(ctx, container, "unmount");
+    await failStart(ctx, container, error);
+    throw startError(error);
+  }
+  state.status = next(state.status, "start");
+  state.pid = process.pid;
+  state.exitCode = 0;
+  state.error = "";
+  state.oomKilled = false;
+  state.startedAt = rfc3339Nano(ctx.clock.now());
+  record.started = true;
+  record.endedByHost = undefined;
+  watch(ctx, container, process);
+  ctx.registry.note(container);
+  for (const other of linkersOf(ctx, container)) updateEtc(ctx, other);
+  emitContainer(ctx, container, "start");
+}
+
+async function failStart(ctx: EngineContext, container: Container, error: unknown): Promise<void> {
+  const { state } = container.record;
+  await unmountVolumes(ctx, container);
+  state.status = next(state.status, "startFailed");
+  if (!(error instanceof GivenUp)) {
+    state.exitCode = startExitCode(messageOf(error));
+    state.error = messageOf(error);
+  }
+  container.runs.emit("end");
+  container.ends.emit({ what: "exit", exitCode: state.exitCode });
+  if (container.record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
+  else ctx.registry.note(container);
+}
+
+/** What cannot be run is the client's fault (400), as with dockerd. */
+function startError(error: unknown): unknown {
+  if (error instanceof SkeinError && error.code !== "internal") return error;
+  const message = messageOf(error);
+  return startExitCode(message) === 128 ? error : new SkeinError("invalid", message, { cause: error });
+}
+
+/** Connects a process, started or adopted, with its container. */
+export function watch(ctx: EngineContext, container: Container, process: StartedProcess): void {
+  const flow = new Flow(process.io);
+  const run: ContainerRun = {
+    process,
+    over: deferred(),
+    flow,
+    intake: new LogIntake(container.log, flow),
+    logged: container.log.growth.run,
+  };
+  container.run = run;
+  process.io.onOutput((chunk) => {
+    run.intake.take(chunk);
+    container.output.emit(chunk);
+  });
+  container.runs.emit("begin");
+  if (container.size && container.record.config.Tty) {
+    void ctx.runtime.resize(container.id, container.size.width, container.size.height).catch(() => {});
+  }
+  beginHealth(ctx, container);
+  void process.exit
+    .then((status) => ended(ctx, container, run, status))
+    .catch((error) =>
+      ctx.log.error("a container ended, and what follows from it failed", { container: container.id, error }),
+    );
+}
+
+function beginHealth(ctx: EngineContext, container: Container): void {
+  container.health?.stop();
+  container.health = undefined;
+  const { Healthcheck: check, Shell } = container.record.config;
+  const command = probeCommand(check, Shell);
+  if (!check || !command) return;
+  container.health = new HealthMonitor({
+    containerId: container.id,
+    check,
+    clock: ctx.clock,
+    probe: (signal, progress) => ctx.tally.probe(runProbe(ctx, container, command, signal, progress)),
+    thaws: () => (container.frozen ? undefined : container.thaws),
+    onChange: (status) => emitContainer(ctx, container, `health_status: ${status}`),
+  });
+}
+
+async function ended(ctx: EngineContext, container: Container, run: ContainerRun, status: ExitStatus): Promise<void> {
+  run.flow.open();
+  await run.process.io.drained;
+  try {
+    await ctx.locks.run(container.id, () => settle(ctx, container, run, status));
+  } finally {
+    run.over.resolve();
+  }
+}
+
+async function settle(ctx: EngineContext, container: Container, run: ContainerRun, status: ExitStatus): Promise<void> {
+  if (container.run !== run) return;
+  const { record } = container;
+  const { state } = record;
+  container.health?.stop();
+  run.intake.finish();
+  // Output is read back as it was written. What is mixed with others' lines, or sent line by line, gets an end.
+  if (!record.task && !container.log.forwarder) container.log.writeUnfinished();
+  container.log.end();
+  const began = parseRfc3339(state.startedAt) ?? ctx.clock.now();
+  const ran = ctx.clock.now() - began;
+  await leaveNetworks(ctx, container);
+  // Nothing is waited for between the question whether it was stopped and its new state.
+  const delay = restartDelay(record.hostConfig.RestartPolicy, {
+    exitCode: status.exitCode,
+    ran,
+    manually: record.manuallyStopped || ctx.ending.signal.aborted,
+    restarts: record.restartCount,
+    lastDelay: record.restartDelay,
+  });
+  record.endedByHost = (ctx.ending.signal.aborted && !record.manuallyStopped) || undefined;
+  state.status = next(state.status, delay === undefined ? "exit" : "exitToRestart");
+  state.pid = 0;
+  state.exitCode = status.exitCode;
+  state.oomKilled = status.oomKilled;
+  state.finishedAt = parseRfc3339(status.exitedAt) === undefined ? rfc3339Nano(ctx.clock.now()) : status.exitedAt;
+  record.restartDelay = delay ?? 0;
+  container.run = undefined;
+  const unmounted = unmountVolumes(ctx, container);
+  container.runs.emit("end");
+  if (status.oomKilled) emitContainer(ctx, container, "oom");
+  emitContainer(ctx, container, "die", {
+    exitCode: String(status.exitCode),
+    execDuration: String(Math.max(0, Math.floor(ran / 1000))),
+  });
+  tellVolumes(ctx, container, "unmount");
+  const last = delay === undefined && container.restarts === 0;
+  if (delay !== undefined) scheduleRestart(ctx, container, delay);
+  if (last && record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
+  else ctx.registry.note(container);
+  container.ends.emit({ what: "exit", exitCode: status.exitCode });
+  await unmounted;
+}
+
+/** Starts it again after the delay, and again after each failure to start, until that works or it is stopped. */
+export function scheduleRestart(ctx: EngineContext, container: Container, delay: number): void {
+  container.cancelRestart?.();
+  container.cancelRestart = ctx.clock.after(delay, () => {
+    container.cancelRestart = undefined;
+    const restart = () => ctx.locks.run(container.id, () => restartNow(ctx, container));
+    const isLocal = Object.keys(container.record.networks).every(
+      (key) => ctx.networks.recorded(key)?.scope === "local",
+    );
+    void (isLocal ? restart() : ctx.swarmRestored.then(restart));
+  });
+}
+
+async function restartNow(ctx: EngineContext, container: Container): Promise<void> {
+  const { record } = container;
+  const { state, hostConfig } = record;
+  if (state.status !== "restarting") return;
+  const wanted = () =>
+    !record.manuallyStopped &&
+    !container.removal &&
+    (record.endedByHost || restarts(record.hostConfig.RestartPolicy, { exitCode: state.exitCode, restarts: tried }));
+  const tried = record.restartCount;
+  if (!wanted()) {
+    cancelRestart(ctx, container);
+    return;
+  }
+  // A start at boot is no restart.
+  if (record.restartDelay > 0) record.restartCount++;
+  try {
+    await startNow(ctx, container, wanted);
+  } catch (error) {
+    if (ctx.registry.byId(container.id) !== container || !wanted()) return;
+    ctx.log.warn("a container could not be restarted: its restart policy decides whether it is tried again", {
+      container: container.id,
+      error: messageOf(error),
+    });
+    state.finishedAt = rfc3339Nano(ctx.clock.now());
+    const delay = restartDelay(hostConfig.RestartPolicy, {
+      exitCode: state.exitCode,
+      ran: 0,
+      manually: record.manuallyStopped,
+      restarts: record.restartCount,
+      lastDelay: record.restartDelay,
+    });
+    if (delay === undefined) return;
+    record.restartDelay = delay;
+    state.status = "restarting";
+    ctx.registry.note(container);
+    scheduleRestart(ctx, container, delay);
+  }
+}

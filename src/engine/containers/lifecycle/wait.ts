@@ -1,0 +1,25 @@
+/** `docker wait`: answers when a run ends, also one that the restart policy follows up, or when the container is gone. */
+import type { WaitCondition } from "../../types.ts";
+import type { Container, ContainerEnd } from "../container.ts";
+import { isMoving } from "./states.ts";
+
+export function waitFor(container: Container, condition: WaitCondition, signal?: AbortSignal): Promise<ContainerEnd> {
+  const { state } = container.record;
+  if (condition === "not-running" && !isMoving(state.status)) {
+    return Promise.resolve({ what: "exit", exitCode: state.exitCode });
+  }
+  return new Promise((resolve, reject) => {
+    const abort = () => {
+      stop();
+      reject(signal?.reason);
+    };
+    const stop = container.ends.on((end) => {
+      if (condition === "removed" && end.what !== "removed") return;
+      stop();
+      signal?.removeEventListener("abort", abort);
+      resolve(end);
+    });
+    signal?.addEventListener("abort", abort, { once: true });
+    if (signal?.aborted) abort();
+  });
+}

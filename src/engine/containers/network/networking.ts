@@ -1,0 +1,277 @@
+/**
+ * A container's part in networks: its sandbox is made when it starts and removed when it stops; what it is to be connected
+ * to is kept in its record. On attachable swarm networks the managers are asked for an address first.
+ */
+import { sleepWhile } from "../../../base/time/clock.ts";
+import { forbidden, messageOf, notFound, SkeinError, unavailable } from "../../../base/errors.ts";
+import { grpcCodeOf, status as grpcStatus } from "../../../base/grpc/grpc.ts";
+import { shortId } from "../../../base/id.ts";
+import { rpcErrorText } from "../../../base/grpc/rpc-error.ts";
+import type { EndpointRequest, NetworkSpec } from "../../../network/types.ts";
+import type { ContainerSpec } from "../../../runtime/types.ts";
+import type { LocalNode } from "../../../swarm/types.ts";
+import type { ConnectedSwarm, EngineContext } from "../../context.ts";
+import { dnsWithDefaults } from "../../defaults.ts";
+import type { Container } from "../container.ts";
+import { etcFiles, updateLinked, writeEtc } from "./etc-files.ts";
+import { dropSwarmNetworks, isInNoSwarm } from "./swarm-leave.ts";
+import { nameLinks } from "./links.ts";
+import { notRunning } from "../config/shared-namespaces.ts";
+import { networkOwner, networkSysctls, shares } from "./network-owner.ts";
+import { refuseOverlap } from "./subnet-overlap.ts";
+import { portBindings } from "./ports.ts";
+import type { NetworkUse, StoredAttachment } from "../record.ts";
+
+/** As long as managers may take for an address. */
+const MANAGERS_MS = 20_000;
+
+interface Place {
+  readonly netnsPath: string | undefined;
+  readonly etc: ContainerSpec["etc"];
+  /** The sandbox is its own, not another container's. */
+  readonly own: boolean;
+}
+
+/** Makes the sandbox and connects it to everything the record names. Leaves nothing behind when it fails. */
+export async function joinNetworks(ctx: EngineContext, container: Container): Promise<Place> {
+  const other = shares(container);
+  if (other !== undefined) return joinOther(ctx, other);
+  const { record } = container;
+  if (isInNoSwarm(ctx)) dropSwarmNetworks(ctx, container);
+  const { config, hostConfig: host } = record;
+  const hostMode = host.NetworkMode === "host" && !config.NetworkDisabled;
+  const sandbox = await ctx.network.createSandbox({
+    id: record.id,
+    mode: hostMode ? "host" : "private",
+    hostname: config.Hostname,
+    domainname: config.Domainname,
+    dns: dnsWithDefaults(host, ctx.defaults),
+    extraHosts: host.ExtraHosts.map((entry) => (/^[^:]+=/.test(entry) ? entry.replace("=", ":") : entry)),
+    ports: hostMode || config.NetworkDisabled ? [] : portBindings(config, host),
+    sysctls: networkSysctls(container),
+  });
+  try {
+    for (const attachment of record.task?.attachments ?? []) await connectTask(ctx, container, attachment);
+    for (const [key, use] of Object.entries(record.networks)) {
+      if (!record.task?.attachments.some((attachment) => attachment.networkName === key)) {
+        await connectUse(ctx, container, key, use);
+      }
+    }
+    writeEtc(ctx, container);
+    return { netnsPath: sandbox.path, etc: etcFiles(ctx, container), own: true };
+  } catch (error) {
+    await leaveNetworks(ctx, container);
+    throw error;
+  }
+}
+
+/** Where `--network container:X` leads: whose namespace that is, and its path unless it is the host's. */
+export function networkToJoin(ctx: EngineContext, ref: string): { owner: Container; path: string | undefined } {
+  const named = ctx.registry.get(ref);
+  const other = networkOwner(ctx, named);
+  for (const one of [named, other]) if (!one.up) throw notRunning("network", one);
+  // One that has ended counts as running until it has left its networks. No path would mean the host's.
+  const sandbox = ctx.network.sandbox(other.id);
+  if (!sandbox) throw notRunning("network", other);
+  return { owner: other, path: sandbox.path };
+}
+
+function joinOther(ctx: EngineContext, ref: string): Place {
+  const { owner, path } = networkToJoin(ctx, ref);
+  return { netnsPath: path, etc: etcFiles(ctx, owner), own: false };
+}
+
+/** Removes the sandbox and gives back what the managers lent. Never rejects: what is left is swept at the next start. */
+export async function leaveNetworks(ctx: EngineContext, container: Container): Promise<void> {
+  if (shares(container) !== undefined) return;
+  try {
+    await ctx.network.removeSandbox(container.id);
+  } catch (error) {
+    ctx.log.error("an ended container's network namespace could not be removed: the next start removes it", {
+      container: container.id,
+      error: messageOf(error),
+    });
+  }
+  for (const use of Object.values(container.record.networks)) {
+    detachFromManagers(ctx, container, use);
+  }
+}
+
+/** In the background: nobody waits for the managers to hear that an address is free. */
+function detachFromManagers(ctx: EngineContext, container: Container, use: NetworkUse): void {
+  const id = use.attachmentId;
+  use.attachmentId = "";
+  if (!id) return;
+  ctx
+    .swarm()
+    ?.node.detachNetwork(id)
+    .catch((error) =>
+      ctx.log.warn("the managers did not take back a container's address on a swarm network", {
+        container: container.id,
+        error: messageOf(error),
+      }),
+    );
+}
+
+/** DNS names beside the container's own. The default bridge has none. */
+export function dnsNames(container: Container, network: NetworkSpec, use: NetworkUse): string[] {
+  if (["bridge", "host", "none"].includes(network.name) && network.scope === "local") return [];
+  const { config, id } = container.record;
+  return [...new Set([...use.settings.Aliases, shortId(id), config.Hostname])].filter((name) => name !== "");
+}
+
+async function ensureHere(ctx: EngineContext, network: NetworkSpec, lbAddress: string | undefined): Promise<void> {
+  if (ctx.network.get(network.id)) return;
+  await ctx.network.create(network, lbAddress ? { lbAddress } : {});
+}
+
+async function connectTask(ctx: EngineContext, container: Container, stored: StoredAttachment): Promise<void> {
+  const network = ctx.networks.find(stored.networkId);
+  if (!network) throw notFound(`network ${stored.networkName} not found`);
+  refuseOverlap(ctx, network, connected(ctx, container));
+  await ensureHere(ctx, network, stored.lbAddress);
+  const { service, ...request } = stored.request;
+  const endpoint = await ctx.network.connect(container.id, {
+    ...withoutEmpty(request),
+    aliases: [...new Set([...request.aliases, shortId(container.id), container.record.config.Hostname])].filter(
+      Boolean,
+    ),
+    networkId: network.id,
+    ...(service && { service }),
+  });
+  const use = container.record.networks[network.name];
+  if (use) use.networkId = endpoint.networkId;
+}
+
+function withoutEmpty(request: Omit<StoredAttachment["request"], "service">): Omit<EndpointRequest, "networkId"> {
+  const { ipv4, ipv6, mac, ...rest } = request;
+  return { ...rest, ...(ipv4 && { ipv4 }), ...(ipv6 && { ipv6 }), ...(mac && { mac }) };
+}
+
+/** Ids of the networks that its sandbox is on. */
+const connected = (ctx: EngineContext, container: Container): string[] =>
+  ctx.network.sandboxEndpoints(container.id).map(({ networkId }) => networkId);
+
+/** Connects a sandbox that exists to one network. */
+export async function connectUse(
+  ctx: EngineContext,
+  container: Container,
+  key: string,
+  use: NetworkUse,
+): Promise<void> {
+  const known = (use.networkId && ctx.networks.find(use.networkId)) || ctx.networks.recorded(key);
+  using held = new DisposableStack();
+  const network =
+    known?.scope === "local" ? known : await attachThroughManagers(ctx, container, { key, known, use, held });
+  refuseOverlap(ctx, network, connected(ctx, container));
+  const { settings } = use;
+  const mac = settings.MacAddress || mainMac(container, network);
+  const lent = lentAddresses.get(use);
+  const ipv4 = lent?.ipv4 ?? settings.IPAMConfig?.IPv4Address;
+  const ipv6 = lent?.ipv6 ?? settings.IPAMConfig?.IPv6Address;
+  const endpoint = await ctx.network.connect(container.id, {
+    networkId: network.id,
+    name: container.name,
+    aliases: dnsNames(container, network, use),
+    links: nameLinks(ctx, key, use.settings.Links),
+    ...(ipv4 && { ipv4 }),
+    ...(ipv6 && { ipv6 }),
+    spared: namedOn(ctx, network),
+    ...(mac && { mac }),
+    driverOptions: settings.DriverOpts,
+    ...(settings.GwPriority !== 0 && { gatewayPriority: settings.GwPriority }),
+  });
+  use.networkId = endpoint.networkId;
+}
+
+/** Addresses that containers name for themselves, running or not: after a reboot, or in Compose, any of them may start first. */
+function namedOn(ctx: EngineContext, { name }: NetworkSpec): string[] {
+  return ctx.registry.all().flatMap(({ record }) => {
+    const named = record.networks[name]?.settings?.IPAMConfig;
+    return named ? [named.IPv4Address, named.IPv6Address].filter(Boolean) : [];
+  });
+}
+
+/** The MAC address that older clients give to a container as a whole is that on the network of its mode. */
+export function mainMac({ record }: Container, network: NetworkSpec): string {
+  const mode = record.hostConfig.NetworkMode === "default" ? "bridge" : record.hostConfig.NetworkMode;
+  const [first] = Object.keys(record.networks);
+  // By a short id; or no mode was named, and other networks than the default one.
+  const isMeant = network.id.startsWith(mode) || (mode === "bridge" && first === network.name);
+  return mode === network.name || (isMeant && !(mode in record.networks)) ? record.config.MacAddress : "";
+}
+
+/** Addresses that the managers chose, between their answer and the connection. */
+const lentAddresses = new WeakMap<NetworkUse, { ipv4?: string; ipv6?: string }>();
+
+/** `held` keeps the network on this host: the managers' word that it is needed no more may still be on its way. */
+async function attachThroughManagers(
+  ctx: EngineContext,
+  container: Container,
+  { key, known, use, held }: { key: string; known: NetworkSpec | undefined; use: NetworkUse; held: DisposableStack },
+): Promise<NetworkSpec> {
+  const swarm = await activeSwarm(ctx, key);
+  const wanted = [use.settings.IPAMConfig?.IPv4Address, use.settings.IPAMConfig?.IPv6Address].filter(
+    (address): address is string => address !== undefined && address !== "",
+  );
+  try {
+    const { attachmentId, task } = await swarm.node.attachNetwork({
+      // By the name that the user gave, which is then the one in the managers' words; a short id they do not know.
+      target: known?.id.startsWith(key) ? known.id : key,
+      addresses: wanted,
+      containerId: container.id,
+    });
+    use.attachmentId = attachmentId;
+    for (const { network } of task.networks) if (network) held.use(await ctx.network.hold(network.id));
+    const [attachment] = await swarm.networks.attachments(task);
+    if (!attachment) throw unavailable("the managers assigned no address");
+    await ensureHere(ctx, attachment.network, attachment.lbAddress);
+    const { ipv4, ipv6 } = attachment.request;
+    lentAddresses.set(use, { ...(ipv4 !== undefined && { ipv4 }), ...(ipv6 !== undefined && { ipv6 }) });
+    return attachment.network;
+  } catch (error) {
+    detachFromManagers(ctx, container, use);
+    throw attachError(key, error);
+  }
+}
+
+/**
+ * The swarm that may have the network `key`. A node that is joining, or a manager that has just started, is not active yet: the
+ * networks of its swarm are there all the same.
+ */
+export async function activeSwarm(ctx: EngineContext, key: string): Promise<ConnectedSwarm> {
+  const swarm = ctx.swarm();
+  if (!swarm) throw notFound(`network ${key} not found`);
+  const { node } = swarm;
+  const isComing = ({ preparing, state }: LocalNode) => preparing || state === "pending";
+  const waited = sleepWhile(
+    ctx.clock,
+    MANAGERS_MS,
+    () => isComing(node.local()),
+    (changed) => node.onChange(changed),
+    ctx.ending.signal,
+  );
+  await waited.catch(() => {});
+  const local = node.local();
+  if (local.state === "active") return swarm;
+  if (local.state === "inactive" && !isComing(local)) throw notFound(`network ${key} not found`);
+  const why = isComing(local) ? "this node has not found its managers yet" : local.error;
+  throw unavailable(`Could not attach to network ${key}: ${why}`);
+}
+
+function attachError(key: string, error: unknown): SkeinError {
+  // On a node of a swarm the agent has said it already.
+  if (error instanceof SkeinError && /^(Could not attach to|attaching to) network /.test(error.message)) return error;
+  const code = grpcCodeOf(error);
+  const message = `Could not attach to network ${key}: ${rpcErrorText(error)}`;
+  if (code === grpcStatus.NOT_FOUND) return notFound(message);
+  if (code === grpcStatus.PERMISSION_DENIED) return forbidden(message);
+  return new SkeinError(error instanceof SkeinError ? error.code : "internal", message, { cause: error });
+}
+
+/** Disconnects a running container from one network. */
+export async function disconnectUse(ctx: EngineContext, container: Container, use: NetworkUse): Promise<void> {
+  await ctx.network.disconnect(container.id, use.networkId);
+  detachFromManagers(ctx, container, use);
+  updateLinked(ctx, container);
+}

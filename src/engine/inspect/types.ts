@@ -1,0 +1,193 @@
+/**
+ * What `skein show` shows, as JSON: this host's part from the network room, and what it knows of the swarm. A reading of
+ * the moment; no secrets in it. Field names are kept once they are here.
+ */
+import type {
+  BackendView,
+  GossipView,
+  NamespaceDifferences,
+  NetworkLook,
+  PortLook,
+  RefusedTunnels,
+  ServiceLook,
+  Trace,
+} from "../../network/inspect/types.ts";
+
+export interface Views {
+  status(): Promise<StatusView>;
+  networks(): Promise<ShownNetwork[]>;
+  /** By name, id or id prefix; throws for unknown ones and those of the swarm that are not on this node. */
+  network(ref: string): Promise<NetworkLook>;
+  gossip(): NamedGossip;
+  services(): ServiceView[];
+  service(ref: string): ServiceView;
+  /** `port`: "8080" or "8080/udp". */
+  ports(port?: string): PortView[];
+  /** From a container of this host to a name or an address. */
+  trace(from: string, to: string): Promise<Trace>;
+}
+
+export interface StatusView {
+  readonly host: {
+    readonly name: string;
+    readonly version: string;
+    readonly kernel: string;
+    readonly startedAt: string;
+    readonly containers: { readonly running: number; readonly total: number };
+  };
+  readonly swarm: {
+    readonly state: string;
+    readonly role: "leader" | "manager" | "worker" | "none";
+    readonly nodeId: string;
+    readonly address: string;
+    /** Where VXLAN goes from, "192.0.2.1:4789". */
+    readonly dataPath: string;
+    readonly error: string;
+    readonly managers: readonly string[];
+    /** On managers only. */
+    readonly nodes?: readonly ShownNode[];
+  };
+  readonly gossip?: {
+    readonly health: number;
+    readonly alive: number;
+    readonly suspect: number;
+    readonly dead: number;
+    readonly keys: number;
+  };
+  readonly networks: { readonly overlay: number; readonly local: number; readonly endpoints: number };
+  readonly kernel: {
+    readonly namespaces: number;
+    readonly differences: readonly NamespaceDifferences[];
+    readonly repairs: { readonly total: number; readonly byKind: Readonly<Record<string, number>> };
+  };
+  readonly paths: readonly { readonly host: string; readonly mtu: number | null; readonly expected: number }[];
+  /** VXLAN packets that this host did not take. */
+  readonly refusedTunnels?: RefusedTunnels;
+  /** What deserves a look, in words. */
+  readonly warnings: readonly string[];
+}
+
+export interface ShownNode {
+  readonly id: string;
+  readonly hostname: string;
+  readonly address: string;
+  readonly role: "leader" | "manager" | "worker";
+  readonly state: string;
+  readonly availability: string;
+  readonly reachable?: boolean;
+  readonly engine: string;
+}
+
+export interface ShownNetwork {
+  readonly id: string;
+  readonly name: string;
+  readonly driver: string;
+  readonly scope: string;
+  readonly subnets: readonly string[];
+  readonly vnis: readonly number[];
+  readonly mtu?: number;
+  readonly here: number;
+  readonly elsewhere: number;
+  readonly hosts: number;
+  readonly differences: number;
+  readonly repairs: number;
+}
+
+export interface NamedGossip extends Omit<GossipView, "members"> {
+  readonly members: readonly (GossipView["members"][number] & { readonly hostname: string })[];
+}
+
+export interface ServiceView extends Omit<ServiceLook, "networks"> {
+  readonly networks: readonly (Omit<ServiceLook["networks"][number], "backends"> & {
+    readonly backends: readonly (BackendView & { readonly hostname: string })[];
+  })[];
+  /** What the managers say of its tasks that are wanted; on managers only. */
+  readonly tasks?: readonly {
+    readonly id: string;
+    readonly name: string;
+    readonly node: string;
+    readonly state: string;
+    readonly message: string;
+    /** This node has it among the backends. */
+    readonly announced: boolean;
+  }[];
+}
+
+export type PortView = PortLook & {
+  /** Of this host's containers by id, of nodes by address. */
+  readonly names: Readonly<Record<string, string>>;
+};
+
+/** What a change of a service or node will do: `POST /skein/v1/services/ID/plan`. Changes nothing. */
+export interface PlanView {
+  /** Tasks that go on as they are. */
+  readonly stay: number;
+  /** The first of them, those without a place before the others. */
+  readonly steps: readonly {
+    readonly service: string;
+    /** 0 in global mode. */
+    readonly slot: number;
+    /** Names of nodes; "" for none. */
+    readonly from: string;
+    readonly to: string;
+    readonly what: "starts" | "stops" | "is replaced" | "moves";
+    /** Why it finds no place. */
+    readonly why: string;
+    /** Set if it moves away from a local volume. */
+    readonly warning?: string;
+  }[];
+  /** Tasks that move away from a local volume; absent if none does. */
+  readonly leaveVolumes?: number;
+  /** Of all steps, by what they do. */
+  readonly counts: Readonly<Record<string, number>>;
+  /** Tasks that find no place. */
+  readonly nowhere: number;
+  /** How many are replaced at a time; 0: all. */
+  readonly parallelism: number;
+  readonly startFirst: boolean;
+  /** Where the number of managers changes. */
+  readonly managers?: {
+    readonly before: { readonly total: number; readonly mayFail: number };
+    readonly after: { readonly total: number; readonly mayFail: number };
+  };
+}
+
+/** A line of `GET /skein/v1/logs`. */
+export interface LogRow {
+  /** Milliseconds since the epoch, with fractions. */
+  readonly time: number;
+  readonly stream: "stdout" | "stderr";
+  readonly service: string;
+  readonly slot: number;
+  readonly task: string;
+  readonly node: string;
+  readonly line: string;
+}
+
+/** An event as it is kept. Fields are added, never renamed. */
+export interface Happening {
+  /** Milliseconds since the epoch. */
+  readonly at: number;
+  readonly type: string;
+  readonly action: string;
+  readonly id: string;
+  readonly attributes: Readonly<Record<string, string>>;
+}
+
+export interface HappeningsAsked {
+  /** Words that are to be in it: a name, an id. */
+  readonly about: string;
+  /** Those before this time; 0: the newest. */
+  readonly before: number;
+  readonly limit: number;
+}
+
+/** The volume pins that a release removed. `source`: a volume's name or a bind mount's path. */
+export interface ReleaseView {
+  readonly released: readonly {
+    readonly service: string;
+    readonly slot: number;
+    readonly source: string;
+    readonly node: string;
+  }[];
+}

@@ -1,0 +1,62 @@
+/** What is counted as it happens, because nobody can read it afterwards. Docker's names for the actions. */
+import { Histogram } from "../../base/collections/histogram.ts";
+import type { Containers, Images } from "../types.ts";
+
+const LOOK_MS = 1_000;
+
+export class Tally {
+  readonly containerActions = new Map(
+    ["changes", "commit", "create", "delete", "start"].map((action) => [action, new Histogram()]),
+  );
+  /** How late the event loop came to what was due; nobody looks before the first question for metrics. */
+  readonly delay = new Histogram([0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5]);
+  #watching = false;
+  events = 0;
+  probes = 0;
+  failedProbes = 0;
+
+  watchLoop(): void {
+    if (this.#watching) return;
+    this.#watching = true;
+    let due = performance.now() + LOOK_MS;
+    setInterval(() => {
+      const now = performance.now();
+      this.delay.add(Math.max(0, now - due) / 1000);
+      due = now + LOOK_MS;
+    }, LOOK_MS).unref();
+  }
+
+  async #timed<T>(action: string, work: Promise<T>): Promise<T> {
+    const began = performance.now();
+    const result = await work;
+    this.containerActions.get(action)?.add((performance.now() - began) / 1000);
+    return result;
+  }
+
+  /** As Docker, only what succeeded. */
+  timedContainers(containers: Containers): Containers {
+    return {
+      ...containers,
+      create: (request) => this.#timed("create", containers.create(request)),
+      start: (ref) => this.#timed("start", containers.start(ref)),
+      remove: (ref, options) => this.#timed("delete", containers.remove(ref, options)),
+      changes: (ref) => this.#timed("changes", containers.changes(ref)),
+    };
+  }
+
+  timedImages(images: Images): Images {
+    return { ...images, commit: (request) => this.#timed("commit", images.commit(request)) };
+  }
+
+  async probe<T extends { readonly exitCode: number }>(work: Promise<T>): Promise<T> {
+    this.probes++;
+    try {
+      const result = await work;
+      if (result.exitCode !== 0) this.failedProbes++;
+      return result;
+    } catch (error) {
+      this.failedProbes++;
+      throw error;
+    }
+  }
+}

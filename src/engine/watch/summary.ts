@@ -1,0 +1,105 @@
+/** The look `now`: how everything is, in one row, and a row for each thing that wants attention. */
+import type { EngineContext } from "../context.ts";
+import { VERSION } from "../version.ts";
+import { hostMarks, nodeMarks, serviceMark } from "./findings.ts";
+import type { RowSource } from "./row-source.ts";
+import { nodesAlone, type Swarm, sourceOf } from "./sources.ts";
+import type { Finding, NodeRow, ServiceRow, Summary } from "./types.ts";
+
+/** Rows of another look, made anew only where something touched them. */
+class Kept<Row> {
+  readonly #source: RowSource;
+  readonly #rows = new Map<string, Row>();
+  #stale: Set<string> | undefined;
+
+  constructor(source: RowSource) {
+    this.#source = source;
+  }
+
+  /** True when a row may have changed. */
+  touch(change: Parameters<RowSource["touched"]>[0]): boolean {
+    const ids = this.#source.touched(change);
+    if (ids === undefined) this.#stale = undefined;
+    else for (const id of ids) this.#stale?.add(id);
+    return ids === undefined || ids.length > 0;
+  }
+
+  /** Everything may have, by time alone. */
+  age(): void {
+    this.#stale = undefined;
+  }
+
+  all(): Row[] {
+    for (const id of this.#stale ?? new Set([...this.#rows.keys(), ...this.#source.ids()])) {
+      const row = this.#source.row(id);
+      // It is the source's own row: `sourceOf` gives the look's.
+      if (row) this.#rows.set(id, row as Row);
+      else this.#rows.delete(id);
+    }
+    this.#stale = new Set();
+    return [...this.#rows.values()];
+  }
+}
+
+export function nowSource(swarm: Swarm | undefined, ctx: EngineContext, warnings: () => readonly string[]): RowSource {
+  const services = new Kept<ServiceRow>(sourceOf("services", swarm, ctx));
+  const nodes = new Kept<NodeRow>(nodesAlone(swarm));
+  let rows = new Map<string, Summary | Finding>();
+  return {
+    ids: () => {
+      const all = { services: services.all(), nodes: nodes.all() };
+      const marks = [
+        ...nodeMarks(all.nodes),
+        ...all.services.flatMap((service) => serviceMark(service) ?? []),
+        ...hostMarks(ctx.hostname, warnings()),
+      ];
+      rows = new Map([summaryOf(ctx, swarm && all), ...marks].map((row) => [row.id, row]));
+      return [...rows.keys()];
+    },
+    row: (id) => rows.get(id),
+    touched: (change) => {
+      const both = [services.touch(change), nodes.touch(change)];
+      return both.includes(true) ? undefined : [];
+    },
+    heard: ({ type }) => (type === "container" ? undefined : []),
+    aged: () => services.age(),
+  };
+}
+
+function summaryOf(
+  ctx: EngineContext,
+  swarm: { readonly services: readonly ServiceRow[]; readonly nodes: readonly NodeRow[] } | undefined,
+): Summary {
+  const local = ctx.swarm()?.node.local();
+  const all = ctx.registry.all();
+  const own = swarm?.nodes.find(({ id }) => id === local?.nodeId);
+  const sum = (of: (service: ServiceRow) => number) => swarm?.services.reduce((all, one) => all + of(one), 0) ?? 0;
+  return {
+    id: "summary",
+    host: ctx.hostname,
+    version: VERSION,
+    swarm: local?.state ?? "inactive",
+    role: own?.role ?? (!local || local.state === "inactive" ? "none" : local.isManager ? "manager" : "worker"),
+    nodeId: local?.nodeId ?? "",
+    address: own?.address ?? "",
+    managers: local?.remoteManagers.map(({ addr }) => addr) ?? [],
+    containers: {
+      running: all.filter(({ record }) => record.state.status === "running").length,
+      total: all.length,
+    },
+    ...(swarm && {
+      services: {
+        well: swarm.services.filter((service) => serviceMark(service)?.level !== "bad" && isWhole(service)).length,
+        total: swarm.services.length,
+      },
+      tasks: {
+        running: sum(({ running }) => running),
+        // What a job wants is how many may run at a time, also when it is done.
+        wanted: sum(({ mode, running, wanted }) => (mode.endsWith("job") ? running : wanted)),
+      },
+      nodes: { ready: swarm.nodes.filter(({ state }) => state === "ready").length, total: swarm.nodes.length },
+    }),
+  };
+}
+
+const isWhole = ({ mode, running, wanted }: ServiceRow): boolean => mode.endsWith("job") || running >= wanted;

@@ -1,0 +1,163 @@
+/**
+ * WireGuard devices (generic netlink "wireguard"): a device's own key and port, and whom it speaks with by which key. The
+ * device itself is made as any other (`kernel/rtnl.ts`).
+ */
+import { KernelError } from "../error.ts";
+import { fromBytes, sockaddr, toBytes } from "../sockets/inet.ts";
+import * as libc from "../libc.ts";
+import { attributeList, attributes, MessageBuilder, textOf, u16, u16Of } from "../netlink/codec.ts";
+import { NETLINK_GENERIC, NetlinkSocket } from "../netlink/socket.ts";
+import type { NetNs, Wireguard, WireguardDevice, WireguardPeer } from "../types.ts";
+
+const GENL_ID_CTRL = 16;
+const CTRL_CMD_GETFAMILY = 3;
+const CTRL_ATTR_FAMILY_ID = 1;
+const CTRL_ATTR_FAMILY_NAME = 2;
+
+const WG_CMD_GET_DEVICE = 0;
+const WG_CMD_SET_DEVICE = 1;
+
+/** Numbers of attributes (linux/wireguard.h). */
+const ofDevice = { name: 2, privateKey: 3, publicKey: 4, port: 6, peers: 8 } as const;
+const ofPeer = { publicKey: 1, flags: 3, endpoint: 4, keepalive: 5, handshake: 6, rx: 7, tx: 8, addresses: 9 } as const;
+const ofAddress = { family: 1, address: 2, prefix: 3 } as const;
+const REMOVE_PEER = 1;
+const REPLACE_ADDRESSES = 2;
+
+/** An attribute with all peers in it has a length of 16 bits. */
+const PEERS_AT_ONCE = 200;
+
+/** Opened in `ns`, default the thread's own namespace. Throws ENOENT where the kernel has no WireGuard. */
+export function openWireguard(ns?: NetNs): Wireguard {
+  return ns ? ns.run(() => new Socket()) : new Socket();
+}
+
+const command = (cmd: number): MessageBuilder => new MessageBuilder(Buffer.from([cmd, 1, 0, 0]), 1 << 15);
+
+function parseEndpoint(bytes: Buffer | undefined): WireguardPeer["endpoint"] {
+  if (!bytes || bytes.length < 16) return undefined;
+  const four = bytes.readUInt16LE() === libc.AF_INET;
+  if (!four && bytes.length < 28) return undefined;
+  return { address: fromBytes(four ? bytes.subarray(4, 8) : bytes.subarray(8, 24)), port: bytes.readUInt16BE(2) };
+}
+
+const none = Buffer.alloc(0);
+
+function parsePeer([, value]: readonly [number, Buffer]): WireguardPeer[] {
+  const attrs = attributes(value);
+  const publicKey = attrs.get(ofPeer.publicKey);
+  if (!publicKey) return [];
+  const number = (type: number) => Number(attrs.get(type)?.readBigUInt64LE() ?? 0);
+  return [
+    {
+      publicKey: publicKey.toString("base64"),
+      endpoint: parseEndpoint(attrs.get(ofPeer.endpoint)),
+      keepalive: u16Of(attrs, ofPeer.keepalive) ?? 0,
+      addresses: attributeList(attrs.get(ofPeer.addresses) ?? none).flatMap(([, one]) => {
+        const address = attributes(one).get(ofAddress.address);
+        return address ? [fromBytes(address)] : [];
+      }),
+      handshake: number(ofPeer.handshake),
+      received: number(ofPeer.rx),
+      sent: number(ofPeer.tx),
+    },
+  ];
+}
+
+/** One at whose addresses a message ended goes on in the next, with its key and the other addresses. */
+function whole(parts: readonly WireguardPeer[]): WireguardPeer[] {
+  const peers = new Map<string, WireguardPeer>();
+  for (const part of parts) {
+    const begun = peers.get(part.publicKey);
+    peers.set(part.publicKey, begun ? { ...begun, addresses: [...begun.addresses, ...part.addresses] } : part);
+  }
+  return [...peers.values()];
+}
+
+class Socket implements Wireguard {
+  readonly #socket = new NetlinkSocket(NETLINK_GENERIC);
+  readonly #family: number;
+
+  constructor() {
+    try {
+      const asked = command(CTRL_CMD_GETFAMILY).text(CTRL_ATTR_FAMILY_NAME, "wireguard");
+      const [answer] = this.#socket.request("find WireGuard", GENL_ID_CTRL, 0, asked);
+      const family = answer && u16Of(attributes(answer.body, 4), CTRL_ATTR_FAMILY_ID);
+      if (family === undefined) throw new KernelError("ENOENT", "find WireGuard");
+      this.#family = family;
+    } catch (error) {
+      this[Symbol.dispose]();
+      throw error;
+    }
+  }
+
+  device(name: string): WireguardDevice | undefined {
+    const asked = command(WG_CMD_GET_DEVICE).text(ofDevice.name, name);
+    try {
+      // One with many peers comes in several messages.
+      const parts = this.#socket
+        .dump(`read WireGuard device ${name}`, this.#family, asked)
+        .map(({ body }) => attributes(body, 4));
+      const [first] = parts;
+      const key = first?.get(ofDevice.privateKey);
+      const publicKey = first?.get(ofDevice.publicKey);
+      if (!first || textOf(first, ofDevice.name) !== name) return undefined;
+      return {
+        ...(key && publicKey && { key: { private: Buffer.from(key), public: publicKey.toString("base64") } }),
+        port: u16Of(first, ofDevice.port) ?? 0,
+        peers: whole(parts.flatMap((part) => attributeList(part.get(ofDevice.peers) ?? none).flatMap(parsePeer))),
+      };
+    } catch (error) {
+      if (error instanceof KernelError && error.code === "ENODEV") return undefined;
+      throw error;
+    }
+  }
+
+  configure(name: string, { privateKey, port }: Parameters<Wireguard["configure"]>[1]): void {
+    this.#set(name, (message) => message.attr(ofDevice.privateKey, privateKey).u16(ofDevice.port, port));
+  }
+
+  setPeers(name: string, peers: Parameters<Wireguard["setPeers"]>[1]): void {
+    this.#each(name, peers, (message, { publicKey, endpoint, keepalive, addresses }) => {
+      message.attr(ofPeer.publicKey, Buffer.from(publicKey, "base64")).u32(ofPeer.flags, REPLACE_ADDRESSES);
+      if (endpoint) message.attr(ofPeer.endpoint, sockaddr(endpoint.address, endpoint.port));
+      message.u16(ofPeer.keepalive, keepalive).nest(ofPeer.addresses, (list) => {
+        for (const address of addresses) {
+          const bytes = toBytes(address);
+          list.nest(0, (one) =>
+            one
+              .attr(ofAddress.family, u16(bytes.length === 4 ? libc.AF_INET : libc.AF_INET6))
+              .attr(ofAddress.address, bytes)
+              .u8(ofAddress.prefix, bytes.length * 8),
+          );
+        }
+      });
+    });
+  }
+
+  delPeers(name: string, publicKeys: readonly string[]): void {
+    this.#each(name, publicKeys, (message, key) =>
+      message.attr(ofPeer.publicKey, Buffer.from(key, "base64")).u32(ofPeer.flags, REMOVE_PEER),
+    );
+  }
+
+  #each<T>(name: string, items: readonly T[], write: (message: MessageBuilder, item: T) => void): void {
+    for (let at = 0; at < items.length; at += PEERS_AT_ONCE) {
+      this.#set(name, (message) =>
+        message.nest(ofDevice.peers, (list) => {
+          for (const item of items.slice(at, at + PEERS_AT_ONCE)) list.nest(0, (one) => write(one, item));
+        }),
+      );
+    }
+  }
+
+  #set(name: string, write: (message: MessageBuilder) => void): void {
+    const message = command(WG_CMD_SET_DEVICE).text(ofDevice.name, name);
+    write(message);
+    this.#socket.request(`set WireGuard device ${name}`, this.#family, 0, message);
+  }
+
+  [Symbol.dispose](): void {
+    this.#socket[Symbol.dispose]();
+  }
+}

@@ -1,0 +1,180 @@
+/**
+ * nftables through libnftables, in process: a transaction costs half a millisecond per hundred elements,
+ * a process would cost twenty.
+ */
+
+import { writeSync } from "node:fs";
+import { Mutex } from "../../base/async.ts";
+import { KernelError } from "../error.ts";
+import * as libc from "../libc.ts";
+import { closeNetfilter, NETLINK_NETFILTER, NetlinkSocket } from "../netlink/socket.ts";
+import { changeTables } from "../netlink/nft-batch.ts";
+import { listTables } from "../netlink/nft-list.ts";
+import { loadNftLibrary, NftContext, nftSocket } from "./nft-context.ts";
+import type { NetNs, Nft, TableChange } from "../types.ts";
+
+const FLAG_STATELESS = 1 << 1;
+const FLAG_JSON = 1 << 4;
+const FLAG_NUMERIC_PRIORITY = 1 << 8;
+
+interface Contexts {
+  readonly here: NftContext;
+  /** What pool threads work with, one at a time. */
+  readonly pooled: NftContext;
+  readonly turns: Mutex;
+}
+
+/** Made at first use: a machine without libnftables can run what needs none. */
+let contexts: Contexts | undefined;
+
+/** Opens nftables of `ns`, default the thread's own namespace. The first call is to come before a thousand files are open. */
+export function openNft(ns?: NetNs): Nft {
+  if (!contexts) {
+    const library = loadNftLibrary();
+    contexts = { here: new NftContext(library), pooled: new NftContext(library), turns: new Mutex() };
+  }
+  return new Tables(contexts, ns);
+}
+
+function closeSocket(context: NftContext, socket: number): void {
+  context.takeBack(socket);
+  closeNetfilter(socket);
+}
+
+class Tables implements Nft {
+  readonly #contexts: Contexts;
+  readonly #ns: NetNs | undefined;
+  #isClosed = false;
+  /** For libnftables. */
+  #socket: number | undefined;
+  #netlink: NetlinkSocket | undefined;
+
+  constructor(contexts: Contexts, ns: NetNs | undefined) {
+    this.#contexts = contexts;
+    this.#ns = ns;
+  }
+
+  #inside<T>(fn: () => T): T {
+    return this.#ns ? this.#ns.run(fn) : fn();
+  }
+
+  run(script: string): void {
+    this.#execute(script, 0);
+  }
+
+  async runAsync(script: string): Promise<void> {
+    await this.#background(script, 0);
+  }
+
+  async textAsync(what: string): Promise<string | undefined> {
+    try {
+      return await this.#background(`list ${what}`, FLAG_STATELESS | FLAG_NUMERIC_PRIORITY);
+    } catch (error) {
+      if (error instanceof KernelError && error.code === "ENOENT") return undefined;
+      throw error;
+    }
+  }
+
+  #background(script: string, flags: number): Promise<string> {
+    const { pooled, turns } = this.#contexts;
+    return turns.run(async () => {
+      this.#checkOpen();
+      const socket = this.#inside(nftSocket);
+      try {
+        pooled.lend(socket);
+        const { output, problem } = await pooled.runAsync(script, flags);
+        if (problem !== undefined) throw new KernelError(codeOf(problem), "nft", problem);
+        return output;
+      } finally {
+        closeSocket(pooled, socket);
+      }
+    });
+  }
+
+  list(what: string): unknown[] | undefined {
+    let text: string;
+    try {
+      text = this.#execute(`list ${what}`, FLAG_JSON | FLAG_NUMERIC_PRIORITY);
+    } catch (error) {
+      if (error instanceof KernelError && error.code === "ENOENT") return undefined;
+      throw error;
+    }
+    if (text.trim() === "") return [];
+    const parsed: unknown = JSON.parse(text);
+    if (typeof parsed === "object" && parsed !== null && "nftables" in parsed && Array.isArray(parsed.nftables)) {
+      return parsed.nftables.filter((item: unknown) => !isMetainfo(item));
+    }
+    throw new KernelError("EPROTO", `nft list ${what}`, "unexpected output");
+  }
+
+  tables(): { family: string; name: string; handle: number }[] {
+    return listTables(this.#direct());
+  }
+
+  change(changes: readonly TableChange[]): void {
+    changeTables(this.#direct(), changes);
+  }
+
+  /** For what libnftables takes too long for. */
+  #direct(): NetlinkSocket {
+    this.#checkOpen();
+    this.#netlink ??= this.#inside(() => new NetlinkSocket(NETLINK_NETFILTER));
+    return this.#netlink;
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw new KernelError("EBADF", "nft", "closed");
+  }
+
+  #execute(script: string, flags: number): string {
+    this.#checkOpen();
+    const { here } = this.#contexts;
+    return this.#inside(() => {
+      this.#socket ??= nftSocket();
+      here.lend(this.#socket);
+      const { output, problem } = here.run(script, flags);
+      if (problem !== undefined) throw new KernelError(codeOf(problem), "nft", this.#locate(script) ?? problem);
+      return output;
+    });
+  }
+
+  /**
+   * nft's message for a script in memory quotes the script's first line whatever line is at fault. For a file it
+   * gives the number: so the refused script is checked (not run) again as one.
+   */
+  #locate(script: string): string | undefined {
+    if (!script.trimEnd().includes("\n")) return undefined;
+    const fd = libc.memfd("nft");
+    try {
+      writeSync(fd, script);
+      const path = `/proc/self/fd/${fd}`;
+      return this.#contexts.here.check(path).problem?.replaceAll(`${path}:`, "line ");
+    } finally {
+      libc.close(fd);
+    }
+  }
+
+  [Symbol.dispose](): void {
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    if (this.#socket !== undefined) closeSocket(this.#contexts.here, this.#socket);
+    this.#netlink?.[Symbol.dispose]();
+  }
+}
+
+function isMetainfo(item: unknown): boolean {
+  return typeof item === "object" && item !== null && "metainfo" in item;
+}
+
+/** nft tells errno only as text. */
+const messages: [string, string][] = [
+  ["No such file or directory", "ENOENT"],
+  ["File exists", "EEXIST"],
+  ["Device or resource busy", "EBUSY"],
+  ["Operation not supported", "EOPNOTSUPP"],
+  ["Operation not permitted", "EPERM"],
+];
+
+function codeOf(message: string): string {
+  return messages.find(([text]) => message.includes(text))?.[1] ?? "EINVAL";
+}

@@ -1,0 +1,208 @@
+/** TCP sockets of a namespace (sock_diag): who listens, what its connections are doing, and their end. */
+
+import { endianness } from "node:os";
+import { readFileIfAny } from "../../base/storage/file.ts";
+import { KernelError } from "../error.ts";
+import { fromBytes, toBytes } from "./inet.ts";
+import { AF_INET, AF_INET6 } from "../libc.ts";
+import { attributes, MessageBuilder } from "../netlink/codec.ts";
+import { NetlinkSocket } from "../netlink/socket.ts";
+import type { NetNs, TcpConnection, TcpSocket } from "../types.ts";
+
+const NETLINK_SOCK_DIAG = 4;
+const SOCK_DIAG_BY_FAMILY = 20;
+const SOCK_DESTROY = 21;
+const IPPROTO_TCP = 6;
+const INET_DIAG_INFO = 2;
+const ESTABLISHED = 1;
+const SYN_SENT = 2;
+const SYN_RECV = 3;
+const FIN_WAIT1 = 4;
+const FIN_WAIT2 = 5;
+const CLOSE_WAIT = 8;
+const LAST_ACK = 9;
+const LISTEN = 10;
+const CLOSING = 11;
+/** Sets of states. To look for connections, the kernel goes through a table for those of all namespaces: milliseconds. */
+const LISTENING = 1 << LISTEN;
+const CONNECTED = (1 << ESTABLISHED) | (1 << SYN_RECV);
+/** The peer's FIN has arrived, and with it all its data. */
+const PEER_CLOSED = (1 << CLOSE_WAIT) | (1 << LAST_ACK) | (1 << CLOSING);
+const HALF_CLOSED = PEER_CLOSED | (1 << FIN_WAIT1) | (1 << FIN_WAIT2);
+
+/** Offsets in struct inet_diag_msg: family, state, timer, retrans, then the ports and addresses, then the queues. */
+const fieldOffsets = {
+  state: 1,
+  localPort: 4,
+  remotePort: 6,
+  local: 8,
+  remote: 24,
+  receiveQueue: 56,
+  sendQueue: 60,
+  attributes: 72,
+} as const;
+/** Offsets in struct tcp_info: three times in milliseconds ago, then two counts of segments with data. */
+const infoOffsets = { sent: 44, received: 52, acked: 56, segmentsIn: 152, segmentsOut: 156 } as const;
+
+/** Offsets of the socket's id in struct inet_diag_req_v2. */
+const idOffsets = { localPort: 8, remotePort: 10, local: 12, remote: 28, cookie: 48 } as const;
+
+const families = [AF_INET, AF_INET6] as const;
+
+/** Listening sockets and connections of `ns`, both families. */
+export function tcpSockets(ns: NetNs): TcpSocket[] {
+  using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
+  return families.flatMap((family) => listed(socket, family, LISTENING | CONNECTED));
+}
+
+/** Listening sockets alone. Who waits for the first one asks often, and mostly there is no socket at all. */
+export function tcpListeners(ns: NetNs): TcpSocket[] {
+  const used = tcpInUse(ns);
+  if (used.length === 0) return [];
+  using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
+  return used.flatMap(({ family }) => listed(socket, family, LISTENING));
+}
+
+/** Listening sockets, and the connections, half-closed ones included, of each family in which one of them can be reached from outside. */
+export function servingTcpSockets(ns: NetNs): TcpSocket[] {
+  using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
+  return families.flatMap((family) => {
+    const listeners = listed(socket, family, LISTENING);
+    return listeners.every(({ loopback }) => loopback)
+      ? listeners
+      : [...listeners, ...listed(socket, family, CONNECTED | HALF_CLOSED)];
+  });
+}
+
+function listed(socket: NetlinkSocket, family: number, states: number): TcpSocket[] {
+  const asked = new MessageBuilder(request(family, states));
+  return socket.dump("list sockets", SOCK_DIAG_BY_FAMILY, asked).flatMap(({ body }) => {
+    if (body.length < fieldOffsets.attributes) return [];
+    const info = attributes(body, fieldOffsets.attributes).get(INET_DIAG_INFO);
+    const state = body.readUInt8(fieldOffsets.state);
+    const field = (at: number) => (info && info.length >= at + 4 ? info.readUInt32LE(at) : 0);
+    return [
+      {
+        state: state === LISTEN ? "listen" : (1 << state) & HALF_CLOSED ? "closing" : "connected",
+        localPort: body.readUInt16BE(fieldOffsets.localPort),
+        remote: addressAt(family, body, fieldOffsets.remote),
+        loopback: isLoopback(family, body.subarray(fieldOffsets.local, fieldOffsets.local + 16)),
+        receiveQueue: body.readUInt32LE(fieldOffsets.receiveQueue),
+        sendQueue: body.readUInt32LE(fieldOffsets.sendQueue),
+        sentMsAgo: field(infoOffsets.sent),
+        receivedMsAgo: field(infoOffsets.received),
+        ackedMsAgo: field(infoOffsets.acked),
+        segmentsIn: field(infoOffsets.segmentsIn),
+        segmentsOut: field(infoOffsets.segmentsOut),
+      } as const,
+    ];
+  });
+}
+
+/**
+ * The families of which `ns` has sockets, and how many, by a number that the kernel keeps: listening ones, those that call, and those
+ * that were accepted. For each family that it lists, the kernel goes through the sockets of the whole machine.
+ */
+function tcpInUse(ns: NetNs): { family: number; sockets: number }[] {
+  // The second is not there where the kernel has no IPv6.
+  const read = (family: number) =>
+    readFileIfAny(`/proc/thread-self/net/sockstat${family === AF_INET ? "" : "6"}`) ?? "";
+  const all = ns.run(() =>
+    families.map((family) => ({ family, sockets: Number(/^TCP6?: inuse (\d+)/m.exec(read(family))?.[1] ?? 0) })),
+  );
+  return all.filter(({ sockets }) => sockets > 0);
+}
+
+/** Connections of `ns` to any of these addresses, answered or not, each as its socket sees it. */
+export function tcpConnectionsTo(ns: NetNs, addresses: ReadonlySet<string>): TcpConnection[] {
+  const used = tcpInUse(ns);
+  if (used.length === 0) return [];
+  using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
+  const connected = used.filter(({ family, sockets }) => sockets > listed(socket, family, LISTENING).length);
+  return connected.flatMap(({ family }) =>
+    socket
+      .dump("list sockets", SOCK_DIAG_BY_FAMILY, new MessageBuilder(request(family, CONNECTED | (1 << SYN_SENT))))
+      .flatMap(({ body }) => {
+        if (body.length < fieldOffsets.attributes) return [];
+        const dst = addressAt(family, body, fieldOffsets.remote);
+        if (!addresses.has(dst)) return [];
+        return [
+          {
+            src: addressAt(family, body, fieldOffsets.local),
+            srcPort: body.readUInt16BE(fieldOffsets.localPort),
+            dst,
+            dstPort: body.readUInt16BE(fieldOffsets.remotePort),
+          },
+        ];
+      }),
+  );
+}
+
+/** IPv4 of sockets for both families is told as what it is. */
+function addressAt(family: number, body: Buffer, at: number): string {
+  if (family === AF_INET) return fromBytes(body.subarray(at, at + 4));
+  const address = body.subarray(at, at + 16);
+  return fromBytes(isMapped(address) ? address.subarray(12) : address);
+}
+
+/**
+ * Ends connections of `ns` as if they had failed: their programs are told at once (ECONNABORTED), the other side gets a
+ * reset. Gives their number; what is no socket here (any more) is none. Kernels without INET_DIAG_DESTROY end none.
+ * A connection that the peer has closed is left alone: its program may still be reading a complete response.
+ */
+export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): number {
+  if (connections.length === 0) return 0;
+  using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
+  let ended = 0;
+  for (const { src, srcPort, dst, dstPort } of connections) {
+    const [local, remote] = [toBytes(src), toBytes(dst)];
+    const bytes = request(local.length === 4 ? AF_INET : AF_INET6);
+    bytes.writeUInt16BE(srcPort, idOffsets.localPort);
+    bytes.writeUInt16BE(dstPort, idOffsets.remotePort);
+    local.copy(bytes, idOffsets.local);
+    remote.copy(bytes, idOffsets.remote);
+    bytes.fill(0xff, idOffsets.cookie);
+    try {
+      const [found] = socket.request("find a connection", SOCK_DIAG_BY_FAMILY, 0, new MessageBuilder(bytes));
+      if (found && (1 << found.body.readUInt8(fieldOffsets.state)) & PEER_CLOSED) continue;
+      socket.request("end a connection", SOCK_DESTROY, 0, new MessageBuilder(bytes));
+      ended++;
+    } catch (error) {
+      if (!(error instanceof KernelError)) throw error;
+      if (error.code === "EOPNOTSUPP") return ended;
+      if (error.code !== "ENOENT") throw error;
+    }
+  }
+  return ended;
+}
+
+/** Whether `ns` has an unconnected UDP socket that others can reach. From /proc: sock_diag for UDP is a separate module. */
+export function hasUdpServer(ns: NetNs): boolean {
+  const tables = ns.run(() => ["udp", "udp6"].map((name) => readFileIfAny(`/proc/thread-self/net/${name}`) ?? ""));
+  return [...tables.join("").matchAll(/^ *\d+: ([0-9A-F]+):[0-9A-F]{4} 0+:0000 /gm)].some(([, hex = ""]) => {
+    const address = Buffer.from(hex, "hex");
+    // Printed as 32-bit words in host byte order.
+    if (endianness() === "LE") address.swap32();
+    return !isLoopback(address.length === 4 ? AF_INET : AF_INET6, address);
+  });
+}
+
+/** struct inet_diag_req_v2 with an empty socket id. */
+function request(family: number, states = 0): Buffer {
+  const bytes = Buffer.alloc(56);
+  bytes.writeUInt8(family, 0);
+  bytes.writeUInt8(IPPROTO_TCP, 1);
+  bytes.writeUInt8(1 << (INET_DIAG_INFO - 1), 2);
+  bytes.writeUInt32LE(states, 4);
+  return bytes;
+}
+
+function isLoopback(family: number, address: Buffer): boolean {
+  if (family === AF_INET) return address[0] === 127;
+  if (isMapped(address)) return address[12] === 127;
+  return address.subarray(0, 15).every((byte) => byte === 0) && address[15] === 1;
+}
+
+/** ::ffff:a.b.c.d */
+const isMapped = (address: Buffer): boolean =>
+  address.readUInt32BE(0) === 0 && address.readUInt32BE(4) === 0 && address.readUInt32BE(8) === 0xffff;

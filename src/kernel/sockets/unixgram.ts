@@ -1,0 +1,34 @@
+/** Datagrams to a unix socket, such as the system's own log: Node has no sockets of that kind. */
+import { KernelError } from "../error.ts";
+import * as libc from "../libc.ts";
+
+const AF_UNIX = 1;
+/** Of sockaddr_un, its ending zero included. */
+const PATH_MAX = 108;
+
+export interface UnixDatagrams extends Disposable {
+  /** Throws EAGAIN where the receiver is behind. */
+  send(data: Buffer): void;
+}
+
+export function connectUnixDatagrams(path: string): UnixDatagrams {
+  // An abstract name begins with a zero, which people and systemd write as @.
+  const name = Buffer.from(path.startsWith("@") ? `\0${path.slice(1)}` : `${path}\0`);
+  if (name.length > PATH_MAX) throw new KernelError("ENAMETOOLONG", `connect ${path}`);
+  const address = Buffer.concat([Buffer.from([AF_UNIX, 0]), name]);
+  const fd = libc.socket(AF_UNIX, libc.SOCK_DGRAM | libc.SOCK_NONBLOCK, 0);
+  try {
+    libc.connect(fd, address, `connect ${path}`);
+  } catch (error) {
+    libc.close(fd);
+    throw error;
+  }
+  let open = true;
+  return {
+    send: (data) => libc.send(fd, data),
+    [Symbol.dispose]() {
+      if (open) libc.close(fd);
+      open = false;
+    },
+  };
+}

@@ -1,0 +1,64 @@
+/**
+ * Services' virtual addresses at `connect()`: a BPF program puts a task's address in their place, once, and no packet is translated.
+ *
+ * The walk of a call: a TCP socket's connect(); the cookie of its network namespace is looked up in `callers`, which gives the group of
+ * containers that call the same services; group and address in `tasks`, where place 0 says how many there are and the places
+ * after it who. Whatever is not found goes on as it is and meets the table of `vip.ts`, as all other protocols do.
+ */
+import { assemble, type Code, op, STACK } from "../../kernel/bpf/bpf-code.ts";
+import { toBytes } from "../../kernel/sockets/inet.ts";
+
+const IPPROTO_TCP = 6;
+const ALLOW = 1;
+/** In `struct bpf_sock_addr`. */
+const [USER_IP4, USER_IP6, PROTOCOL] = [4, 8, 36];
+/** On the stack: the key of `callers`, then that of `tasks`. */
+const [COOKIE, GROUP, PLACE, ADDRESS] = [-32, -24, -20, -16];
+const [SOCKET, COUNT] = [6, 7] as const;
+
+export const callersShape = { keyBytes: 8, valueBytes: 4 };
+export const tasksShape = { keyBytes: 24, valueBytes: 16 };
+
+/** ::ffff:0:0/96: IPv4 is kept as sockets for both families say it, which thus find it, too. */
+const mapped = Buffer.from("00000000000000000000ffff", "hex");
+
+export function addressValue(address: string): Buffer {
+  const bytes = toBytes(address);
+  return bytes.length === 4 ? Buffer.concat([mapped, bytes]) : bytes;
+}
+
+/** A group, a count, a place. */
+export function numberValue(number: number): Buffer {
+  const bytes = Buffer.alloc(4);
+  bytes.writeUInt32LE(number);
+  return bytes;
+}
+
+export const taskKey = (group: number, vip: string, place: number): Buffer =>
+  Buffer.concat([numberValue(group), numberValue(place), addressValue(vip)]);
+
+/** Register 0 points to the value afterwards. */
+const lookUp = (map: number, key: number): Code => [
+  [op.map(1, map), op.copy(2, STACK), op.add(2, key), op.call("mapLookup")],
+  op.endIf(0, 0),
+];
+
+/** `maps`: their descriptors. */
+export function vipProgram(family: 4 | 6, maps: { readonly callers: number; readonly tasks: number }): Buffer {
+  // Each word of the socket's address, and where it is among the sixteen bytes.
+  const words =
+    family === 4 ? [{ field: USER_IP4, at: 12 }] : [0, 4, 8, 12].map((at) => ({ field: USER_IP6 + at, at }));
+  return assemble(
+    [
+      [op.copy(SOCKET, 1), op.load(2, SOCKET, PROTOCOL), op.endUnless(2, IPPROTO_TCP)],
+      [op.call("netnsCookie"), op.store64(STACK, COOKIE, 0), lookUp(maps.callers, COOKIE)],
+      [op.load(1, 0, 0), op.store(STACK, GROUP, 1), op.storeValue(STACK, PLACE, 0)],
+      family === 4 ? [0, 4, 8].map((at) => op.storeValue(STACK, ADDRESS + at, mapped.readUInt32LE(at))) : [],
+      words.map(({ field, at }) => [op.load(1, SOCKET, field), op.store(STACK, ADDRESS + at, 1)]),
+      [lookUp(maps.tasks, GROUP), op.load(COUNT, 0, 0), op.endIf(COUNT, 0)],
+      [op.call("random"), op.remainder(0, COUNT), op.add(0, 1), op.store(STACK, PLACE, 0), lookUp(maps.tasks, GROUP)],
+      words.map(({ field, at }) => [op.load(1, 0, at), op.store(SOCKET, field, 1)]),
+    ],
+    ALLOW,
+  );
+}

@@ -1,0 +1,121 @@
+/** Contents of /etc/hosts and /etc/resolv.conf of containers, as Docker writes them. */
+import { parseIp } from "../../base/net/address.ts";
+import type { DnsConfig } from "../types.ts";
+
+export interface ResolvConf {
+  readonly servers: string[];
+  readonly search: string[];
+  readonly options: string[];
+}
+
+export function parseResolvConf(text: string): ResolvConf {
+  const servers: string[] = [];
+  let search: string[] = [];
+  const options: string[] = [];
+  for (const raw of text.split("\n")) {
+    const [keyword, ...rest] = raw
+      .replace(/[#;].*$/, "")
+      .trim()
+      .split(/\s+/);
+    if (keyword === "nameserver" && rest[0]) servers.push(rest[0]);
+    else if ((keyword === "search" || keyword === "domain") && rest.length > 0) search = rest;
+    else if (keyword === "options") options.push(...rest);
+  }
+  return { servers, search, options };
+}
+
+/** Name servers on the host's loopback mean something else inside a container. */
+export const isLoopback = (server: string): boolean => {
+  const ip = parseIp(server.split("%")[0] ?? "");
+  return ip !== undefined && (ip.family === 4 ? ip.value >> 24n === 127n : ip.value === 1n);
+};
+
+const publicServers = { 4: ["8.8.8.8", "8.8.4.4"], 6: ["2001:4860:4860::8888", "2001:4860:4860::8844"] } as const;
+
+/** Address families that a container has. */
+export interface Families {
+  readonly ipv4: boolean;
+  readonly ipv6: boolean;
+}
+
+/** Servers that a container can ask by itself. A link-local one is behind a device that the container has not. */
+function reachable(servers: readonly string[], { ipv4, ipv6 }: Families): string[] {
+  const found = servers.filter((server) => {
+    const family = parseIp(server)?.family;
+    return !isLoopback(server) && ((family === 4 && ipv4) || (family === 6 && ipv6 && !/^fe[89ab]/i.test(server)));
+  });
+  return found.length > 0 ? found : [...(ipv4 || !ipv6 ? publicServers[4] : []), ...(ipv6 ? publicServers[6] : [])];
+}
+
+/** What a container's resolver is made of: the user's settings where given, else the host's. */
+export function effectiveDns(dns: DnsConfig, host: ResolvConf): ResolvConf {
+  return {
+    servers: dns.servers.length > 0 ? dns.servers : host.servers,
+    search: dns.search.length > 0 ? dns.search.filter((domain) => domain !== ".") : host.search,
+    options: dns.options.length > 0 ? dns.options : host.options,
+  };
+}
+
+/**
+ * "embedded": the resolver at 127.0.0.11 (user-defined networks); "direct": name servers that the container can
+ * reach itself (default bridge); "host": the host's own file (host mode, no network).
+ */
+export function resolvConf(
+  kind: "embedded" | "direct" | "host",
+  dns: DnsConfig,
+  host: ResolvConf,
+  families: Families = { ipv4: true, ipv6: false },
+): string {
+  const effective = effectiveDns(dns, host);
+  if (kind === "embedded") {
+    const ndots = effective.options.some((option) => option.startsWith("ndots:"));
+    return format(["127.0.0.11"], effective.search, ndots ? effective.options : [...effective.options, "ndots:0"]);
+  }
+  const chosen = kind === "host" || dns.servers.length > 0;
+  const servers = chosen ? effective.servers : reachable(effective.servers, families);
+  return format(servers, effective.search, effective.options);
+}
+
+function format(servers: readonly string[], search: readonly string[], options: readonly string[]): string {
+  return [
+    ...(search.length > 0 ? [`search ${search.join(" ")}`] : []),
+    ...servers.map((server) => `nameserver ${server}`),
+    ...(options.length > 0 ? [`options ${options.join(" ")}`] : []),
+    "",
+  ].join("\n");
+}
+
+const localhost = [
+  "127.0.0.1\tlocalhost",
+  "::1\tlocalhost ip6-localhost ip6-loopback",
+  "fe00::0\tip6-localnet",
+  "ff00::0\tip6-mcastprefix",
+  "ff02::1\tip6-allnodes",
+  "ff02::2\tip6-allrouters",
+];
+
+export interface HostsInput {
+  /** The host's own file, for containers in its network. */
+  readonly base?: string | undefined;
+  readonly hostname: string;
+  readonly domainname: string;
+  /** Plain addresses, one per network, in the order of the devices. */
+  readonly addresses: readonly string[];
+  /** "name:ip" or "name=ip"; "host-gateway" for the addresses given here. */
+  readonly extraHosts: readonly string[];
+  readonly hostGateway: readonly string[];
+}
+
+export function hostsFile(input: HostsInput): string {
+  const full = input.domainname ? `${input.hostname}.${input.domainname}` : input.hostname;
+  const names = [...new Set([full, input.hostname, full.split(".")[0]])].join(" ");
+  const extra = input.extraHosts.flatMap((entry) => {
+    const at = entry.search(/[:=]/);
+    if (at <= 0) return [];
+    const address = entry.slice(at + 1);
+    const addresses = address === "host-gateway" ? input.hostGateway : [address];
+    return addresses.map((one) => `${one}\t${entry.slice(0, at)}`);
+  });
+  const base = input.base === undefined ? localhost : [input.base.replace(/\n+$/, "")];
+  return [...base, ...extra, ...input.addresses.map((address) => `${address}\t${names}`), ""].join("\n");
+}

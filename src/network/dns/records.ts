@@ -1,0 +1,117 @@
+/**
+ * From the participants of a network to its names: containers, services, and SRV records of what services publish. Who bears a name
+ * is kept up as they come and go; its record is made when somebody asks.
+ */
+import { Grouped } from "../../base/collections/incremental-index.ts";
+import { lastPer } from "../../base/collections/memo.ts";
+import { ownFirst } from "../discovery/participants.ts";
+import type { Participant } from "../discovery/records.ts";
+import type { NameNetwork, NameRecord, SrvTarget } from "./resolver/types.ts";
+import type { ServiceBinding } from "../types.ts";
+
+/** What it answers by are properties, not methods: a sandbox with names of its own has a copy. */
+export class ServiceNames implements NameNetwork {
+  readonly name: string;
+  readonly #isIngress: boolean;
+  readonly #portsOf: (serviceId: string) => readonly ServicePort[];
+  readonly #byName = new Grouped<Participant>((p) => claimsOf(p).map(({ name }) => name));
+  /** Follows when it is asked: few do. */
+  readonly #byAddress = new Grouped<Participant>((p) => (p.draining ? [] : [p.address, p.address6].filter(Boolean)));
+  #participants: readonly Participant[] = [];
+
+  constructor(
+    network: { name: string; ingress: boolean },
+    portsOf: (serviceId: string) => readonly ServicePort[] = () => [],
+  ) {
+    this.name = network.name;
+    this.#isIngress = network.ingress;
+    this.#portsOf = portsOf;
+  }
+
+  /** These take part now. */
+  follow(participants: readonly Participant[]): this {
+    // Ingress is for the mesh only: its addresses are nobody's business.
+    if (!this.#isIngress) this.#participants = participants;
+    this.#byName.follow(this.#participants);
+    return this;
+  }
+
+  readonly lookup = (name: string): NameRecord | undefined => {
+    const bearers = this.#byName.get(name);
+    return bearers && recordOf(bearers, name);
+  };
+
+  readonly reverse = (address: string): string | undefined => {
+    this.#byAddress.follow(this.#participants);
+    const [owner] = ownFirst(this.#byAddress.get(address) ?? []);
+    return owner && `${owner.name}.${this.name}`;
+  };
+
+  readonly srv = (name: string): SrvTarget[] | undefined => {
+    if (this.#isIngress) return undefined;
+    return srvOf(name, this.name, (service) => this.#byName.get(`tasks.${service}`) ?? [], this.#portsOf);
+  };
+}
+
+/**
+ * Container names and aliases -> their address; `tasks.<service>` -> every task; `<service>` -> its VIP, or every task where it has
+ * none. A draining task has no names, but its service keeps its VIP while any task is known.
+ */
+function claimsOf(p: Participant): { name: string; address: string }[] {
+  const claims: { name: string; address: string }[] = [];
+  const add = (name: string, address = "") => {
+    if (name && address) claims.push({ name: name.toLowerCase(), address });
+  };
+  const serviceNames = p.service ? [p.service.name, ...p.service.aliases] : [];
+  for (const vip of [p.service?.vip, p.vip6]) for (const name of serviceNames) add(name, vip);
+  for (const address of p.draining ? [] : [p.address, p.address6]) {
+    for (const name of [p.name, ...p.aliases]) add(name, address);
+    for (const name of serviceNames) {
+      add(`tasks.${name}`, address);
+      if (!p.service?.vip) add(name, address);
+    }
+  }
+  return claims;
+}
+
+const recordOf = lastPer((bearers: readonly Participant[], name: string): NameRecord => {
+  const addresses = new Set<string>();
+  for (const p of bearers) for (const claim of claimsOf(p)) if (claim.name === name) addresses.add(claim.address);
+  const all = [...addresses];
+  return { ipv4: all.filter((one) => !one.includes(":")), ipv6: all.filter((one) => one.includes(":")) };
+});
+
+export type ServicePort = ServiceBinding["ingressPorts"][number];
+
+/** What people call the targets that services publish most. */
+const wellKnown: Readonly<Record<number, string>> = { 53: "domain", 80: "http", 443: "https" };
+
+/**
+ * `_<port>._<protocol>.<service>`: every task with the target port. The port by its name in the service, by its
+ * number, or by what everybody calls it: `_web._tcp.shop`, `_8080._tcp.shop`, `_http._tcp.shop`.
+ */
+function srvOf(
+  name: string,
+  networkName: string,
+  tasksOf: (service: string) => readonly Participant[],
+  portsOf: (serviceId: string) => readonly ServicePort[],
+): SrvTarget[] | undefined {
+  const parts = /^_([^.]+)\._(tcp|udp|sctp)\.(.+)$/.exec(name);
+  if (!parts) return undefined;
+  const [, port = "", protocol, asked = ""] = parts;
+  const suffix = `.${networkName.toLowerCase()}`;
+  const wanted = asked.endsWith(suffix) ? asked.slice(0, -suffix.length) : asked;
+  const isCalled = ({ service }: Participant) =>
+    service !== undefined && [service.name, ...service.aliases].some((one) => one.toLowerCase() === wanted);
+  return tasksOf(wanted)
+    .filter(isCalled)
+    .flatMap((p) => {
+      const fitting = portsOf(p.service?.id ?? "").filter(
+        (one) =>
+          one.protocol === protocol &&
+          [one.name.toLowerCase(), String(one.targetPort), wellKnown[one.targetPort]].includes(port),
+      );
+      const ports = [...new Set(fitting.map(({ targetPort }) => targetPort))];
+      return ports.map((number) => ({ target: `${p.name}.${networkName}`, port: number }));
+    });
+}

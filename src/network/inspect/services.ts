@@ -1,0 +1,154 @@
+/** Services and published ports as this node's tables have them. Pure. */
+import { plainIp } from "../../base/net/address.ts";
+import { portKey } from "../balancer/nft-fragments.ts";
+import type { MeshLeg, MeshPort } from "../balancer/types.ts";
+import type { meshSandboxOf } from "../datapath/balancer-state.ts";
+import type { Participant } from "../discovery/records.ts";
+import type { NetworkWorld } from "../plan/inputs.ts";
+import { compareAddresses } from "./overlay.ts";
+import type { BackendView, PortLook, ServiceLook } from "./types.ts";
+
+/** Who takes part on a network: those that count, and those of suspected nodes. */
+export interface Participants {
+  readonly networkId: string;
+  readonly name: string;
+  readonly ingress: boolean;
+  readonly counting: readonly Participant[];
+  readonly suspended: readonly Participant[];
+}
+
+export function serviceLooks(networks: readonly Participants[]): ServiceLook[] {
+  const found = new Map<string, Entry>();
+  for (const network of networks) {
+    for (const [id, members] of groupsOf(network, ({ service }) => (service ? [service.id] : []))) {
+      const all = [...members.counting, ...members.suspended];
+      const [first] = all;
+      if (!first?.service) continue;
+      const entry: Entry = found.get(id) ?? { name: first.service.name, networks: [], ports: new Map() };
+      found.set(id, entry);
+      entry.networks.push({
+        network: network.name,
+        networkId: network.networkId,
+        ingress: network.ingress,
+        vip6: all.find(({ vip6 }) => vip6)?.vip6 ?? "",
+        vip: all.find(({ service }) => service?.vip)?.service?.vip ?? "",
+        backends: backends(members.counting, members.suspended),
+      });
+      for (const { service } of all) {
+        for (const { protocol, publishedPort, targetPort } of service?.ingressPorts ?? []) {
+          const port = { protocol, published: publishedPort, target: targetPort };
+          entry.ports.set(JSON.stringify(port), port);
+        }
+      }
+    }
+  }
+  return [...found]
+    .map(([id, { name, networks: on, ports }]) => ({ id, name, networks: on, ports: [...ports.values()] }))
+    .sort((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+type Members = Record<"counting" | "suspended", Participant[]>;
+
+function groupsOf(participants: Participants, keysOf: (one: Participant) => string[]): Map<string, Members> {
+  const groups = new Map<string, Members>();
+  for (const which of ["counting", "suspended"] as const) {
+    for (const one of participants[which]) {
+      for (const key of new Set(keysOf(one))) {
+        const group = groups.get(key) ?? { counting: [], suspended: [] };
+        groups.set(key, group);
+        group[which].push(one);
+      }
+    }
+  }
+  return groups;
+}
+
+type Port = ServiceLook["ports"][number];
+type Entry = { name: string; networks: ServiceLook["networks"][number][]; ports: Map<string, Port> };
+
+function backends(counting: readonly Participant[], suspended: readonly Participant[]): BackendView[] {
+  const serving = new Set(counting.filter((one) => !one.draining).map((one) => one.address));
+  const look = (one: Participant, state: BackendView["state"]): BackendView => ({
+    task: one.name,
+    endpointId: one.endpointId,
+    address: one.address,
+    address6: one.address6,
+    host: one.hostAddress,
+    here: one.local,
+    state,
+    share: state === "serving" ? 1 / serving.size : 0,
+  });
+  return [
+    ...counting.map((one) => look(one, one.draining ? "draining" : "serving")),
+    ...suspended.map((one) => look(one, "suspended")),
+  ].sort((a, b) => compareAddresses(a.address, b.address));
+}
+
+/** The ports of the routing mesh: `mesh` as it is planned here, `participants` of the ingress network. */
+export function meshLooks(
+  mesh: readonly MeshPort[],
+  participants: Participants,
+  ends: ReturnType<typeof meshSandboxOf>,
+  leg: MeshLeg | undefined,
+): PortLook[] {
+  const plannedBy = new Map(mesh.map((port) => [portKey(port), port]));
+  const byLeg = new Set(leg?.ports.map(portKey));
+  const publishers = groupsOf(participants, ({ service }) => service?.ingressPorts.map(portKey) ?? []);
+  return [...publishers].flatMap(([key, { counting, suspended }]) => {
+    const planned = plannedBy.get(key);
+    const all = [...counting, ...suspended];
+    const told = all.flatMap(({ service }) => service?.ingressPorts.filter((port) => portKey(port) === key) ?? []);
+    if (!told[0]) return [];
+    const { protocol, publishedPort } = told[0];
+    // Who is asked here is what is planned: with the policy "local" only tasks of this host.
+    const asked = new Map(planned?.backends.map((one) => [one.address, one.returnsToEntry]));
+    const share = asked.size === 0 ? 0 : 1 / asked.size;
+    return {
+      kind: "mesh",
+      protocol,
+      port: publishedPort,
+      ...(planned?.bound && { addresses: planned.bound }),
+      policy: told.some(({ local }) => local) ? "local" : "mesh",
+      proxy: told.some(({ proxy }) => proxy === true),
+      services: [...new Set(all.map(({ service }) => service?.name ?? ""))],
+      target: [...new Set(told.map(({ targetPort }) => targetPort))],
+      door: {
+        gateway: plainIp(ends?.gateway.ipv4 ?? ""),
+        ingress: plainIp(ends?.ingress.ipv4 ?? ""),
+        leg: leg && byLeg.has(key) ? leg.device : "",
+      },
+      backends: backends(counting, suspended).map((one) => ({
+        ...one,
+        share: asked.has(one.address) ? share : 0,
+        keepsClientAddress: asked.get(one.address) ?? false,
+      })),
+    };
+  });
+}
+
+/** Ports that containers of this host publish on it. */
+export function containerPortLooks(
+  world: NetworkWorld,
+  reach: (sandboxId: string) => { ipv4: string; ipv6: string },
+): PortLook[] {
+  const found = new Map<string, Extract<PortLook, { kind: "container" }> & { addresses: string[] }>();
+  for (const sandbox of world.sandboxes.values()) {
+    const { ipv4, ipv6 } = reach(sandbox.id);
+    for (const { protocol, hostIp, hostPort, containerPort } of sandbox.ports) {
+      if (hostPort === 0) continue;
+      const key = `${sandbox.id} ${protocol} ${hostPort} ${containerPort}`;
+      const entry = found.get(key) ?? {
+        kind: "container",
+        protocol,
+        port: hostPort,
+        addresses: [],
+        container: sandbox.id,
+        address: ipv4 || ipv6,
+        target: containerPort,
+      };
+      entry.addresses.push(hostIp || "0.0.0.0");
+      found.set(key, entry);
+    }
+  }
+  return [...found.values()];
+}

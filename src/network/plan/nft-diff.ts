@@ -1,0 +1,126 @@
+/**
+ * The step from a table that is loaded to the one that should be: what is new comes, what is gone goes, and all else stays where it
+ * is. A table is not replaced for that. Between the hooks of the old one and those of the new one the kernel switches from one
+ * to the other, and a packet that is on its way right then meets neither: a new connection to a published port is refused, and
+ * a filter lets by what it should drop.
+ */
+import { commonEnd, commonStart, sameList } from "../../base/collections/list.ts";
+import { oncePer } from "../../base/collections/memo.ts";
+import type { AddressElement, TableChange } from "../../kernel/types.ts";
+import { type PlannedTable, type TablePart, type TableStep, tableId, tableOf, textOf } from "./nft-table.ts";
+
+/** Many containers have the same tables: worked out once for all. */
+const known = new WeakMap<PlannedTable, WeakMap<PlannedTable, { readonly step: TableStep | undefined }>>();
+
+/** Undefined where something would have to change that cannot: the type of a set, the hook of a chain. */
+export function stepBetween(from: PlannedTable, to: PlannedTable): TableStep | undefined {
+  const steps = known.get(from) ?? new WeakMap();
+  known.set(from, steps);
+  const found = steps.get(to) ?? { step: work(from, to) };
+  steps.set(to, found);
+  return found.step;
+}
+
+/** The table with its sets and maps of addresses empty. */
+export const withoutAddresses = oncePer(
+  (table: PlannedTable): PlannedTable =>
+    tableOf(
+      table.family,
+      table.name,
+      table.parts.map((part) => (part.isOfAddresses ? { ...part, members: [], text: "" } : part)),
+    ),
+);
+
+/** Chains have their names to themselves; so do counters. */
+const placeOf = ({ kind, name }: TablePart): string => `${kind === "map" ? "set" : kind} ${name}`;
+
+interface Changed {
+  readonly was: TablePart;
+  readonly part: TablePart;
+}
+
+function work(from: PlannedTable, to: PlannedTable): TableStep | undefined {
+  const gone = new Map(from.parts.map((part) => [placeOf(part), part]));
+  const added: TablePart[] = [];
+  const changed: Changed[] = [];
+  for (const part of to.parts) {
+    const place = placeOf(part);
+    const was = gone.get(place);
+    gone.delete(place);
+    if (!was) added.push(part);
+    else if (was.kind !== part.kind || !sameList(was.head, part.head)) return undefined;
+    else if (was !== part && !sameList(was.members, part.members)) changed.push({ was, part });
+  }
+  const direct = added.length === 0 && gone.size === 0 ? changesOf(to, changed) : undefined;
+  return direct ?? scriptOf(tableId(to), added, changed, [...gone.values()]);
+}
+
+/** Undefined where it takes a script. */
+function changesOf({ family, name }: PlannedTable, changed: readonly Changed[]): TableChange[] | undefined {
+  if ((family !== "ip" && family !== "ip6") || changed.length === 0) return undefined;
+  if (!changed.every(({ part }) => part.deals || part.isOfAddresses)) return undefined;
+  const place = { family: family === "ip" ? 4 : 6, table: name } as const;
+  const changes = changed.map(({ was, part }): [string, TableChange] => {
+    if (part.deals) return [part.name, { ...place, chain: part.name, addresses: part.deals, before: was.deals ?? [] }];
+    const { added, gone } = difference(was.members, part.members);
+    return [placeOf(part), { ...place, set: part.name, gone: gone.map(elementOf), came: added.map(elementOf) }];
+  });
+  // A chain that deals and its map are one.
+  return [...new Map(changes).values()];
+}
+
+/** What something else leads to comes before it, and goes after it. */
+function scriptOf(
+  id: string,
+  added: readonly TablePart[],
+  changed: readonly Changed[],
+  gone: readonly TablePart[],
+): string {
+  const isChain = ({ kind }: TablePart) => kind === "chain";
+  const lists = changed.flatMap(({ was, part }) =>
+    isChain(part) ? [] : { at: `${id} ${part.name}`, ...difference(was.members, part.members) },
+  );
+  const chains = changed.filter(({ part }) => isChain(part)).map(rulesBetween);
+  const elements = (verb: string, at: string, some: readonly string[]) =>
+    some.length > 0 ? [`${verb} element ${at} { ${some.join(", ")} }`] : [];
+  const lines = [
+    ...lists.flatMap(({ at, gone }) =>
+      elements(
+        "delete",
+        at,
+        gone.map((element) => elementOf(element).key),
+      ),
+    ),
+    ...(added.length > 0 ? [`table ${id} {\n${added.map(textOf).join("\n")}\n}`] : []),
+    ...chains.flatMap(({ name, isNew }) => (isNew ? [`flush chain ${id} ${name}`] : [])),
+    ...gone.filter(isChain).map(({ name }) => `flush chain ${id} ${name}`),
+    ...chains.flatMap(({ name, rules }) => rules.map((rule) => `add rule ${id} ${name} ${rule}`)),
+    ...lists.flatMap(({ at, added }) => elements("add", at, added)),
+    ...gone.filter((part) => !isChain(part)).map(({ kind, name }) => `delete ${kind} ${id} ${name}`),
+    ...gone.filter(isChain).map(({ name }) => `delete chain ${id} ${name}`),
+  ];
+  return lines.map((line) => `${line}\n`).join("");
+}
+
+/** The rules that are written; all of them where the chain begins anew. */
+function rulesBetween({ was, part }: Changed): { name: string; isNew: boolean; rules: readonly string[] } {
+  const { name, members } = part;
+  if (part.isUnordered) {
+    const { added, gone } = difference(was.members, members);
+    if (gone.length === 0) return { name, isNew: false, rules: added };
+  }
+  return { name, isNew: true, rules: members };
+}
+
+function elementOf(text: string): AddressElement {
+  const at = text.indexOf(" : ");
+  return at < 0 ? { key: text, value: undefined } : { key: text.slice(0, at), value: text.slice(at + 3) };
+}
+
+function difference(from: readonly string[], to: readonly string[]): { added: string[]; gone: string[] } {
+  const start = commonStart(from, to);
+  const end = Math.min(commonEnd(from, to), from.length - start, to.length - start);
+  const had = new Set(from.slice(start, from.length - end));
+  const added = to.slice(start, to.length - end).filter((one) => !had.delete(one));
+  return { added, gone: [...had] };
+}

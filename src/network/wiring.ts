@@ -1,0 +1,202 @@
+/**
+ * The parts of the network room, and who tells whom. Many know of each other; what one hands another is a function that
+ * is called when all of them are there.
+ */
+import { messageOf } from "../base/errors.ts";
+import { readSysctl } from "../kernel/sysctl.ts";
+import { isUserChainWhole, relayedScript, userChainScript } from "./balancer/user-chain.ts";
+import type { Core } from "./core.ts";
+import { ingressOf, reachOf } from "./datapath/balancer-state.ts";
+import { Datapath } from "./datapath/datapath.ts";
+import { NetworkEncryption } from "./datapath/encryption.ts";
+import { HostPorts } from "./datapath/host-ports.ts";
+import { Proxies } from "./datapath/proxies.ts";
+import { WireguardTunnels } from "./datapath/wireguard.ts";
+import { Acknowledgements } from "./discovery/acknowledgements.ts";
+import { GossipCluster } from "./discovery/cluster.ts";
+import { HostLiveness } from "./discovery/liveness.ts";
+import { Names } from "./dns/sandbox-dns.ts";
+import { NetworkLifecycle } from "./networks/networks.ts";
+import { Overlays } from "./networks/overlays.ts";
+import { neighbourSysctls } from "./plan/host.ts";
+import { Presence } from "./endpoint-lifecycle.ts";
+import { Propagation } from "./propagation.ts";
+import { Advertiser } from "./sandboxes/gratuitous-arp.ts";
+import { Neighbours } from "./sandboxes/neighbours.ts";
+import { Sandboxes } from "./sandboxes/sandboxes.ts";
+import { Traffic } from "./traffic/traffic.ts";
+import { ConnectionTables, tablesOf } from "./maintenance/conntrack-usage.ts";
+import { Firewalld, firewallCmd, firewalldTable } from "./maintenance/firewalld.ts";
+import { PathMtu } from "./maintenance/path-mtu.ts";
+import { Repairs } from "./maintenance/repairs.ts";
+import { Upkeep } from "./maintenance/resync.ts";
+import { View } from "./inspect/view.ts";
+
+/** What calls come to. */
+export type Parts = ReturnType<typeof assemble>;
+
+export function assemble(core: Core) {
+  const ports = new HostPorts({
+    reach: (owner) => ({
+      ...reachOf(core.world, owner),
+      ...(!core.sandboxes.has(owner) && {
+        routeOf: (port, client, at) => proxies.routeOf(datapath.meshPort(port), client, at),
+      }),
+    }),
+    relaying: (relayed, which) => core.runOnHost(relayedScript(relayed, which)),
+    log: core.log,
+  });
+  const networks = new NetworkLifecycle(core);
+  const neighbours = new Neighbours(core);
+  const advertiser = new Advertiser(core);
+  const tables = new ConnectionTables({ clock: core.clock, log: core.log, read: () => tablesOf(core) });
+  const cluster = new GossipCluster(
+    core,
+    (networkId, changed) => {
+      propagation.changed(networkId, ...changed).catch((error) =>
+        core.log.error("names and load balancers could not be brought up to date with a change of the network", {
+          error: messageOf(error),
+        }),
+      );
+    },
+    () => propagation.hostCame(),
+  );
+  const names = new Names(core, (networkId) => cluster.participants(networkId));
+  const proxies = new Proxies(core);
+  const wireguard = new WireguardTunnels(core);
+  const encryption = new NetworkEncryption(core, cluster, wireguard);
+  const datapath = new Datapath(core, cluster, names, ports, proxies);
+  const sandboxes = new Sandboxes(core, ports, {
+    prepareOverlay: (network) => overlays.ensure(network),
+    gatewayBridge: () => networks.ensureGatewayBridge(),
+    joining: (sandbox) => presence.serve(sandbox),
+    joined: (sandbox, endpoint) => presence.joined(sandbox, endpoint),
+    leaving: (_sandbox, endpoint) => presence.leaving(endpoint),
+    left: (sandbox, endpoint) => {
+      if (!core.sandboxes.has(sandbox.id)) datapath.atConnect?.forget(sandbox.id);
+      presence.left(sandbox, endpoint);
+    },
+    sandboxGone: (sandbox) => presence.sandboxGone(sandbox),
+  });
+  const pathMtu = new PathMtu(core, () => cluster.hosts());
+  const overlays = new Overlays(core, networks, sandboxes, cluster, wireguard);
+  const acknowledgements = new Acknowledgements({
+    clock: core.clock,
+    log: core.log,
+    gossip: () => cluster.gossip,
+    isOurs: (peer) => cluster.entryNodes().has(peer),
+    standing: (networkId, endpointId) => propagation.standing(networkId, endpointId),
+  });
+  const liveness = new HostLiveness(() => cluster.gossip);
+  const propagation = new Propagation({
+    core,
+    cluster,
+    datapath,
+    encryption,
+    names,
+    neighbours,
+    pathMtu,
+    applied: (networkId) => acknowledgements.applied(networkId),
+  });
+  const presence = new Presence({
+    core,
+    cluster,
+    propagation,
+    names,
+    neighbours,
+    advertiser,
+    proxies,
+    sandbox: (id) => sandboxes.get(id),
+    emptied: (networkId) => overlays.removeIfVanished(networkId),
+  });
+  const traffic = new Traffic(core, (networkId) => cluster.participants(networkId));
+  const repairs = new Repairs();
+  const upkeep = new Upkeep({
+    core,
+    repairs,
+    before: () => compareAll(),
+    look: () => names.followHost(),
+    repin: (which) => overlays.repin(which),
+    after: () => {
+      for (const { spec } of core.networks.values()) if (spec.driver === "overlay") neighbours.follow(spec.id, true);
+    },
+  });
+  const firewalld = new Firewalld({
+    run: firewallCmd,
+    table: () => firewalldTable(core.namespaces.host.nft),
+    log: core.log,
+  });
+  core.sandboxSettled = (id) => datapath.sandboxSettled(id);
+  core.hostSettled = async (touched) => {
+    const devices = core.namespaces.host.settled?.passages;
+    const joined = devices && firewalld.follow(devices, touched);
+    // A new network's first container is to find it open. Otherwise nobody waits for it, least of all a start.
+    if (!touched) await joined;
+  };
+  const view = new View({
+    core,
+    cluster,
+    datapath,
+    paths: pathMtu.paths,
+    repairs,
+    names,
+    encryption,
+    tables,
+    acknowledgements,
+  });
+  core.events.on((event) => {
+    if (event.kind !== "destroy") return;
+    propagation.forget(event.network.id);
+    advertiser.forget(event.network.id);
+    wireguard.sweep();
+  });
+  const sysctls = neighbourSysctls((key) => {
+    try {
+      return Number(readSysctl(key));
+    } catch {
+      // Only the initial namespace has them.
+      return undefined;
+    }
+  });
+  core.discovered = {
+    remotePeers: (networkId) => cluster.remotePeers(networkId),
+    sandboxExtras: (sandbox) => {
+      const extras = datapath.sandboxExtras(sandbox);
+      const counting = traffic.tablesOf(sandbox);
+      return counting.length === 0 ? extras : { ...extras, tables: [...extras.tables, ...counting] };
+    },
+    hostTables: () => [...datapath.hostTables(), ...[encryption.table() ?? []].flat()],
+    hostSysctls: () => ({ ...sysctls, ...datapath.hostSysctls() }),
+    hostIpsec: () => encryption.plan(),
+    wireguard: () => wireguard.world(),
+  };
+
+  /** What plans are computed from, and what no plan covers, compared with where it comes from. */
+  async function compareAll(): Promise<void> {
+    core.lookAtHost();
+    ensureUserChain(core, ports);
+    for (const networkId of cluster.resync()) {
+      const network = core.networks.get(networkId);
+      names.changed(networkId);
+      if (network) datapath.changed(network);
+    }
+    const ingress = ingressOf(core.world);
+    if (ingress) await datapath.prepare(ingress);
+    await networks.sweepUnused();
+    datapath.reserve();
+    await encryption.renew();
+    await wireguard.follow();
+    await pathMtu.follow();
+  }
+
+  return {
+    ...{ acknowledgements, advertiser, cluster, datapath, encryption, liveness, names, networks, overlays, pathMtu },
+    ...{ firewalld, ports, presence, propagation, proxies, sandboxes, tables, traffic, upkeep, view, wireguard },
+  };
+}
+
+/** Makes the operator's chain where it is missing, or somebody took away what leads to it. */
+export function ensureUserChain(core: Core, ports: HostPorts): void {
+  const listed = core.namespaces.host.nft.list("table inet operator");
+  if (!isUserChainWhole(listed)) core.runOnHost(userChainScript(ports.relayed()));
+}

@@ -1,0 +1,68 @@
+/** Runs a job for the newest of a series of values, one at a time, and again after a failure. */
+import { type Deferred, deferred } from "../../base/async.ts";
+import { type Clock, sleep } from "../../base/time/clock.ts";
+import type { Logger } from "../../base/log.ts";
+
+const retryMs = { first: 500, max: 8_000 };
+
+interface Turn<T> {
+  readonly value: T;
+  readonly tried: Deferred<void>;
+}
+
+export class Latest<T> {
+  #job: (value: T) => Promise<void>;
+  #what: string;
+  #clock: Clock;
+  #log: Logger;
+  #next: Turn<T> | undefined;
+  #tried: Promise<void> = Promise.resolve();
+  #busy = false;
+  #closed = new AbortController();
+
+  constructor(what: string, job: (value: T) => Promise<void>, clock: Clock, log: Logger) {
+    this.#what = what;
+    this.#job = job;
+    this.#clock = clock;
+    this.#log = log;
+  }
+
+  /** Values that are overtaken before their turn are skipped. */
+  set(value: T): void {
+    if (this.#closed.signal.aborted) return;
+    this.#next = { value, tried: this.#next?.tried ?? deferred() };
+    this.#tried = this.#next.tried.promise;
+    void this.#pump();
+  }
+
+  /** Resolves when the job has run once, well or not, for the value that is the newest now or for a later one; or never will. */
+  tried(): Promise<void> {
+    return this.#tried;
+  }
+
+  close(): void {
+    this.#closed.abort(new Error("closed"));
+    this.#next?.tried.resolve();
+    this.#next = undefined;
+  }
+
+  async #pump(): Promise<void> {
+    if (this.#busy) return;
+    this.#busy = true;
+    let wait = retryMs.first;
+    while (this.#next && !this.#closed.signal.aborted) {
+      const current: Turn<T> = this.#next;
+      this.#next = undefined;
+      try {
+        await this.#job(current.value).finally(() => current.tried.resolve());
+        wait = retryMs.first;
+      } catch (error) {
+        this.#log.warn(`${this.#what} failed; it is tried again`, { error });
+        await sleep(this.#clock, wait, this.#closed.signal).catch(() => {});
+        wait = Math.min(2 * wait, retryMs.max);
+        this.#next ??= current;
+      }
+    }
+    this.#busy = false;
+  }
+}

@@ -1,0 +1,122 @@
+/**
+ * Network keys: for gossip and for IPsec a ring of three AES-128 keys each. Senders use the middle one, receivers take
+ * all three, so a rotation loses nothing while nodes are at most one rotation apart.
+ */
+
+import { randomBytes, randomInt } from "node:crypto";
+import { create } from "@bufbuild/protobuf";
+import type { Cluster, Network } from "#proto/docker/swarmkit/objects_pb.js";
+import { type EncryptionKey, EncryptionKeySchema } from "#proto/docker/swarmkit/types_pb.js";
+import type { Clock } from "../../../base/time/clock.ts";
+import type { Logger } from "../../../base/log.ts";
+import type { ObjectStore } from "../../store/store.ts";
+import { encryptionOf } from "../overlay/encryption.ts";
+import { ReconcileLoop } from "../loop.ts";
+
+export const subsystems = ["networking:gossip", "networking:ipsec"] as const;
+const RING = 3;
+const KEY_BYTES = 16;
+const ROTATION_MS = 12 * 3_600_000;
+const SOON_MS = 60_000;
+
+export interface KeyRing {
+  readonly keys: EncryptionKey[];
+  /** Lamport time of the newest key. */
+  readonly clock: bigint;
+}
+
+function newKey(subsystem: string, clock: bigint, random: (size: number) => Uint8Array): EncryptionKey {
+  return create(EncryptionKeySchema, { subsystem, key: random(KEY_BYTES), lamportTime: clock });
+}
+
+/** The first ring of a cluster. */
+export function firstKeys(random: (size: number) => Uint8Array = randomBytes, start = randomInt(65536)): KeyRing {
+  let clock = BigInt(start);
+  const keys = subsystems.flatMap((subsystem) =>
+    Array.from({ length: RING }, () => newKey(subsystem, ++clock, random)),
+  );
+  return { keys, clock };
+}
+
+/** Drops the oldest key of each subsystem and adds a fresh one. */
+export function rotateKeys(ring: KeyRing, random: (size: number) => Uint8Array = randomBytes): KeyRing {
+  let clock = ring.clock;
+  const keys = subsystems.flatMap((subsystem) => {
+    const kept = ring.keys
+      .filter((key) => key.subsystem === subsystem)
+      .sort((a, b) => (a.lamportTime < b.lamportTime ? -1 : 1))
+      .slice(1 - RING);
+    while (kept.length < RING) kept.push(newKey(subsystem, ++clock, random));
+    return kept;
+  });
+  return { keys, clock };
+}
+
+/**
+ * A node that leaves for good takes the ring along, with which it could read encrypted networks: so many rotations and none
+ * of its keys counts. Without such networks the others' patience with a manager that is away is worth more.
+ */
+export function rotationsDue(cluster: Cluster, networks: readonly Network[]): number {
+  return networks.some(({ spec }) => encryptionOf(spec)) ? RING : cluster.keyRotationsDue;
+}
+
+/** Rotates every twelve hours, counted from the manager's start, as SwarmKit's leader does, and where rotations are due. */
+export class KeyManager {
+  readonly #store: ObjectStore;
+  readonly #clusterId: string;
+  readonly #clock: Clock;
+  readonly #log: Logger;
+  readonly #loop: ReconcileLoop;
+  readonly #stopWatching: () => void;
+  #rotatedAt: number;
+
+  constructor(store: ObjectStore, clusterId: string, clock: Clock, log: Logger) {
+    this.#store = store;
+    this.#clusterId = clusterId;
+    this.#clock = clock;
+    this.#log = log;
+    this.#rotatedAt = clock.steady();
+    this.#loop = new ReconcileLoop({ name: "key rotation", clock, log, debounceMs: 0, work: () => this.#tick() });
+    this.#stopWatching = store.onCommit((changes) => {
+      if (changes.some(({ kind }) => kind === "cluster")) this.#next();
+    });
+    this.#next();
+  }
+
+  /** Nodes must see each ring: they are told at once, and may be a moment late. */
+  #waitMs(): number {
+    const due = (this.#store.view.get("cluster", this.#clusterId)?.keyRotationsDue ?? 0) > 0;
+    return this.#rotatedAt + (due ? SOON_MS : ROTATION_MS) - this.#clock.steady();
+  }
+
+  #next(): void {
+    this.#loop.markIn(this.#waitMs());
+  }
+
+  async #tick(): Promise<void> {
+    if (this.#waitMs() <= 0) {
+      await this.#store.update((tx) => {
+        const cluster = tx.get("cluster", this.#clusterId);
+        if (!cluster) return;
+        const keyRotationsDue = Math.max(0, cluster.keyRotationsDue - 1);
+        tx.update("cluster", { ...withRing(cluster, rotateKeys(ringOf(cluster))), keyRotationsDue });
+      });
+      this.#rotatedAt = this.#clock.steady();
+      this.#log.info("rotated the network keys");
+    }
+    this.#next();
+  }
+
+  close(): void {
+    this.#stopWatching();
+    this.#loop.close();
+  }
+}
+
+function ringOf(cluster: Cluster): KeyRing {
+  return { keys: cluster.networkBootstrapKeys, clock: cluster.encryptionKeyLamportClock };
+}
+
+function withRing(cluster: Cluster, ring: KeyRing): Cluster {
+  return { ...cluster, networkBootstrapKeys: ring.keys, encryptionKeyLamportClock: ring.clock };
+}

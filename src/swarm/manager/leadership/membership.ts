@@ -1,0 +1,255 @@
+/**
+ * Keeps the store's members and the nodes' roles as they are wanted, and tells in each manager's node whether it leads
+ * and answers. Runs on the leading manager only.
+ */
+import { create } from "@bufbuild/protobuf";
+import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
+import { ManagerStatusSchema, NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
+import type { Clock } from "../../../base/time/clock.ts";
+import { GrpcError, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
+import type { Logger } from "../../../base/log.ts";
+import type { ObjectStore } from "../../store/store.ts";
+import { ReconcileLoop } from "../loop.ts";
+import type { Members } from "./members.ts";
+import { type EtcdMember, type MembershipStep, planMembership, removable } from "./plan.ts";
+import { type ProbeLink, Probes } from "./probes.ts";
+import { probeOnce, STORE_SERVICE } from "./store-health.ts";
+
+const TICK_MS = 1_000;
+/** A single manager has nobody to probe, and whoever joins it says so. */
+const ALONE_MS = 30_000;
+/** While something is under way. */
+const BUSY_MS = 100;
+/** A member that does not vote after this long makes room for another one that wants to. */
+const LEARNER_PATIENCE_MS = 20_000;
+
+export interface KeeperOptions {
+  readonly store: ObjectStore;
+  readonly members: Members;
+  readonly nodeId: string;
+  /** Where this manager is reached. */
+  readonly addr: string;
+  /** See `healthProbe`. */
+  readonly probe: (addr: string, service: string) => ProbeLink;
+  readonly clock: Clock;
+  readonly log: Logger;
+}
+
+export class MembershipKeeper {
+  readonly #options: KeeperOptions;
+  readonly #loop: ReconcileLoop;
+  readonly #probes: Probes;
+  readonly #learners = new Map<bigint, number>();
+  readonly #stopWatching: () => void;
+  #probing: Promise<void> | undefined;
+  #closed = false;
+
+  constructor(options: KeeperOptions) {
+    this.#options = options;
+    const { clock, log, store } = options;
+    this.#probes = new Probes((addr) => options.probe(addr, STORE_SERVICE));
+    this.#loop = new ReconcileLoop({
+      name: "keeping the managers",
+      clock,
+      log,
+      debounceMs: 0,
+      work: () => this.#tick(),
+    });
+    this.#stopWatching = store.onCommit((changes) => {
+      const concerns = changes.some(
+        (change) =>
+          change.kind === "node" &&
+          (change.action !== "update" || change.old?.spec?.desiredRole !== change.object.spec?.desiredRole),
+      );
+      if (concerns) this.#loop.mark();
+    });
+    this.#loop.mark();
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#stopWatching();
+    this.#loop.close();
+    this.#probes.close();
+  }
+
+  /** Takes the caller in as a member without a vote; it is made to vote when it has caught up. */
+  async join(nodeId: string, addr: string): Promise<EtcdMember[]> {
+    const { clock, log, members, probe, store } = this.#options;
+    const node = store.view.get("node", nodeId);
+    if (node?.spec?.desiredRole !== NodeRole.MANAGER) {
+      throw new GrpcError(status.FAILED_PRECONDITION, `node ${nodeId} is not to be a manager`);
+    }
+    try {
+      await probeOnce(probe(addr, ""));
+    } catch (error) {
+      const reason = grpcMessageOf(error);
+      throw new GrpcError(
+        status.FAILED_PRECONDITION,
+        `could not connect to prospective new cluster member using its advertised address: ${reason}`,
+      );
+    }
+    for (const [id, since] of this.#learners) {
+      if (clock.steady() - since > LEARNER_PATIENCE_MS) await members.remove(id);
+    }
+    const list = await members.add(nodeId);
+    const own = list.find((member) => member.nodeId === nodeId);
+    await store.update((tx) => {
+      const current = tx.get("node", nodeId);
+      if (!current) throw new GrpcError(status.NOT_FOUND, `node ${nodeId} not found`);
+      const reachability = RaftMemberStatus_Reachability.REACHABLE;
+      const managerStatus = create(ManagerStatusSchema, { raftId: own?.id ?? 0n, addr, reachability });
+      tx.update("node", { ...current, managerStatus });
+    });
+    log.info("a manager joins", { node: nodeId, addr });
+    this.#loop.mark();
+    return list;
+  }
+
+  /** The managers, other than `except`, whose etcd works right now. The periodic probes can be seconds behind. */
+  async checkManagers(except: string): Promise<Set<string>> {
+    const { nodeId: self, probe, store } = this.#options;
+    const working = new Set([self]);
+    const checks = store.view.all("node").map(async ({ id, managerStatus }) => {
+      if (id === self || id === except || !managerStatus?.addr) return;
+      await probeOnce(probe(managerStatus.addr, STORE_SERVICE));
+      working.add(id);
+    });
+    await Promise.allSettled(checks);
+    working.delete(except);
+    return working;
+  }
+
+  /** Makes a manager a worker; resolves when it is no member any more. */
+  async leave(nodeId: string, signal: AbortSignal): Promise<void> {
+    const { store } = this.#options;
+    await store.update((tx) => {
+      const node = tx.get("node", nodeId);
+      if (node?.spec) tx.update("node", { ...node, spec: { ...node.spec, desiredRole: NodeRole.WORKER } });
+    });
+    await new Promise<void>((resolve) => {
+      const look = () => {
+        if (store.view.get("node", nodeId)?.managerStatus && !signal.aborted) return;
+        off();
+        signal.removeEventListener("abort", look);
+        resolve();
+      };
+      const off = store.onCommit(look);
+      signal.addEventListener("abort", look);
+      look();
+    });
+  }
+
+  async #tick(): Promise<void> {
+    const { members, nodeId: self, store } = this.#options;
+    this.#probing ??= this.#probe().finally(() => {
+      this.#probing = undefined;
+    });
+    const list = await members.list();
+    this.#countLearners(list);
+    const reachable = (nodeId: string) => this.#probes.isReachable(nodeId);
+    const steps = planMembership({ nodes: store.view.all("node"), members: list, self, reachable });
+    let busy = false;
+    for (const step of steps) {
+      if (this.#closed) return;
+      busy = (await this.#do(step)) || busy;
+    }
+    await this.#tell(list, reachable);
+    const isAlone = list.length === 1 && steps.length === 0;
+    this.#loop.markIn(busy ? BUSY_MS : isAlone ? ALONE_MS : TICK_MS);
+  }
+
+  /** True when there will be more to do soon. */
+  async #do(step: MembershipStep): Promise<boolean> {
+    const { log, members } = this.#options;
+    switch (step.kind) {
+      case "promoteMember":
+        try {
+          await members.promote(step.member.id);
+          log.info("a manager votes now", { node: step.member.nodeId });
+        } catch (error) {
+          log.debug("a member has not caught up yet", { node: step.member.nodeId, error });
+        }
+        return true;
+      case "removeMember":
+        if (!(await this.#isStillRemovable(step.member))) return this.#do({ kind: "wait", nodeId: step.member.nodeId });
+        log.info("a manager is no member any more", { node: step.member.nodeId });
+        await members.remove(step.member.id);
+        return true;
+      case "moveLead":
+        log.info("handing over the lead", { to: step.to.nodeId });
+        await members.moveLead(step.to.id);
+        return true;
+      case "makeManager":
+        await this.#setRole(step.nodeId, NodeRole.MANAGER);
+        return false;
+      case "makeWorker":
+        await this.#setRole(step.nodeId, NodeRole.WORKER);
+        return false;
+      case "wait":
+        log.warn("a manager cannot leave now: too few of the others answer", { node: step.nodeId });
+        return false;
+    }
+  }
+
+  async #isStillRemovable(member: EtcdMember): Promise<boolean> {
+    const { members, nodeId: self } = this.#options;
+    const working = await this.checkManagers(member.nodeId);
+    const state = { nodes: [], members: await members.list(), self, reachable: (id: string) => working.has(id) };
+    return !this.#closed && removable(member, state);
+  }
+
+  async #setRole(nodeId: string, role: NodeRole): Promise<void> {
+    await this.#options.store.update((tx) => {
+      const node = tx.get("node", nodeId);
+      if (!node) return;
+      const next: Node = { ...node, role };
+      if (role === NodeRole.WORKER) delete next.managerStatus;
+      tx.update("node", next);
+    });
+  }
+
+  async #tell(list: readonly EtcdMember[], reachable: (nodeId: string) => boolean): Promise<void> {
+    const { addr, nodeId: self, store } = this.#options;
+    const told = new Map<string, NonNullable<Node["managerStatus"]>>();
+    for (const { id: raftId, nodeId } of list) {
+      const last = store.view.get("node", nodeId)?.managerStatus;
+      const leader = nodeId === self;
+      if (!last && !leader) continue;
+      const answers = leader || reachable(nodeId);
+      const { REACHABLE, UNREACHABLE } = RaftMemberStatus_Reachability;
+      const next = create(ManagerStatusSchema, {
+        raftId,
+        leader,
+        addr: leader ? addr : (last?.addr ?? ""),
+        reachability: answers ? REACHABLE : UNREACHABLE,
+      });
+      const same =
+        last?.raftId === raftId &&
+        last.leader === leader &&
+        last.addr === next.addr &&
+        last.reachability === next.reachability;
+      if (!same) told.set(nodeId, next);
+    }
+    if (told.size === 0) return;
+    await store.update((tx) => {
+      for (const [nodeId, managerStatus] of told) {
+        const node = tx.get("node", nodeId);
+        if (node) tx.update("node", { ...node, managerStatus });
+      }
+    });
+  }
+
+  #countLearners(list: readonly EtcdMember[]): void {
+    const now = this.#options.clock.steady();
+    const learners = new Set(list.filter(({ learner }) => learner).map(({ id }) => id));
+    for (const id of this.#learners.keys()) if (!learners.has(id)) this.#learners.delete(id);
+    for (const id of learners) if (!this.#learners.has(id)) this.#learners.set(id, now);
+  }
+
+  #probe(): Promise<void> {
+    const { nodeId: self, store } = this.#options;
+    const others = store.view.all("node").filter(({ id, managerStatus }) => id !== self && managerStatus?.addr);
+    return this.#probes.round(new Map(others.map(({ id, managerStatus }) => [id, managerStatus?.addr ?? ""])));
+  }
+}

@@ -1,0 +1,318 @@
+/**
+ * Logs of services and tasks: a subscriber's wish goes to the nodes that have matching tasks; what they publish comes
+ * back to the subscriber. Without `follow` it ends when every asked node is done.
+ *
+ * Nothing piles up here: a node's next lines are read when the subscriber has taken its last ones. So a slow reader holds the nodes
+ * back, and what it has not read stays in their files.
+ *
+ * A host that is lost closes no connection. That it is away is told by the store, and that it is back by its listening anew.
+ */
+import { create } from "@bufbuild/protobuf";
+import {
+  type LogBroker as LogBrokerService,
+  type LogMessage,
+  type LogSelector,
+  LogSelectorSchema,
+  type LogSubscriptionOptions,
+  LogSubscriptionOptionsSchema,
+  type Logs,
+  type PublishLogsMessage,
+  type SubscriptionMessage,
+  SubscriptionMessageSchema,
+} from "#proto/docker/swarmkit/logbroker_pb.js";
+import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
+import { AsyncQueue, type Deferred, deferred } from "../../../base/async.ts";
+import type { Clock } from "../../../base/time/clock.ts";
+import { GrpcError, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
+import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
+import { swarmId } from "../../../base/id.ts";
+import { searchOf } from "../../log-search.ts";
+import type { Reader } from "../../store/memory.ts";
+import type { StoreChange, ObjectStore } from "../../store/store.ts";
+import { type Authority, managersOnly, anyNode } from "../server/auth.ts";
+import { FollowedLogs, type LogSieve } from "./log-dedup.ts";
+import { isLost, lostBy } from "../tasks.ts";
+
+export interface Selector {
+  readonly serviceIds: string[];
+  readonly nodeIds: string[];
+  readonly taskIds: string[];
+}
+
+/** Of one subscription. A node has one, and more for a while after its link was lost; each may hold lines in this process's memory. */
+const STREAMS_PER_NODE = 4;
+
+const DISCONNECTED = "disconnected unexpectedly";
+
+interface Parcel {
+  readonly messages: LogMessage[];
+  readonly taken: Deferred<void>;
+}
+
+interface Subscription {
+  readonly id: string;
+  readonly selector: LogSelector;
+  readonly options: LogSubscriptionOptions;
+  readonly queue: AsyncQueue<Parcel>;
+  /** Those in the queue. */
+  readonly waiting: Set<Parcel>;
+  /** How many each node publishes by. */
+  readonly streams: Map<string, number>;
+  /** Why lines of a node are missing, by its id. */
+  readonly troubles: Map<string, string>;
+  /** Nodes that were asked and are not done. */
+  readonly pending: Set<string>;
+  /** How often each node was. */
+  readonly asked: Map<string, number>;
+  /** With `follow`. */
+  readonly followed: FollowedLogs | undefined;
+}
+
+export class LogBroker {
+  readonly #store: ObjectStore;
+  readonly #authority: Authority;
+  readonly #clock: Clock;
+  readonly #subscriptions = new Map<string, Subscription>();
+  readonly #listeners = new Map<string, AsyncQueue<SubscriptionMessage>>();
+  readonly #stopWatching: () => void;
+
+  constructor(store: ObjectStore, authority: Authority, clock: Clock) {
+    this.#store = store;
+    this.#authority = authority;
+    this.#clock = clock;
+    this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
+  }
+
+  close(): void {
+    this.#stopWatching();
+    for (const subscription of this.#subscriptions.values()) {
+      for (const nodeId of subscription.pending) this.#done(subscription, nodeId, "lost its manager");
+      this.#end(subscription);
+    }
+    for (const queue of this.#listeners.values()) queue.end();
+  }
+
+  async *subscribe(
+    selector: Selector,
+    options: LogSubscriptionOptions,
+    signal: AbortSignal,
+  ): AsyncIterable<LogMessage[]> {
+    if (selector.serviceIds.length + selector.nodeIds.length + selector.taskIds.length === 0) {
+      throw new GrpcError(status.INVALID_ARGUMENT, "log selector must not be empty");
+    }
+    const tasks = selectedTasks(this.#store.view, selector);
+    const subscription: Subscription = {
+      id: swarmId(),
+      selector: create(LogSelectorSchema, selector),
+      options: create(LogSubscriptionOptionsSchema, options),
+      queue: new AsyncQueue(),
+      waiting: new Set(),
+      streams: new Map(),
+      troubles: new Map(),
+      pending: new Set(),
+      asked: new Map(),
+      followed: options.follow ? new FollowedLogs(options, tasks, this.#clock.now()) : undefined,
+    };
+    this.#subscriptions.set(subscription.id, subscription);
+    const { queue, troubles, waiting } = subscription;
+    const stop = () => this.#end(subscription);
+    signal.addEventListener("abort", stop, { once: true });
+    try {
+      if (signal.aborted) return;
+      for (const nodeId of new Set([...selector.nodeIds, ...tasks.map((task) => task.nodeId)])) {
+        const node = this.#store.view.get("node", nodeId);
+        const isAway = node !== undefined && isLost(node);
+        if (nodeId && (isAway || !this.#ask(subscription, nodeId))) troubles.set(nodeId, "is not available");
+      }
+      this.#endIfDone(subscription);
+      // Docker's nodes tell everything.
+      const fits = searchOf(options.search);
+      for await (const parcel of queue) {
+        waiting.delete(parcel);
+        parcel.taken.resolve();
+        const messages = parcel.messages.filter(({ data }) => fits(data));
+        if (messages.length > 0) yield messages;
+      }
+      if (troubles.size > 0 && !options.follow && !signal.aborted) {
+        const list = [...troubles].map(([nodeId, why]) => `node ${nodeId} ${why}`).join(", ");
+        throw new GrpcError(
+          status.UNKNOWN,
+          `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${list}`,
+        );
+      }
+    } finally {
+      signal.removeEventListener("abort", stop);
+      stop();
+    }
+  }
+
+  /** Nobody reads it any more. */
+  #end(subscription: Subscription): void {
+    if (!this.#subscriptions.delete(subscription.id)) return;
+    subscription.queue.end();
+    for (const { taken } of subscription.waiting) taken.resolve();
+    // The end of a stream from before a node came back says nothing of the one that it has now.
+    const busy = subscription.followed ? subscription.asked.keys() : subscription.pending;
+    for (const nodeId of busy) this.#listeners.get(nodeId)?.push(this.#message(subscription, true));
+  }
+
+  /** Handlers of the `LogBroker` service, which nodes call. */
+  broker(): Handlers<typeof LogBrokerService> {
+    return {
+      listenSubscriptions: (_request, context) => this.#listen(context),
+      publishLogs: async (requests, context) => {
+        await this.#receive(requests, this.#authority.require(context, anyNode).cn, context.signal);
+        return {};
+      },
+    };
+  }
+
+  async #receive(requests: AsyncIterable<PublishLogsMessage>, nodeId: string, signal: AbortSignal): Promise<void> {
+    let subscription: Subscription | undefined;
+    let sieve: LogSieve | undefined;
+    let trouble: string | undefined;
+    try {
+      for await (const { subscriptionId, messages, close } of requests) {
+        subscription ??= this.#enter(subscriptionId, nodeId);
+        if (subscription.id !== subscriptionId) throw noSubscription(subscriptionId);
+        if (messages.some((message) => message.context?.nodeId !== nodeId)) {
+          throw new GrpcError(status.PERMISSION_DENIED, "nodes may only publish messages that they own");
+        }
+        sieve ??= subscription.followed?.sieve((subscription.asked.get(nodeId) ?? 0) > 1);
+        const news = sieve?.(messages) ?? messages;
+        if (news.length > 0 && this.#subscriptions.has(subscriptionId)) await handOver(subscription, news);
+        if (close) return;
+      }
+      if (signal.aborted) trouble = DISCONNECTED;
+    } catch (error) {
+      trouble = signal.aborted ? DISCONNECTED : `failed: ${grpcMessageOf(error)}`;
+      throw error;
+    } finally {
+      if (subscription) {
+        subscription.streams.set(nodeId, (subscription.streams.get(nodeId) ?? 1) - 1);
+        this.#done(subscription, nodeId, trouble);
+      }
+    }
+  }
+
+  #enter(id: string, nodeId: string): Subscription {
+    const subscription = this.#subscriptions.get(id);
+    if (!subscription) throw noSubscription(id);
+    const streams = subscription.streams.get(nodeId) ?? 0;
+    if (streams >= STREAMS_PER_NODE) {
+      throw new GrpcError(status.RESOURCE_EXHAUSTED, `too many streams for the subscription ${id}`);
+    }
+    subscription.streams.set(nodeId, streams + 1);
+    return subscription;
+  }
+
+  /** No more is waited for of this node. */
+  #done(subscription: Subscription, nodeId: string, trouble: string | undefined): void {
+    if (!subscription.pending.delete(nodeId)) return;
+    if (trouble !== undefined) subscription.troubles.set(nodeId, trouble);
+    this.#endIfDone(subscription);
+  }
+
+  /** Handlers of the `Logs` service, which managers call. */
+  logs(): Handlers<typeof Logs> {
+    const subscribe = this.subscribe.bind(this);
+    const authority = this.#authority;
+    return {
+      async *subscribeLogs({ selector, options }, context) {
+        authority.require(context, managersOnly);
+        const wanted = options ?? create(LogSubscriptionOptionsSchema);
+        for await (const messages of subscribe(selector ?? create(LogSelectorSchema), wanted, context.signal)) {
+          yield { messages };
+        }
+      },
+    };
+  }
+
+  async *#listen(context: CallContext): AsyncIterable<SubscriptionMessage> {
+    const nodeId = this.#authority.require(context, anyNode).cn;
+    const queue = new AsyncQueue<SubscriptionMessage>();
+    this.#listeners.get(nodeId)?.end();
+    this.#disconnected(nodeId);
+    this.#listeners.set(nodeId, queue);
+    const stop = () => queue.end();
+    context.signal.addEventListener("abort", stop, { once: true });
+    try {
+      for (const subscription of this.#subscriptions.values()) {
+        if (subscription.options.follow && this.#concerns(subscription, nodeId)) this.#ask(subscription, nodeId);
+      }
+      yield* queue;
+    } finally {
+      if (this.#listeners.get(nodeId) === queue) {
+        this.#listeners.delete(nodeId);
+        this.#disconnected(nodeId);
+      }
+    }
+  }
+
+  #disconnected(nodeId: string): void {
+    for (const subscription of this.#subscriptions.values()) this.#done(subscription, nodeId, DISCONNECTED);
+  }
+
+  #concerns({ asked, selector }: Subscription, nodeId: string): boolean {
+    if (asked.has(nodeId) || selector.nodeIds.includes(nodeId)) return true;
+    return this.#store.view.tasksOfNode(nodeId).some((task) => selects(selector, task));
+  }
+
+  /** False when the node does not listen. */
+  #ask(subscription: Subscription, nodeId: string): boolean {
+    const listener = this.#listeners.get(nodeId);
+    if (!listener) return false;
+    const { asked, followed, options, pending } = subscription;
+    const times = asked.get(nodeId) ?? 0;
+    // Docker's nodes remember a subscription beyond their session, and would take this one for a duplicate.
+    if (times > 0) listener.push(this.#message(subscription, true));
+    listener.push(this.#message({ ...subscription, options: followed && times > 0 ? followed.again : options }, false));
+    asked.set(nodeId, times + 1);
+    pending.add(nodeId);
+    return true;
+  }
+
+  #message({ id, selector, options }: Subscription, close: boolean): SubscriptionMessage {
+    return create(SubscriptionMessageSchema, { id, selector, options, close });
+  }
+
+  #endIfDone({ options, pending, queue }: Subscription): void {
+    if (!options.follow && pending.size === 0) queue.end();
+  }
+
+  #onCommit(changes: StoreChange[]): void {
+    if (this.#subscriptions.size === 0) return;
+    for (const change of changes) {
+      const lost = lostBy(change);
+      if (lost !== undefined) this.#disconnected(lost);
+      if (change.kind !== "task" || change.action === "remove" || !change.object.nodeId) continue;
+      for (const subscription of this.#subscriptions.values()) {
+        const { asked, options, selector } = subscription;
+        if (options.follow && !asked.has(change.object.nodeId) && selects(selector, change.object)) {
+          this.#ask(subscription, change.object.nodeId);
+        }
+      }
+    }
+  }
+}
+
+const noSubscription = (id: string) => new GrpcError(status.NOT_FOUND, `no matching subscription found: ${id}`);
+
+/** Resolves when the subscriber has taken them, or has gone. */
+function handOver({ queue, waiting }: Subscription, messages: LogMessage[]): Promise<void> {
+  const parcel = { messages, taken: deferred<void>() };
+  waiting.add(parcel);
+  queue.push(parcel);
+  return parcel.taken.promise;
+}
+
+export const selectedTasks = (view: Reader, selector: Selector): Task[] =>
+  view.all("task").filter((task) => selects(selector, task));
+
+function selects(selector: Selector, task: Task): boolean {
+  return (
+    selector.taskIds.includes(task.id) ||
+    (task.serviceId !== "" && selector.serviceIds.includes(task.serviceId)) ||
+    selector.nodeIds.includes(task.nodeId)
+  );
+}

@@ -1,0 +1,86 @@
+/** Addresses for containers that are no service's: `docker run --network <attachable overlay>` on any node. */
+import { create } from "@bufbuild/protobuf";
+import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
+import type { ResourceAllocator } from "#proto/docker/swarmkit/resource_pb.js";
+import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
+import type { Clock } from "../../../base/time/clock.ts";
+import { GrpcError, status } from "../../../base/grpc/grpc.ts";
+import type { Handlers } from "../../../base/grpc/grpc-server.ts";
+import { swarmId } from "../../../base/id.ts";
+import type { ObjectStore } from "../../store/store.ts";
+import { askedProblem } from "../allocator/static-addresses.ts";
+import { isAllocated } from "../allocator/drivers.ts";
+import { type Authority, anyNode } from "./auth.ts";
+import { canEncrypt, encryptionOf, words } from "../overlay/encryption.ts";
+import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
+
+export function resourceHandlers(
+  store: ObjectStore,
+  authority: Authority,
+  clock: Clock,
+): Handlers<typeof ResourceAllocator> {
+  return {
+    attachNetwork: async ({ config, containerId }, context) => {
+      const nodeId = authority.require(context, anyNode).cn;
+      if (!config?.target) throw new GrpcError(status.INVALID_ARGUMENT, "invalid attachment config");
+      const id = swarmId();
+      await store.update((tx) => {
+        const network = tx.get("network", config.target) ?? tx.byName("network", config.target);
+        if (!network) throw new GrpcError(status.NOT_FOUND, `network ${config.target} not found`);
+        if (!network.spec?.attachable) {
+          throw new GrpcError(status.PERMISSION_DENIED, `network ${config.target} not manually attachable`);
+        }
+        const how = encryptionOf(network.spec);
+        const node = tx.get("node", nodeId);
+        if (how && node && !canEncrypt(node, how)) {
+          const why = `network ${network.spec.annotations?.name} is encrypted: ${words[how]} missing on this node`;
+          // A node tells only that it cannot.
+          const reasons =
+            ": its kernel lacks it, or its data path address is translated, which only WireGuard passes (--opt encrypted=wireguard)";
+          throw new GrpcError(status.FAILED_PRECONDITION, how === "esp" ? why + reasons : why);
+        }
+        if (node && isTunnelled(network) && lacksIpv6(node) && isOverIpv6(tx.all("node"))) {
+          const why = `network ${network.spec.annotations?.name}: ${TUNNEL} missing on this node`;
+          throw new GrpcError(status.FAILED_PRECONDITION, `${why}, which Docker has since release 25`);
+        }
+        const problem = isAllocated(network) ? askedProblem(network, config.addresses) : undefined;
+        if (problem) {
+          throw new GrpcError(problem.taken ? status.FAILED_PRECONDITION : status.INVALID_ARGUMENT, problem.message);
+        }
+        // A host whose power failed has forgotten what this container had: it would keep its own address from it.
+        for (const { id: old, spec } of containerId === "" ? [] : tx.tasksOfNode(nodeId)) {
+          const isOf = spec?.runtime.case === "attachment" && spec.runtime.value.containerId === containerId;
+          if (isOf && spec.networks.some(({ target }) => target === network.id)) tx.remove("task", old);
+        }
+        const task = create(TaskSchema, {
+          id,
+          nodeId,
+          desiredState: TaskState.RUNNING,
+          annotations: {},
+          serviceAnnotations: {},
+          spec: {
+            runtime: { case: "attachment", value: { containerId } },
+            networks: [{ target: network.id, addresses: config.addresses }],
+          },
+          status: { state: TaskState.NEW, timestamp: timestampFromMs(clock.now()), message: "created" },
+        });
+        tx.create("task", task);
+      });
+      return { attachmentId: id };
+    },
+    detachNetwork: async ({ attachmentId }, context) => {
+      const nodeId = authority.require(context, anyNode).cn;
+      if (!attachmentId) throw new GrpcError(status.INVALID_ARGUMENT, "invalid argument");
+      await store.update((tx) => {
+        const task = tx.get("task", attachmentId);
+        if (!task) throw new GrpcError(status.NOT_FOUND, `attachment ${attachmentId} not found`);
+        if (task.nodeId !== nodeId) {
+          throw new GrpcError(status.PERMISSION_DENIED, `attachment ${attachmentId} doesn't belong to this node`);
+        }
+        tx.remove("task", attachmentId);
+      });
+      return {};
+    },
+  };
+}

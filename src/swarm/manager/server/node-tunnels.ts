@@ -1,0 +1,148 @@
+/** Connections from managers to the Engine API of single hosts. Hosts are rung, and open the connection from their side. */
+import type { Duplex } from "node:stream";
+import type { Chunk, Hosts, Ring } from "#proto/skein/swarm/hosts_pb.js";
+import { AsyncQueue } from "../../../base/async.ts";
+import type { Clock } from "../../../base/time/clock.ts";
+import { connectionPair } from "../../../base/net/connection-pair.ts";
+import { unavailable } from "../../../base/errors.ts";
+import { GrpcError, status } from "../../../base/grpc/grpc.ts";
+import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
+import { swarmId } from "../../../base/id.ts";
+import { intoConnection, outOfConnection, type SnapshotPiece } from "../../grpc-tunnel.ts";
+import { type Authority, managersOnly, anyNode } from "./auth.ts";
+
+/** A host that was rung answers at once, or is gone. */
+const PATIENCE_MS = 5_000;
+/** Connections to one host that are open at a time: of a few people who look and type. */
+const MAX_PER_HOST = 64;
+
+interface Waiting {
+  readonly nodeId: string;
+  /** The end that the host is to get. */
+  readonly connection: Duplex;
+  readonly answered: () => void;
+}
+
+export class Switchboard {
+  readonly #authority: Authority;
+  readonly #clock: Clock;
+  readonly #listeners = new Map<string, AsyncQueue<Ring>>();
+  readonly #waiting = new Map<string, Waiting>();
+  readonly #open = new Map<string, Set<Duplex>>();
+
+  constructor(authority: Authority, clock: Clock) {
+    this.#authority = authority;
+    this.#clock = clock;
+  }
+
+  close(): void {
+    for (const queue of this.#listeners.values()) queue.end();
+    for (const { connection } of this.#waiting.values()) connection.destroy();
+  }
+
+  /** A connection to the host's Engine API. */
+  call(nodeId: string): Promise<Duplex> {
+    const listener = this.#listeners.get(nodeId);
+    if (!listener)
+      return Promise.reject(unavailable(`node ${nodeId} cannot be asked: it is away, or runs another engine`));
+    const open = this.#open.get(nodeId) ?? new Set();
+    if (open.size >= MAX_PER_HOST)
+      return Promise.reject(unavailable(`node ${nodeId} is being asked ${open.size} things already`));
+    const [mine, theirs] = connectionPair();
+    this.#open.set(nodeId, open.add(mine));
+    mine.once("close", () => {
+      theirs.destroy();
+      open.delete(mine);
+      if (open.size === 0) this.#open.delete(nodeId);
+    });
+    const id = swarmId();
+    return new Promise((resolve, reject) => {
+      const cancel = this.#clock.after(PATIENCE_MS, () => {
+        this.#waiting.delete(id);
+        mine.destroy();
+        reject(unavailable(`node ${nodeId} does not answer`));
+      });
+      const answered = () => {
+        cancel();
+        this.#waiting.delete(id);
+        resolve(mine);
+      };
+      this.#waiting.set(id, { nodeId, connection: theirs, answered });
+      listener.push({ $typeName: "skein.swarm.v1.Ring", id });
+    });
+  }
+
+  /** Ends the connections to a host that is lost, which closes none. */
+  hangUp(nodeId: string): void {
+    for (const connection of this.#open.get(nodeId) ?? []) connection.destroy();
+  }
+
+  handlers(): Handlers<typeof Hosts> {
+    return {
+      listen: (_request, context) => this.#listen(context),
+      answer: (chunks, context) => this.#answer(chunks, context),
+      call: (chunks, context) => this.#call(chunks, context),
+    };
+  }
+
+  async *#listen(context: CallContext): AsyncIterable<Ring> {
+    const nodeId = this.#authority.require(context, anyNode).cn;
+    const queue = new AsyncQueue<Ring>();
+    // A host that comes back before its former connection is known to be dead.
+    this.#listeners.get(nodeId)?.end();
+    this.hangUp(nodeId);
+    this.#listeners.set(nodeId, queue);
+    context.signal.addEventListener("abort", () => queue.end(), { once: true });
+    try {
+      yield* queue;
+    } finally {
+      if (this.#listeners.get(nodeId) === queue) this.#listeners.delete(nodeId);
+    }
+  }
+
+  async *#answer(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<SnapshotPiece> {
+    const nodeId = this.#authority.require(context, anyNode).cn;
+    const { first, rest } = await headOf(chunks);
+    const waiting = this.#waiting.get(first?.id ?? "");
+    if (!waiting || waiting.nodeId !== nodeId || waiting.connection.destroyed)
+      throw new GrpcError(status.NOT_FOUND, "nobody has rung, or waits any more");
+    waiting.answered();
+    yield* join(waiting.connection, rest, context);
+  }
+
+  async *#call(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<SnapshotPiece> {
+    this.#authority.require(context, managersOnly);
+    const { first, rest } = await headOf(chunks);
+    const connection = await this.call(first?.id ?? "");
+    // So that the caller knows that somebody is there.
+    yield { data: new Uint8Array() };
+    yield* join(connection, rest, context);
+  }
+}
+
+async function headOf(chunks: AsyncIterable<Chunk>): Promise<{ first: Chunk | undefined; rest: AsyncIterable<Chunk> }> {
+  const iterator = chunks[Symbol.asyncIterator]();
+  const { value } = await iterator.next();
+  return { first: value, rest: { [Symbol.asyncIterator]: () => iterator } };
+}
+
+async function* join(
+  connection: Duplex,
+  chunks: AsyncIterable<SnapshotPiece>,
+  { signal }: CallContext,
+): AsyncIterable<SnapshotPiece> {
+  const leave = () => connection.destroy();
+  signal.addEventListener("abort", leave, { once: true });
+  try {
+    const received = intoConnection(chunks, connection);
+    let isWhole = false;
+    for await (const piece of outOfConnection(connection)) {
+      yield piece;
+      isWhole = piece.end === true;
+    }
+    if (isWhole) await received.said;
+  } finally {
+    signal.removeEventListener("abort", leave);
+    connection.destroy();
+  }
+}

@@ -1,0 +1,134 @@
+/**
+ * What a container was made with changes later: a directory of the host, its image, the name of another container,
+ * the engine's own socket.
+ * With `SKEIN_CONTROL=1` the real Docker Engine answers.
+ */
+import assert from "node:assert/strict";
+import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, afterEach, before, test } from "node:test";
+import { setTimeout as delay } from "node:timers/promises";
+import { ask } from "../../bench/support/api.ts";
+import { end } from "../../src/base/process/process.ts";
+import { control, EngineHost, skipControl } from "../support/engine.ts";
+import { ensureDaemon, killDaemon } from "../support/faults.ts";
+import { eventually } from "../support/lab.ts";
+
+let host: EngineHost;
+before(async () => {
+  host = await EngineHost.make("later", "10.147.0.0/24");
+});
+afterEach(() => host.clear());
+after(() => host?.[Symbol.asyncDispose]());
+
+test("a directory of -v that is gone is made again at the start, one of --mount is missed", async () => {
+  const dir = join(host.scratch, "run/app");
+  mkdirSync(dir, { recursive: true });
+  await host.docker("create", "--name", "loose", "-v", `${dir}:/m`, "alpine", "touch", "/m/file");
+  await host.docker("create", "--name", "strict", "--mount", `type=bind,src=${dir},dst=/m`, "alpine", "true");
+  rmSync(join(host.scratch, "run"), { recursive: true });
+  const { stderr } = await host.attempt("start", "strict");
+  assert.ok(stderr.includes(`invalid mount config for type "bind": bind source path does not exist: ${dir}`), stderr);
+  await host.docker("start", "-a", "loose");
+  assert.ok(existsSync(join(dir, "file")));
+});
+
+test("no directory takes the place of a socket that is not there yet", skipControl, async () => {
+  const socket = join(host.scratch, "docker.sock");
+  writeFileSync(socket, "");
+  await host.docker("create", "--name", "early", "-v", `${socket}:/docker.sock`, "alpine", "true");
+  rmSync(socket);
+  assert.match((await host.attempt("start", "early")).stderr, /bind source path does not exist/);
+  assert.equal(existsSync(socket), false);
+});
+
+test("a cp over a mounted file is refused, and the container keeps the mount", async () => {
+  const [mounted, copied] = [join(host.scratch, "mounted"), join(host.scratch, "copied")];
+  writeFileSync(mounted, "the host's");
+  writeFileSync(copied, "another");
+  await host.docker("run", "-d", "--name", "app", "-v", `${mounted}:/conf`, "alpine", "sleep", "1000");
+  for (const path of ["/conf", "/etc/resolv.conf"]) {
+    assert.match((await host.attempt("cp", copied, `app:${path}`)).stderr, /is mounted there|resource busy/);
+  }
+  assert.match(await host.docker("exec", "app", "cat", "/conf", "/etc/resolv.conf"), /^the host's.*nameserver/s);
+});
+
+test("a container that shares namespaces follows the other when that is renamed", async () => {
+  await host.docker("run", "-d", "--name", "vpn", "--ipc", "shareable", "alpine", "sleep", "1000");
+  const modes = ["--network", "--pid", "--ipc"].flatMap((flag) => [flag, "container:vpn"]);
+  const look = ["sh", "-c", "for one in net pid ipc; do readlink /proc/self/ns/$one; done"];
+  await host.docker("create", "--name", "behind", ...modes, "alpine", ...look);
+  await host.docker("rename", "vpn", "tunnel");
+  await host.docker("run", "-d", "--name", "vpn", "--ipc", "shareable", "alpine", "sleep", "1000");
+  assert.equal(await host.docker("start", "-a", "behind"), await host.docker("exec", "tunnel", ...look));
+});
+
+test("so does a link", async () => {
+  await host.docker("run", "-d", "--name", "db", "alpine", "sleep", "1000");
+  await host.docker("create", "--name", "app", "--link", "db:sql", "alpine", "ping", "-c1", "-W5", "sql");
+  await host.docker("rename", "db", "former");
+  await host.docker("start", "-a", "app");
+  assert.equal(await host.inspect("app", "{{.HostConfig.Links}}"), "[/former:/app/sql]");
+});
+
+test("what a container has written into /etc stays while it joins and leaves networks", async (t) => {
+  await host.docker("network", "create", "--subnet", "10.147.1.0/24", "first");
+  await host.docker("network", "create", "--subnet", "10.147.2.0/24", "second");
+  t.after(() => host.docker("network", "rm", "first", "second"));
+  await host.docker("run", "-d", "--name", "writer", "--network", "first", "alpine", "sleep", "1000");
+  const sh = (script: string) => host.docker("exec", "writer", "sh", "-c", script);
+  await sh("echo 192.0.2.1 mine >> /etc/hosts; echo search mine >> /etc/resolv.conf; echo mine > /etc/hostname");
+  const told = () =>
+    sh("grep -oE '^(10.147.[12]|192.0.2)' /etc/hosts | xargs; cat /etc/resolv.conf /etc/hostname | grep -c mine");
+  await host.docker("network", "connect", "second", "writer");
+  assert.equal(await told(), "10.147.1 192.0.2 10.147.2\n2");
+  // Docker takes out the lines of all its networks.
+  if (control) return;
+  await killDaemon(host, "host");
+  await ensureDaemon(host, "host");
+  await host.docker("network", "disconnect", "first", "writer");
+  assert.equal(await told(), "192.0.2 10.147.2\n2");
+});
+
+test("a container that is made while its image is pruned starts, or is not made", async () => {
+  const api = (method: string, path: string, body?: object) => ask(host.host("host"), method, path, body);
+  await host.docker("run", "--name", "source", "alpine", "touch", "/own");
+  const filters = JSON.stringify({ dangling: ["false"], label: ["racer"] });
+  for (let turn = 0; turn < 12; turn++) {
+    await api("POST", "/commit?container=source&repo=racer&changes=LABEL+racer%3D1");
+    const pruned = api("POST", `/images/prune?filters=${filters}`);
+    await delay(turn % 4);
+    const wanted = { Image: "racer", Cmd: ["true"], HostConfig: { NetworkMode: "none" } };
+    const refusal = await api("POST", "/containers/create?name=racer", wanted).then(() => undefined, String);
+    await pruned;
+    if (refusal) assert.match(refusal, /404 .*No such image: racer:latest/);
+    else {
+      await api("POST", "/containers/racer/start");
+      await api("DELETE", "/containers/racer?force=1");
+    }
+  }
+});
+
+test("a container that has the engine's socket reaches the next daemon by it", skipControl, async () => {
+  const { socket } = host.host("host");
+  const link = join(host.scratch, "link.sock");
+  symlinkSync(socket, link);
+  const other = join(host.scratch, "other");
+  writeFileSync(other, "kept");
+  const mounts = ["-v", `${link}:/var/run/docker.sock:ro`, "-v", `${socket}:/a b`, "-v", `${other}:/other`];
+  await host.docker("run", "-d", "--name", "proxy", "--read-only", ...mounts, "alpine", "sleep", "1000");
+  rmSync(other);
+  const sh = async (script: string) => (await host.attempt("exec", "proxy", "sh", "-c", script)).stdout;
+  const pings = () =>
+    sh("for at in /var/run/docker.sock '/a b'; do curl -s --unix-socket \"$at\" http://d/_ping; done");
+  const mounted = () => sh("grep -E 'docker.sock|040b' /proc/mounts | cut -d' ' -f2,4 | cut -d, -f1 | sort");
+  const before = await mounted();
+  assert.match(before, /docker.sock ro/);
+  for (const signal of ["SIGTERM", "SIGKILL"] as const) {
+    assert.ok(host.state.daemon && (await end(host.state.daemon, signal, 20_000)));
+    await ensureDaemon(host, "host");
+    await eventually(`it is answered after ${signal}`, async () => (await pings()) === "OKOK", 10_000);
+    assert.equal(await mounted(), before);
+  }
+  assert.equal(await sh("cat /other"), "kept");
+});

@@ -1,0 +1,120 @@
+/** A host that is asked, and how: lines of shell in its namespaces, with its engine up, then down, then up again. */
+import { mkdirSync, renameSync } from "node:fs";
+import { join } from "node:path";
+import { messageOf } from "../../src/base/errors.ts";
+import { end } from "../../src/base/process/process.ts";
+import { inside, startDaemon } from "../../src/lab/host.ts";
+import { hostOf } from "../../src/lab/lab.ts";
+import { run } from "../../src/lab/process.ts";
+import type { TestLab } from "../support/lab.ts";
+import type { Row } from "./row.ts";
+
+const root = join(import.meta.dirname, "../..");
+
+export interface Place {
+  readonly lab: TestLab;
+  readonly host: string;
+  /** A directory for the rows' own files. */
+  readonly scratch: string;
+  /** Where the host's files lie while they are moved. */
+  moved?: string | undefined;
+}
+
+export type Answer = string;
+
+/** An image with files where volumes are mounted, by the name "seeded". */
+export async function prepare(place: Place): Promise<void> {
+  mkdirSync(place.scratch, { recursive: true });
+  const files = "mkdir -p /data/sub; echo image >/data/conf; head -c 3000000 /dev/urandom >/data/big";
+  const script = `docker run --name seed alpine sh -c '${files}'; docker commit seed seeded; docker rm seed`;
+  if ((await shell(place, script)) !== "seed") throw new Error(`no image on ${place.host}`);
+}
+
+/** What the last of a row's steps says, in one line. */
+export async function answerOf(place: Place, row: Row): Promise<Answer> {
+  let said = "";
+  for (const step of row.steps) {
+    if (typeof step === "string") {
+      said = await shell(place, step);
+      continue;
+    }
+    await stop(place, step.killed ? "SIGKILL" : "SIGTERM");
+    // A killed dockerd does not start while a process has the number that it had.
+    await shell(place, `rm -f $runs/dockerd.pid\n${step.down}`);
+    if (step.moved) move(place);
+    if ((await start(place)) === undefined) continue;
+    said = "the engine does not start";
+    await shell(place, step.mend ?? "");
+    const still = await start(place);
+    if (still !== undefined) throw new Error(`the engine of ${place.host} does not start: ${still}`);
+    break;
+  }
+  if (place.moved !== undefined) {
+    await stop(place, "SIGTERM");
+    move(place);
+    await start(place);
+  }
+  await shell(place, `${row.tidy ?? ""}\n${TIDY}`);
+  return said;
+}
+
+const TIDY = `ids=$(docker ps -aq); [ -z "$ids" ] || docker rm -fv $ids
+names=$(docker volume ls -q); [ -z "$names" ] || docker volume rm -f $names
+docker network prune -f`;
+
+function move(place: Place): void {
+  const { stateDir } = place.lab.host(place.host);
+  // Longer than the address of a socket may be.
+  const other = `${stateDir}${"-moved".repeat(20)}`;
+  if (place.moved === undefined) renameSync(stateDir, other);
+  else renameSync(other, stateDir);
+  place.moved = place.moved === undefined ? other : undefined;
+}
+
+async function shell({ lab, host, scratch, moved }: Place, script: string): Promise<Answer> {
+  const { address, runDir, socket, stateDir } = lab.host(host);
+  const real = lab.lab.state.engines[host] === "dockerd";
+  const data = `${moved ?? stateDir}${real ? "/docker" : ""}`;
+  const another = ["--host", "unix:///run/second.sock", "--data-root", data];
+  const env = {
+    ...process.env,
+    DOCKER_HOST: `unix://${socket}`,
+    DOCKER_CONFIG: scratch,
+    data,
+    runs: runDir,
+    config: `${moved ?? stateDir}/engine.json`,
+    address,
+    second: real
+      ? ["dockerd", ...another, "--exec-root", "/run/second", "--pidfile", "/run/second.pid"].join(" ")
+      : [join(root, "bin/skeind"), ...another, "--run-dir", "/run/second"].join(" "),
+    nobody: "setpriv --reuid 65534 --regid 65534 --clear-groups",
+    scratch,
+  };
+  const { code, stdout, stderr } = await run(inside(hostOf(lab.lab, host).state, ["bash", "-c", script]), {
+    env,
+    timeoutMs: 180_000,
+  });
+  const lines = (text: string) => text.trim().split("\n").filter(Boolean);
+  if (process.env.SKEIN_BESIDE_DEBUG) console.error(`[${host}] ${code}\n${stdout}${stderr}`);
+  return lines(stdout).at(-1) ?? lines(stderr).at(-1) ?? "";
+}
+
+async function stop({ lab, host }: Place, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
+  const daemon = lab.lab.state.running[host]?.daemon;
+  if (daemon && !(await end(daemon, signal, 30_000))) throw new Error(`the engine of ${host} does not stop`);
+}
+
+/** Why it does not start, if it does not. */
+async function start({ lab, host, moved }: Place): Promise<string | undefined> {
+  const { host: spec, state } = hostOf(lab.lab, host);
+  try {
+    lab.lab.state.running[host] = await startDaemon(
+      { ...spec, stateDir: moved ?? spec.stateDir },
+      state,
+      lab.lab.state.engines[host],
+    );
+    return undefined;
+  } catch (error) {
+    return messageOf(error);
+  }
+}

@@ -1,0 +1,70 @@
+/**
+ * What users were promised, asked of two engines at once: `bin/node test/parity/run.ts [--busy] [WORDS…]` runs the same lines
+ * of shell on hosts with Skein and on hosts with the real Docker Engine, and prints both answers side by side. Words choose
+ * the rows that contain one. `--busy`: another host keeps starting thirty containers at once. Ends with 1 when Skein's
+ * answer is not the one that the row expects.
+ */
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { parseArgs } from "node:util";
+import { inParallel } from "../../src/base/async.ts";
+import { messageOf } from "../../src/base/errors.ts";
+import { end, startDetached } from "../../src/base/process/process.ts";
+import { inside } from "../../src/lab/host.ts";
+import { hostOf } from "../../src/lab/lab.ts";
+import { TestLab } from "../support/lab.ts";
+import { answerOf, type Place, prepare } from "./place.ts";
+import type { Row } from "./row.ts";
+import { engine } from "./rows/engine.ts";
+import { promises } from "./rows/guarantees.ts";
+import { services } from "./rows/services.ts";
+
+/** Pairs of hosts that rows are asked of at a time: most of them wait. */
+const PAIRS = 3;
+
+const { values, positionals: words } = parseArgs({ allowPositionals: true, options: { busy: { type: "boolean" } } });
+const chosen = [...promises, ...services, ...engine].filter(
+  ({ what }) => words.length === 0 || words.some((word) => what.includes(word)),
+);
+const pairs = Array.from({ length: Math.min(PAIRS, chosen.length) }, (_, n) => [`skein-${n}`, `docker-${n}`]);
+const names = [...pairs.flat(), ...(values.busy ? ["busy"] : [])];
+const dockerd = names.filter((name) => name.startsWith("docker"));
+
+const scratch = mkdtempSync(join(tmpdir(), "skein-beside-"));
+await using lab = await TestLab.up("beside", "10.61.1.0/24", { names, dockerd });
+const free = pairs.map((pair) => pair.map((host): Place => ({ lab, host, scratch: join(scratch, host) })));
+await inParallel(free.flat(), PAIRS, prepare);
+const load = values.busy ? startLoad() : undefined;
+
+const lines = new Map<Row, string>();
+let printed = 0;
+let wrong = 0;
+console.log("| | here | Docker |\n|---|---|---|");
+await inParallel(chosen, pairs.length, async (row) => {
+  const pair = free.pop() ?? [];
+  const answers = await Promise.all(
+    pair.map((place) => answerOf(place, row).catch((error) => `failed: ${messageOf(error)}`)),
+  );
+  free.push(pair);
+  lines.set(row, lineOf(row, answers));
+  // In the order of the rows, each as soon as it can be told.
+  for (let next = chosen[printed]; next && lines.has(next); next = chosen[++printed]) console.log(lines.get(next));
+});
+if (load) await end(load, "SIGTERM", 10_000);
+rmSync(scratch, { recursive: true, force: true });
+if (wrong > 0) process.exitCode = 1;
+
+function lineOf(row: Row, [here = "", there = ""]: readonly string[]): string {
+  const escaped = (text: string) => text.replaceAll("|", "\\|");
+  const mark = here === row.right ? "" : ` (expected: ${escaped(row.right)})`;
+  if (mark) wrong++;
+  return `| ${escaped(row.what)} | ${escaped(here)}${mark} | ${escaped(there)} |`;
+}
+
+function startLoad() {
+  const { host, state } = hostOf(lab.lab, "busy");
+  const run = `docker -H unix://${host.socket} run --rm alpine true`;
+  const script = `while :; do for n in $(seq 30); do ${run} & done; wait; done`;
+  return startDetached(inside(state, ["bash", "-c", script]), join(scratch, "load"));
+}

@@ -1,0 +1,38 @@
+/**
+ * How long a test, and a file of tests, may take: none holds up the others for long, whatever it waits for. Times of a busy
+ * machine; a test that says its own (`timeout`) is held to that.
+ */
+interface Bounds {
+  readonly testS: number;
+  readonly fileS: number;
+}
+
+const usual: Bounds = { testS: 90, fileS: 300 };
+
+/** Files with longer tests: many steps on one lab, or timers of real peers that nobody can shorten. */
+const longer: readonly (readonly [prefix: string, Bounds])[] = [
+  ["test/unit/swarm/manager.", { testS: 120, fileS: 420 }],
+  ["test/unit/gossip/", { testS: 240, fileS: 420 }],
+  ["test/unit/network/mesh.root.", { testS: 300, fileS: 420 }],
+  ["test/console/", { testS: 180, fileS: 480 }],
+  ["test/compat/", { testS: 180, fileS: 480 }],
+  ["test/e2e/promises.", { testS: 420, fileS: 1200 }],
+  ["test/e2e/", { testS: 180, fileS: 480 }],
+  ["test/history/", { testS: 420, fileS: 480 }],
+  ["test/interop/", { testS: 240, fileS: 540 }],
+  ["test/swarm/", { testS: 180, fileS: 420 }],
+  ["test/tutorials/", { testS: 180, fileS: 480 }],
+];
+
+/** The long forms of some tests, asked for by hand, take as long as they are asked to. */
+const longForms =
+  /^SKEIN_(FUZZ|PARTITIONS|GOSSIP_FUZZ|GOSSIP_SEEDS|FAULT_ROUNDS|ROTATIONS|CLOCKS|CLONES|EVERY_STEP|STATEFUL|CLIS|HISTORY_SEEDS|HISTORY_SECONDS|CONTROL)$/;
+const factor = (env: NodeJS.ProcessEnv) => (Object.keys(env).some((name) => longForms.test(name)) ? 100 : 1);
+
+export function boundsOf(file: string, env: NodeJS.ProcessEnv = process.env): Bounds {
+  const { testS, fileS } = longer.find(([prefix]) => file.startsWith(prefix))?.[1] ?? usual;
+  return { testS: testS * factor(env), fileS: fileS * factor(env) };
+}
+
+/** What a line of a test process's error output starts with that names the test which begins. */
+export const begins = "test begins: ";

@@ -1,0 +1,75 @@
+/** A container whose process has ended counts as running until it has left its networks: what others do meanwhile. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { notFound } from "../../../src/base/errors.ts";
+import { execConfig } from "../../../src/engine/request-schemas.ts";
+import { request, type TestHost, testHost } from "./fakes.ts";
+
+async function running(host: TestHost, fields: Parameters<typeof request>[0]) {
+  const { Id: id } = await host.engine.containers.create(request(fields));
+  await host.engine.containers.start(id);
+  return { id, end: () => host.runtime.processes.get(id)?.end(0) };
+}
+
+/** Ends it, and keeps it from going on when its sandbox is gone, until that is disposed of. */
+async function ending({ network }: TestHost, container: { id: string; end(): void }): Promise<Disposable> {
+  const [gone, left] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const { removeSandbox } = network;
+  network.removeSandbox = async (id) => {
+    await removeSandbox(id);
+    if (id !== container.id) return;
+    gone.resolve();
+    await left.promise;
+  };
+  container.end();
+  await gone.promise;
+  return { [Symbol.dispose]: left.resolve };
+}
+
+test("one that joins its network is refused, and never gets the host's", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const vpn = await running(host, { name: "vpn" });
+  const { Id } = await containers.create(request({ host: { NetworkMode: "container:vpn" } }));
+  using _ = await ending(host, vpn);
+  const message = `cannot join network of a non running container: ${vpn.id}`;
+  await assert.rejects(containers.start(Id), { code: "conflict", message });
+  assert.equal(host.runtime.processes.has(Id), false);
+});
+
+for (const [mode, what] of Object.entries({ NetworkMode: "network", PidMode: "PID namespace", IpcMode: "IPC" })) {
+  test(`one that joins its ${what} as it ends is told so, not what the runtime makes of it`, async () => {
+    await using host = await testHost();
+    const { containers } = host.engine;
+    const donor = await running(host, { name: "donor", host: { IpcMode: "shareable" } });
+    const { Id } = await containers.create(request({ host: { [mode]: "container:donor" } }));
+    host.runtime.start = async () => {
+      donor.end();
+      throw new Error("OCI runtime create failed: no such file or directory");
+    };
+    const message = `cannot join ${what} of a non running container: ${donor.id}`;
+    await assert.rejects(containers.start(Id), { code: "conflict", message });
+  });
+}
+
+test("one that it links to starts", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  await running(host, { name: "db" });
+  using _ = await ending(host, await running(host, { host: { Links: ["db"] } }));
+  await containers.restart("db", {});
+  assert.equal(containers.state("db").status, "running");
+});
+
+test("a command in it is told that it does not run", async () => {
+  await using host = await testHost();
+  const { containers } = host.engine;
+  const box = await running(host, {});
+  const { Id } = await containers.execCreate(box.id, execConfig({ Cmd: ["true"] }, ""));
+  host.runtime.exec = async () => {
+    box.end();
+    throw notFound(`task ${box.id} not found`);
+  };
+  const started = containers.execStart(Id, { detach: true, tty: false });
+  await assert.rejects(started, { code: "conflict", message: `container ${box.id} is not running` });
+});
