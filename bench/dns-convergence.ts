@@ -12,7 +12,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { dockerOk } from "../src/lab/docker.ts";
 import { inside } from "../src/lab/host.ts";
 import { down, hostOf, up } from "../src/lab/lab.ts";
-import { makeImages } from "../src/lab/demo.ts";
+import { provisionImages } from "../src/lab/demo.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { median, row } from "./support/rows.ts";
 
@@ -35,7 +35,7 @@ const made = await up({
   dockerd: [...swarms.docker],
 });
 await using lab = new TestLab(made);
-await makeImages(made, "basic");
+await provisionImages(made, "basic");
 const ok = (host: string, ...args: string[]) => dockerOk(lab.host(host), args);
 
 interface Sight {

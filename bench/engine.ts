@@ -7,7 +7,7 @@ import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { end, processRef } from "../src/base/process/process.ts";
+import { terminate, processRef } from "../src/base/process/process.ts";
 import { dockerOk } from "../src/lab/docker.ts";
 import { inside, type LabHostState } from "../src/lab/host.ts";
 import { down, hostOf, up } from "../src/lab/lab.ts";
@@ -222,7 +222,7 @@ async function adoption(): Promise<void> {
   for (let i = 0; i < 3; i++) {
     const { daemon } = stateOf(ours);
     const alive = daemon && processRef(daemon.pid);
-    if (alive) await end(alive, "SIGKILL", 5000);
+    if (alive) await terminate(alive, "SIGKILL", 5000);
     times.push(await timed(async () => void (await up(lab))));
     const running = (await docker(ours, "ps", "-q")).split("\n").length;
     if (running !== 100) throw new Error(`${running} of 100 containers were adopted`);

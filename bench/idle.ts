@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { setTimeout as wait } from "node:timers/promises";
 import { childrenOf } from "../src/base/process/process.ts";
 import { down } from "../src/lab/lab.ts";
-import { tour } from "../src/lab/demo.ts";
+import { runDemo } from "../src/lab/demo.ts";
 
 const seconds = Number(process.argv[2] ?? 60);
 const TICK_MS = 10;
@@ -59,7 +59,7 @@ function rootOf(pid: number): string {
 
 await down("idle");
 try {
-  const { lab } = await tour({ name: "idle", subnet: "10.92.0.0/24", say: () => {} });
+  const { lab } = await runDemo({ name: "idle", subnet: "10.92.0.0/24", say: () => {} });
   const roots = new Set<string>();
   for (const { holder, init, daemon } of Object.values(lab.state.running)) {
     for (const pid of [init.pid, daemon?.pid, ...childrenOf(holder.pid)]) if (pid) roots.add(String(pid));

@@ -3,14 +3,14 @@
  * `bin/node bench/lab.ts [runs]`.
  */
 import { down } from "../src/lab/lab.ts";
-import { tour } from "../src/lab/demo.ts";
+import { runDemo } from "../src/lab/demo.ts";
 
 const runs = Number(process.argv[2] ?? 3);
 const times = new Map<string, number[]>();
 for (let i = 0; i < runs; i++) {
   await down("bench");
   try {
-    const { steps } = await tour({ name: "bench", subnet: "10.76.0.0/24", say: () => {} });
+    const { steps } = await runDemo({ name: "bench", subnet: "10.76.0.0/24", say: () => {} });
     for (const step of [...steps, { name: "total", ms: steps.reduce((sum, one) => sum + one.ms, 0) }]) {
       times.set(step.name, [...(times.get(step.name) ?? []), step.ms]);
     }

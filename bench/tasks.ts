@@ -13,7 +13,7 @@ import { dockerOk } from "../src/lab/docker.ts";
 import { down, up } from "../src/lab/lab.ts";
 import { run } from "../src/lab/process.ts";
 import type { HostSpec } from "../src/lab/spec.ts";
-import { makeImages } from "../src/lab/demo.ts";
+import { provisionImages } from "../src/lab/demo.ts";
 import { TestLab } from "../test/support/lab.ts";
 import { watched } from "./support/api.ts";
 import { inTurns, row } from "./support/rows.ts";
@@ -44,7 +44,7 @@ await down(name);
 const parts = [" create → all Running", " rm → no container left"];
 const made = await up({ name, subnet: "10.139.0.0/24", names: [...ours, ...theirs], dockerd: theirs });
 await using lab = new TestLab(made);
-await makeImages(made, "basic");
+await provisionImages(made, "basic");
 for (const hosts of [ours, theirs]) await swarm(hosts);
 
 async function swarm([first = "", ...others]: string[]): Promise<void> {

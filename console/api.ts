@@ -1,6 +1,6 @@
 /** Questions to the console's own process, with this tab's session. */
 import { useEffect, useReducer, useState } from "preact/hooks";
-import { onOpen, onSilence } from "./subscriptions.ts";
+import { onOpen, onDisconnect } from "./subscriptions.ts";
 import { currentSession } from "./session.ts";
 
 /** The connection went before the answer came. */
@@ -8,7 +8,7 @@ class Lost extends Error {}
 
 /** What waits on a dead wire would do so for ever, and a browser sends six requests at a time to one place. */
 let wire = new AbortController();
-onSilence(() => {
+onDisconnect(() => {
   wire.abort();
   wire = new AbortController();
 });
@@ -46,7 +46,7 @@ export interface Loadable<T> {
  * The answer to a question, asked anew when `when` changes, and after a loss of the connection that took the answer with it; the
  * former one stays until then. "" asks nothing.
  */
-export function useAnswer<T>(path: string, when: unknown = 0): Loadable<T> {
+export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
   const [answer, set] = useState<Loadable<T>>({ value: undefined, error: "" });
   const [losses, askAgain] = useReducer<number, void>((n) => n + 1, 0);
   useEffect(() => {

@@ -1,6 +1,6 @@
 /** Where the browser reaches the swarm's published ports, and what this console may do. */
 import { useLayoutEffect, useReducer } from "preact/hooks";
-import { type About, onAbout, useLook } from "./subscriptions.ts";
+import { type About, onAbout, useTopic } from "./subscriptions.ts";
 
 const roles = ["look", "logs", "operate", "own"] as const satisfies readonly About["role"][];
 type Role = About["role"];
@@ -23,14 +23,14 @@ export function useAbout(): About | undefined {
 }
 
 /** What this person may do here. The console asks again at each request: this is what the page offers. */
-export function useMay(needed: Role): boolean {
+export function usePermission(needed: Role): boolean {
   const role = useAbout()?.role;
   return role !== undefined && roles.indexOf(role) >= roles.indexOf(needed);
 }
 
 /** What the operator said, else the address of the node that is asked: every node answers on a published port. */
-export function useReach(): string {
+export function usePortHost(): string {
   const said = useAbout()?.nodeAddress ?? "";
-  const summary = useLook("now").rows.get("summary");
+  const summary = useTopic("now").rows.get("summary");
   return said || (summary && "address" in summary ? summary.address : "");
 }

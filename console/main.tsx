@@ -3,13 +3,13 @@ import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Summary } from "../src/engine/watch/types.ts";
 import { pause } from "./retry.ts";
-import { connect, disconnect, useConnection, useLook, whenComplete } from "./subscriptions.ts";
+import { connect, disconnect, useConnection, useTopic, whenComplete } from "./subscriptions.ts";
 import { EventsPage } from "./pages/events.tsx";
 import { LogsPage } from "./pages/logs.tsx";
 import { NetworksPage } from "./pages/networks.tsx";
 import { NodePage } from "./pages/node.tsx";
 import { NodesPage } from "./pages/nodes.tsx";
-import { NowPage } from "./pages/overview.tsx";
+import { OverviewPage } from "./pages/overview.tsx";
 import { ServicePage } from "./pages/service.tsx";
 import { ServicesPage } from "./pages/services.tsx";
 import { StackPage, StacksPage } from "./pages/stacks.tsx";
@@ -17,9 +17,9 @@ import { Help, Jump } from "./components/shortcuts.tsx";
 import { SignIn } from "./components/sign-in.tsx";
 import { Ago } from "./components/common.tsx";
 import { Drawer } from "./components/terminals.tsx";
-import { go, type PagePlace, usePlace } from "./router.ts";
-import { useAbout, useMay } from "./capabilities.ts";
-import { type Beginning, beginSession, hasLink, isTeam, signOut } from "./session.ts";
+import { navigate, type PageLocation, useLocation } from "./router.ts";
+import { useAbout, usePermission } from "./capabilities.ts";
+import { type SessionStart, beginSession, hasLink, isTeam, signOut } from "./session.ts";
 
 const sections = [
   { at: "", title: "Now" },
@@ -33,13 +33,13 @@ const sections = [
 
 const roleWords = { look: "looks", logs: "reads logs", operate: "operates", own: "owner" } as const;
 
-function titleOf({ path: [section = "", name] }: PagePlace): string {
+function titleOf({ path: [section = "", name] }: PageLocation): string {
   return name ?? sections.find(({ at }) => at === section)?.title ?? "Skein";
 }
 
-function Page({ place: { path } }: { readonly place: PagePlace }) {
+function Page({ place: { path } }: { readonly place: PageLocation }) {
   const [section, name] = path;
-  if (section === undefined) return <NowPage />;
+  if (section === undefined) return <OverviewPage />;
   if (section === "services") return name === undefined ? <ServicesPage /> : <ServicePage key={name} name={name} />;
   if (section === "nodes") return name === undefined ? <NodesPage /> : <NodePage key={name} name={name} />;
   if (section === "stacks") return name === undefined ? <StacksPage /> : <StackPage key={name} name={name} />;
@@ -50,12 +50,12 @@ function Page({ place: { path } }: { readonly place: PagePlace }) {
 }
 
 function Frame() {
-  const place = usePlace();
+  const place = useLocation();
   const link = useConnection();
-  const change = useMay("operate");
-  const mayRead = useMay("logs");
+  const change = usePermission("operate");
+  const mayRead = usePermission("logs");
   const { name = "", role } = useAbout() ?? {};
-  const summary = useLook("now").rows.get("summary") as Summary | undefined;
+  const summary = useTopic("now").rows.get("summary") as Summary | undefined;
   const main = useRef<HTMLElement>(null);
   const [open, setOpen] = useState<"" | "help" | "jump">("");
   const at = place.path.join("/");
@@ -173,7 +173,7 @@ const putIn = () => {
   if (!body.isConnected) document.body.replaceChildren(body);
 };
 
-function show(beginning: Beginning): void {
+function show(beginning: SessionStart): void {
   if (beginning.is === "in") connect();
   else putIn();
   render(
@@ -192,7 +192,7 @@ function show(beginning: Beginning): void {
 async function leave(): Promise<void> {
   await signOut();
   disconnect();
-  go("/");
+  navigate("/");
   show(await beginSession());
 }
 

@@ -1,13 +1,13 @@
 /** The address is the state: it can be shared, gone back to, and opened in another tab. */
 import { useLayoutEffect, useState } from "preact/hooks";
 
-export interface PagePlace {
+export interface PageLocation {
   /** "/services/web" as ["services", "web"]. */
   readonly path: readonly string[];
   readonly query: URLSearchParams;
 }
 
-const read = (): PagePlace => ({
+const read = (): PageLocation => ({
   path: location.pathname.split("/").filter(Boolean).map(decodeURIComponent),
   query: new URLSearchParams(location.search),
 });
@@ -18,7 +18,7 @@ const moved = () => {
 };
 addEventListener("popstate", moved);
 
-export function go(address: string): void {
+export function navigate(address: string): void {
   history.pushState(null, "", address);
   scrollTo(0, 0);
   moved();
@@ -43,10 +43,10 @@ document.addEventListener("click", (event) => {
   if (!link || link.target || link.origin !== location.origin || link.hash) return;
   if (event.defaultPrevented || event.button !== 0 || event.metaKey || event.ctrlKey || event.shiftKey) return;
   event.preventDefault();
-  go(link.pathname + link.search);
+  navigate(link.pathname + link.search);
 });
 
-export function usePlace(): PagePlace {
+export function useLocation(): PageLocation {
   const [place, set] = useState(read);
   useLayoutEffect(() => {
     const listener = () => set(read());

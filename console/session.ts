@@ -39,7 +39,7 @@ export function dropSession(): void {
 }
 
 /** How one comes in. */
-export type Door =
+export type LoginMethods =
   | { readonly by: "link" }
   | {
       readonly by: "team";
@@ -50,7 +50,7 @@ export type Door =
       /** Why the last try did not succeed. */
       readonly why?: string;
     };
-let door: Door | undefined;
+let door: LoginMethods | undefined;
 
 interface Answer {
   readonly session?: string;
@@ -81,16 +81,16 @@ async function postAgain(path: string, body: unknown): Promise<Answer> {
   }
 }
 
-export type Beginning =
+export type SessionStart =
   | { readonly is: "in" }
   | { readonly is: "out"; readonly why: string }
-  | { readonly is: "door"; readonly door: Extract<Door, { by: "team" }> };
+  | { readonly is: "door"; readonly door: Extract<LoginMethods, { by: "team" }> };
 
 /** The address is a link that skein console printed. */
 export const hasLink = (): boolean => /^#[\w-]{43}$/.test(location.hash);
 
 /** Finds a session, or says how to get one. */
-export async function beginSession(): Promise<Beginning> {
+export async function beginSession(): Promise<SessionStart> {
   const key = location.hash.slice(1);
   if (hasLink()) {
     history.replaceState(null, "", location.pathname + location.search);
@@ -104,7 +104,7 @@ export async function beginSession(): Promise<Beginning> {
     if (!session) return { is: "out", why: answer.message ?? "" };
   }
   if (session && session !== COOKIE) return { is: "in" };
-  door = (await answerOf<Door>("/session")) ?? { by: "link" };
+  door = (await answerOf<LoginMethods>("/session")) ?? { by: "link" };
   if (door.by === "team") {
     if (!door.isIn) {
       dropSession();

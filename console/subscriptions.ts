@@ -69,7 +69,7 @@ export const onAbout = (listener: (about: About | undefined) => void): void => v
 
 const silenced = new Set<() => void>();
 /** Called when nothing comes any more, and nobody has said why: what waits for an answer waits for ever. */
-export const onSilence = (listener: () => void): void => void silenced.add(listener);
+export const onDisconnect = (listener: () => void): void => void silenced.add(listener);
 
 /** How the connection is, for the bar on top. `since`: milliseconds since the epoch. */
 export const connection = {
@@ -303,7 +303,7 @@ function tableOf(look: string): Kept {
 }
 
 /** Tables of several looks, each followed as long as somebody shows it. */
-export function useLooks<const L extends string>(looks: readonly L[]): readonly LiveTable<RowOf<L>>[] {
+export function useTopics<const L extends string>(looks: readonly L[]): readonly LiveTable<RowOf<L>>[] {
   const [, draw] = useReducer<number, void>(tick, 0);
   const known = looks.map(tableOf);
   // With the drawing: what is asked for later comes later.
@@ -330,8 +330,8 @@ export function useLooks<const L extends string>(looks: readonly L[]): readonly 
 const nothing: Kept = { rows: new Map(), ready: false, refused: "", users: 0, redraw: new Set() };
 
 /** A look's table; "" for none. */
-export function useLook<const L extends string>(look: L): LiveTable<RowOf<L>> {
-  return useLooks([look])[0] ?? (nothing as unknown as LiveTable<RowOf<L>>);
+export function useTopic<const L extends string>(look: L): LiveTable<RowOf<L>> {
+  return useTopics([look])[0] ?? (nothing as unknown as LiveTable<RowOf<L>>);
 }
 
 export function useConnection(): typeof connection {

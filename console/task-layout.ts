@@ -50,7 +50,7 @@ export function layoutFor(width: number, places: number, most: number): Layout {
 }
 
 /** The numbers of services, each with how often it is there: "4 web, api and 3 others". */
-export function inWords(services: readonly number[], nameOf: (service: number) => string): string {
+export function describeTasks(services: readonly number[], nameOf: (service: number) => string): string {
   const groups = [...Map.groupBy(services, (service) => service)].sort(([, a], [, b]) => b.length - a.length);
   const rest = groups.slice(FEW).reduce((sum, [, all]) => sum + all.length, 0);
   const few = groups.slice(0, FEW).map(([service, all]) => (all.length > 1 ? `${all.length} ` : "") + nameOf(service));

@@ -15,7 +15,7 @@ import { systemClock } from "../../src/base/time/clock.ts";
 import { createLogger, nullLogger } from "../../src/base/log.ts";
 import type { EngineContext } from "../../src/engine/context.ts";
 import type { Engine } from "../../src/engine/types.ts";
-import { Gathering } from "../../src/engine/watch/watch.ts";
+import { WatchHub } from "../../src/engine/watch/watch.ts";
 import { createSwarmNode } from "../../src/swarm/node/node.ts";
 import type { StoreObject } from "../../src/swarm/types.ts";
 import { answer, pidsOf, usage, usageOf } from "./process.ts";
@@ -112,7 +112,7 @@ answer(
       const host = { hostname: addr, events: { stream: new Emitter() }, registry: { all: () => [] } };
       // There is no engine here: of its context this is what the looks at a swarm are made of.
       const context = { clock: systemClock, log: nullLogger, swarm: () => ({ node }), ...host };
-      const watch = new Gathering(context as unknown as EngineContext, async () => []);
+      const watch = new WatchHub(context as unknown as EngineContext, async () => []);
       const router = new Router().add(watchRoutes({ watch } as unknown as Engine));
       const server = createHttpServer({ router, log: nullLogger });
       return new Promise<void>((resolve) => server.listen(path, resolve));

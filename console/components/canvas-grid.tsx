@@ -7,7 +7,7 @@ import type { Grid } from "../task-layout.ts";
 
 export type Colours = Readonly<Record<"well" | "warn" | "bad" | "link" | "ink" | "soft" | "line" | "raised", string>>;
 
-export interface PictureOf<G extends Grid> {
+export interface CanvasGridContent<G extends Grid> {
   readonly label: string;
   readonly count: number;
   /** For a picture of that width. */
@@ -52,7 +52,7 @@ function painter<G extends Grid>(canvas: HTMLCanvasElement, pen: CanvasRendering
     anew: () => {
       grid = undefined;
     },
-    draw: ({ about, count, gridFor, paint }: PictureOf<G>) => {
+    draw: ({ about, count, gridFor, paint }: CanvasGridContent<G>) => {
       const next = gridFor(canvas.clientWidth);
       const { columns, width, height } = next;
       const isOther = !grid || !isSame(Object.values(grid), Object.values(next));
@@ -82,7 +82,7 @@ const steps: Readonly<Record<string, (columns: number, count: number) => number>
   End: (_, count) => count,
 };
 
-export function Picture<G extends Grid>(props: PictureOf<G>) {
+export function CanvasGrid<G extends Grid>(props: CanvasGridContent<G>) {
   const { count, gridFor, label, open, say } = props;
   const id = useId();
   const canvas = useRef<HTMLCanvasElement>(null);

@@ -7,7 +7,7 @@ import { planSentence } from "../plan.ts";
 import { count, reasonIn } from "../format.ts";
 import { Command, Dialog, Failure } from "./common.tsx";
 
-export interface Wish {
+export interface RequestedChange {
   readonly kind: "services" | "nodes";
   readonly id: string;
   readonly title: string;
@@ -46,7 +46,7 @@ export function Edits({ edits }: { readonly edits: readonly FieldChange[] }) {
   );
 }
 
-export function Change({ wish, close }: { readonly wish: Wish; readonly close: () => void }) {
+export function Change({ wish, close }: { readonly wish: RequestedChange; readonly close: () => void }) {
   const { act, command, confirm, done, edits = [], id, kind, loses = [], title } = wish;
   const [plan, setPlan] = useState<PlanView>();
   const [error, setError] = useState("");
@@ -174,7 +174,7 @@ export function Scale({
   readonly name: string;
   readonly id: string;
   readonly wanted: number;
-  readonly change: (wish: Wish) => void;
+  readonly change: (wish: RequestedChange) => void;
 }) {
   const [draft, setDraft] = useState<number>();
   const value = draft ?? wanted;

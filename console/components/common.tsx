@@ -42,7 +42,7 @@ export function State({ text, tone, at }: { readonly text: string; readonly tone
 const STITCHES = 12;
 
 /** How many of a service's tasks run, as a thread that has gaps. A job that is done lacks none. */
-export function Thread({ service }: { readonly service: ServiceRow }) {
+export function ReplicaBar({ service }: { readonly service: ServiceRow }) {
   const { completed, failures, mode, running, wanted } = service;
   if (mode.endsWith("job")) {
     return (
@@ -81,7 +81,7 @@ function Part({ share }: { readonly share: number }) {
   return <i style={{ width: `${Math.round(100 * Math.min(1, share))}%` }} />;
 }
 
-export const isShort = ({ mode, running, wanted }: ServiceRow): boolean => !mode.endsWith("job") && running < wanted;
+export const isDegraded = ({ mode, running, wanted }: ServiceRow): boolean => !mode.endsWith("job") && running < wanted;
 
 const secure = new Set([443, 8443, 9443]);
 

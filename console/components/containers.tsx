@@ -1,15 +1,15 @@
 /** The containers of the engine that is asked: all there is to see on a worker, and on a host without a swarm. */
 import type { ContainerRow, UsageRow } from "../../src/engine/watch/types.ts";
-import { useLook } from "../subscriptions.ts";
-import { useMay } from "../capabilities.ts";
+import { useTopic } from "../subscriptions.ts";
+import { usePermission } from "../capabilities.ts";
 import { Load } from "./load.tsx";
 import { State, Table } from "./common.tsx";
 import { openTerminal } from "./terminals.tsx";
 import { byName } from "../format.ts";
 
-export function OwnContainers({ host }: { readonly host: string }) {
-  const rows = [...useLook("containers").rows.values()];
-  const usage = useLook("usage").rows;
+export function StandaloneContainers({ host }: { readonly host: string }) {
+  const rows = [...useTopic("containers").rows.values()];
+  const usage = useTopic("usage").rows;
   if (rows.length === 0) return null;
   return (
     <>
@@ -29,7 +29,7 @@ export function ContainerTable({
   readonly node: { readonly id: string; readonly name: string };
   readonly usage: ReadonlyMap<string, UsageRow>;
 }) {
-  const [reads, owns] = [useMay("logs"), useMay("own")];
+  const [reads, owns] = [usePermission("logs"), usePermission("own")];
   const rows = [...containers].sort(
     (a, b) => Number(b.state === "running") - Number(a.state === "running") || byName(a, b),
   );
@@ -76,8 +76,8 @@ export function ContainerTable({
 }
 
 /** Why a list of the swarm's things is empty. `otherwise`: for a manager, who would know. */
-export function Nothing({ otherwise }: { readonly otherwise: string }) {
-  const summary = useLook("now").rows.get("summary");
+export function EmptyState({ otherwise }: { readonly otherwise: string }) {
+  const summary = useTopic("now").rows.get("summary");
   const role = summary && "role" in summary ? summary.role : "none";
   const managers = summary && "managers" in summary ? summary.managers : [];
   return (

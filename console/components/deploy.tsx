@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import type { PlanView } from "../../src/engine/inspect/types.ts";
 import { ask } from "../api.ts";
 import { editsBetween } from "../edits.ts";
-import { go, stackAt } from "../router.ts";
+import { navigate, stackAt } from "../router.ts";
 import { planSentence } from "../plan.ts";
 import { list, reasonIn } from "../format.ts";
 import { Edits } from "./change.tsx";
@@ -60,7 +60,7 @@ function Sheet({
       if (what === "compare") setFound(answer);
       else {
         close();
-        go(stackAt(name));
+        navigate(stackAt(name));
       }
     } catch (reason) {
       setError(reasonIn(reason));

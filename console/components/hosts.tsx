@@ -3,13 +3,13 @@
  * not well also stands below in words.
  */
 import type { NodeRow, PlacementRow } from "../../src/engine/watch/types.ts";
-import { inWords, type Layout, layoutFor, MAX_DOTS } from "../task-layout.ts";
+import { describeTasks, type Layout, layoutFor, MAX_DOTS } from "../task-layout.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../subscriptions.ts";
-import { choose, go, nodeAt, serviceAt, usePlace } from "../router.ts";
+import { useTopic } from "../subscriptions.ts";
+import { choose, navigate, nodeAt, serviceAt, useLocation } from "../router.ts";
 import { byName, count, number } from "../format.ts";
-import { Nothing } from "./containers.tsx";
-import { type Colours, Picture } from "./canvas-grid.tsx";
+import { EmptyState } from "./containers.tsx";
+import { type Colours, CanvasGrid } from "./canvas-grid.tsx";
 import { Filter } from "./common.tsx";
 import { stateOf, toneOf } from "./tiles.tsx";
 
@@ -29,9 +29,9 @@ const MAX_NEWS = 12;
 const FEW = 5;
 
 export function HostsLayer() {
-  const { rows, ready } = useLook("nodes");
-  const placement = [...useLook("placement").rows.values()];
-  const { query } = usePlace();
+  const { rows, ready } = useTopic("nodes");
+  const placement = [...useTopic("placement").rows.values()];
+  const { query } = useLocation();
   const terms = parseFilter(query.get("q") ?? "", ["node", "state", "role", "service"]);
   const services = placement.filter((row): row is OfService => "service" in row);
   const ofService = new Map(services.map((row) => [row.service, row]));
@@ -55,8 +55,8 @@ export function HostsLayer() {
   const say = ({ name, node, tasks: { running, waiting } }: Place) =>
     [
       `${name}: ${node ? `${stateOf(node)}, ` : ""}${count(running.length, "task")}`,
-      ...(running.length > 0 ? [inWords(running, nameOf)] : []),
-      ...(waiting.length > 0 ? [`not running: ${inWords(waiting, nameOf)}`] : []),
+      ...(running.length > 0 ? [describeTasks(running, nameOf)] : []),
+      ...(waiting.length > 0 ? [`not running: ${describeTasks(waiting, nameOf)}`] : []),
     ].join("; ");
   const placeOf = (at: number) => places[at] as Place;
   const most = Math.max(0, ...places.map(({ tasks: { running, waiting } }) => running.length + waiting.length));
@@ -69,12 +69,12 @@ export function HostsLayer() {
           <Filter value={query.get("q") ?? ""} example="service:web -state:ready" />
         </span>
       </div>
-      {ready && rows.size === 0 && <Nothing otherwise="No nodes." />}
+      {ready && rows.size === 0 && <EmptyState otherwise="No nodes." />}
       {all.length > 0 && places.length === 0 && <p class="none">No node fits the filter.</p>}
       {places.length > 0 && (
         <>
           <Lit services={services} chosen={chosen} places={places} lit={lit} />
-          <Picture
+          <CanvasGrid
             label="Tasks on their nodes"
             count={places.length}
             gridFor={(width) => layoutFor(width, places.length, most)}
@@ -91,7 +91,7 @@ export function HostsLayer() {
             say={(at) => say(placeOf(at))}
             open={(at) => {
               const { node } = placeOf(at);
-              go(node ? nodeAt(node.name) : "/");
+              navigate(node ? nodeAt(node.name) : "/");
             }}
           />
         </>
@@ -103,7 +103,7 @@ export function HostsLayer() {
 
 /** The two pictures of the same services. */
 export function Layers({ on }: { readonly on: "networks" | "nodes" }) {
-  const service = usePlace().query.get("service") ?? "";
+  const service = useLocation().query.get("service") ?? "";
   return (
     <span class="layers">
       {(["networks", "nodes"] as const).map((one) => {

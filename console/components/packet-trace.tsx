@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import type { Views } from "../../src/engine/inspect/types.ts";
 import type { ServiceRow, TaskRow } from "../../src/engine/watch/types.ts";
 import { ask } from "../api.ts";
-import { useLook } from "../subscriptions.ts";
+import { useTopic } from "../subscriptions.ts";
 import { reasonIn } from "../format.ts";
 import { Failure } from "./common.tsx";
 
@@ -85,7 +85,7 @@ function Choice({
   const [picked, setPicked] = useState("");
   const [id, setId] = useState("");
   const service = services.find(({ name }) => name === (picked || first));
-  const { rows } = useLook(service ? `tasks:${service.id}` : "");
+  const { rows } = useTopic(service ? `tasks:${service.id}` : "");
   const tasks = [...rows.values()].filter(({ state }) => state === "running").sort((a, b) => a.slot - b.slot);
   const pick = (next: string) => {
     setId(next);

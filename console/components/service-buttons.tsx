@@ -4,15 +4,15 @@ import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { ask } from "../api.ts";
 import { editsBetween } from "../edits.ts";
 import { fields, specFrom } from "../form.ts";
-import { go } from "../router.ts";
-import { useMay } from "../capabilities.ts";
+import { navigate } from "../router.ts";
+import { usePermission } from "../capabilities.ts";
 import { reasonIn } from "../format.ts";
-import { Change, Scale, type Wish } from "./change.tsx";
+import { Change, Scale, type RequestedChange } from "./change.tsx";
 import { Dialog, Failure } from "./common.tsx";
 
 export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
-  const [reads, operates, owns] = [useMay("logs"), useMay("operate"), useMay("own")];
-  const [wish, setWish] = useState<Wish>();
+  const [reads, operates, owns] = [usePermission("logs"), usePermission("operate"), usePermission("own")];
+  const [wish, setWish] = useState<RequestedChange>();
   const [spec, setSpec] = useState<unknown>();
   const { id, name, ports, wanted } = service;
   const base = { kind: "services", id } as const;
@@ -73,7 +73,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
                 ...(published.length > 0 ? [`Nobody answers on port ${published.join(", ")} any more.`] : []),
               ],
               ...(published.length > 0 && { confirm: name }),
-              done: () => go("/services"),
+              done: () => navigate("/services"),
             })
           }
         >

@@ -1,7 +1,7 @@
 /** Everything can be done by keyboard: one key for each thing, `?` shows them, `:` jumps to anything by a few letters. */
 import { useEffect, useState } from "preact/hooks";
-import { useLook } from "../subscriptions.ts";
-import { go, nodeAt, serviceAt } from "../router.ts";
+import { useTopic } from "../subscriptions.ts";
+import { navigate, nodeAt, serviceAt } from "../router.ts";
 import { Dialog } from "./common.tsx";
 
 interface Shown {
@@ -61,7 +61,7 @@ export function Help({ open, show }: Shown) {
       const last = before;
       before = key;
       const place = last === "g" ? places[key] : undefined;
-      if (place) go(place);
+      if (place) navigate(place);
       else if (key === "/" && filter) filter.focus();
       else if (key === ":") show("jump");
       else if (key === "?") show("help");
@@ -109,12 +109,12 @@ export function Jump({ open, show }: Shown) {
 
 function Finder({ close }: { readonly close: () => void }) {
   const [text, set] = useState("");
-  const services = [...useLook("services").rows.values()].map(({ name }) => ({
+  const services = [...useTopic("services").rows.values()].map(({ name }) => ({
     name,
     kind: "service",
     at: serviceAt(name),
   }));
-  const nodes = [...useLook("nodes").rows.values()].map(({ name }) => ({ name, kind: "node", at: nodeAt(name) }));
+  const nodes = [...useTopic("nodes").rows.values()].map(({ name }) => ({ name, kind: "node", at: nodeAt(name) }));
   const found = [...services, ...nodes]
     .filter(({ name }) => fits(name, text))
     .sort((a, b) => a.name.length - b.name.length || (a.name < b.name ? -1 : 1))
@@ -122,7 +122,7 @@ function Finder({ close }: { readonly close: () => void }) {
   const open = (at: string | undefined) => {
     if (at === undefined) return;
     close();
-    go(at);
+    navigate(at);
   };
   return (
     <Dialog label="Jump" className="jump" close={close}>

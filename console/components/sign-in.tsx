@@ -1,10 +1,16 @@
 /** The door of a team's console. */
 import { useState } from "preact/hooks";
-import { type Door, signIn } from "../session.ts";
+import { type LoginMethods, signIn } from "../session.ts";
 import { reasonIn } from "../format.ts";
 import { Failure } from "./common.tsx";
 
-export function SignIn({ door, done }: { readonly door: Extract<Door, { by: "team" }>; readonly done: () => void }) {
+export function SignIn({
+  door,
+  done,
+}: {
+  readonly door: Extract<LoginMethods, { by: "team" }>;
+  readonly done: () => void;
+}) {
   const [error, setError] = useState(door.why ?? "");
   const [busy, setBusy] = useState(false);
   return (

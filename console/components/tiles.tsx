@@ -1,9 +1,9 @@
 /** A tile a node: grey is well, the fuller the darker; colour is news. The table below it says the same. */
 import type { NodeRow } from "../../src/engine/watch/types.ts";
 import type { Grid } from "../task-layout.ts";
-import { go, nodeAt } from "../router.ts";
+import { navigate, nodeAt } from "../router.ts";
 import { count } from "../format.ts";
-import { Picture } from "./canvas-grid.tsx";
+import { CanvasGrid } from "./canvas-grid.tsx";
 
 /** Smaller where they would fill a small window. */
 const sizes = { large: { width: 16, height: 16, gap: 3 }, small: { width: 8, height: 8, gap: 2 } };
@@ -18,7 +18,7 @@ function gridFor(width: number, nodes: number): Grid {
   return Math.ceil(nodes / large.columns) * large.height > MAX_HEIGHT ? fit(sizes.small) : large;
 }
 
-export const isWell = ({ availability, reachable, state }: NodeRow) =>
+export const isHealthy = ({ availability, reachable, state }: NodeRow) =>
   state === "ready" && availability === "active" && reachable !== false;
 
 /** How a node is, in a word. */
@@ -32,14 +32,15 @@ export const stateOf = ({ availability, reachable, state }: NodeRow) =>
         : availability;
 
 /** Of the picture's colours. */
-export const toneOf = (node: NodeRow) => (isWell(node) ? "well" : node.state === "ready" ? "warn" : "bad");
+export const toneOf = (node: NodeRow) => (isHealthy(node) ? "well" : node.state === "ready" ? "warn" : "bad");
 
 export function Tiles({ nodes }: { readonly nodes: readonly NodeRow[] }) {
   const most = Math.max(1, ...nodes.map(({ tasks }) => tasks.wanted));
-  const shadeOf = (node: NodeRow) => (isWell(node) ? Math.round(100 * (0.25 + (0.6 * node.tasks.wanted) / most)) : 100);
+  const shadeOf = (node: NodeRow) =>
+    isHealthy(node) ? Math.round(100 * (0.25 + (0.6 * node.tasks.wanted) / most)) : 100;
   const nodeOf = (at: number) => nodes[at] as NodeRow;
   return (
-    <Picture
+    <CanvasGrid
       label="Nodes"
       count={nodes.length}
       gridFor={(width) => gridFor(width, nodes.length)}
@@ -55,7 +56,7 @@ export function Tiles({ nodes }: { readonly nodes: readonly NodeRow[] }) {
         const node = nodeOf(at);
         return `${node.name}: ${stateOf(node)}, ${count(node.tasks.running, "task")}`;
       }}
-      open={(at) => go(nodeAt(nodeOf(at).name))}
+      open={(at) => navigate(nodeAt(nodeOf(at).name))}
     />
   );
 }

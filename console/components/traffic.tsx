@@ -1,12 +1,12 @@
 /** With whom a service talks at the moment. Its nodes count while this is on the screen, in its own containers. */
 import { useEffect, useState } from "preact/hooks";
 import type { TrafficRow } from "../../src/engine/watch/types.ts";
-import { useLook, useLooks } from "../subscriptions.ts";
+import { useTopic, useTopics } from "../subscriptions.ts";
 import { serviceAt } from "../router.ts";
 import { count, number, rate } from "../format.ts";
-import { MAX_ASKED, traffic } from "./load.tsx";
+import { MAX_USAGE_TOPICS, traffic } from "./load.tsx";
 
-export interface Talk {
+export interface TrafficPeer {
   readonly rows: readonly TrafficRow[];
   /** Nodes that the service runs on, and those that do not tell. */
   readonly nodes: number;
@@ -14,11 +14,11 @@ export interface Talk {
 }
 
 /** Of all its nodes together; `service`: a name, "" for none. */
-export function useTraffic(service: string): Talk {
-  const tasks = [...useLook(service && `tasks:${service}`).rows.values()].filter(({ state }) => state === "running");
+export function useTraffic(service: string): TrafficPeer {
+  const tasks = [...useTopic(service && `tasks:${service}`).rows.values()].filter(({ state }) => state === "running");
   const nodes = new Map(tasks.map(({ node, nodeName }) => [node, nodeName]));
-  const asked = [...nodes.keys()].sort().slice(0, MAX_ASKED);
-  const tables = useLooks(asked.map((node) => `traffic:${service}@${node}` as const));
+  const asked = [...nodes.keys()].sort().slice(0, MAX_USAGE_TOPICS);
+  const tables = useTopics(asked.map((node) => `traffic:${service}@${node}` as const));
   const rows = new Map<string, TrafficRow>();
   for (const row of tables.flatMap((table) => [...table.rows.values()])) {
     const known = rows.get(row.id);
@@ -41,7 +41,7 @@ const sum = (a: TrafficRow, b: TrafficRow): TrafficRow => ({
 /** A silence is one after so long: a rate takes two readings. */
 const PATIENCE_MS = 4_000;
 
-export function TrafficOf({ service, talk }: { readonly service: string; readonly talk: Talk }) {
+export function TrafficOf({ service, talk }: { readonly service: string; readonly talk: TrafficPeer }) {
   const [isLate, setLate] = useState(false);
   useEffect(() => {
     setLate(false);
@@ -78,9 +78,9 @@ export function TrafficOf({ service, talk }: { readonly service: string; readonl
           </tbody>
         </table>
       )}
-      {nodes > MAX_ASKED && (
+      {nodes > MAX_USAGE_TOPICS && (
         <p class="soft">
-          Counted on {MAX_ASKED} of its {count(nodes, "node")}.
+          Counted on {MAX_USAGE_TOPICS} of its {count(nodes, "node")}.
         </p>
       )}
       {silent.length > 0 && <p class="soft">Not counted on {silent.join(", ")}.</p>}

@@ -1,17 +1,17 @@
 /** What happened, newest first, for as long as it is kept. */
 import { useEffect, useState } from "preact/hooks";
-import type { Happening } from "../../src/engine/inspect/types.ts";
+import type { StoredEvent } from "../../src/engine/inspect/types.ts";
 import { ask } from "../api.ts";
 import { folded, nameOf } from "../event-format.ts";
-import { useLook } from "../subscriptions.ts";
-import { choose, nodeAt, serviceAt, stackAt, usePlace } from "../router.ts";
+import { useTopic } from "../subscriptions.ts";
+import { choose, nodeAt, serviceAt, stackAt, useLocation } from "../router.ts";
 import { count } from "../format.ts";
 
 const PAGE = 200;
 const WAIT_MS = 250;
 
 /** What changed, from attributes that come in pairs. */
-export function changeOf({ attributes }: Happening): string {
+export function changeOf({ attributes }: StoredEvent): string {
   return Object.entries(attributes)
     .flatMap(([key, value]) => {
       const [what, which] = key.split(/\.(new|old)$/);
@@ -23,28 +23,28 @@ export function changeOf({ attributes }: Happening): string {
     .join(", ");
 }
 
-const addressOf = ({ attributes, id, type }: Happening): string | undefined => {
+const addressOf = ({ attributes, id, type }: StoredEvent): string | undefined => {
   if (type === "service") return serviceAt(attributes.name || id);
   if (type === "task") return serviceAt(attributes.service ?? "");
   if (type === "stack") return stackAt(id);
   return type === "node" ? nodeAt(attributes.name || id) : undefined;
 };
 
-const isBad = ({ attributes }: Happening) =>
+const isBad = ({ attributes }: StoredEvent) =>
   ["failed", "rejected", "orphaned", "down", "paused", "rollback_paused"].includes(
     attributes["state.new"] ?? attributes["updatestate.new"] ?? "",
   );
 
 export function EventsPage() {
-  const about = usePlace().query.get("q") ?? "";
-  const [events, setEvents] = useState<readonly Happening[]>();
+  const about = useLocation().query.get("q") ?? "";
+  const [events, setEvents] = useState<readonly StoredEvent[]>();
   const [error, setError] = useState("");
   // Something happened: what is newest is asked for anew.
-  const services = useLook("services").rows;
-  const nodes = useLook("nodes").rows;
+  const services = useTopic("services").rows;
+  const nodes = useTopic("nodes").rows;
   const load = async (before: number) => {
     const query = new URLSearchParams({ about, before: String(before) });
-    const found = await ask<readonly Happening[]>(`/api/events?${query}`);
+    const found = await ask<readonly StoredEvent[]>(`/api/events?${query}`);
     setEvents((known) => (before === 0 ? found : [...(known ?? []), ...found]));
     setError("");
   };
@@ -87,7 +87,7 @@ export function EventsPage() {
   );
 }
 
-function Line({ event, more }: { readonly event: Happening; readonly more: readonly Happening[] }) {
+function Line({ event, more }: { readonly event: StoredEvent; readonly more: readonly StoredEvent[] }) {
   const { at, attributes, type } = event;
   const address = addressOf(event);
   const first = more.at(-1);

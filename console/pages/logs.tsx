@@ -1,8 +1,8 @@
 /** Logs of any set of services and nodes, in one order. The search runs where the logs are. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { LogRow } from "../../src/engine/inspect/types.ts";
-import { openChannel, useLook } from "../subscriptions.ts";
-import { choose, usePlace } from "../router.ts";
+import { openChannel, useTopic } from "../subscriptions.ts";
+import { choose, useLocation } from "../router.ts";
 import { add } from "../log-buffer.ts";
 import { count } from "../format.ts";
 
@@ -12,11 +12,11 @@ const BEYOND = 20;
 const TAIL = "200";
 
 export function LogsPage() {
-  const { query } = usePlace();
+  const { query } = useLocation();
   const services = query.getAll("service");
   const nodes = query.getAll("node");
   const search = query.get("search") ?? "";
-  const names = [...useLook("services").rows.values()].map(({ name }) => name).sort();
+  const names = [...useTopic("services").rows.values()].map(({ name }) => name).sort();
   const [typed, setTyped] = useState(search);
   /** One that is no service's: it is looked at alone. */
   const container = {

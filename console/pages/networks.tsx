@@ -5,16 +5,16 @@
  */
 import type { ShownNetwork as HostNetwork } from "../../src/engine/inspect/types.ts";
 import type { NetworkRow, ServiceRow, TrafficRow } from "../../src/engine/watch/types.ts";
-import { useAnswer } from "../api.ts";
+import { useApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../subscriptions.ts";
-import { Nothing } from "../components/containers.tsx";
+import { useTopic } from "../subscriptions.ts";
+import { EmptyState } from "../components/containers.tsx";
 import { HostsLayer, Layers } from "../components/hosts.tsx";
-import { Filter, isShort, Port } from "../components/common.tsx";
+import { Filter, isDegraded, Port } from "../components/common.tsx";
 import { TrafficOf, useTraffic } from "../components/traffic.tsx";
 import { Way } from "../components/packet-trace.tsx";
-import { choose, nodeAt, serviceAt, usePlace } from "../router.ts";
-import { useReach } from "../capabilities.ts";
+import { choose, nodeAt, serviceAt, useLocation } from "../router.ts";
+import { usePortHost } from "../capabilities.ts";
 import { byName, count, list, rate } from "../format.ts";
 
 /** More services than these are shown a network or a stack at a time. */
@@ -31,20 +31,17 @@ interface Hosts {
 }
 
 export function NetworksPage() {
-  return usePlace().query.get("on") === "nodes" ? <HostsLayer /> : <Rails />;
+  return useLocation().query.get("on") === "nodes" ? <HostsLayer /> : <Rails />;
 }
 
 function Rails() {
-  const { rows, ready } = useLook("networks");
-  const all = useLook("services").rows;
-  const place = usePlace();
+  const { rows, ready } = useTopic("networks");
+  const all = useTopic("services").rows;
+  const place = useLocation();
   const query = place.query.get("q") ?? "";
   const terms = parseFilter(query, ["name", "stack", "network"]);
-  const reach = useReach();
-  const { value: state } = useAnswer<Hosts>(
-    ready && rows.size > 0 ? "/api/networks/state" : "",
-    [...rows.keys()].join(),
-  );
+  const reach = usePortHost();
+  const { value: state } = useApi<Hosts>(ready && rows.size > 0 ? "/api/networks/state" : "", [...rows.keys()].join());
   const fitting = [...all.values()]
     .filter((service) =>
       matches(
@@ -70,7 +67,7 @@ function Rails() {
           <Filter value={query} example="network:backend stack:shop" />
         </span>
       </div>
-      {ready && rows.size === 0 && <Nothing otherwise="No overlay network." />}
+      {ready && rows.size === 0 && <EmptyState otherwise="No overlay network." />}
       {rows.size > 0 && networks.length === 0 && <p class="none">No network fits the filter.</p>}
       {networks.length > 0 && (
         <div class="scroll">
@@ -184,7 +181,7 @@ function Rail({
       {services.map((service, at) => {
         const isBetween = at >= first && at <= last && first >= 0;
         const ends = `${at === first ? " begins" : ""}${at === last ? " ends" : ""}`;
-        const lacking = isShort(service);
+        const lacking = isDegraded(service);
         const perSecond = rates.get(service.name);
         const busy = from < to && at >= from && at <= to;
         const busyEnds = busy ? ` busy${at === from ? " busy-begins" : ""}${at === to ? " busy-ends" : ""}` : "";

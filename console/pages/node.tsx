@@ -2,19 +2,19 @@
 import { useState } from "preact/hooks";
 import type { StatusView } from "../../src/engine/inspect/types.ts";
 import type { NodeRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
-import { useAnswer } from "../api.ts";
-import { useLook } from "../subscriptions.ts";
-import { Change, type Wish } from "../components/change.tsx";
+import { useApi } from "../api.ts";
+import { useTopic } from "../subscriptions.ts";
+import { Change, type RequestedChange } from "../components/change.tsx";
 import { ContainerTable } from "../components/containers.tsx";
 import { Load, traffic, useUsage } from "../components/load.tsx";
 import { State, Table } from "../components/common.tsx";
 import { serviceAt } from "../router.ts";
-import { useMay } from "../capabilities.ts";
+import { usePermission } from "../capabilities.ts";
 import { bytes, count } from "../format.ts";
 import { InUse, NodeState } from "./nodes.tsx";
 
 export function NodePage({ name }: { readonly name: string }) {
-  const { rows, ready } = useLook("nodes");
+  const { rows, ready } = useTopic("nodes");
   const node = [...rows.values()].find((one) => one.name === name || one.id === name);
   if (node) return <Known node={node} />;
   return (
@@ -30,11 +30,11 @@ export function NodePage({ name }: { readonly name: string }) {
 }
 
 function Known({ node }: { readonly node: NodeRow }) {
-  const tasks = [...useLook(`node:${node.id}`).rows.values()]
+  const tasks = [...useTopic(`node:${node.id}`).rows.values()]
     .filter(({ desired }) => desired === "running" || desired === "ready" || desired === "complete")
     .sort((a, b) => (a.serviceName === b.serviceName ? a.slot - b.slot : a.serviceName < b.serviceName ? -1 : 1));
-  const operates = useMay("operate");
-  const owns = useMay("own");
+  const operates = usePermission("operate");
+  const owns = usePermission("own");
   const usage = useUsage("usage", node.skein && node.state === "ready" ? [node.id] : []);
   const own = usage.get(node.id);
   return (
@@ -117,7 +117,7 @@ function Line({ task, usage }: { readonly task: TaskRow; readonly usage: UsageRo
 
 /** What only this host knows: its kernel beside its plans, and the paths to the others. */
 function Inside({ node }: { readonly node: NodeRow }) {
-  const { value, error } = useAnswer<StatusView>(node.skein ? `/api/nodes/${node.id}/status` : "");
+  const { value, error } = useApi<StatusView>(node.skein ? `/api/nodes/${node.id}/status` : "");
   if (!node.skein) {
     return <p class="soft">It runs Docker's own engine, which tells others nothing of its inside.</p>;
   }
@@ -144,7 +144,7 @@ function Inside({ node }: { readonly node: NodeRow }) {
 
 /** Those that nobody sees who asks the managers. */
 function Containers({ node, usage }: { readonly node: NodeRow; readonly usage: ReadonlyMap<string, UsageRow> }) {
-  const { rows } = useLook(node.skein && node.state === "ready" ? `containers@${node.id}` : "");
+  const { rows } = useTopic(node.skein && node.state === "ready" ? `containers@${node.id}` : "");
   const own = [...rows.values()].filter(({ task }) => task === "");
   if (own.length === 0) return null;
   return (
@@ -156,7 +156,7 @@ function Containers({ node, usage }: { readonly node: NodeRow; readonly usage: R
 }
 
 function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolean }) {
-  const [wish, setWish] = useState<Wish>();
+  const [wish, setWish] = useState<RequestedChange>();
   const { availability, id, name, role } = node;
   const base = { kind: "nodes", id, act: "edit" } as const;
   const available = (to: "active" | "drain" | "pause", title: string) =>

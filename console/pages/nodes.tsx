@@ -1,13 +1,13 @@
 /** All nodes: how they are, and how full. */
 import type { NodeRow, UsageRow } from "../../src/engine/watch/types.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../subscriptions.ts";
+import { useTopic } from "../subscriptions.ts";
 import { memo } from "../memo.ts";
-import { Nothing } from "../components/containers.tsx";
+import { EmptyState } from "../components/containers.tsx";
 import { useUsage } from "../components/load.tsx";
 import { Filter, Table } from "../components/common.tsx";
-import { isWell, Tiles } from "../components/tiles.tsx";
-import { nodeAt, usePlace } from "../router.ts";
+import { isHealthy, Tiles } from "../components/tiles.tsx";
+import { nodeAt, useLocation } from "../router.ts";
 import { byName, bytes, number } from "../format.ts";
 
 const columnsOf = (node: NodeRow) => ({
@@ -26,12 +26,12 @@ const columnsOf = (node: NodeRow) => ({
 const MANY = 60;
 
 export function NodesPage() {
-  const { rows, ready } = useLook("nodes");
-  const query = usePlace().query.get("q") ?? "";
+  const { rows, ready } = useTopic("nodes");
+  const query = useLocation().query.get("q") ?? "";
   const terms = parseFilter(query, ["name", "address", "role", "state", "availability", "engine", "label"]);
   const nodes = [...rows.values()]
     .filter((node) => terms.length === 0 || matches(columnsOf(node), terms))
-    .sort((a, b) => Number(isWell(a)) - Number(isWell(b)) || byName(a, b));
+    .sort((a, b) => Number(isHealthy(a)) - Number(isHealthy(b)) || byName(a, b));
   const usage = useUsage(
     "load",
     nodes.filter(({ skein, state }) => skein && state === "ready").map(({ id }) => id),
@@ -48,7 +48,7 @@ export function NodesPage() {
           <Filter value={query} example="role:manager -state:ready" />
         </span>
       </div>
-      {ready && rows.size === 0 && <Nothing otherwise="No nodes." />}
+      {ready && rows.size === 0 && <EmptyState otherwise="No nodes." />}
       {rows.size > 0 && nodes.length === 0 && <p class="none">No node fits the filter.</p>}
       {nodes.length > MANY && <Tiles nodes={nodes} />}
       {nodes.length > 0 && (

@@ -1,13 +1,13 @@
 /** The first page: one sentence, then what wants attention and why. Empty is good. */
 import type { Finding, ServiceRow, Summary } from "../../src/engine/watch/types.ts";
-import { useLook } from "../subscriptions.ts";
-import { OwnContainers } from "../components/containers.tsx";
-import { Thread } from "../components/common.tsx";
+import { useTopic } from "../subscriptions.ts";
+import { StandaloneContainers } from "../components/containers.tsx";
+import { ReplicaBar } from "../components/common.tsx";
 import { nodeAt, serviceAt } from "../router.ts";
 import { byName, count } from "../format.ts";
 
 /** How the whole is, in words. */
-export function sentenceOf(summary: Summary, marks: readonly Finding[]): string {
+export function summaryOf(summary: Summary, marks: readonly Finding[]): string {
   const { services } = summary;
   if (!services) {
     if (summary.role === "worker") return "This node is a worker of its swarm.";
@@ -32,10 +32,10 @@ const placeOf = ({ kind, name }: Finding): { href: string; text: string } | unde
   return undefined;
 };
 
-export function NowPage() {
-  const { rows, ready } = useLook("now");
-  const services = [...useLook("services").rows.values()].sort(byName);
-  const nodes = [...useLook("nodes").rows.values()].sort(byName);
+export function OverviewPage() {
+  const { rows, ready } = useTopic("now");
+  const services = [...useTopic("services").rows.values()].sort(byName);
+  const nodes = [...useTopic("nodes").rows.values()].sort(byName);
   const all = [...rows.values()];
   const summary = all.find((row): row is Summary => row.id === "summary");
   const marks = all
@@ -44,7 +44,7 @@ export function NowPage() {
   if (!ready || !summary) return <h1 class="unseen">Now</h1>;
   return (
     <>
-      <h1 class="sentence">{sentenceOf(summary, marks)}</h1>
+      <h1 class="sentence">{summaryOf(summary, marks)}</h1>
       <p class="under">{under(summary)}</p>
       {marks.length > 0 && (
         <>
@@ -56,7 +56,7 @@ export function NowPage() {
           </ul>
         </>
       )}
-      {!summary.services && <OwnContainers host={summary.host} />}
+      {!summary.services && <StandaloneContainers host={summary.host} />}
       <div class="columns">
         {services.length > 0 && (
           <section>
@@ -122,7 +122,7 @@ function ServiceLine({ service }: { readonly service: ServiceRow }) {
   return (
     <li>
       <a href={serviceAt(service.name)}>{service.name}</a>
-      <Thread service={service} />
+      <ReplicaBar service={service} />
     </li>
   );
 }

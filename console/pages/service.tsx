@@ -2,15 +2,15 @@
 
 import type { ServiceView } from "../../src/engine/inspect/types.ts";
 import type { ServiceRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
-import { useAnswer } from "../api.ts";
+import { useApi } from "../api.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../subscriptions.ts";
+import { useTopic } from "../subscriptions.ts";
 import { Load, useUsage } from "../components/load.tsx";
 import { ServiceButtons } from "../components/service-buttons.tsx";
-import { Ago, Filter, Port, State, Table, Thread } from "../components/common.tsx";
+import { Ago, Filter, Port, State, Table, ReplicaBar } from "../components/common.tsx";
 import { openTerminal } from "../components/terminals.tsx";
-import { nodeAt, stackAt, usePlace } from "../router.ts";
-import { useMay, useReach } from "../capabilities.ts";
+import { nodeAt, stackAt, useLocation } from "../router.ts";
+import { usePermission, usePortHost } from "../capabilities.ts";
 import { count } from "../format.ts";
 
 export interface Slot {
@@ -38,7 +38,7 @@ export function slotsOf(tasks: readonly TaskRow[]): Slot[] {
 const isCalm = ({ state }: TaskRow) => ["running", "complete", "shutdown"].includes(state);
 
 export function ServicePage({ name }: { readonly name: string }) {
-  const { rows, ready } = useLook("services");
+  const { rows, ready } = useTopic("services");
   const service = [...rows.values()].find((one) => one.name === name || one.id === name);
   if (!service) return ready ? <Missing name={name} /> : <h1>{name}</h1>;
   return <Known service={service} />;
@@ -56,11 +56,11 @@ function Missing({ name }: { readonly name: string }) {
 }
 
 function Known({ service }: { readonly service: ServiceRow }) {
-  const { rows } = useLook(`tasks:${service.id}`);
-  const query = usePlace().query.get("q") ?? "";
-  const reach = useReach();
-  const owns = useMay("own");
-  const nodes = useLook("nodes").rows;
+  const { rows } = useTopic(`tasks:${service.id}`);
+  const query = useLocation().query.get("q") ?? "";
+  const reach = usePortHost();
+  const owns = usePermission("own");
+  const nodes = useTopic("nodes").rows;
   const terms = parseFilter(query, ["node", "state", "slot", "error", "container"]);
   const slots = slotsOf([...rows.values()]);
   const shown = slots.filter(({ task, key }) =>
@@ -78,7 +78,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
     <>
       <div class="head">
         <h1>{service.name}</h1>
-        <Thread service={service} />
+        <ReplicaBar service={service} />
         <span class="ports">
           {service.ports.map((port) => (
             <Port key={`${port.protocol}${port.published}`} port={port} host={reach} />
@@ -207,7 +207,7 @@ function SlotLine({
 /** Who gets connections through the VIP or the mesh, as the node that is asked has it, and who does not. */
 function Balance({ service }: { readonly service: ServiceRow }) {
   const when = `${service.running}/${service.version}/${service.updatedAt}`;
-  const { value, error } = useAnswer<ServiceView>(`/api/services/${service.id}/backends`, when);
+  const { value, error } = useApi<ServiceView>(`/api/services/${service.id}/backends`, when);
   const backends =
     value?.networks.flatMap(({ network, backends }) => backends.map((one) => ({ ...one, network }))) ?? [];
   const silent = value?.tasks?.filter(({ announced }) => !announced) ?? [];
@@ -253,7 +253,7 @@ function Balance({ service }: { readonly service: ServiceRow }) {
 }
 
 function Spec({ service }: { readonly service: ServiceRow }) {
-  const { value } = useAnswer<{ Spec?: unknown }>(`/api/services/${service.id}`, service.version);
+  const { value } = useApi<{ Spec?: unknown }>(`/api/services/${service.id}`, service.version);
   return (
     <details>
       <summary>

@@ -2,13 +2,13 @@
 import { useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { matches, parseFilter } from "../filter.ts";
-import { useLook } from "../subscriptions.ts";
+import { useTopic } from "../subscriptions.ts";
 import { memo } from "../memo.ts";
-import { Change, Scale, type Wish } from "../components/change.tsx";
-import { Nothing } from "../components/containers.tsx";
-import { Filter, isShort, Port, Table, Thread } from "../components/common.tsx";
-import { serviceAt, stackAt, usePlace } from "../router.ts";
-import { useMay, useReach } from "../capabilities.ts";
+import { Change, Scale, type RequestedChange } from "../components/change.tsx";
+import { EmptyState } from "../components/containers.tsx";
+import { Filter, isDegraded, Port, Table, ReplicaBar } from "../components/common.tsx";
+import { serviceAt, stackAt, useLocation } from "../router.ts";
+import { usePermission, usePortHost } from "../capabilities.ts";
 import { byName, count, number } from "../format.ts";
 
 const columnsOf = (service: ServiceRow) => ({
@@ -18,18 +18,18 @@ const columnsOf = (service: ServiceRow) => ({
   network: networksOf(service),
   port: service.ports.map(({ published }) => published).join(" "),
   mode: service.mode,
-  state: isShort(service) ? "lacking" : "well",
+  state: isDegraded(service) ? "lacking" : "well",
   why: service.why,
 });
 
 export function ServicesPage() {
-  const { rows, ready } = useLook("services");
-  const query = usePlace().query.get("q") ?? "";
+  const { rows, ready } = useTopic("services");
+  const query = useLocation().query.get("q") ?? "";
   const terms = parseFilter(query, ["name", "stack", "image", "network", "port", "mode", "state", "why"]);
   const services = [...rows.values()].filter((service) => matches(columnsOf(service), terms)).sort(byName);
-  const reach = useReach();
-  const canChange = useMay("operate");
-  const [wish, setWish] = useState<Wish>();
+  const reach = usePortHost();
+  const canChange = usePermission("operate");
+  const [wish, setWish] = useState<RequestedChange>();
   return (
     <>
       <div class="head">
@@ -44,7 +44,7 @@ export function ServicesPage() {
       </div>
       {ready && services.length === 0 ? (
         rows.size === 0 ? (
-          <Nothing otherwise="No services. docker service create makes the first one." />
+          <EmptyState otherwise="No services. docker service create makes the first one." />
         ) : (
           <p class="none">No service fits the filter.</p>
         )
@@ -67,7 +67,7 @@ const networksOf = ({ networks }: ServiceRow): string => networks.map(({ name })
 interface LineOf {
   readonly service: ServiceRow;
   readonly host: string;
-  readonly change?: (wish: Wish) => void;
+  readonly change?: (wish: RequestedChange) => void;
 }
 
 /** What is wrong, in a line below the name. */
@@ -92,13 +92,13 @@ const Line = memo(({ service, host, change }: LineOf) => (
         </a>
       )}
       {(service.why || service.failures > 0) && (
-        <span class={`why ${isShort(service) && service.failures > 0 ? "bad" : "warn"}`} title={service.why}>
+        <span class={`why ${isDegraded(service) && service.failures > 0 ? "bad" : "warn"}`} title={service.why}>
           {troubleOf(service)}
         </span>
       )}
     </td>
     <td class="tight">
-      <Thread service={service} />
+      <ReplicaBar service={service} />
       {change && service.mode === "replicated" && (
         <Scale name={service.name} id={service.id} wanted={service.wanted} change={change} />
       )}

@@ -1,17 +1,17 @@
 /** A stack is a label: whoever made it, with whatever tool, it is here. */
 
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
-import { useLook } from "../subscriptions.ts";
-import { Nothing } from "../components/containers.tsx";
+import { useTopic } from "../subscriptions.ts";
+import { EmptyState } from "../components/containers.tsx";
 import { Deploy } from "../components/deploy.tsx";
-import { isShort, Port, Thread } from "../components/common.tsx";
+import { isDegraded, Port, ReplicaBar } from "../components/common.tsx";
 import { serviceAt, stackAt } from "../router.ts";
-import { useMay, useReach } from "../capabilities.ts";
+import { usePermission, usePortHost } from "../capabilities.ts";
 import { byName, count } from "../format.ts";
 
 export function StacksPage() {
-  const { rows, ready } = useLook("services");
-  const change = useMay("own");
+  const { rows, ready } = useTopic("services");
+  const change = usePermission("own");
   const stacks = Map.groupBy(
     [...rows.values()].filter(({ stack }) => stack !== ""),
     ({ stack }) => stack,
@@ -23,10 +23,10 @@ export function StacksPage() {
         <span class="soft">{ready && stacks.size}</span>
         <span class="push">{change && <Deploy stack="" />}</span>
       </div>
-      {ready && stacks.size === 0 && <Nothing otherwise="No stacks. docker stack deploy -c FILE NAME makes one." />}
+      {ready && stacks.size === 0 && <EmptyState otherwise="No stacks. docker stack deploy -c FILE NAME makes one." />}
       <ul class="lines">
         {[...stacks].sort().map(([name, services]) => {
-          const lacking = services.filter(isShort).length;
+          const lacking = services.filter(isDegraded).length;
           return (
             <li key={name}>
               <a href={stackAt(name)} data-row>
@@ -45,11 +45,11 @@ export function StacksPage() {
 }
 
 export function StackPage({ name }: { readonly name: string }) {
-  const { rows, ready } = useLook("services");
-  const networks = [...useLook("networks").rows.values()].filter(({ stack }) => stack === name).sort(byName);
+  const { rows, ready } = useTopic("services");
+  const networks = [...useTopic("networks").rows.values()].filter(({ stack }) => stack === name).sort(byName);
   const services = [...rows.values()].filter(({ stack }) => stack === name).sort(byName);
-  const reach = useReach();
-  const change = useMay("own");
+  const reach = usePortHost();
+  const change = usePermission("own");
   const query = new URLSearchParams(services.map((service) => ["service", service.name]));
   return (
     <>
@@ -105,7 +105,7 @@ function Line({ service, host }: { readonly service: ServiceRow; readonly host: 
         </span>
         {service.why && <span class="why bad">{service.why}</span>}
       </span>
-      <Thread service={service} />
+      <ReplicaBar service={service} />
     </li>
   );
 }

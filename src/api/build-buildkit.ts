@@ -8,7 +8,7 @@ import { type Deferred, deferred } from "../base/async.ts";
 import { notFound } from "../base/errors.ts";
 import { hexId } from "../base/id.ts";
 import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
-import type { Buildkit, WholeBuild } from "../build/buildkit/buildkit.ts";
+import type { Buildkit, BuildkitBuild } from "../build/buildkit/buildkit.ts";
 import type { Json } from "../engine/types.ts";
 import { empty, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, asJson, type Query } from "./http/request.ts";
@@ -16,7 +16,7 @@ import { type ApiRequest, asJson, type Query } from "./http/request.ts";
 const UPLOAD = "upload-request";
 const WAIT_MS = 5000;
 
-export function wholeBuilds(buildkit: Buildkit) {
+export function buildkitBuilds(buildkit: Buildkit) {
   const running = new Map<string, AbortController>();
   const uploads = new Map<string, Deferred<Readable>>();
   const upload = (id: string): Deferred<Readable> => {
@@ -81,7 +81,7 @@ export function wholeBuilds(buildkit: Buildkit) {
 const outputs = list(struct({ Type: str, Attrs: dict(str) }));
 const ulimits = list(struct({ Name: str, Soft: int, Hard: int }));
 
-function wholeBuildOf(query: Query): Omit<WholeBuild, "archive" | "signal"> {
+function wholeBuildOf(query: Query): Omit<BuildkitBuild, "archive" | "signal"> {
   const [network, remote, shmSize] = [query.string("networkmode"), query.string("remote"), query.string("shmsize")];
   const named = (prefix: string, values: Readonly<Record<string, string | undefined>>) =>
     Object.entries(values).flatMap(([name, value]) => (value === undefined ? [] : [[prefix + name, value] as const]));

@@ -6,13 +6,13 @@ import type { Builder, BuildLimits, BuildRequest, CacheRecord, Context } from ".
 import type { Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
 import { buildLines } from "./build-classic-output.ts";
-import { wholeBuilds } from "./build-buildkit.ts";
+import { buildkitBuilds } from "./build-buildkit.ts";
 import { empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, asJson, type Query } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 
 export function buildRoutes(builder: Builder, buildkit: Buildkit): ApiRoute[] {
-  const whole = wholeBuilds(buildkit);
+  const whole = buildkitBuilds(buildkit);
   return [
     route("POST", "/build", (request) =>
       request.query.string("version") === "2" ? whole.build(request) : build(builder, request),

@@ -1,6 +1,6 @@
 /** /containers: create, lifecycle, inspection. Streams are in `streams.ts`, execs in `exec.ts`. */
 import { invalid, notImplemented } from "../base/errors.ts";
-import { optional, type Shape, struct } from "../base/go-json.ts";
+import { optional, type Decoder, struct } from "../base/go-json.ts";
 import {
   containerConfig,
   type HostConfig,
@@ -16,7 +16,7 @@ import { type ApiRoute, route } from "./http/router.ts";
 import { containerSince152 } from "./removed-fields.ts";
 
 /** The configuration lies at the top of the body, beside HostConfig and NetworkingConfig. */
-const createBody: Shape<{
+const createBody: Decoder<{
   config: ReturnType<typeof containerConfig>;
   hostConfig: HostConfig;
   networking: ReturnType<typeof networkingConfig>;

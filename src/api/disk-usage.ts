@@ -1,5 +1,5 @@
 /** `GET /system/df`: lists of objects before API 1.52, totals per type from then on. */
-import { breather } from "../base/yield.ts";
+import { createYielder } from "../base/yield.ts";
 import { bool, int, str, struct } from "../base/go-json.ts";
 import type { Builder } from "../build/types.ts";
 import type { Engine, Json } from "../engine/types.ts";
@@ -84,7 +84,7 @@ export async function diskUsage(engine: Engine, builder: Builder, request: ApiRe
   const verbose = request.query.bool("verbose");
   // Docker 29 sends the lists at every version unless `verbose` is set, although its changelog says otherwise.
   const document: Json = verbose ? {} : { ...lists };
-  const breathe = breather(request.signal);
+  const breathe = createYielder(request.signal);
   for (const [type, list, totals, share] of kinds) {
     const items = lists[list];
     if (!wants(type) || !Array.isArray(items)) continue;

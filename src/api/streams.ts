@@ -7,7 +7,7 @@ import type { Hijacked } from "./http/hijack.ts";
 import { bytes, hijack, MULTIPLEXED_STREAM, RAW_STREAM, type Reply, webSocket } from "./http/reply.ts";
 import type { ApiRequest, Query } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
-import { frameHeader, frames, tellingErrors } from "./http/stdcopy.ts";
+import { frameHeader, frames, withStreamedErrors } from "./http/stdcopy.ts";
 
 /** Since 1.42 the type of a stream tells whether it is framed. */
 function streamType(request: ApiRequest, tty: boolean): string {
@@ -96,7 +96,7 @@ export function streamRoutes(engine: Engine): ApiRoute[] {
       const timestamps = query.bool("timestamps");
       return bytes(
         streamType(request, tty),
-        tellingErrors(
+        withStreamedErrors(
           logBytes(entries, { tty, timestamps, ...(query.bool("details") && { details: detailsText(attributes) }) }),
           tty,
         ),

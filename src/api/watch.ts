@@ -1,7 +1,7 @@
 /** `GET /skein/v1/watch?look=now,services`: tables, then what changes in them, a JSON document a line. */
 import { invalid } from "../base/errors.ts";
 import { dict, str, struct } from "../base/go-json.ts";
-import { MAX_TOLD } from "../engine/event-store.ts";
+import { MAX_EVENTS_RETURNED } from "../engine/event-store.ts";
 import type { Engine } from "../engine/types.ts";
 import { empty, json, jsonStream } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";
@@ -14,7 +14,7 @@ export function watchRoutes({ history, watch }: Engine): ApiRoute[] {
   return [
     route("GET", "/skein/v1/events", async ({ query }) => {
       const [before, limit] = [query.int("before") ?? 0, query.int("limit") ?? 200];
-      if (limit < 1 || limit > MAX_TOLD) throw invalid(`limit: 1 to ${MAX_TOLD}`);
+      if (limit < 1 || limit > MAX_EVENTS_RETURNED) throw invalid(`limit: 1 to ${MAX_EVENTS_RETURNED}`);
       return json(await history.read({ about: query.string("about"), before, limit }));
     }),
     route("POST", "/skein/v1/events", async (request) => {

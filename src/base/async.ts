@@ -38,7 +38,7 @@ export class Mutex {
 }
 
 /** For a job that costs the same for many items as for one: those that come while it is at work are its next batch. */
-export function inBatches<T>(job: (items: T[]) => Promise<void>): (items: readonly T[]) => Promise<void> {
+export function coalesce<T>(job: (items: T[]) => Promise<void>): (items: readonly T[]) => Promise<void> {
   const turns = new Mutex();
   let next: { readonly items: T[]; readonly done: Promise<void> } | undefined;
   return (more) => {
@@ -56,7 +56,7 @@ export function inBatches<T>(job: (items: T[]) => Promise<void>): (items: readon
 }
 
 /** So many jobs at a time as `limit` gives when one ends or comes; the others wait in their order. */
-export class Slots {
+export class Semaphore {
   readonly #limit: () => number;
   readonly #waiting: (() => void)[] = [];
   #busy = 0;
@@ -122,11 +122,11 @@ export class KeyedMutex extends Keyed {
 }
 
 /** So many jobs at a time for each key. */
-export class KeyedSlots extends Keyed {
+export class KeyedSemaphore extends Keyed {
   readonly #limit: number;
 
   constructor(limit: number) {
-    super(() => new Slots(() => limit));
+    super(() => new Semaphore(() => limit));
     this.#limit = limit;
   }
 

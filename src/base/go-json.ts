@@ -5,8 +5,8 @@
 import { invalid } from "./errors.ts";
 
 /** Turns an unknown JSON value into T or throws `invalid`; `path` names the place for the message. */
-export type Shape<T> = (value: unknown, path: string) => T;
-export type ShapeOf<S> = S extends Shape<infer T> ? T : never;
+export type Decoder<T> = (value: unknown, path: string) => T;
+export type Decoded<S> = S extends Decoder<infer T> ? T : never;
 
 const kindOf = (value: unknown): string =>
   value === null ? "null" : Array.isArray(value) ? "array" : typeof value === "boolean" ? "bool" : typeof value;
@@ -17,38 +17,38 @@ function mismatch(value: unknown, path: string, wanted: string): Error {
 
 const absent = (value: unknown): value is null | undefined => value === undefined || value === null;
 
-export const str: Shape<string> = (value, path) => {
+export const str: Decoder<string> = (value, path) => {
   if (absent(value)) return "";
   if (typeof value !== "string") throw mismatch(value, path, "string");
   return value;
 };
 
-export const bool: Shape<boolean> = (value, path) => {
+export const bool: Decoder<boolean> = (value, path) => {
   if (absent(value)) return false;
   if (typeof value !== "boolean") throw mismatch(value, path, "bool");
   return value;
 };
 
 /** An integer that a double holds exactly. */
-export const int: Shape<number> = (value, path) => {
+export const int: Decoder<number> = (value, path) => {
   if (absent(value)) return 0;
   if (typeof value !== "number") throw mismatch(value, path, "int64");
   if (!Number.isInteger(value)) throw mismatch(value, path, "int64");
   return value;
 };
 
-export const num: Shape<number> = (value, path) => {
+export const num: Decoder<number> = (value, path) => {
   if (absent(value)) return 0;
   if (typeof value !== "number") throw mismatch(value, path, "float64");
   return value;
 };
 
 /** Absent and null become undefined instead of the zero value. */
-export function optional<T>(shape: Shape<T>): Shape<T | undefined> {
+export function optional<T>(shape: Decoder<T>): Decoder<T | undefined> {
   return (value, path) => (absent(value) ? undefined : shape(value, path));
 }
 
-export function list<T>(item: Shape<T>): Shape<T[]> {
+export function list<T>(item: Decoder<T>): Decoder<T[]> {
   return (value, path) => {
     if (absent(value)) return [];
     if (!Array.isArray(value)) throw mismatch(value, path, "[]");
@@ -56,7 +56,7 @@ export function list<T>(item: Shape<T>): Shape<T[]> {
   };
 }
 
-export function dict<T>(item: Shape<T>): Shape<Record<string, T>> {
+export function dict<T>(item: Decoder<T>): Decoder<Record<string, T>> {
   return (value, path) => {
     if (absent(value)) return {};
     if (typeof value !== "object" || Array.isArray(value)) throw mismatch(value, path, "map[string]");
@@ -67,14 +67,16 @@ export function dict<T>(item: Shape<T>): Shape<Record<string, T>> {
 }
 
 /** A list of strings that may be written as one string (Go's strslice). */
-export const strOrList: Shape<string[]> = (value, path) =>
+export const strOrList: Decoder<string[]> = (value, path) =>
   typeof value === "string" ? [value] : list(str)(value, path);
 
 /** Kept as it came. */
-export const anything: Shape<unknown> = (value) => value;
+export const anything: Decoder<unknown> = (value) => value;
 
 /** A Go struct: every field present in the result. */
-export function struct<F extends Record<string, Shape<unknown>>>(fields: F): Shape<{ [K in keyof F]: ShapeOf<F[K]> }> {
+export function struct<F extends Record<string, Decoder<unknown>>>(
+  fields: F,
+): Decoder<{ [K in keyof F]: Decoded<F[K]> }> {
   const names = Object.keys(fields);
   const byLower = new Map(names.map((name) => [name.toLowerCase(), name]));
   return (value, path) => {
@@ -86,6 +88,6 @@ export function struct<F extends Record<string, Shape<unknown>>>(fields: F): Sha
     }
     const out: Record<string, unknown> = {};
     for (const name of names) out[name] = fields[name]?.(seen[name], path ? `${path}.${name}` : name);
-    return out as { [K in keyof F]: ShapeOf<F[K]> };
+    return out as { [K in keyof F]: Decoded<F[K]> };
   };
 }

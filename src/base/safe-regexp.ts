@@ -8,7 +8,7 @@ import { setFlagsFromString } from "node:v8";
 let isEnabled = false;
 
 /** Throws SyntaxError for what is no such expression. */
-export function linearPattern(source: string): RegExp {
+export function safeRegExp(source: string): RegExp {
   // Not before it is needed: Node's own modules come compiled for the usual flags, and with others each start compiles them anew.
   if (!isEnabled) setFlagsFromString("--enable-experimental-regexp-engine");
   isEnabled = true;

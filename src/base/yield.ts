@@ -5,7 +5,7 @@ const SLICE_MS = 8;
  * To be awaited often. It costs nothing but when time is up; throws when `signal` has aborted. Several who share one pause
  * together: one after the other would each take a whole slice before anybody else gets a turn.
  */
-export function breather(signal?: AbortSignal): () => Promise<void> | undefined {
+export function createYielder(signal?: AbortSignal): () => Promise<void> | undefined {
   let began = performance.now();
   let pause: Promise<void> | undefined;
   return () => {
@@ -26,7 +26,7 @@ export function breather(signal?: AbortSignal): () => Promise<void> | undefined 
  * For many jobs that come at once and each work some milliseconds without waiting: who awaits it goes on in a turn of its own, in
  * the order in which they came. Else all of them would be done before anybody else is heard.
  */
-export function turnstile(): () => Promise<void> {
+export function createTickQueue(): () => Promise<void> {
   let last = Promise.resolve();
   return () => {
     last = last.then(() => new Promise((resolve) => setImmediate(resolve)));

@@ -14,12 +14,12 @@ import { factsOf } from "./attest/build-inputs.ts";
 import { imageFinder } from "./base-image.ts";
 import { builtinArgs } from "./builtin-args.ts";
 import { buildCache } from "./cache/cache.ts";
-import { unasked } from "./cache/eviction.ts";
-import { CacheDirectories } from "./cache/cache-mounts.ts";
-import type { LentRecord } from "./cache/inline.ts";
+import { defaultEviction } from "./cache/eviction.ts";
+import { CacheMounts } from "./cache/cache-mounts.ts";
+import type { ImportedRecord } from "./cache/inline.ts";
 import { isUncached } from "./cache/keys.ts";
-import { lentIn } from "./cache/imported.ts";
-import { Mirrors } from "./cache/context-cache.ts";
+import { importedSteps } from "./cache/imported.ts";
+import { ContextCache } from "./cache/context-cache.ts";
 import { StepRecords } from "./cache/records.ts";
 import { type CheckJob, checkAll, checkOptionsOf, findings, problemOf, violation } from "./check.ts";
 import { Contexts, filesOf, ignoredIn, usedBy } from "./context.ts";
@@ -28,7 +28,7 @@ import { decodeText } from "./dockerfile/encoding.ts";
 import { MAX_DOCKERFILE } from "./dockerfile/lines.ts";
 import { parseDockerfile } from "./dockerfile/parse.ts";
 import { aboutRule, addressOf } from "./dockerfile/rules.ts";
-import { Execution, type MadeTarget } from "./execute.ts";
+import { Execution, type TargetResult } from "./execute.ts";
 import { ignoreLines } from "./files/patterns.ts";
 import { Tree } from "./files/tree.ts";
 import { outlineOf, targetsOf } from "./outline.ts";
@@ -78,10 +78,10 @@ export async function createBuilder({
   for (const dir of [paths.run, paths.root]) mkdirSync(dir, { recursive: true, mode: 0o700 });
   const records = new StepRecords(join(paths.root, "steps"), engine.runtime.layers, log);
   await records.load();
-  const directories = new CacheDirectories(join(paths.root, "mounts"));
+  const directories = new CacheMounts(join(paths.root, "mounts"));
   const host: BuildHost = { engine, log, paths, locks: new KeyedMutex(), now: () => Date.now() };
   const running = new Map<AbortController, Promise<unknown>>();
-  const mirrors = new Mirrors(join(paths.root, "contexts"), host.now);
+  const mirrors = new ContextCache(join(paths.root, "contexts"), host.now);
   const cache = buildCache(host, records, directories, mirrors);
   let tidied = host.now();
   /** The cache grows with every build, and nobody need prune it. */
@@ -89,7 +89,7 @@ export async function createBuilder({
     if (!cacheLimits.cleared || host.now() - tidied < TIDY_MS) return;
     tidied = host.now();
     const { blocks, bsize } = statfsSync(paths.root);
-    cache.prune({ ...unasked(blocks * bsize), ...cacheLimits }).then(
+    cache.prune({ ...defaultEviction(blocks * bsize), ...cacheLimits }).then(
       (gone) => gone.length > 0 && log.info("old records of the build cache are removed", { records: gone.length }),
       (error) => log.warn("the build cache is not tidied", { error: messageOf(error) }),
     );
@@ -296,7 +296,7 @@ class Build {
   }
 
   /** Carries out one plan. */
-  async #make(plan: BuildPlan, contexts: Contexts, common: Common): Promise<MadeTarget> {
+  async #make(plan: BuildPlan, contexts: Contexts, common: Common): Promise<TargetResult> {
     const job: BuildJob = {
       ...common,
       cancel: (reason) => this.#over.abort(reason),
@@ -320,12 +320,12 @@ class Build {
   }
 
   /** Steps of the images that the client names; what cannot be had is shown and costs only time. */
-  async #lent(job: Parameters<typeof lentIn>[0], { platform }: BuildPlan): Promise<Map<string, LentRecord>> {
-    const lent = new Map<string, LentRecord>();
+  async #lent(job: Parameters<typeof importedSteps>[0], { platform }: BuildPlan): Promise<Map<string, ImportedRecord>> {
+    const lent = new Map<string, ImportedRecord>();
     for (const source of this.#request.cacheFrom) {
       const name = source.kind === "image" ? source.reference : source.name;
       try {
-        for (const [key, record] of await lentIn(job, source, platform)) lent.set(key, record);
+        for (const [key, record] of await importedSteps(job, source, platform)) lent.set(key, record);
       } catch (error) {
         this.#signal.throwIfAborted();
         this.#host.log.debug("no cache from elsewhere", { name, error: messageOf(error) });

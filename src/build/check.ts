@@ -1,7 +1,7 @@
 /** BuildKit's checks over a Dockerfile, with what its stages stand on. */
 import { messageOf } from "../base/errors.ts";
 import { formatPlatform } from "../base/platform.ts";
-import { checkDockerfile, type DockerfileFinding, type StageGround } from "./dockerfile/check.ts";
+import { checkDockerfile, type DockerfileFinding, type StageBase } from "./dockerfile/check.ts";
 import type { ParsedDockerfile } from "./dockerfile/commands.ts";
 import { DockerfileError } from "./dockerfile/lines.ts";
 import { type CheckOptions, readCheckOptions } from "./dockerfile/rules.ts";
@@ -48,7 +48,7 @@ export function findings(job: CheckJob, stages: readonly StagePlan[]): Dockerfil
 export const violation = (found: readonly DockerfileFinding[]): string =>
   `lint violation found for rules: ${[...new Set(found.map(({ rule }) => rule))].join(", ")}`;
 
-function groundOf(parsed: ParsedDockerfile, { base, index }: StagePlan, platform: Platform): StageGround {
+function groundOf(parsed: ParsedDockerfile, { base, index }: StagePlan, platform: Platform): StageBase {
   if (base.kind === "stage") return { stage: base.stage.index };
   if (base.kind === "nothing") return { variables: new Map([["PATH", DEFAULT_PATH]]), shell: false };
   const { config } = draftOf(base.image.config);

@@ -5,21 +5,21 @@
 import { messageOf } from "../base/errors.ts";
 import type { Platform } from "../base/platform.ts";
 import type { Layer } from "../runtime/types.ts";
-import type { CacheDirectories } from "./cache/cache-mounts.ts";
-import type { DoneStep, LentRecord } from "./cache/inline.ts";
+import type { CacheMounts } from "./cache/cache-mounts.ts";
+import type { DoneStep, ImportedRecord } from "./cache/inline.ts";
 import { hasFiles, isUncached, keyOf } from "./cache/keys.ts";
 import { lacksSetgid } from "./cache/outdated.ts";
-import { Recipes, type Taker, takersIn } from "./cache/chain-keys.ts";
+import { ChainKeys, type LayerConsumer, layerConsumersIn } from "./cache/chain-keys.ts";
 import type { StepRecord, StepRecords } from "./cache/records.ts";
 import { literally } from "./files/patterns.ts";
 import { isSeeded } from "./plan/mounts.ts";
 import type { BuildPlan, CopyWork, Origin, PlannedMount, StagePlan, StepPlan, Work } from "./plan/types.ts";
 import { copyStep, directoryStep, type Gathered, gather, localSources } from "./run/copy.ts";
 import type { BuildJob } from "./run/host.ts";
-import { type Ground, runStep } from "./run/run.ts";
+import { type RunEnvironment, runStep } from "./run/run.ts";
 
 /** The files of a stage, up to one of its steps. */
-export interface Made extends Ground {
+export interface StepResult extends RunEnvironment {
   readonly layers: readonly Layer[];
   /** When each step wrote its layer, by its place in the history; undefined for one that wrote nothing. */
   readonly written: ReadonlyMap<number, number | undefined>;
@@ -28,39 +28,39 @@ export interface Made extends Ground {
 }
 
 /** A target as it was made, for one platform. */
-export interface MadeTarget {
+export interface TargetResult {
   readonly target: StagePlan;
   /** Of the image. */
   readonly platform: Platform;
-  readonly made: Made;
+  readonly made: StepResult;
   /** Each stage that was made for it, itself too. */
-  readonly stages: readonly Made[];
+  readonly stages: readonly StepResult[];
 }
 
 export interface Caches {
   readonly records: StepRecords;
-  readonly directories: CacheDirectories;
+  readonly directories: CacheMounts;
 }
 
 export class Execution {
   readonly #job: BuildJob;
   readonly #caches: Caches;
-  readonly #stages = new Map<StagePlan, Promise<Made>>();
+  readonly #stages = new Map<StagePlan, Promise<StepResult>>();
   readonly #used = new Set<StepRecord>();
   readonly #kept: Promise<void>[] = [];
-  readonly #lent: ReadonlyMap<string, LentRecord>;
-  readonly #gathered = new Map<Taker, Promise<Gathered>>();
-  readonly #recipes: Recipes;
+  readonly #lent: ReadonlyMap<string, ImportedRecord>;
+  readonly #gathered = new Map<LayerConsumer, Promise<Gathered>>();
+  readonly #recipes: ChainKeys;
 
   /** `lent`: what images that the client names have of steps, by key. */
-  constructor(job: BuildJob, caches: Caches, lent: ReadonlyMap<string, LentRecord>) {
+  constructor(job: BuildJob, caches: Caches, lent: ReadonlyMap<string, ImportedRecord>) {
     this.#lent = lent;
     this.#job = job;
     this.#caches = caches;
-    this.#recipes = new Recipes(job.request, async (taker) => (await this.#gather(taker)).digest);
+    this.#recipes = new ChainKeys(job.request, async (taker) => (await this.#gather(taker)).digest);
   }
 
-  async run({ target, stages }: BuildPlan): Promise<Made> {
+  async run({ target, stages }: BuildPlan): Promise<StepResult> {
     const letGo = this.#caches.records.hold(this.#used);
     try {
       const made = await this.stage(target);
@@ -79,11 +79,11 @@ export class Execution {
   }
 
   /** All stages that were made. */
-  async stages(): Promise<readonly Made[]> {
+  async stages(): Promise<readonly StepResult[]> {
     return await Promise.all(this.#stages.values());
   }
 
-  stage(stage: StagePlan): Promise<Made> {
+  stage(stage: StagePlan): Promise<StepResult> {
     const known = this.#stages.get(stage);
     if (known) return known;
     const made = this.#make(stage);
@@ -92,7 +92,7 @@ export class Execution {
     return made;
   }
 
-  async #make(stage: StagePlan): Promise<Made> {
+  async #make(stage: StagePlan): Promise<StepResult> {
     for (const step of stage.steps.filter((one) => neededBy(one).length > 0)) {
       if (this.#maySpare && (await this.#lentAs(stage, step))) continue;
       for (const other of neededBy(step)) this.stage(other).catch(() => {});
@@ -111,7 +111,7 @@ export class Execution {
     return this.#lent.size > 0 && !everyStep && !cacheTo.some(({ whole }) => whole);
   }
 
-  async #lentAs(stage: StagePlan, step: StepPlan): Promise<LentRecord | undefined> {
+  async #lentAs(stage: StagePlan, step: StepPlan): Promise<ImportedRecord | undefined> {
     return this.#lent.get((await this.#recipes.of(stage, step)) ?? "");
   }
 
@@ -122,7 +122,7 @@ export class Execution {
     }
   }
 
-  async #base({ base, from }: StagePlan): Promise<Made> {
+  async #base({ base, from }: StagePlan): Promise<StepResult> {
     const none = { chain: "", diffIds: [], layers: [], written: new Map(), steps: [] };
     const before = base.kind === "stage" ? await this.stage(base.stage) : none;
     if (base.kind !== "image") {
@@ -153,7 +153,7 @@ export class Execution {
     this.#tell(step, "ended");
   }
 
-  async #step(stage: StagePlan, step: StepPlan, below: Made): Promise<Made> {
+  async #step(stage: StagePlan, step: StepPlan, below: StepResult): Promise<StepResult> {
     const { work } = step;
     if (!work) {
       this.#mention(step);
@@ -197,7 +197,7 @@ export class Execution {
     step: StepPlan,
     work: Work,
     inputs: readonly string[],
-    below: Made,
+    below: StepResult,
   ): Promise<{ record: Pick<StepRecord, "id" | "keys" | "chain" | "layer" | "createdAt">; cached: boolean }> {
     const { host, signal, request } = this.#job;
     const { records } = this.#caches;
@@ -252,7 +252,7 @@ export class Execution {
     return record;
   }
 
-  async #borrow(key: string, work: Work): Promise<LentRecord | undefined> {
+  async #borrow(key: string, work: Work): Promise<ImportedRecord | undefined> {
     const lent = this.#lent.get(key);
     try {
       await lent?.fetch?.(this.#job.work);
@@ -266,11 +266,11 @@ export class Execution {
     return (await this.#isOutdated(lent, work)) ? undefined : lent;
   }
 
-  #isOutdated(record: StepRecord | LentRecord, work: Work): Promise<boolean> {
+  #isOutdated(record: StepRecord | ImportedRecord, work: Work): Promise<boolean> {
     return lacksSetgid(this.#job.host.engine.runtime.layers, record, work);
   }
 
-  #perform({ platform }: StagePlan, step: StepPlan, work: Work, files: Gathered | undefined, below: Ground) {
+  #perform({ platform }: StagePlan, step: StepPlan, work: Work, files: Gathered | undefined, below: RunEnvironment) {
     if (work.kind === "run") return runStep(this.#job, this.#caches.directories, step, work, below, platform);
     if (work.kind === "directory") return directoryStep(this.#job, work, below);
     if (!files) throw new Error("no files were gathered");
@@ -296,7 +296,7 @@ export class Execution {
     return ids;
   }
 
-  #gather(taker: Taker): Promise<Gathered> {
+  #gather(taker: LayerConsumer): Promise<Gathered> {
     const known =
       this.#gathered.get(taker) ?? gather(this.#job, "sources" in taker ? taker : wholeOf(taker.origin, taker.source));
     this.#gathered.set(taker, known);
@@ -329,6 +329,6 @@ const wholeOf = (origin: Origin, source: string): CopyWork => ({
 });
 
 const neededBy = ({ work }: StepPlan): StagePlan[] =>
-  (work?.kind === "run" ? work.mounts : takersIn(work)).flatMap(({ origin }) =>
+  (work?.kind === "run" ? work.mounts : layerConsumersIn(work)).flatMap(({ origin }) =>
     origin.kind === "stage" ? [origin.stage] : [],
   );

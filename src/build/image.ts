@@ -1,14 +1,14 @@
 /** The configuration of the finished image. Pure. */
 import { builtinArgs } from "./builtin-args.ts";
 import { cacheNote } from "./cache/inline.ts";
-import type { MadeTarget } from "./execute.ts";
+import type { TargetResult } from "./execute.ts";
 import type { BuildRequest } from "./types.ts";
 
 /**
  * Times are those at which the layers were written, so that a build of which all was there before gives the same image.
  * An instruction without a layer has the time of what is below it. SOURCE_DATE_EPOCH stands for all of them.
  */
-export function imageConfig({ target: { draft }, platform, made }: MadeTarget, request: BuildRequest): Uint8Array {
+export function imageConfig({ target: { draft }, platform, made }: TargetResult, request: BuildRequest): Uint8Array {
   const { epoch } = builtinArgs(request);
   const fixed = epoch === undefined ? undefined : new Date(epoch).toISOString();
   let created = draft.created;

@@ -11,8 +11,8 @@ import type { IndexEntry } from "../runtime/types.ts";
 import { attestationOf } from "./attest/manifest.ts";
 import { type BuildFacts, provenanceOf } from "./attest/provenance.ts";
 import { builtinArgs, isSplit } from "./builtin-args.ts";
-import { sendCache } from "./cache/remote.ts";
-import type { MadeTarget } from "./execute.ts";
+import { exportCache } from "./cache/remote.ts";
+import type { TargetResult } from "./execute.ts";
 import { imageConfig } from "./image.ts";
 import type { BuildJob } from "./run/host.ts";
 import { type Mounted, mountSeveral } from "./run/overlay.ts";
@@ -20,7 +20,7 @@ import type { BuildResult, BuiltImage } from "./types.ts";
 
 type ResultJob = Pick<BuildJob, "host" | "request" | "work" | "tell">;
 
-export async function results(job: ResultJob, made: readonly MadeTarget[], facts: BuildFacts): Promise<BuildResult> {
+export async function results(job: ResultJob, made: readonly TargetResult[], facts: BuildFacts): Promise<BuildResult> {
   const { host, request } = job;
   const built = made.map((one) => {
     const { chain, layers } = one.made;
@@ -44,7 +44,7 @@ export async function results(job: ResultJob, made: readonly MadeTarget[], facts
     if (archive) result.archive = resultArchive(job, id, archive.names, before.has(id) || images.length > 0);
   }
   for (const target of request.cacheTo ?? []) {
-    const cache = await sendCache(job, made, target);
+    const cache = await exportCache(job, made, target);
     if (cache) result.cache = cache;
   }
   if (request.outputs.some(({ kind }) => kind === "files")) result.files = await resultFiles(job, made);
@@ -77,7 +77,7 @@ async function makeImage(
 }
 
 /** Mounted now, as long as the build holds the layers; who reads keeps the mount. */
-async function resultDirectory({ host }: ResultJob, all: readonly MadeTarget[]): Promise<Mounted> {
+async function resultDirectory({ host }: ResultJob, all: readonly TargetResult[]): Promise<Mounted> {
   const trees = new Map<string, readonly string[]>();
   for (const { platform, made } of all) {
     trees.set(formatPlatform(platform).replaceAll("/", "_"), await host.engine.runtime.layers.directories(made.chain));
@@ -97,7 +97,7 @@ function resultArchive({ host }: ResultJob, id: string, names: readonly string[]
   });
 }
 
-async function resultFiles(job: ResultJob, all: readonly MadeTarget[]): Promise<Readable> {
+async function resultFiles(job: ResultJob, all: readonly TargetResult[]): Promise<Readable> {
   const mounted = await resultDirectory(job, all);
   const [only = ""] = isSplit(job.request) ? [] : readdirSync(mounted.path);
   const fd = openSync(join(mounted.path, only), constants.O_RDONLY | constants.O_DIRECTORY);

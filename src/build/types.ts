@@ -8,7 +8,7 @@ import type { Platform } from "../base/platform.ts";
 import type { BaseImage, BlobSink, BlobSource, RegistryAuth } from "../runtime/types.ts";
 import type { DockerfileFinding } from "./dockerfile/check.ts";
 
-export interface ContextMirrors {
+export interface ContextCopies {
   /** `same`: what the files depend on; those who say the same meanwhile get the same tree. */
   share(same: string, make: () => Promise<FileTree>): Promise<FileTree>;
   /** A directory that nobody else uses, with what was there under this name before. */
@@ -23,7 +23,7 @@ export interface Builder extends AsyncDisposable {
   build(request: BuildRequest, onEvent: (event: BuildEvent) => void): Promise<BuildResult>;
   readonly cache: BuildCache;
   /** The part of the cache in which a protocol keeps its clients' directories. */
-  readonly mirrors: ContextMirrors;
+  readonly mirrors: ContextCopies;
   /** `docker build --check`: looks, and builds nothing. Rejects where the Dockerfile cannot be read at all. */
   check(request: BuildRequest, onEvent: (event: BuildEvent) => void): Promise<CheckReport>;
   /** `--call=outline`: what the target takes from whoever builds it. */

@@ -1,7 +1,7 @@
 import { spawn } from "node:child_process";
 import { Command, Option } from "commander";
 import { invalid, SkeinError } from "../base/errors.ts";
-import { end, signal } from "../base/process/process.ts";
+import { terminate, signal } from "../base/process/process.ts";
 import { hasOwnClock, setClock } from "../lab/clock.ts";
 import { inside, startDaemon } from "../lab/host.ts";
 import { borrowedNames, findRegistry, pullImages } from "../lab/registry-images.ts";
@@ -10,8 +10,8 @@ import { down, type HostReport, hostOf, type Lab, report, requireLab, up } from 
 import { type Shaping, slowDown } from "../lab/link-shaping.ts";
 import { hostNames } from "../lab/spec.ts";
 import { saveState } from "../lab/state.ts";
-import { setCable } from "../lab/switch.ts";
-import { makeImages } from "../lab/demo.ts";
+import { setLink } from "../lab/switch.ts";
+import { provisionImages } from "../lab/demo.ts";
 import { mirrorOption, parseCount } from "./args.ts";
 import { table } from "./show/table.ts";
 
@@ -143,7 +143,7 @@ export function labCommand(): Command {
       .description(plugged ? "plug a host's cable in again" : "pull a host's cable")
       .option(...nameOption)
       .action((name: string, options: { name: string }) =>
-        setCable(hostOf(requireLab(options.name), name).host, plugged),
+        setLink(hostOf(requireLab(options.name), name).host, plugged),
       );
   }
   for (const [verb, name, description] of [
@@ -183,7 +183,7 @@ export function labCommand(): Command {
       const registry = options.from === "auto" ? await findRegistry(found.spec.mirror) : undefined;
       if (registry === undefined && options.from === "auto")
         say("no registry answers: images are built from Debian packages");
-      for (const collection of collections) say(await makeImages(found, collection));
+      for (const collection of collections) say(await provisionImages(found, collection));
       if (registry === undefined) return;
       say(`pulling from ${registry.base}`);
       const { pulled, missing } = await pullImages(found, collections.flatMap(borrowedNames), registry);
@@ -215,7 +215,8 @@ export function labCommand(): Command {
 /** Stops a host's engine and starts it again. */
 async function restart(lab: Lab, name: string): Promise<void> {
   const { host, state } = hostOf(lab, name);
-  if (state.daemon && !(await end(state.daemon, "SIGTERM", 15_000))) await end(state.daemon, "SIGKILL", 5000);
+  if (state.daemon && !(await terminate(state.daemon, "SIGTERM", 15_000)))
+    await terminate(state.daemon, "SIGKILL", 5000);
   lab.state.running[name] = await startDaemon(host, state, lab.state.engines[name]);
   saveState(lab.state);
 }

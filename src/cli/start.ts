@@ -1,7 +1,7 @@
 import { Command } from "commander";
 import { skeinCommand } from "../base/installation.ts";
 import { startLabConsole } from "../lab/console.ts";
-import { tour, whatNext } from "../lab/demo.ts";
+import { runDemo, whatNext } from "../lab/demo.ts";
 import { mirrorOption, parseCount } from "./args.ts";
 
 /** `skein start`: what `npm start` does once the machine is set up. */
@@ -15,7 +15,7 @@ export function startCommand(): Command {
     .action(async (options: { name: string; subnet?: string; hosts: number; registryMirror?: string }) => {
       const say = (line: string) => process.stdout.write(`${line}\n`);
       const { registryMirror: mirror = "", ...rest } = options;
-      const { lab, steps } = await tour({ ...rest, mirror, say });
+      const { lab, steps } = await runDemo({ ...rest, mirror, say });
       const total = steps.reduce((sum, step) => sum + step.ms, 0);
       say(`\nDone in ${(total / 1000).toFixed(1)} s.`);
       say(whatNext(lab));

@@ -1,9 +1,9 @@
 /** Who did what by this console: an event that the engine keeps, since only the console knows the person. */
 import { messageOf } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
-import type { Person } from "./roles.ts";
+import type { ConsoleUser } from "./roles.ts";
 
-export interface Deed {
+export interface AuditEntry {
   /** "service", "node", "container", "stack". */
   readonly type: string;
   readonly action: string;
@@ -14,7 +14,7 @@ export interface Deed {
 }
 
 /** After it was done. The engine may be away just then: the process's own output has it in any case. */
-export async function record(target: EngineAddress, { from, name: by }: Person, deed: Deed): Promise<void> {
+export async function record(target: EngineAddress, { from, name: by }: ConsoleUser, deed: AuditEntry): Promise<void> {
   const { action, change, id, name, type } = deed;
   const attributes = { name, by, from, ...(change && { change }) };
   process.stderr.write(`${JSON.stringify({ type, action, id, ...attributes })}\n`);

@@ -3,7 +3,7 @@ import { invalid, SkeinError } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { edited, parseEdits, valueAt } from "./edit.ts";
 import { record } from "./audit.ts";
-import { type Kind, roleForSpec, wordsFor } from "./permissions.ts";
+import { type Kind, roleForSpec, describeChange } from "./permissions.ts";
 import { type PageRequest, type ConsoleRoute, json, route } from "./routes.ts";
 
 const forceUpdatePath = ["TaskTemplate", "ForceUpdate"];
@@ -64,7 +64,7 @@ export function changeRoutes(target: EngineAddress): ConsoleRoute[] {
         // Not given up with the page's request: what is on its way to the managers happens.
         const answer = await call(target, { method: "POST", path: `${where}?${query}`, body: spec });
         const deed = { type: typeOf[kind], action: actions[wish.act], id: found.ID, name: nameOf(found) };
-        if (!plan) await record(target, asked.person, { ...deed, change: wordsFor(wish.edits) });
+        if (!plan) await record(target, asked.person, { ...deed, change: describeChange(wish.edits) });
         return answer;
       } catch (error) {
         const isLate = error instanceof SkeinError && error.message.includes("out of sequence");

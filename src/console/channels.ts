@@ -3,7 +3,7 @@ import type { Clock } from "../base/time/clock.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { lines, type EngineAddress } from "./client.ts";
 import { containerLines } from "./container-logs.ts";
-import type { Person, Role } from "./roles.ts";
+import type { ConsoleUser, Role } from "./roles.ts";
 import { record } from "./audit.ts";
 import type { Terminals } from "./terminals.ts";
 
@@ -15,7 +15,7 @@ const MAX_LINES = 1_000;
 export interface ChannelOptions {
   readonly target: EngineAddress;
   readonly clock: Clock;
-  readonly person: Person;
+  readonly person: ConsoleUser;
   /** Throws where the person may not. */
   readonly check: (needed: Role) => void;
   readonly terminals: Terminals;

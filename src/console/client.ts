@@ -59,7 +59,7 @@ interface Question {
 }
 
 /** The document at this path; the engine's own words where it refuses. */
-export async function ask(target: EngineAddress, path: string): Promise<unknown> {
+export async function engineRequest(target: EngineAddress, path: string): Promise<unknown> {
   const response = await send(target, { path });
   const body = await textOf(target, response);
   if (response.statusCode === 200) return JSON.parse(body);

@@ -2,7 +2,7 @@
 import { changeRoutes } from "./change.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { hostRoutes } from "./hosts.ts";
-import { aboutFor, may } from "./roles.ts";
+import { aboutFor, hasRole } from "./roles.ts";
 import { type ConsoleRoute, json, route } from "./routes.ts";
 import { stackRoutes } from "./stacks.ts";
 
@@ -16,7 +16,7 @@ export function engineRoutes({ target, nodeAddress = "" }: EngineOptions): Conso
     route("look", "GET", "/api/about", ({ person }) => json(aboutFor(person, nodeAddress))),
     route("look", "GET", "/api/services/:id", async ({ params, person, signal }) => {
       const service = await call(target, { path: `/services/${encodeURIComponent(params.id ?? "")}`, signal });
-      return json(may(person, "own") ? service : withoutValues(service));
+      return json(hasRole(person, "own") ? service : withoutValues(service));
     }),
     route("look", "GET", "/api/services/:id/backends", async ({ params, signal }) =>
       json(await call(target, { path: `/skein/v1/services/${encodeURIComponent(params.id ?? "")}`, signal })),

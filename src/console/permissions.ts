@@ -35,7 +35,7 @@ interface Edit {
 }
 
 /** What was changed, for the events: places, and their values where those are plain. */
-export function wordsFor(edits: readonly Edit[]): string {
+export function describeChange(edits: readonly Edit[]): string {
   const text = (value: unknown) => String(value ?? "nothing");
   return edits
     .map(({ from, path, to }) => {

@@ -7,14 +7,14 @@
 export const roles = ["look", "logs", "operate", "own"] as const;
 export type Role = (typeof roles)[number];
 
-export interface Person {
+export interface ConsoleUser {
   readonly name: string;
   /** Where the request comes from. */
   readonly from: string;
   readonly role: Role;
 }
 
-export const may = ({ role }: Person, needed: Role): boolean => roles.indexOf(role) >= roles.indexOf(needed);
+export const hasRole = ({ role }: ConsoleUser, needed: Role): boolean => roles.indexOf(role) >= roles.indexOf(needed);
 
 /** What a page is told of who looks at it. */
-export const aboutFor = ({ name, role }: Person, nodeAddress: string) => ({ name, role, nodeAddress });
+export const aboutFor = ({ name, role }: ConsoleUser, nodeAddress: string) => ({ name, role, nodeAddress });

@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage } from "node:http";
 import { forbidden, invalid, notFound, SkeinError } from "../base/errors.ts";
-import { may, type Person, type Role } from "./roles.ts";
+import { hasRole, type ConsoleUser, type Role } from "./roles.ts";
 
 interface Asked {
   readonly params: Readonly<Record<string, string>>;
@@ -15,29 +15,29 @@ interface Asked {
 }
 
 /** Before anybody is known: for the page's own files and for signing in. */
-export interface StrangerRequest extends Asked {
+export interface AnonymousRequest extends Asked {
   readonly request: IncomingMessage;
 }
 
 export interface PageRequest extends Asked {
-  readonly person: Person;
+  readonly person: ConsoleUser;
   /** Throws where the person may not: for what depends on more than the route. */
   readonly require: (needed: Role) => void;
 }
 
 type Headers = Readonly<Record<string, string | readonly string[]>>;
 
-export type PageAnswer =
+export type PageResponse =
   | { readonly kind: "json"; readonly value: unknown; readonly headers?: Headers }
   | { readonly kind: "file"; readonly type: string; readonly data: Buffer; readonly headers?: Headers }
   | { readonly kind: "redirect"; readonly to: string; readonly headers?: Headers };
 
 type Method = "GET" | "POST";
-type Handler<R> = (asked: R) => Promise<PageAnswer> | PageAnswer;
+type Handler<R> = (asked: R) => Promise<PageResponse> | PageResponse;
 
 /** `anyone`: nothing of the engine is in the answer. */
 export type ConsoleRoute = { readonly method: Method; readonly pattern: string } & (
-  | { readonly role: "anyone"; readonly handle: Handler<StrangerRequest> }
+  | { readonly role: "anyone"; readonly handle: Handler<AnonymousRequest> }
   | { readonly role: Role; readonly handle: Handler<PageRequest> }
 );
 
@@ -45,28 +45,28 @@ export const route = (role: Role, method: Method, pattern: string, handle: Handl
   ...{ role, method, pattern, handle },
 });
 
-export const openRoute = (method: Method, pattern: string, handle: Handler<StrangerRequest>): ConsoleRoute => ({
+export const openRoute = (method: Method, pattern: string, handle: Handler<AnonymousRequest>): ConsoleRoute => ({
   ...{ role: "anyone", method, pattern, handle },
 });
 
-export const json = (value: unknown, headers?: Headers): PageAnswer => ({
+export const json = (value: unknown, headers?: Headers): PageResponse => ({
   kind: "json",
   value,
   ...(headers && { headers }),
 });
 
 /** How people become known: a link for one person, sign-in for a team. */
-export interface Gate {
+export interface Authenticator {
   /** How one comes in, and out. */
   readonly routes: readonly ConsoleRoute[];
   /** Who sends this; `said` is what a tab's first message gave. Undefined: nobody that is known, or any more. */
-  readonly personOf: (request: IncomingMessage, said?: string) => Person | undefined;
+  readonly personOf: (request: IncomingMessage, said?: string) => ConsoleUser | undefined;
   /** What to do about a role that is lacking. */
-  readonly remedy: (person: Person, needed: Role) => string;
+  readonly remedy: (person: ConsoleUser, needed: Role) => string;
 }
 
-export function checkRole(gate: Pick<Gate, "remedy">, person: Person, needed: Role): void {
-  if (!may(person, needed)) throw forbidden(gate.remedy(person, needed));
+export function checkRole(gate: Pick<Authenticator, "remedy">, person: ConsoleUser, needed: Role): void {
+  if (!hasRole(person, needed)) throw forbidden(gate.remedy(person, needed));
 }
 
 export const noSession = () =>

@@ -14,7 +14,15 @@ import { engineRoutes } from "./engine.ts";
 import { fileRoutes, indexOf } from "./static-files.ts";
 import { type Place, pageHeaders, refusal } from "./origin-check.ts";
 import { serveTab } from "./websocket.ts";
-import { type ConsoleRoute, checkRole, findRoute, type Gate, json, noSession, type PageAnswer } from "./routes.ts";
+import {
+  type ConsoleRoute,
+  checkRole,
+  findRoute,
+  type Authenticator,
+  json,
+  noSession,
+  type PageResponse,
+} from "./routes.ts";
 import { Terminals } from "./terminals.ts";
 
 const MAX_BODY = 1 << 20;
@@ -26,7 +34,7 @@ export interface ServedConsole {
   readonly target: EngineAddress;
   /** Where the page's files are. */
   readonly files: string;
-  readonly gate: Gate;
+  readonly gate: Authenticator;
   /** Asked for at each request: a port is known when it is open. */
   readonly place: () => Place;
   /** Where published ports are reached from the browser; undefined: at the node's own address. */
@@ -135,7 +143,7 @@ async function readBody(request: IncomingMessage): Promise<unknown> {
   }
 }
 
-function send(response: ServerResponse, answer: PageAnswer, status = 200): void {
+function send(response: ServerResponse, answer: PageResponse, status = 200): void {
   const isRedirect = answer.kind === "redirect";
   const data =
     answer.kind === "file" ? answer.data : Buffer.from(isRedirect ? "" : JSON.stringify(answer.value ?? null));

@@ -18,7 +18,7 @@ interface Link {
   readonly opened?: { readonly session: string; readonly by: string };
 }
 
-export class Keys {
+export class SessionTokens {
   readonly #clock: Clock;
   #links: Link[] = [];
   #sessions: string[] = [];

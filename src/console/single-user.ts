@@ -8,8 +8,8 @@ import { userInfo } from "node:os";
 import { type Clock, systemClock } from "../base/time/clock.ts";
 import { SkeinError } from "../base/errors.ts";
 import type { EngineAddress } from "./client.ts";
-import { Keys } from "./session-tokens.ts";
-import { type Gate, json, openRoute } from "./routes.ts";
+import { SessionTokens } from "./session-tokens.ts";
+import { type Authenticator, json, openRoute } from "./routes.ts";
 import { listen, MAX_HEADERS, type RunningConsole, serveConsole } from "./server.ts";
 
 const LOOPBACK = "127.0.0.1";
@@ -36,7 +36,11 @@ export interface Console extends RunningConsole {
 const keyIn = ({ headers }: IncomingMessage): string => /^Bearer (.+)$/.exec(headers.authorization ?? "")?.[1] ?? "";
 
 /** Who runs the command: whoever has its link is that person. */
-export function linkGate(keys: Keys, change: boolean, name = process.env.SUDO_USER || userInfo().username): Gate {
+export function linkAuthenticator(
+  keys: SessionTokens,
+  change: boolean,
+  name = process.env.SUDO_USER || userInfo().username,
+): Authenticator {
   const person = { name, from: "skein console", role: change ? "own" : "logs" } as const;
   return {
     routes: [
@@ -56,11 +60,11 @@ export function linkGate(keys: Keys, change: boolean, name = process.env.SUDO_US
 
 export async function startConsole(options: ConsoleOptions): Promise<Console> {
   const { change, clock = systemClock } = options;
-  const keys = new Keys(clock);
+  const keys = new SessionTokens(clock);
   const server = createServer({ maxHeaderSize: MAX_HEADERS });
   let host = "";
   const place = () => ({ host, origin: `http://${host}` });
-  const running = serveConsole(server, { ...options, clock, gate: linkGate(keys, change), place });
+  const running = serveConsole(server, { ...options, clock, gate: linkAuthenticator(keys, change), place });
   // Never another address: who reaches this reaches the engine.
   await listen(
     server,

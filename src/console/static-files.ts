@@ -4,7 +4,7 @@ import type { IncomingMessage } from "node:http";
 import { join } from "node:path";
 import { SkeinError } from "../base/errors.ts";
 import { terminalHeaders } from "./origin-check.ts";
-import { type ConsoleRoute, openRoute, type PageAnswer } from "./routes.ts";
+import { type ConsoleRoute, openRoute, type PageResponse } from "./routes.ts";
 
 /** Addresses within the page: the page itself finds out which one it is. */
 const pages = [
@@ -29,7 +29,7 @@ const types: Readonly<Record<string, string>> = {
 };
 
 /** The page, whatever its address. */
-export const indexOf = (dir: string): PageAnswer => ({
+export const indexOf = (dir: string): PageResponse => ({
   kind: "file",
   type: "text/html; charset=utf-8",
   data: readFileSync(join(dir, "index.html")),

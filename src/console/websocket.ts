@@ -8,8 +8,8 @@ import { type Clock, sleep } from "../base/time/clock.ts";
 import { messageOf, SkeinError } from "../base/errors.ts";
 import { Channels } from "./channels.ts";
 import { lines, type EngineAddress } from "./client.ts";
-import { checkRole, type Gate } from "./routes.ts";
-import { aboutFor, type Person, type Role } from "./roles.ts";
+import { checkRole, type Authenticator } from "./routes.ts";
+import { aboutFor, type ConsoleUser, type Role } from "./roles.ts";
 import type { Terminals } from "./terminals.ts";
 
 const SESSION_MS = 5_000;
@@ -37,9 +37,9 @@ const CHANGED = 4409;
 export interface LiveOptions {
   readonly target: EngineAddress;
   readonly clock: Clock;
-  readonly gate: Gate;
+  readonly gate: Authenticator;
   /** Who the tab is, by what its first message said; undefined: nobody, or nobody any more. */
-  readonly personOf: (said: string) => Person | undefined;
+  readonly personOf: (said: string) => ConsoleUser | undefined;
   readonly terminals: Terminals;
   /** Where published ports are reached from the browser; "": at the node's own address. */
   readonly nodeAddress: string;

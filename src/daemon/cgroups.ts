@@ -1,7 +1,7 @@
 /** Who makes the cgroups of containers, and below what. */
 import { existsSync } from "node:fs";
 import { invalid } from "../base/errors.ts";
-import { type CgroupDriver, type CgroupPlace, cgroupPlace } from "../runtime/cgroups.ts";
+import { type CgroupDriver, type CgroupLocation, cgroupLocation } from "../runtime/cgroups.ts";
 import type { Many, One } from "./setting-parsers.ts";
 
 const NAME = "native.cgroupdriver";
@@ -21,10 +21,10 @@ function driverOf(options: readonly string[]): CgroupDriver {
   return driver;
 }
 
-export function cgroupsFrom(one: One, many: Many, hasSystemd = isSystemd): CgroupPlace {
+export function cgroupsFrom(one: One, many: Many, hasSystemd = isSystemd): CgroupLocation {
   const driver = driverOf(many("exec-opt"));
   if (driver === "systemd" && !hasSystemd()) {
     throw invalid(`--exec-opt ${NAME}=systemd: systemd is not the init of this host, so it can make no cgroups`);
   }
-  return cgroupPlace({ cgroupDriver: driver, cgroupParent: one("cgroup-parent") ?? "" });
+  return cgroupLocation({ cgroupDriver: driver, cgroupParent: one("cgroup-parent") ?? "" });
 }

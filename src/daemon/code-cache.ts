@@ -8,7 +8,7 @@ import { dirname, join } from "node:path";
 import { cachedDataVersionTag } from "node:v8";
 import { constants, Script } from "node:vm";
 import { crc32 } from "node:zlib";
-import { writeFileWhole } from "../base/storage/file.ts";
+import { writeFileAtomicNoSync } from "../base/storage/file.ts";
 
 interface Loaded<T> {
   readonly exports: T;
@@ -24,7 +24,7 @@ const SUM = 4;
  * Runs a module that is bundled as one function (`bin/bundle.ts`). `dir`: for what is kept; no less trusted than the code.
  * `setFlags` is called before it where nothing is still to be kept: code is of use with the flags that it was compiled by only.
  */
-export function loadKept<T>(file: string, dir: string, setFlags = () => {}): Loaded<T> {
+export function loadWithCodeCache<T>(file: string, dir: string, setFlags = () => {}): Loaded<T> {
   const bytes = readFileSync(file);
   // Other code, and V8 of another version or with other flags, have another file.
   const tag = cachedDataVersionTag();
@@ -64,7 +64,7 @@ function keep(script: Script, path: string): void {
   const data = script.createCachedData();
   const sum = Buffer.alloc(SUM);
   sum.writeUInt32LE(crc32(data));
-  writeFileWhole(path, Buffer.concat([sum, data]));
+  writeFileAtomicNoSync(path, Buffer.concat([sum, data]));
   const dir = dirname(path);
   const others = readdirSync(dir).filter((name) => name.startsWith(PREFIX) && !name.endsWith(".tmp"));
   for (const name of others) if (join(dir, name) !== path) rmSync(join(dir, name), { force: true });

@@ -30,9 +30,9 @@ import { useProxies } from "../runtime/registry/agents.ts";
 import { startRuntime } from "../runtime/runtime.ts";
 import { createSwarmNode } from "../swarm/node/node.ts";
 import { claim } from "./directory-locks.ts";
-import { refuseDockersData, tellOfDocker } from "./docker-install.ts";
+import { refuseDockersData, logDockerConfigHint } from "./docker-install.ts";
 import { errorOutput } from "./journal.ts";
-import { machineGoesDown } from "./shutdown-detect.ts";
+import { isHostShuttingDown } from "./shutdown-detect.ts";
 import { serveMetrics } from "./metrics.ts";
 import { systemdSupervisor } from "./sd-notify.ts";
 import { takePidfile } from "./pidfile.ts";
@@ -40,7 +40,7 @@ import { reloadFrom } from "./reload.ts";
 import { writeReport } from "./diagnostic-report.ts";
 import { type DaemonConfig, helpText, readSettings } from "./settings.ts";
 import { listen } from "./sockets.ts";
-import { runtimePlaces } from "./previous-runtime.ts";
+import { runtimeDirectories } from "./previous-runtime.ts";
 
 /** Of sysexits.h, for settings that cannot work: nobody need start it again. */
 const EX_CONFIG = 78;
@@ -119,7 +119,7 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   }
   const reason = await asked;
   supervisor.stopping();
-  const all = reason === "SIGPWR" || (await machineGoesDown());
+  const all = reason === "SIGPWR" || (await isHostShuttingDown());
   log.info(all ? "stopping, and all containers" : "stopping", { reason });
   if (all) {
     using _ = supervisor.patience();
@@ -156,7 +156,7 @@ async function start(
   // One spelling for all that is stored, mounted and compared from here on.
   const config = { ...asked, dataRoot: realpathSync(asked.dataRoot) };
   refuseDockersData(config.dataRoot);
-  tellOfDocker(config, log);
+  logDockerConfigHint(config, log);
   parts.use(claim(config));
   for (const endpoint of config.endpoints) if (endpoint.kind === "unix") await assertFree(endpoint.path);
   parts.use(takePidfile(config.pidfile));
@@ -166,7 +166,7 @@ async function start(
       "containerd",
       startRuntime(
         {
-          ...runtimePlaces(config),
+          ...runtimeDirectories(config),
           cgroupDriver: config.cgroups.driver,
           cgroupParent: config.cgroups.parent,
           registries: config.registries,

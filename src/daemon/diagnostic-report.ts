@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import { messageOf } from "../base/errors.ts";
-import { writeFileWhole } from "../base/storage/file.ts";
+import { writeFileAtomicNoSync } from "../base/storage/file.ts";
 import type { Logger } from "../base/log.ts";
 
 export function writeReport(runDir: string, log: Logger): void {
@@ -12,7 +12,7 @@ export function writeReport(runDir: string, log: Logger): void {
   Object.assign(process.report, { excludeEnv: true, excludeNetwork: true });
   const path = join(runDir, `report-${new Date().toISOString().replaceAll(":", "")}.json`);
   try {
-    writeFileWhole(path, JSON.stringify(process.report.getReport(), null, 2));
+    writeFileAtomicNoSync(path, JSON.stringify(process.report.getReport(), null, 2));
     log.info("memory, limits and open sockets are written to a file", { path });
   } catch (error) {
     log.error("no report could be written", { path, error: messageOf(error) });

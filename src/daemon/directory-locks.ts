@@ -6,10 +6,10 @@ import { join } from "node:path";
 import { conflict } from "../base/errors.ts";
 import { LOCK } from "../engine/data-root.ts";
 import { type FileLock, holderOf, lockFile } from "../kernel/lock.ts";
-import { type Places, strayOf } from "./previous-runtime.ts";
+import { type RuntimeDirectories, strayOf } from "./previous-runtime.ts";
 
 /** Throws, and names who is in the way, when these directories cannot be had alone. Both must be there. */
-export function claim(places: Places): Disposable {
+export function claim(places: RuntimeDirectories): Disposable {
   using undo = new DisposableStack();
   const data = undo.use(take("data root", places.dataRoot));
   const run = undo.use(take("run directory", places.runDir));

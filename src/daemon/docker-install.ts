@@ -17,7 +17,7 @@ export function refuseDockersData(dataRoot: string): void {
 }
 
 /** Nothing of Docker's is applied in silence, and nothing is left out in silence either. */
-export function tellOfDocker({ fromDocker }: DaemonConfig, log: Logger): void {
+export function logDockerConfigHint({ fromDocker }: DaemonConfig, log: Logger): void {
   if (fromDocker) {
     const { path, taken, left } = fromDocker;
     log.info("Docker's settings are taken over", {

@@ -1,8 +1,8 @@
 /** The entry of `skeind`. What was compiled is kept between starts. */
 import { enableCompileCache, flushCompileCache } from "node:module";
 import { fileURLToPath } from "node:url";
-import { compileLittle } from "./v8-flags.ts";
-import { loadKept } from "./code-cache.ts";
+import { reduceJit } from "./v8-flags.ts";
+import { loadWithCodeCache } from "./code-cache.ts";
 
 type Daemon = typeof import("./daemon.ts");
 const pathOf = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url));
@@ -10,7 +10,7 @@ const pathOf = (relative: string): string => fileURLToPath(new URL(relative, imp
 const kept = pathOf("../../node_modules/.cache/skein");
 
 async function load(): Promise<{ exports: Daemon; keep: () => void }> {
-  if (!import.meta.url.endsWith(".ts")) return loadKept<Daemon>(pathOf("./daemon.js"), kept, compileLittle);
+  if (!import.meta.url.endsWith(".ts")) return loadWithCodeCache<Daemon>(pathOf("./daemon.js"), kept, reduceJit);
   enableCompileCache(kept);
   // Not by its name, or it would be part of this file's bundle.
   const file = "./daemon.ts";

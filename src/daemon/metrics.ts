@@ -4,10 +4,10 @@ import { isIP } from "node:net";
 import { messageOf, unavailable } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { METRICS_TYPE } from "../engine/metrics/text.ts";
-import type { ListenPlace } from "./setting-parsers.ts";
+import type { ListenAddress } from "./setting-parsers.ts";
 
 export async function serveMetrics(
-  { host, port }: ListenPlace,
+  { host, port }: ListenAddress,
   read: () => string,
   log: Logger,
 ): Promise<AsyncDisposable> {

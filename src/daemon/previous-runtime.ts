@@ -7,18 +7,18 @@ import { basename, dirname } from "node:path";
 import { isSameFile } from "../base/storage/file.ts";
 import { ownPaths } from "../runtime/containerd/config.ts";
 
-export interface Places {
+export interface RuntimeDirectories {
   readonly dataRoot: string;
   readonly runDir: string;
 }
 
 /** Where the runtime keeps its things. */
-export const runtimePlaces = ({ dataRoot, runDir }: Places) => ({
+export const runtimeDirectories = ({ dataRoot, runDir }: RuntimeDirectories) => ({
   root: `${dataRoot}/containerd`,
   run: `${runDir}/containerd`,
 });
 
-export interface Survivor extends Places {
+export interface PreviousRuntime extends RuntimeDirectories {
   readonly pid: number;
 }
 
@@ -38,8 +38,8 @@ export function configOf(words: readonly string[]): string | undefined {
 }
 
 /** A process that belongs to one of these places and to another one than its partner; undefined when there is none. */
-export function strayOf(places: Places): Survivor | undefined {
-  const { root, config } = ownPaths(runtimePlaces(places));
+export function strayOf(places: RuntimeDirectories): PreviousRuntime | undefined {
+  const { root, config } = ownPaths(runtimeDirectories(places));
   for (const name of readdirSync("/proc")) {
     if (!/^\d+$/.test(name)) continue;
     try {

@@ -51,13 +51,13 @@ export function pairsOf(name: string, texts: readonly string[]): [string, string
   return [...new Map(pairs)];
 }
 
-export interface ListenPlace {
+export interface ListenAddress {
   readonly host: string;
   readonly port: number;
 }
 
 /** Without an address only this host may ask. */
-export function hostAndPort(name: string, text: string): ListenPlace {
+export function hostAndPort(name: string, text: string): ListenAddress {
   const [, six, host, port] = /^(?:(?:\[([^\]]*)\]|([^:[\]]*)):)?(\d{1,5})$/.exec(text) ?? [];
   const number = Number(port);
   if (!(number >= 1 && number <= 65535) || (six !== undefined && isIP(six) !== 6)) {

@@ -7,7 +7,7 @@ import type { CacheLimits } from "../build/types.ts";
 import type { ContainerDefaults } from "../engine/defaults.ts";
 import { type HostResource, parseGenericResources } from "../engine/generic-resources.ts";
 import type { DefaultBridge, MeshRouting } from "../network/types.ts";
-import type { CgroupPlace } from "../runtime/cgroups.ts";
+import type { CgroupLocation } from "../runtime/cgroups.ts";
 import { findProgram, findRuntimes, type OciRuntime } from "../runtime/oci.ts";
 import { type ProxySettings, proxiesFrom } from "../runtime/registry/proxy.ts";
 import { parseRules, type RegistryRules } from "../runtime/registry/registry-config.ts";
@@ -18,7 +18,7 @@ import { defaultsFrom } from "./container-defaults.ts";
 import { bridgeFrom } from "./default-bridge.ts";
 import { fromFlags } from "./flags.ts";
 import { settings } from "./settings-table.ts";
-import { address, cacheLimits, hostAndPort, type ListenPlace, numberOf, pairsOf } from "./setting-parsers.ts";
+import { address, cacheLimits, hostAndPort, type ListenAddress, numberOf, pairsOf } from "./setting-parsers.ts";
 
 export interface DaemonConfig {
   readonly endpoints: ApiEndpoint[];
@@ -32,7 +32,7 @@ export interface DaemonConfig {
   readonly ociRuntimes: readonly OciRuntime[];
   /** The program of `--init`; undefined: the one that is installed. */
   readonly initPath: string | undefined;
-  readonly cgroups: CgroupPlace;
+  readonly cgroups: CgroupLocation;
   readonly containers: ContainerDefaults;
   readonly bridge: DefaultBridge;
   readonly hostGateway: readonly string[];
@@ -54,7 +54,7 @@ export interface DaemonConfig {
   readonly genericResources: HostResource[];
   /** Of `swarm init`. */
   readonly advertise: string | undefined;
-  readonly metrics: ListenPlace | undefined;
+  readonly metrics: ListenAddress | undefined;
   readonly live: { readonly logLevel: Level; readonly proxies: ProxySettings };
   /** Docker's own file, where it is taken over: what was taken, and what was left to Docker. */
   readonly fromDocker: { readonly path: string; readonly taken: string[]; readonly left: string[] } | undefined;

@@ -11,7 +11,7 @@ export function isShutdown(properties: string): boolean {
 }
 
 /** False where no systemd runs the machine, or does not answer. */
-export async function machineGoesDown(): Promise<boolean> {
+export async function isHostShuttingDown(): Promise<boolean> {
   if (!existsSync("/run/systemd/system")) return false;
   try {
     const asked = ["show", "--property=Job", "--property=ActiveState", "shutdown.target"];

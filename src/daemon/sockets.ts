@@ -5,7 +5,7 @@ import type { ApiEndpoint } from "../api/http/endpoint.ts";
 import { listenUnix } from "../api/http/listen.ts";
 import { listenTls } from "../api/http/tls.ts";
 import type { Logger } from "../base/log.ts";
-import { acceptSeveral } from "../kernel/sockets/accept-batch.ts";
+import { acceptBatch } from "../kernel/sockets/accept-batch.ts";
 
 /** Disposing ends the server and all of its connections. */
 export async function listen(
@@ -24,7 +24,7 @@ export async function listen(
   });
   if (endpoint.kind === "unix") {
     await listenUnix(server, endpoint.path, group);
-    acceptSeveral(server);
+    acceptBatch(server);
   } else parts.use(await listenTls(server, endpoint, log));
   return parts;
 }

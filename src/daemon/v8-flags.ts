@@ -15,7 +15,7 @@ const usedModules = [
 ];
 
 /** From a start on. Node's own modules are loaded first: they come compiled for the usual flags, and would be compiled anew. */
-export function compileLittle(): void {
+export function reduceJit(): void {
   for (const name of usedModules) process.getBuiltinModule(name);
   for (const flag of compilingFlags(true)) setFlagsFromString(flag);
 }

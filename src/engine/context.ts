@@ -5,11 +5,11 @@ import type { Logger } from "../base/log.ts";
 import type { NetworkController } from "../network/types.ts";
 import type { Runtime } from "../runtime/types.ts";
 import type { SwarmNode } from "../swarm/types.ts";
-import type { ContainerRegistry } from "./containers/store.ts";
+import type { ContainerStore } from "./containers/store.ts";
 import type { ContainerDefaults } from "./defaults.ts";
 import type { DiskPressure } from "./disk-pressure.ts";
-import type { Leftovers } from "./deferred-cleanup.ts";
-import type { Tally } from "./metrics/counters.ts";
+import type { DeferredCleanup } from "./deferred-cleanup.ts";
+import type { ActionCounters } from "./metrics/counters.ts";
 import type { NetworkDirectory } from "./networks/directory.ts";
 import type { Events, SwarmNetworkSource } from "./types.ts";
 import type { VolumeStore } from "./volumes/store.ts";
@@ -40,10 +40,10 @@ export interface EngineContext {
   readonly hostname: string;
   readonly defaults: ContainerDefaults;
   /** What is counted for metrics as it happens. */
-  readonly tally: Tally;
-  readonly registry: ContainerRegistry;
+  readonly tally: ActionCounters;
+  readonly registry: ContainerStore;
   /** What could not be removed. */
-  readonly leftovers: Leftovers;
+  readonly leftovers: DeferredCleanup;
   readonly diskPressure: DiskPressure;
   readonly volumes: VolumeStore;
   readonly networks: NetworkDirectory;

@@ -6,7 +6,7 @@ import { removeTree } from "../base/storage/remove-tree.ts";
 
 const AGAIN_MS = 60_000;
 
-export class Leftovers {
+export class DeferredCleanup {
   readonly #clock: Clock;
   readonly #log: Logger;
   /** Why each stays, by its path. */

@@ -20,7 +20,7 @@ import { DOCKER_ROOT } from "./containers/files/docker-root.ts";
 import { followDns } from "./containers/network/etc-files.ts";
 import { ContainerLocks } from "./containers/locks.ts";
 import { powerOff } from "./containers/lifecycle/power-off.ts";
-import { ContainerRegistry, volumeUsers } from "./containers/store.ts";
+import { ContainerStore, volumeUsers } from "./containers/store.ts";
 import { restoreContainers } from "./containers/lifecycle/restore.ts";
 import { adoptTaskFiles } from "./containers/files/task-files.ts";
 import type { ConnectedSwarm, EngineContext, EnginePaths } from "./context.ts";
@@ -28,13 +28,13 @@ import { type ContainerDefaults, containerDefaults } from "./defaults.ts";
 import { DiskPressure } from "./disk-pressure.ts";
 import { createEvents } from "./events.ts";
 import type { HostResource } from "./generic-resources.ts";
-import { History } from "./event-store.ts";
+import { EventStore } from "./event-store.ts";
 import { engineId } from "./id.ts";
 import { createImages } from "./images/images.ts";
-import { Leftovers } from "./deferred-cleanup.ts";
+import { DeferredCleanup } from "./deferred-cleanup.ts";
 import { Forwarding } from "./logs/forward/forwarding.ts";
 import { metricsOf } from "./metrics/metrics.ts";
-import { Tally } from "./metrics/counters.ts";
+import { ActionCounters } from "./metrics/counters.ts";
 import { exposition } from "./metrics/text.ts";
 import { NetworkDirectory } from "./networks/directory.ts";
 import { createNetworks } from "./networks/networks.ts";
@@ -44,7 +44,7 @@ import { createViews } from "./inspect/view.ts";
 import { VolumeStore } from "./volumes/store.ts";
 import { sweepParts } from "./volumes/subpath.ts";
 import { createVolumes } from "./volumes/volumes.ts";
-import { Gathering } from "./watch/watch.ts";
+import { WatchHub } from "./watch/watch.ts";
 
 interface EngineOptions {
   readonly runtime: Runtime;
@@ -88,9 +88,9 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   mkdirSync(paths.run, { recursive: true, mode: 0o711 });
   makeDirectory(paths.volumes, 0o710);
   let swarm: ConnectedSwarm | undefined;
-  const leftovers = new Leftovers(clock, log);
+  const leftovers = new DeferredCleanup(clock, log);
   const forwarding = new Forwarding(join(options.root, "unsent-logs"), clock, log, leftovers);
-  const registry = new ContainerRegistry(paths.containers, log, leftovers, forwarding);
+  const registry = new ContainerStore(paths.containers, log, leftovers, forwarding);
   const ctx: EngineContext = {
     runtime,
     network,
@@ -102,7 +102,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
       return options.hostname ?? hostname();
     },
     defaults: options.defaults ?? containerDefaults,
-    tally: new Tally(),
+    tally: new ActionCounters(),
     registry,
     leftovers,
     diskPressure: new DiskPressure([paths.root, join(paths.root, "containerd"), paths.volumes], clock, log),
@@ -115,7 +115,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   };
   const stopTelling = tellNetworkEvents(ctx);
   for (const stream of [ctx.events.stream, ctx.events.tasks]) stream.on(() => ctx.tally.events++);
-  const history = new History(join(paths.root, "events"), ctx.events, clock, log);
+  const history = new EventStore(join(paths.root, "events"), ctx.events, clock, log);
   try {
     sweepParts(paths.run);
   } catch (error) {
@@ -151,7 +151,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     diskPressure: ctx.diskPressure,
     history,
     views,
-    watch: new Gathering(ctx, async () => (await views.status()).warnings),
+    watch: new WatchHub(ctx, async () => (await views.status()).warnings),
     get swarm() {
       return swarm?.node;
     },

@@ -8,7 +8,7 @@ import type { Clock } from "../base/time/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { EngineEvent, Events } from "./types.ts";
-import type { Happening, HappeningsAsked } from "./inspect/types.ts";
+import type { StoredEvent, EventQuery } from "./inspect/types.ts";
 
 const DAYS = 7;
 const DAY_MS = 86_400_000;
@@ -17,13 +17,13 @@ const FILES = 16;
 const GATHER_MS = 1_000;
 /** Events that wait to be written; a disk that is stuck takes no more memory than this. */
 const MAX_WAITING = 20_000;
-export const MAX_TOLD = 1_000;
+export const MAX_EVENTS_RETURNED = 1_000;
 
 const states = new Set(["running", "complete", "failed", "rejected", "shutdown", "orphaned"]);
 const containers = new Set(["start", "die", "oom", "destroy"]);
 
 /** Tasks pass a dozen states a second, and containers of tasks say the same again. */
-export function isKept({ type, action, attributes }: EngineEvent): boolean {
+export function isPersisted({ type, action, attributes }: EngineEvent): boolean {
   if (type === "task") return states.has(attributes["state.new"] ?? "");
   if (type === "container") return containers.has(action) && !attributes["com.docker.swarm.task.id"];
   if (action === "connect" || action === "disconnect") return false;
@@ -34,7 +34,7 @@ export function isKept({ type, action, attributes }: EngineEvent): boolean {
   );
 }
 
-export class History implements AsyncDisposable {
+export class EventStore implements AsyncDisposable {
   readonly #dir: string;
   readonly #clock: Clock;
   readonly #log: Logger;
@@ -52,29 +52,29 @@ export class History implements AsyncDisposable {
     this.#clock = clock;
     this.#log = log;
     const hear = (event: EngineEvent) => {
-      if (isKept(event)) this.#keep(event);
+      if (isPersisted(event)) this.#keep(event);
     };
     this.#stops = [events.stream.on(hear), events.tasks.on(hear)];
   }
 
-  add(event: Omit<Happening, "at">): void {
+  add(event: Omit<StoredEvent, "at">): void {
     this.#keep({ ...event, at: this.#clock.now() });
   }
 
-  #keep({ action, at, attributes, id, type }: Happening): void {
+  #keep({ action, at, attributes, id, type }: StoredEvent): void {
     if (this.#waiting.length >= MAX_WAITING) return;
     if (this.#waiting.length === 0) {
       this.#since = at;
       this.#clock.after(GATHER_MS, () => void this.flush());
     }
-    this.#waiting.push(`${JSON.stringify({ at, type, action, id, attributes } satisfies Happening)}\n`);
+    this.#waiting.push(`${JSON.stringify({ at, type, action, id, attributes } satisfies StoredEvent)}\n`);
   }
 
   /** Newest first. */
-  async read({ about, before, limit }: HappeningsAsked): Promise<Happening[]> {
+  async read({ about, before, limit }: EventQuery): Promise<StoredEvent[]> {
     await this.flush();
     const words = about.toLowerCase().split(/\s+/).filter(Boolean);
-    const found: Happening[] = [];
+    const found: StoredEvent[] = [];
     for (const name of (await this.#files()).reverse()) {
       if (before > 0 && Number.parseInt(name, 10) >= before) continue;
       const text = await readFile(join(this.#dir, name), "utf8").catch(() => "");
@@ -84,7 +84,7 @@ export class History implements AsyncDisposable {
         const event = parse(line);
         if (!event || (before > 0 && event.at >= before)) continue;
         found.push(event);
-        if (found.length >= Math.min(limit, MAX_TOLD)) return found;
+        if (found.length >= Math.min(limit, MAX_EVENTS_RETURNED)) return found;
       }
     }
     return found;
@@ -142,9 +142,9 @@ export class History implements AsyncDisposable {
   }
 }
 
-function parse(line: string): Happening | undefined {
+function parse(line: string): StoredEvent | undefined {
   try {
-    return JSON.parse(line) as Happening;
+    return JSON.parse(line) as StoredEvent;
   } catch {
     // Cut off by a kill.
     return undefined;

@@ -1,11 +1,11 @@
 /** The process of `file-copy-process.ts`. */
-import { HANDED, serveApart } from "../base/process/subprocess-job.ts";
-import { doInRoot } from "./containers/files/rootfs-ops.ts";
+import { INHERITED_FD, serveSubprocessJob } from "../base/process/subprocess-job.ts";
+import { runInRootfs } from "./containers/files/rootfs-ops.ts";
 import type { FilesJob } from "./file-copy-process.ts";
-import { fillIfEmpty } from "./volumes/populate.ts";
+import { populateIfEmpty } from "./volumes/populate.ts";
 
-serveApart((job: FilesJob) =>
+serveSubprocessJob((job: FilesJob) =>
   job.kind === "fill"
-    ? fillIfEmpty(job.volume, job.from, job.subpath)
-    : doInRoot(`/proc/self/fd/${HANDED}`, job, { input: process.stdin, output: process.stdout }),
+    ? populateIfEmpty(job.volume, job.from, job.subpath)
+    : runInRootfs(`/proc/self/fd/${INHERITED_FD}`, job, { input: process.stdin, output: process.stdout }),
 );

@@ -3,30 +3,31 @@
  * waits until all of it has been sent. The daemon's thread also answers names and sends heartbeats.
  */
 import { closeSync, openSync } from "node:fs";
-import { type JobStreams, programBeside, runApart } from "../base/process/subprocess-job.ts";
-import { hasFileServersIn } from "../kernel/mounts/network-fs.ts";
-import { doInRoot, type RootJob } from "./containers/files/rootfs-ops.ts";
+import { type JobStreams, siblingProgram, runInSubprocess } from "../base/process/subprocess-job.ts";
+import { hasNetworkFsIn } from "../kernel/mounts/network-fs.ts";
+import { runInRootfs, type RootfsOperation } from "./containers/files/rootfs-ops.ts";
 import type { Json } from "./types.ts";
-import { fillIfEmpty } from "./volumes/populate.ts";
+import { populateIfEmpty } from "./volumes/populate.ts";
 
 export type FilesJob =
-  | RootJob
+  | RootfsOperation
   | { readonly kind: "fill"; readonly volume: string; readonly from: string; readonly subpath: string };
-export type InRoot = (job: RootJob, streams?: JobStreams) => Promise<Json>;
+export type InRoot = (job: RootfsOperation, streams?: JobStreams) => Promise<Json>;
 
-const program = programBeside(import.meta.url, "file-copy-child");
+const program = siblingProgram(import.meta.url, "file-copy-child");
 
 /** `isServed`: a file server may be mounted somewhere in that root. */
 export function jobsIn(root: string, isServed: boolean): InRoot {
   return async (job, streams = {}) => {
-    if (!isServed) return await doInRoot(root, job, streams);
+    if (!isServed) return await runInRootfs(root, job, streams);
     using held = new DisposableStack();
     const fd = held.adopt(openSync(root, "r"), closeSync);
-    return (await runApart(program, job, { ...streams, fd })) as Json;
+    return (await runInSubprocess(program, job, { ...streams, fd })) as Json;
   };
 }
 
-export async function fillVolume(volume: string, from: string, subpath: string): Promise<void> {
-  if (hasFileServersIn(volume)) await runApart(program, { kind: "fill", volume, from, subpath } satisfies FilesJob);
-  else await fillIfEmpty(volume, from, subpath);
+export async function populateVolume(volume: string, from: string, subpath: string): Promise<void> {
+  if (hasNetworkFsIn(volume))
+    await runInSubprocess(program, { kind: "fill", volume, from, subpath } satisfies FilesJob);
+  else await populateIfEmpty(volume, from, subpath);
 }

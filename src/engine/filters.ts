@@ -1,6 +1,6 @@
 /** Filters as Docker matches them. */
 import { invalid } from "../base/errors.ts";
-import { linearPattern } from "../base/safe-regexp.ts";
+import { safeRegExp } from "../base/safe-regexp.ts";
 import type { Filters } from "./types.ts";
 
 /** Throws Docker's words for filters that a list does not know. */
@@ -23,7 +23,7 @@ export function pattern(filters: Filters, name: string, ...candidates: readonly 
 
 function searches(source: string, candidate: string): boolean {
   try {
-    return linearPattern(source).test(candidate);
+    return safeRegExp(source).test(candidate);
   } catch {
     return false;
   }

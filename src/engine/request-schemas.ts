@@ -1,5 +1,5 @@
 /** Docker's JSON for what clients send about containers and networks. Field names are Docker's. */
-import { anything, bool, dict, int, list, optional, type ShapeOf, str, strOrList, struct } from "../base/go-json.ts";
+import { anything, bool, dict, int, list, optional, type Decoded, str, strOrList, struct } from "../base/go-json.ts";
 
 const healthConfig = struct({
   Test: optional(list(str)),
@@ -38,12 +38,12 @@ export const containerConfig = struct({
   StopTimeout: optional(int),
   Shell: optional(list(str)),
 });
-export type ContainerConfig = ShapeOf<typeof containerConfig>;
+export type ContainerConfig = Decoded<typeof containerConfig>;
 
 const portBinding = struct({ HostIp: str, HostPort: str });
 
 export const restartPolicy = struct({ Name: str, MaximumRetryCount: int });
-export type RestartPolicy = ShapeOf<typeof restartPolicy>;
+export type RestartPolicy = Decoded<typeof restartPolicy>;
 
 export const mountSpec = struct({
   Type: str,
@@ -72,7 +72,7 @@ export const mountSpec = struct({
   ImageOptions: optional(struct({ Subpath: str })),
   ClusterOptions: anything,
 });
-export type MountSpec = ShapeOf<typeof mountSpec>;
+export type MountSpec = Decoded<typeof mountSpec>;
 
 const deviceRate = struct({ Path: str, Rate: int });
 
@@ -155,7 +155,7 @@ export const hostConfig = struct({
   ReadonlyPaths: optional(list(str)),
   Init: optional(bool),
 });
-export type HostConfig = ShapeOf<typeof hostConfig>;
+export type HostConfig = Decoded<typeof hostConfig>;
 
 export const endpointSettings = struct({
   IPAMConfig: optional(struct({ IPv4Address: str, IPv6Address: str, LinkLocalIPs: list(str) })),
@@ -165,10 +165,10 @@ export const endpointSettings = struct({
   DriverOpts: dict(str),
   GwPriority: int,
 });
-export type EndpointSettings = ShapeOf<typeof endpointSettings>;
+export type EndpointSettings = Decoded<typeof endpointSettings>;
 
 export const networkingConfig = struct({ EndpointsConfig: dict(endpointSettings) });
-export type NetworkingConfig = ShapeOf<typeof networkingConfig>;
+export type NetworkingConfig = Decoded<typeof networkingConfig>;
 
 export const execConfig = struct({
   User: str,
@@ -184,7 +184,7 @@ export const execConfig = struct({
   WorkingDir: str,
   Cmd: list(str),
 });
-export type ExecConfig = ShapeOf<typeof execConfig>;
+export type ExecConfig = Decoded<typeof execConfig>;
 
 const ipamConfig = struct({
   Subnet: str,
@@ -211,7 +211,7 @@ export const networkCreate = struct({
   Options: dict(str),
   Labels: dict(str),
 });
-export type NetworkCreate = ShapeOf<typeof networkCreate>;
+export type NetworkCreate = Decoded<typeof networkCreate>;
 
 export const volumeCreate = struct({
   Name: str,
@@ -220,4 +220,4 @@ export const volumeCreate = struct({
   Labels: dict(str),
   ClusterVolumeSpec: anything,
 });
-export type VolumeCreate = ShapeOf<typeof volumeCreate>;
+export type VolumeCreate = Decoded<typeof volumeCreate>;

@@ -20,7 +20,7 @@ import type {
   NetworkingConfig,
   VolumeCreate,
 } from "./request-schemas.ts";
-import type { Happening, HappeningsAsked, Views } from "./inspect/types.ts";
+import type { StoredEvent, EventQuery, Views } from "./inspect/types.ts";
 import type { EngineWatch } from "./watch/types.ts";
 
 /** Filter name to its values, in order. */
@@ -63,9 +63,9 @@ export interface Engine extends AsyncDisposable {
   readonly diskPressure: Pick<DiskPressure, "problem" | "onChange">;
   /** What happened within the last days. */
   readonly history: {
-    read(asked: HappeningsAsked): Promise<Happening[]>;
+    read(asked: EventQuery): Promise<StoredEvent[]>;
     /** Keeps what only its client knows: who asked for a change. */
-    add(event: Omit<Happening, "at">): void;
+    add(event: Omit<StoredEvent, "at">): void;
   };
   /** What people can see of the inside. */
   readonly views: Views;

@@ -3,7 +3,7 @@
  * Numbers are those of Linux on 64-bit little-endian machines (x86-64, arm64: the same for all used here).
  */
 import koffi from "koffi";
-import { Slots } from "../base/async.ts";
+import { Semaphore } from "../base/async.ts";
 import { KernelError } from "./error.ts";
 
 const lib = koffi.load(null);
@@ -205,7 +205,7 @@ export function send(fd: number, data: Buffer): void {
 }
 
 /** koffi refuses more than 256 calls at a time. */
-const pooled = new Slots(() => 64);
+const pooled = new Semaphore(() => 64);
 
 /** As `send`, on a pool thread: for requests during which the kernel sleeps. */
 export async function sendAsync(fd: number, data: Buffer): Promise<void> {

@@ -333,10 +333,10 @@ export interface AddressesChange extends InTable {
   readonly came: readonly AddressElement[];
 }
 
-export type TableChange = AddressesChange | Deal;
+export type TableChange = AddressesChange | RandomDnat;
 
 /** A chain of nftables that sends each new connection to one of these addresses, of one family, at random. */
-export interface Deal extends InTable {
+export interface RandomDnat extends InTable {
   readonly chain: string;
   readonly addresses: readonly string[];
   /** Those of now. Where they are many, the map of the chain's name has each under its place in this list. */
@@ -347,7 +347,7 @@ export interface Deal extends InTable {
  * Up to so many addresses have a rule each, more are in a map. For each map that comes the kernel goes through all others of the
  * table, and for each change through all rules.
  */
-export const FEW_TO_DEAL = 8;
+export const MAX_INLINE_BACKENDS = 8;
 
 /** nftables in one namespace, through libnftables. */
 export interface Nft extends Disposable {
@@ -397,11 +397,11 @@ export interface Conntrack extends Disposable {
   /** The same; gives what they were. */
   take(filter: ConntrackFilter): Promise<ConntrackFlow[]>;
   count(): number;
-  losses(): TrackingLosses;
+  losses(): ConntrackDrops;
 }
 
 /** What a namespace's table could not keep, since the namespace was made. */
-export interface TrackingLosses {
+export interface ConntrackDrops {
   /** Packets of new connections that were dropped because the table was full. */
   readonly refused: number;
   /** Connections nobody had answered yet, forgotten to make room. */

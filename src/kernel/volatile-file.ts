@@ -6,7 +6,7 @@ import { existsSync, renameSync, unlinkSync, writeFileSync } from "node:fs";
 import { exchange } from "./libc.ts";
 
 /** Whole or not at all for whoever reads it, also after the process was killed. After power loss it may be empty. */
-export function writePassingFile(path: string, content: string): void {
+export function writeVolatileFile(path: string, content: string): void {
   const temporary = `${path}.tmp`;
   writeFileSync(temporary, content, { mode: 0o600 });
   if (existsSync(path) && exchanged(temporary, path)) unlinkSync(temporary);

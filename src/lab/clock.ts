@@ -40,7 +40,7 @@ shift
 exec "$@"`;
 
 /** The words before the engine's command on a host whose clock was set. */
-export function clockWords(host: HostSpec): string[] {
+export function fakeClockArgs(host: HostSpec): string[] {
   const library = libraries.find((path) => existsSync(path));
   if (!library || !hasOwnClock(host)) return [];
   return ["sh", "-c", SCRIPT, library, fileOf(host)];

@@ -3,7 +3,7 @@ import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { type Clock, sleep, systemClock } from "../base/time/clock.ts";
-import { end, isAlive, processRef, spawnDetached } from "../base/process/process.ts";
+import { terminate, isAlive, processRef, spawnDetached } from "../base/process/process.ts";
 import type { LabSpec } from "./spec.ts";
 import { type LabState, saveState } from "./state.ts";
 
@@ -11,7 +11,7 @@ const skein = fileURLToPath(new URL("../../bin/skein", import.meta.url));
 const PATIENCE_MS = 10_000;
 
 export async function stopConsole(state: LabState): Promise<void> {
-  if (state.console) await end(state.console, "SIGTERM", 2_000);
+  if (state.console) await terminate(state.console, "SIGTERM", 2_000);
 }
 
 /** Starts it anew; gives its link, or undefined where it does not start: a lab is worth having without. */
@@ -39,7 +39,7 @@ export async function startLabConsole(
       }
       await sleep(clock, 50);
     }
-    if (ref) await end(ref, "SIGKILL", 1_000);
+    if (ref) await terminate(ref, "SIGKILL", 1_000);
   }
   return undefined;
 }

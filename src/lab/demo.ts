@@ -7,7 +7,7 @@ import { type Clock, sleep, systemClock } from "../base/time/clock.ts";
 import { SkeinError } from "../base/errors.ts";
 import { isCheckout, packageRoot, skeinCommand } from "../base/installation.ts";
 import { docker, dockerCli, dockerOk } from "./docker.ts";
-import { findRegistry, removeStandIns } from "./registry-images.ts";
+import { findRegistry, removeSubstitutes } from "./registry-images.ts";
 import { archiveOf, type Collection, imageNames } from "./image/library.ts";
 import { type Lab, type UpOptions, up } from "./lab.ts";
 import { checkMachine, checkPrograms } from "./preflight.ts";
@@ -18,13 +18,13 @@ const REPLICAS = 3;
 /** In a checkout its own; what is installed is replaced with each version. */
 export const imageCache = isCheckout() ? join(packageRoot, ".cache/images") : "/var/cache/skein/images";
 
-export interface TourOptions extends UpOptions {
+export interface DemoOptions extends UpOptions {
   readonly say: (line: string) => void;
   readonly clock?: Clock;
 }
 
 /** Where the time went, in milliseconds per step. */
-export interface TourResult {
+export interface DemoResult {
   readonly lab: Lab;
   readonly steps: { name: string; ms: number }[];
 }
@@ -67,7 +67,7 @@ async function until<T>(
 }
 
 /** Runs the whole tour. Idempotent: what is there already is used. */
-export async function tour(options: TourOptions): Promise<TourResult> {
+export async function runDemo(options: DemoOptions): Promise<DemoResult> {
   const clock = options.clock ?? systemClock;
   const steps = new Steps(options.say, clock);
   // Throws before anything is made where there is none.
@@ -105,10 +105,10 @@ export async function tour(options: TourOptions): Promise<TourResult> {
       .join(", ")}`;
   });
   await steps.run("making sure there are images", async () => {
-    const built = await makeImages(lab);
+    const built = await provisionImages(lab);
     const found = await registry;
     if (!found) return built;
-    await removeStandIns(lab);
+    await removeSubstitutes(lab);
     return `${built}; others are pulled from ${found.base}`;
   });
   await steps.run("creating an attachable overlay network", () => makeNetwork(manager));
@@ -233,7 +233,7 @@ async function makeSwarm(manager: HostSpec, workers: readonly HostSpec[]): Promi
 }
 
 /** Loads a collection of images on every host that lacks it, built from Debian packages where that was not done yet. */
-export async function makeImages(lab: Lab, collection: Collection = "basic"): Promise<string> {
+export async function provisionImages(lab: Lab, collection: Collection = "basic"): Promise<string> {
   const wanted = imageNames(collection);
   const lacking: HostSpec[] = [];
   for (const host of lab.spec.hosts) {

@@ -3,7 +3,7 @@ import { createReadStream, existsSync } from "node:fs";
 import { delimiter } from "node:path";
 import { SkeinError } from "../base/errors.ts";
 import { isCheckout } from "../base/installation.ts";
-import { patience } from "./host.ts";
+import { TIMEOUT_SCALE } from "./host.ts";
 import { type ProcessOutput, run } from "./process.ts";
 import type { HostSpec } from "./spec.ts";
 
@@ -26,7 +26,7 @@ export interface DockerOptions {
 export function docker(host: HostSpec, args: readonly string[], options: DockerOptions = {}): Promise<ProcessOutput> {
   return run([dockerCli(), "-H", `unix://${host.socket}`, ...args], {
     ...(options.input === undefined ? {} : { input: createReadStream(options.input) }),
-    timeoutMs: (options.timeoutMs ?? 60_000) * patience,
+    timeoutMs: (options.timeoutMs ?? 60_000) * TIMEOUT_SCALE,
   });
 }
 

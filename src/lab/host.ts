@@ -9,13 +9,21 @@ import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { type Clock, sleep, systemClock } from "../base/time/clock.ts";
 import { SkeinError } from "../base/errors.ts";
-import { childrenOf, end, isAlive, type ProcessRef, processRef, signal, startDetached } from "../base/process/process.ts";
-import { clockWords } from "./clock.ts";
+import {
+  childrenOf,
+  terminate,
+  isAlive,
+  type ProcessRef,
+  processRef,
+  signal,
+  startDetached,
+} from "../base/process/process.ts";
+import { fakeClockArgs } from "./clock.ts";
 import type { HostSpec } from "./spec.ts";
 import type { EngineKind } from "./state.ts";
 
 /** How many times as slow as others this machine is: an emulated one says so (`SKEIN_LAB_PATIENCE`). */
-export const patience = Number(process.env.SKEIN_LAB_PATIENCE ?? 1);
+export const TIMEOUT_SCALE = Number(process.env.SKEIN_LAB_PATIENCE ?? 1);
 
 const root = join(dirname(fileURLToPath(import.meta.url)), "..", "..");
 
@@ -77,7 +85,7 @@ export async function startHost(host: HostSpec, clock: Clock = systemClock): Pro
     ["nsenter", `--net=${host.netnsPath}`, ...unshare, "--", "sh", "-c", initScript(host)],
     bootLog,
   );
-  const deadline = clock.now() + 5000 * patience;
+  const deadline = clock.now() + 5000 * TIMEOUT_SCALE;
   while (!existsSync(join(host.runDir, "ready"))) {
     if (!isAlive(holder) || clock.now() > deadline) throw didNotStart(host, bootLog);
     await sleep(clock, 5);
@@ -155,7 +163,7 @@ export async function startDaemon(
   engine: EngineKind = "skeind",
   clock: Clock = systemClock,
 ): Promise<LabHostState> {
-  const command = engine === "dockerd" ? dockerdCommand(host) : [...clockWords(host), ...daemonCommand(host)];
+  const command = engine === "dockerd" ? dockerdCommand(host) : [...fakeClockArgs(host), ...daemonCommand(host)];
   if (!existsSync(configFile(host))) writeFileSync(configFile(host), "{}\n");
   const logged = () => (existsSync(host.logFile) ? readFileSync(host.logFile, "utf8") : "");
   // The engine is to be a child of the host's process 1, which learns of its end at once; the one outside may not, and a host
@@ -165,11 +173,11 @@ export async function startDaemon(
   let outer = startDetached(words, host.logFile);
   // Ours takes one second; on a machine that stalls it is not given up. The real engine in a swarm answers when it has
   // found a manager, or after 20 s without one.
-  const deadline = clock.now() + (engine === "dockerd" ? 60_000 : 30_000) * patience;
+  const deadline = clock.now() + (engine === "dockerd" ? 60_000 : 30_000) * TIMEOUT_SCALE;
   for (;;) {
     const [between] = childrenOf(outer.pid).map(processRef);
     const [daemon] = between ? childrenOf(between.pid).map(processRef) : [];
-    if (between && daemon && (await answers(host.socket))) {
+    if (between && daemon && (await respondsToPing(host.socket))) {
       signal(between, "SIGKILL");
       return { ...state, daemon };
     }
@@ -191,7 +199,7 @@ export async function startDaemon(
 }
 
 /** Whether an engine answers on a socket. */
-export function answers(socketPath: string): Promise<boolean> {
+export function respondsToPing(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
     const ping = request({ socketPath, path: "/_ping", timeout: 2000 }, (response) => {
       response.resume();
@@ -205,6 +213,6 @@ export function answers(socketPath: string): Promise<boolean> {
 
 /** Ends everything in a host. */
 export async function stopHost(state: LabHostState): Promise<void> {
-  await end(state.init, "SIGKILL", 10_000);
-  await end(state.holder, "SIGKILL", 2000);
+  await terminate(state.init, "SIGKILL", 10_000);
+  await terminate(state.holder, "SIGKILL", 2000);
 }

@@ -1,6 +1,6 @@
 /** Ends whatever still lives in a namespace that is to be removed, known or not. */
 import { readdirSync, readlinkSync, statSync } from "node:fs";
-import { end, processRef } from "../base/process/process.ts";
+import { terminate, processRef } from "../base/process/process.ts";
 
 /** Pids of the processes whose network namespace is the one pinned at `path`. */
 export function processesIn(path: string): number[] {
@@ -26,6 +26,6 @@ export function processesIn(path: string): number[] {
 export async function killAllIn(path: string): Promise<void> {
   for (const pid of processesIn(path)) {
     const ref = processRef(pid);
-    if (ref) await end(ref, "SIGKILL", 5000);
+    if (ref) await terminate(ref, "SIGKILL", 5000);
   }
 }

@@ -12,7 +12,7 @@ import { removeTreeLater } from "../base/storage/remove-tree.ts";
 import { leftoverCgroups, removeCgroup, thawCgroup } from "./cgroup.ts";
 import { stopConsole } from "./console.ts";
 import { releaseForwarding } from "./forwarding.ts";
-import { type LabHostState, patience, startDaemon, startHost, stopHost } from "./host.ts";
+import { type LabHostState, TIMEOUT_SCALE, startDaemon, startHost, stopHost } from "./host.ts";
 import { killAllIn } from "./kill.ts";
 import { checkDisk, checkHosts, checkMachine } from "./preflight.ts";
 import { ownerOf } from "./owner.ts";
@@ -153,7 +153,7 @@ async function create(spec: LabSpec, dockerd: readonly string[], onStep?: (step:
       state.running[host.name] = await startDaemon(host, namespaces, state.engines[host.name]);
     };
     // A slow machine has one program start sooner than several at once, and engines give theirs some seconds only.
-    if (patience > 1) for (const host of spec.hosts) await start(host);
+    if (TIMEOUT_SCALE > 1) for (const host of spec.hosts) await start(host);
     else await Promise.all(spec.hosts.map(start));
     state.complete = true;
     saveState(state);

@@ -107,7 +107,7 @@ async function idsOf(host: HostSpec): Promise<Map<string, string>> {
 }
 
 /** Where a registry answers, nothing of ours stands in for its images: `docker run alpine` pulls the real one. */
-export async function removeStandIns(lab: Lab): Promise<void> {
+export async function removeSubstitutes(lab: Lab): Promise<void> {
   await Promise.all(
     lab.spec.hosts.map(async (host) => {
       const ids = await idsOf(host);

@@ -8,7 +8,12 @@
  * rules of the lab's let both pass.
  */
 import { SkeinError } from "../base/errors.ts";
-import { closeRule, forwardPolicies, passageChanges, passageRule } from "../kernel/netfilter/forward-policy.ts";
+import {
+  closeRule,
+  forwardPolicies,
+  forwardRuleChanges,
+  forwardAcceptRule,
+} from "../kernel/netfilter/forward-policy.ts";
 import { createNetNs, destroyNetNs, openNetNs } from "../kernel/netns.ts";
 import { openNft } from "../kernel/netfilter/nft.ts";
 import { openRtnl } from "../kernel/rtnl.ts";
@@ -60,9 +65,9 @@ table ip ${table(spec)} {
 
 /** Brings the lab's rules in iptables' own tables to these devices. */
 function letPass(nft: Nft, spec: LabSpec, devices: readonly string[]): void {
-  const { add, remove } = passageChanges(forwardPolicies(nft, table(spec)), devices);
+  const { add, remove } = forwardRuleChanges(forwardPolicies(nft, table(spec)), devices);
   for (const passage of remove) nft.run(closeRule(passage));
-  for (const passage of add) nft.run(passageRule(passage, table(spec)));
+  for (const passage of add) nft.run(forwardAcceptRule(passage, table(spec)));
 }
 
 export async function removeSwitch(spec: LabSpec): Promise<void> {
@@ -99,7 +104,7 @@ export function plugIn(spec: LabSpec, host: HostSpec): void {
 }
 
 /** Pulls or plugs a host's cable. */
-export function setCable(host: HostSpec, plugged: boolean): void {
+export function setLink(host: HostSpec, plugged: boolean): void {
   using rtnl = openRtnl();
   const port = rtnl.link(host.port);
   if (!port) throw new SkeinError("notFound", `host ${host.name} has no cable: is the lab up?`);

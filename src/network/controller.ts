@@ -5,12 +5,12 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import { notFound } from "../base/errors.ts";
-import type { Unread } from "../base/storage/unreadable-records.ts";
+import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import { hasFeature } from "../kernel/feature.ts";
 import { hasUdpServer, servingTcpSockets, tcpListeners } from "../kernel/sockets/sockdiag.ts";
 import { assemble, ensureUserChain, type Parts } from "./wiring.ts";
 import { Core } from "./core.ts";
-import { waysToEncrypt } from "./datapath/encryption.ts";
+import { encryptionMethods } from "./datapath/encryption.ts";
 import { explain } from "./plan/explain.ts";
 import { attachedTo } from "./plan/inputs.ts";
 import { Restore } from "./restore.ts";
@@ -33,7 +33,7 @@ import type {
   VerboseService,
   WireguardHost,
 } from "./types.ts";
-import type { FullTable } from "./maintenance/conntrack-usage.ts";
+import type { FullConntrackTable } from "./maintenance/conntrack-usage.ts";
 import { verboseOf } from "./inspect/verbose.ts";
 
 export async function createNetworkController(options: NetworkControllerOptions): Promise<NetworkController> {
@@ -74,7 +74,7 @@ class Controller implements NetworkController {
   }
 
   encryption(dataPathAddress: string) {
-    return waysToEncrypt(this.#core, dataPathAddress);
+    return encryptionMethods(this.#core, dataPathAddress);
   }
 
   wireguard() {
@@ -112,7 +112,7 @@ class Controller implements NetworkController {
     return [...this.#core.networks.values()].map((network) => network.spec);
   }
 
-  unread(): Unread[] {
+  unread(): UnreadableRecord[] {
     return this.#core.store.unread();
   }
 
@@ -336,7 +336,7 @@ class Controller implements NetworkController {
     return problem === undefined ? [] : [problem];
   }
 
-  fullConnectionTables(): FullTable[] {
+  fullConnectionTables(): FullConntrackTable[] {
     return this.#parts.tables.full();
   }
 

@@ -3,7 +3,7 @@
  * reconciles them. Everything that changes the state ends there.
  */
 import { Emitter, KeyedMutex } from "../base/async.ts";
-import { breather } from "../base/yield.ts";
+import { createYielder } from "../base/yield.ts";
 import { type Clock, systemClock } from "../base/time/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -11,16 +11,16 @@ import { hasFeature } from "../kernel/feature.ts";
 import { familyOf } from "../kernel/sockets/inet.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
 import { Pools } from "./ipam/pools.ts";
-import { NetworkTable } from "./networks/network-index.ts";
-import { legOf, LEG_NAME, LEG_ON_SWITCH_NAME } from "./plan/ingress-veth.ts";
+import { NetworkIndex } from "./networks/network-index.ts";
+import { ingressVethOf, INGRESS_VETH_NAME, INGRESS_VETH_PEER_NAME } from "./plan/ingress-veth.ts";
 import { planForTables, planOf } from "./plan/plan.ts";
 import type { TunnelEnd } from "./plan/vxlan-filter.ts";
-import { type NamespaceKey, type NamespacePlan, USUAL_GSO_MAX } from "./plan/types.ts";
+import { type NamespaceKey, type NamespacePlan, DEFAULT_GSO_MAX } from "./plan/types.ts";
 import { WIREGUARD_KEY } from "./plan/wireguard.ts";
-import { type Discovered, nothingDiscovered, type NetworkWorld } from "./plan/inputs.ts";
+import { type Discovered, nothingDiscovered, type PlanInputs } from "./plan/inputs.ts";
 import { describe, type RepairStep } from "./reconcile/diff.ts";
-import { BIG_TABLE, lookIntoLarge } from "./reconcile/nft-verify.ts";
-import { LeavingLinks, type OuterLink } from "./reconcile/veth-cleanup.ts";
+import { BIG_TABLE, verifyLargeTables } from "./reconcile/nft-verify.ts";
+import { VethCleanup, type OuterLink } from "./reconcile/veth-cleanup.ts";
 import { Namespaces } from "./reconcile/namespaces.ts";
 import { type Comparison, type Drifted, Reconciler } from "./reconcile/reconciler.ts";
 import type { Depth } from "./reconcile/snapshot.ts";
@@ -39,7 +39,7 @@ export class Core {
   readonly store: NetworkStore;
   readonly namespaces: Namespaces;
   readonly events: Emitter<NetworkEvent>;
-  readonly networks = new NetworkTable();
+  readonly networks = new NetworkIndex();
   readonly sandboxes = new Map<string, SandboxState>();
   /** Sandboxes of an earlier daemon were taken over. */
   hasInherited = false;
@@ -49,25 +49,25 @@ export class Core {
   cluster: ClusterNetworking | undefined;
   /** Of the device with the data path address, at most that of Ethernet: hosts with smaller devices are not alone. */
   deviceMtu = ETHERNET_MTU;
-  /** See `NetworkWorld.pathMtu`. */
+  /** See `PlanInputs.pathMtu`. */
   pathMtu = ETHERNET_MTU;
-  /** See `NetworkWorld.tunnelEnd`. */
+  /** See `PlanInputs.tunnelEnd`. */
   tunnelEnd: TunnelEnd | undefined;
-  /** See `NetworkWorld.filtersFrames`. */
+  /** See `PlanInputs.filtersFrames`. */
   filtersFrames = false;
-  /** See `NetworkWorld.discovered`: set once, when the parts are there that know it. */
+  /** See `PlanInputs.discovered`: set once, when the parts are there that know it. */
   discovered: Discovered = nothingDiscovered;
   /** Called when the host is as planned. `touched`: others may have changed it. */
   hostSettled: (touched: boolean) => Promise<void> = async () => {};
   /** Called when a sandbox is as planned. */
   sandboxSettled: (sandboxId: string) => void = () => {};
   readonly #reconciler: Reconciler;
-  readonly #breathe = breather();
+  readonly #breathe = createYielder();
   /** The leg could not be made: the host and its other networks must not wait for it. */
   #legless = false;
   /** A port was published since the ingress network came. A new daemon knows it by the leg itself. */
   #legWanted: boolean;
-  readonly #leaving: LeavingLinks;
+  readonly #leaving: VethCleanup;
   #cancelNote: (() => void) | undefined;
 
   constructor(options: NetworkControllerOptions) {
@@ -77,7 +77,7 @@ export class Core {
     this.store = new NetworkStore(options.stateDir, options.log);
     this.namespaces = new Namespaces(options.netnsDir);
     this.events = new Emitter((error) => options.log.error("a listener of network events failed", { error }));
-    this.#leaving = new LeavingLinks(this.clock, (due) => {
+    this.#leaving = new VethCleanup(this.clock, (due) => {
       this.#removeLeft(due).catch((error) =>
         this.log.error("devices of ended containers could not be removed: the regular comparison tries again", {
           error: messageOf(error),
@@ -85,7 +85,7 @@ export class Core {
       );
     });
     this.#reconciler = new Reconciler(this.namespaces, options.log);
-    this.#legWanted = this.namespaces.host.rtnl.link(LEG_NAME) !== undefined;
+    this.#legWanted = this.namespaces.host.rtnl.link(INGRESS_VETH_NAME) !== undefined;
     this.lookAtHost();
   }
 
@@ -94,7 +94,7 @@ export class Core {
     this.filtersFrames = bridgeSwitches.some((name) => hostSysctl(name) === "1");
   }
 
-  get world(): NetworkWorld {
+  get world(): PlanInputs {
     const { networks, sandboxes, cluster, discovered, pathMtu, filtersFrames, tunnelEnd } = this;
     const { meshRouting, forwardsAll = false } = this.options;
     const legless = !this.#legWanted || this.#legless || !this.#hasIngress();
@@ -175,7 +175,7 @@ export class Core {
   async lookIntoLarge(key: NamespaceKey): Promise<void> {
     const open = this.namespaces.find(key);
     const isLarge = open && [...open.loaded.values()].some(({ table }) => table.body.length > BIG_TABLE);
-    if (isLarge) await lookIntoLarge(open);
+    if (isLarge) await verifyLargeTables(open);
   }
 
   /** Outer halves of pairs are left to the kernel. To be disposed of when the namespace of the inner halves has ended. */
@@ -190,7 +190,7 @@ export class Core {
       // A namespace ends some time after its last user; until then its tunnel would keep the network's number busy, or its port.
       // The host's leg would stay under the name that the next ingress network's leg wants.
       for (const link of rtnl.links()) {
-        const busy = link.kind === "vxlan" || link.kind === "wireguard" || link.name === LEG_ON_SWITCH_NAME;
+        const busy = link.kind === "vxlan" || link.kind === "wireguard" || link.name === INGRESS_VETH_PEER_NAME;
         if (busy) await rtnl.delLink(link.index);
       }
       this.namespaces.destroy(key, file);
@@ -226,7 +226,7 @@ export class Core {
       return await run();
     } catch (error) {
       // The leg may be what was in the way; all else is tried without it.
-      if (!key.startsWith("overlay/") || !legOf(this.world)) throw error;
+      if (!key.startsWith("overlay/") || !ingressVethOf(this.world)) throw error;
       this.#withoutLeg(messageOf(error));
       return run();
     }
@@ -277,8 +277,8 @@ export class Core {
       .find((addr) => addr !== undefined);
     const device = on && rtnl.link(on.link);
     const wired = device?.name !== "lo" && device?.kind !== "dummy";
-    const gsoMax = device?.gsoMax?.[familyOf(told)] ?? USUAL_GSO_MAX;
-    const isBig = wired && gsoMax > USUAL_GSO_MAX && hasFeature("bigTcpInVxlan");
+    const gsoMax = device?.gsoMax?.[familyOf(told)] ?? DEFAULT_GSO_MAX;
+    const isBig = wired && gsoMax > DEFAULT_GSO_MAX && hasFeature("bigTcpInVxlan");
     this.tunnelEnd = on && {
       address: on.address,
       wired,

@@ -7,19 +7,19 @@ import { messageOf } from "../base/errors.ts";
 import type { Core } from "./core.ts";
 import type { Proxies } from "./datapath/proxies.ts";
 import type { GossipCluster } from "./discovery/cluster.ts";
-import type { Names } from "./dns/sandbox-dns.ts";
+import type { SandboxDns } from "./dns/sandbox-dns.ts";
 import type { Propagation } from "./propagation.ts";
-import type { Advertiser } from "./sandboxes/gratuitous-arp.ts";
+import type { GratuitousArp } from "./sandboxes/gratuitous-arp.ts";
 import type { Neighbours } from "./sandboxes/neighbours.ts";
 import { type Activity, type EndpointState, type SandboxState, sandboxKey } from "./state.ts";
 
-export interface PresenceParts {
+export interface EndpointLifecycleParts {
   readonly core: Core;
   readonly cluster: GossipCluster;
   readonly propagation: Propagation;
-  readonly names: Names;
+  readonly names: SandboxDns;
   readonly neighbours: Neighbours;
-  readonly advertiser: Advertiser;
+  readonly advertiser: GratuitousArp;
   readonly proxies: Proxies;
   /** Throws notFound. */
   readonly sandbox: (id: string) => SandboxState;
@@ -27,10 +27,10 @@ export interface PresenceParts {
   readonly emptied: (networkId: string) => Promise<void>;
 }
 
-export class Presence {
-  readonly #parts: PresenceParts;
+export class EndpointLifecycle {
+  readonly #parts: EndpointLifecycleParts;
 
-  constructor(parts: PresenceParts) {
+  constructor(parts: EndpointLifecycleParts) {
     this.#parts = parts;
   }
 

@@ -12,7 +12,7 @@ import type { BackendState } from "./discovery/acknowledgements.ts";
 import type { GossipCluster } from "./discovery/cluster.ts";
 import type { Participant } from "./discovery/records.ts";
 import type { Changed } from "./discovery/tables.ts";
-import type { Names } from "./dns/sandbox-dns.ts";
+import type { SandboxDns } from "./dns/sandbox-dns.ts";
 import type { NamespaceKey } from "./plan/types.ts";
 import type { Neighbours } from "./sandboxes/neighbours.ts";
 import { overlayKey } from "./state.ts";
@@ -23,7 +23,7 @@ export interface PropagationParts {
   readonly cluster: GossipCluster;
   readonly datapath: Datapath;
   readonly encryption: NetworkEncryption;
-  readonly names: Names;
+  readonly names: SandboxDns;
   readonly neighbours: Neighbours;
   readonly pathMtu: PathMtu;
   /** The tables of a network are in the kernel. */

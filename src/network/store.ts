@@ -10,8 +10,8 @@ import { DurableFiles } from "../base/storage/durable-files.ts";
 import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
 import { parseDocument } from "../base/storage/storage-versions.ts";
 import type { Logger } from "../base/log.ts";
-import { type Unread, unreadOf } from "../base/storage/unreadable-records.ts";
-import { writePassingFile } from "../kernel/volatile-file.ts";
+import { type UnreadableRecord, unreadableRecord } from "../base/storage/unreadable-records.ts";
+import { writeVolatileFile } from "../kernel/volatile-file.ts";
 import type { NetworkState, SandboxState } from "./state.ts";
 import type { ClusterNetworking, WireguardHost } from "./types.ts";
 
@@ -144,7 +144,7 @@ const records = z.array(
 );
 
 /** A gossip record as it was last heard. */
-export type KeptRecord = z.infer<typeof records>[number];
+export type CachedRecord = z.infer<typeof records>[number];
 
 /** File names are ids; anything else would leave the directory. */
 const fileOf = (id: string) => `${id.replaceAll(/[^\w.-]/g, "_")}.json`;
@@ -163,7 +163,7 @@ export class NetworkStore {
   readonly #wireguard: string;
   readonly #log: Logger;
   readonly #files = new DurableFiles();
-  readonly #unread = new Map<string, Unread>();
+  readonly #unread = new Map<string, UnreadableRecord>();
 
   constructor(dir: string, log: Logger) {
     this.#networks = join(dir, "networks");
@@ -189,7 +189,7 @@ export class NetworkStore {
 
   /** A sandbox does not outlive the machine's run, so its file need not either: no wait for the disk. */
   saveSandbox(state: SandboxState): void {
-    writePassingFile(join(this.#sandboxes, fileOf(state.id)), JSON.stringify(state));
+    writeVolatileFile(join(this.#sandboxes, fileOf(state.id)), JSON.stringify(state));
   }
 
   deleteSandbox(id: string): void {
@@ -217,11 +217,11 @@ export class NetworkStore {
   }
 
   /** What was heard of a network, for the time between a restart and the first sync. Loss of it costs only that. */
-  saveRecords(networkId: string, kept: readonly KeptRecord[]): void {
+  saveRecords(networkId: string, kept: readonly CachedRecord[]): void {
     replaceFile(join(this.#records, fileOf(networkId)), JSON.stringify(kept));
   }
 
-  records(networkId: string): KeptRecord[] {
+  records(networkId: string): CachedRecord[] {
     return this.#parse(join(this.#records, fileOf(networkId)), records) ?? [];
   }
 
@@ -234,7 +234,7 @@ export class NetworkStore {
   }
 
   /** Networks whose files could not be read. Their names, ids and subnets are theirs. */
-  unread(): Unread[] {
+  unread(): UnreadableRecord[] {
     return [...this.#unread.values()];
   }
 
@@ -263,7 +263,8 @@ export class NetworkStore {
         const path = join(dir, file);
         const found = this.#parse(path, schema, (text, error) => {
           // A sandbox does not outlive the machine's run: nobody waits for it.
-          if (kind === "network") this.#unread.set(path, unreadOf(kind, basename(file, ".json"), path, text, error));
+          if (kind === "network")
+            this.#unread.set(path, unreadableRecord(kind, basename(file, ".json"), path, text, error));
         });
         return found ?? [];
       });

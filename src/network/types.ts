@@ -4,7 +4,7 @@
  */
 import type { Emitter } from "../base/async.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
-import type { Unread } from "../base/storage/unreadable-records.ts";
+import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
 import type { DriverName } from "./drivers/names.ts";
 import type { NetworkView } from "./inspect/types.ts";
@@ -237,7 +237,7 @@ export interface NetworkController extends AsyncDisposable {
   get(id: string): NetworkSpec | undefined;
   list(): NetworkSpec[];
   /** Stored networks that this version cannot read; their names and addresses are taken. */
-  unread(): Unread[];
+  unread(): UnreadableRecord[];
   /** The endpoints on this host. */
   endpoints(networkId: string): ListedEndpoint[];
   /** Gossip members of a swarm network. */

@@ -4,7 +4,7 @@
  */
 import { messageOf } from "../base/errors.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
-import { isUserChainWhole, relayedScript, userChainScript } from "./balancer/user-chain.ts";
+import { isUserChainIntact, relayedScript, userChainScript } from "./balancer/user-chain.ts";
 import type { Core } from "./core.ts";
 import { ingressOf, reachOf } from "./datapath/balancer-state.ts";
 import { Datapath } from "./datapath/datapath.ts";
@@ -15,21 +15,21 @@ import { WireguardTunnels } from "./datapath/wireguard.ts";
 import { Acknowledgements } from "./discovery/acknowledgements.ts";
 import { GossipCluster } from "./discovery/cluster.ts";
 import { HostLiveness } from "./discovery/liveness.ts";
-import { Names } from "./dns/sandbox-dns.ts";
+import { SandboxDns } from "./dns/sandbox-dns.ts";
 import { NetworkLifecycle } from "./networks/networks.ts";
 import { Overlays } from "./networks/overlays.ts";
 import { neighbourSysctls } from "./plan/host.ts";
-import { Presence } from "./endpoint-lifecycle.ts";
+import { EndpointLifecycle } from "./endpoint-lifecycle.ts";
 import { Propagation } from "./propagation.ts";
-import { Advertiser } from "./sandboxes/gratuitous-arp.ts";
+import { GratuitousArp } from "./sandboxes/gratuitous-arp.ts";
 import { Neighbours } from "./sandboxes/neighbours.ts";
 import { Sandboxes } from "./sandboxes/sandboxes.ts";
 import { Traffic } from "./traffic/traffic.ts";
-import { ConnectionTables, tablesOf } from "./maintenance/conntrack-usage.ts";
+import { ConntrackUsage, tablesOf } from "./maintenance/conntrack-usage.ts";
 import { Firewalld, firewallCmd, firewalldTable } from "./maintenance/firewalld.ts";
 import { PathMtu } from "./maintenance/path-mtu.ts";
 import { Repairs } from "./maintenance/repairs.ts";
-import { Upkeep } from "./maintenance/resync.ts";
+import { PeriodicResync } from "./maintenance/resync.ts";
 import { View } from "./inspect/view.ts";
 
 /** What calls come to. */
@@ -48,8 +48,8 @@ export function assemble(core: Core) {
   });
   const networks = new NetworkLifecycle(core);
   const neighbours = new Neighbours(core);
-  const advertiser = new Advertiser(core);
-  const tables = new ConnectionTables({ clock: core.clock, log: core.log, read: () => tablesOf(core) });
+  const advertiser = new GratuitousArp(core);
+  const tables = new ConntrackUsage({ clock: core.clock, log: core.log, read: () => tablesOf(core) });
   const cluster = new GossipCluster(
     core,
     (networkId, changed) => {
@@ -61,7 +61,7 @@ export function assemble(core: Core) {
     },
     () => propagation.hostCame(),
   );
-  const names = new Names(core, (networkId) => cluster.participants(networkId));
+  const names = new SandboxDns(core, (networkId) => cluster.participants(networkId));
   const proxies = new Proxies(core);
   const wireguard = new WireguardTunnels(core);
   const encryption = new NetworkEncryption(core, cluster, wireguard);
@@ -98,7 +98,7 @@ export function assemble(core: Core) {
     pathMtu,
     applied: (networkId) => acknowledgements.applied(networkId),
   });
-  const presence = new Presence({
+  const presence = new EndpointLifecycle({
     core,
     cluster,
     propagation,
@@ -111,7 +111,7 @@ export function assemble(core: Core) {
   });
   const traffic = new Traffic(core, (networkId) => cluster.participants(networkId));
   const repairs = new Repairs();
-  const upkeep = new Upkeep({
+  const upkeep = new PeriodicResync({
     core,
     repairs,
     before: () => compareAll(),
@@ -198,5 +198,5 @@ export function assemble(core: Core) {
 /** Makes the operator's chain where it is missing, or somebody took away what leads to it. */
 export function ensureUserChain(core: Core, ports: HostPorts): void {
   const listed = core.namespaces.host.nft.list("table inet operator");
-  if (!isUserChainWhole(listed)) core.runOnHost(userChainScript(ports.relayed()));
+  if (!isUserChainIntact(listed)) core.runOnHost(userChainScript(ports.relayed()));
 }

@@ -7,7 +7,7 @@ import { invalid } from "../base/errors.ts";
 
 export type CgroupDriver = "cgroupfs" | "systemd";
 
-export interface CgroupPlace {
+export interface CgroupLocation {
   readonly driver: CgroupDriver;
   /** Of all containers that name none: a path, or a slice. */
   readonly parent: string;
@@ -16,10 +16,10 @@ export interface CgroupPlace {
 const defaultParents: Readonly<Record<CgroupDriver, string>> = { cgroupfs: "/skein", systemd: "system.slice" };
 
 /** What is not said is the default; throws for a parent that the driver cannot take. */
-export function cgroupPlace(asked: {
+export function cgroupLocation(asked: {
   readonly cgroupDriver?: CgroupDriver;
   readonly cgroupParent?: string;
-}): CgroupPlace {
+}): CgroupLocation {
   const { cgroupDriver: driver = "cgroupfs", cgroupParent } = asked;
   const parent = cgroupParent || defaultParents[driver];
   checkParent(driver, parent);
@@ -34,7 +34,7 @@ export function checkParent(driver: CgroupDriver, parent: string): void {
 }
 
 /** As OCI runtimes take it. `parent`: the container's own. */
-export function cgroupsPath({ driver, parent }: CgroupPlace, id: string, own = ""): string {
+export function cgroupsPath({ driver, parent }: CgroupLocation, id: string, own = ""): string {
   checkParent(driver, own);
   if (driver === "systemd") return `${own || parent}:docker:${id}`;
   return posix.join(own.startsWith("/") ? own : posix.join(parent, own), id);

@@ -5,7 +5,7 @@
  * long as the daemon runs: a later libseccomp knows more system calls.
  */
 import { existsSync, readFileSync } from "node:fs";
-import { writeFileWhole } from "../base/storage/file.ts";
+import { writeFileAtomicNoSync } from "../base/storage/file.ts";
 import { INSTRUCTION_BYTES, withSearch } from "./seccomp-search.ts";
 import type { OciSpec } from "./spec/oci.ts";
 
@@ -39,7 +39,7 @@ export class CompiledSeccomp {
     if (program === undefined) return;
     try {
       // crun reads it for each command in this container.
-      writeFileWhole(path, Buffer.from(program, "base64"));
+      writeFileAtomicNoSync(path, Buffer.from(program, "base64"));
     } catch {
       // They do with the one that is there.
     }

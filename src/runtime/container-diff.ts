@@ -4,7 +4,7 @@
  */
 import type { Dirent, Stats } from "node:fs";
 import { readdir } from "node:fs/promises";
-import { breather } from "../base/yield.ts";
+import { createYielder } from "../base/yield.ts";
 import { errnoOf } from "../base/errors.ts";
 import { lookup, sortEntries, statOf } from "./rootfs.ts";
 import type { FileChange } from "./types.ts";
@@ -55,7 +55,7 @@ async function walk(
 ): Promise<void> {
   const dir = ["", ...at].join("/");
   const { kept, gone, opaque } = await sortEntries(upper, lower, at, await entries(`${upper}${dir}`), hidden, "latin1");
-  const breath = breather();
+  const breath = createYielder();
   for (const entry of kept) {
     await breath();
     const parts = [...at, entry.name];

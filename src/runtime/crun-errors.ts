@@ -30,7 +30,7 @@ const missing = (command: string): string =>
 /** containerd's own words around the runtime's, and the code's name that it appends. */
 const framed = /^((?:.*: )?OCI runtime (?:create|exec|start) failed: )(.*?)((?:: unknown)?)$/s;
 
-export function inRuncWords(message: string, command: string): string {
+export function toRuncError(message: string, command: string): string {
   const [, before, said, after] = framed.exec(message) ?? [];
   if (before === undefined || said === undefined) return message;
   const plain = said.replace(

@@ -1,7 +1,7 @@
 /** Bytes of the files in a writable layer or a volume, as Docker counts them: contents, hard links once, directories nothing. */
 import { closeSync, constants, openSync } from "node:fs";
 import { lstat, readdir, statfs } from "node:fs/promises";
-import { breather } from "../base/yield.ts";
+import { createYielder } from "../base/yield.ts";
 import { type FileSize, sizeAt } from "./libc.ts";
 
 const { O_DIRECTORY, O_RDONLY, S_IFDIR, S_IFLNK, S_IFMT, S_IFREG } = constants;
@@ -16,7 +16,7 @@ const bytes = (path: string): Buffer => Buffer.from(path, "latin1");
 /** What vanishes meanwhile counts nothing. */
 export async function layerSize(root: string): Promise<number> {
   const seen = new Set<string>();
-  const breath = breather();
+  const breath = createYielder();
   const todo = [Buffer.from(root).toString("latin1")];
   let total = 0;
   const count = (path: string, { mode, size, inode }: FileSize) => {

@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { accessSync, constants, statSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { invalid } from "../base/errors.ts";
-import { writeFileWhole } from "../base/storage/file.ts";
+import { writeFileAtomicNoSync } from "../base/storage/file.ts";
 
 export interface OciRuntime {
   readonly name: string;
@@ -68,7 +68,7 @@ export function oneCgroupVersion(dir: string): (runtime: OciRuntime) => OciRunti
     if (runtime.path !== written) {
       const real = `'${runtime.path.replaceAll("'", "'\\''")}'`;
       const script = `#!/bin/sh\nexec unshare --mount --propagation unchanged sh -c '${VIEW}' ${real} "$@"\n`;
-      writeFileWhole(path, script, 0o755);
+      writeFileAtomicNoSync(path, script, 0o755);
       written = runtime.path;
     }
     return { name: runtime.name, path };

@@ -11,7 +11,7 @@ import { bindMount, unmountAll } from "../kernel/mounts/mount.ts";
 import type { OciRuntime } from "./oci.ts";
 
 /** Not every release of crun takes the mount alone for an answer: some want to be told that it is meant. */
-export const meant = { _LIBCONTAINER_CLONED_BINARY: "1" } as const;
+export const clonedBinaryEnv = { _LIBCONTAINER_CLONED_BINARY: "1" } as const;
 
 /** The same crun, on its mount in `dir`; made again where it is gone or the host has got another crun. */
 export function onReadOnlyMount(runtime: OciRuntime, dir: string): OciRuntime {

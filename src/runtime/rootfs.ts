@@ -3,7 +3,7 @@
  * the overlay's layers, and a file is that of the topmost layer that has it or has whited it out.
  */
 import { type Dirent, lstatSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
-import { breather } from "../base/yield.ts";
+import { createYielder } from "../base/yield.ts";
 import { errnoOf } from "../base/errors.ts";
 import { extendedAttribute } from "./libc.ts";
 
@@ -103,7 +103,7 @@ export async function sortEntries(
 ): Promise<{ kept: Dirent[]; gone: string[]; opaque: boolean }> {
   const dir = [upper, ...at].join("/");
   const opaque = hidden || (at.length > 0 && isOpaque(Buffer.from(dir, spelling)));
-  const breath = breather();
+  const breath = createYielder();
   const kept: Dirent[] = [];
   const gone = new Set(opaque ? namesBelow(lower, at, spelling) : []);
   for (const entry of entries) {

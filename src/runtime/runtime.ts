@@ -8,19 +8,25 @@ import { conflict, messageOf } from "../base/errors.ts";
 import { makeDirectory } from "../base/storage/file.ts";
 import { grpcCodeOf, status } from "../base/grpc/grpc.ts";
 import type { Logger } from "../base/log.ts";
-import { cgroupTrees, hasMixedControllers, liftCpuQuota, liftPidsLimit, removeCgroups } from "../kernel/process/cgroup.ts";
+import {
+  cgroupTrees,
+  hasMixedControllers,
+  liftCpuQuota,
+  liftPidsLimit,
+  removeCgroups,
+} from "../kernel/process/cgroup.ts";
 import { expectMove } from "../kernel/process/cgroup-migration-warmup.ts";
 import { mountWith, unmountAside, withRootOf } from "../kernel/mounts/mount.ts";
 import { OomLog } from "../kernel/process/oom.ts";
 import { AppArmor } from "./apparmor.ts";
-import { type CgroupDriver, type CgroupPlace, cgroupOf, cgroupPlace, scopeNamed, scopeOf } from "./cgroups.ts";
+import { type CgroupDriver, type CgroupLocation, cgroupOf, cgroupLocation, scopeNamed, scopeOf } from "./cgroups.ts";
 import { changesOf } from "./container-diff.ts";
-import { BACK_MS, type Containerd, connectContainerd } from "./containerd/client.ts";
+import { RECONNECT_TIMEOUT_MS, type Containerd, connectContainerd } from "./containerd/client.ts";
 import { ownPaths } from "./containerd/config.ts";
 import { translate } from "./containerd/errors.ts";
 import { Supervisor } from "./containerd/supervisor.ts";
 import { clearIncoming } from "./images/blob-files.ts";
-import { roomAt } from "./images/disk-space.ts";
+import { diskSpaceAt } from "./images/disk-space.ts";
 import { ContainerdImages } from "./images/store.ts";
 import { viewOf } from "./images/view.ts";
 import { updateIoRules } from "./io-rules.ts";
@@ -29,14 +35,14 @@ import { layerSize } from "./layer-size.ts";
 import { findRuntimes, type OciRuntime, oneCgroupVersion } from "./oci.ts";
 import { onReadOnlyMount, unmountCrun } from "./read-only-crun.ts";
 import { ociResources } from "./spec/resources.ts";
-import { scopeAssignments, scopeProcessors } from "./spec/systemd-scope.ts";
+import { scopeAssignments, scopeCpus } from "./spec/systemd-scope.ts";
 import { readStats } from "./stats.ts";
 import { TaskContainers } from "./tasks/containers.ts";
 import { EarlyShims } from "./tasks/shim-prestart.ts";
 import { resourcesAny } from "./tasks/encode.ts";
 import { Exits } from "./tasks/exits.ts";
 import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
-import { Pace } from "./tasks/shim-limiter.ts";
+import { ShimLimiter } from "./tasks/shim-limiter.ts";
 import { StoredContainers } from "./tasks/stored.ts";
 import type {
   ContainerSpec,
@@ -82,7 +88,7 @@ export async function startRuntime(options: RuntimeOptions, log: Logger): Promis
   const containerd = connectContainerd(
     options.address ?? paths.socket,
     options.namespace ?? "skein",
-    roomAt(options.root),
+    diskSpaceAt(options.root),
     options.address === undefined ? paths : undefined,
   );
   const supervisor = options.address ? undefined : new Supervisor(paths, containerd, log);
@@ -113,12 +119,12 @@ class ContainerdRuntime implements Runtime {
   readonly #stored: StoredContainers;
   readonly #containers: TaskContainers;
   readonly #rootfs = new KeyedMutex();
-  readonly #cgroups: CgroupPlace;
+  readonly #cgroups: CgroupLocation;
   /** Where systemd makes the cgroups. */
   readonly #oomLog: OomLog | undefined;
   readonly #log: Logger;
   #sweeps: NodeJS.Timeout[] = [];
-  readonly #signals = new Pace();
+  readonly #signals = new ShimLimiter();
   #disposed = false;
   #version: Promise<RuntimeVersion> | undefined;
 
@@ -132,7 +138,7 @@ class ContainerdRuntime implements Runtime {
     this.#options = options;
     this.#containerd = containerd;
     this.#supervisor = supervisor;
-    this.#cgroups = cgroupPlace(options);
+    this.#cgroups = cgroupLocation(options);
     if (this.#cgroups.driver === "systemd") this.#oomLog = new OomLog();
     const images = new ContainerdImages(containerd, (id) => this.#stored.layersOf(id), log, options);
     this.images = images;
@@ -236,7 +242,7 @@ class ContainerdRuntime implements Runtime {
   async start(spec: ContainerSpec): Promise<StartedProcess> {
     await this.#supervisor?.upToDate();
     const started = await this.#containers.start(spec);
-    const processors = scopeProcessors(spec.resources ?? {}, cgroupTrees().unified);
+    const processors = scopeCpus(spec.resources ?? {}, cgroupTrees().unified);
     if (this.#cgroups.driver === "systemd" && processors.length > 0)
       await this.#tellSystemd(scopeNamed(spec.id), processors);
     return this.#withReason(spec.id, started);
@@ -296,7 +302,7 @@ class ContainerdRuntime implements Runtime {
   /** Sent again where containerd ends meanwhile: who loses the signal to stop is killed when its time is over. */
   async kill(id: string, signal: number, options: { all?: boolean; execId?: string } = {}): Promise<void> {
     const { all = false, execId = "" } = options;
-    const deadline = systemClock.steady() + BACK_MS;
+    const deadline = systemClock.steady() + RECONNECT_TIMEOUT_MS;
     await this.#call(async (call) => {
       for (;;) {
         try {

@@ -3,7 +3,7 @@ import { posix } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type Mount, Mount_Type, NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { oncePer } from "../base/collections/memo.ts";
+import { memoize } from "../base/collections/memo.ts";
 import { expand } from "../base/template.ts";
 import { templateContext } from "./templates.ts";
 
@@ -44,7 +44,7 @@ function expandedSource(task: Task, source: string): string {
 }
 
 /** Named volumes and bind mounts, with templates expanded. */
-export const storageOf: (task: Task) => readonly TaskStorage[] = oncePer((task: Task) =>
+export const storageOf: (task: Task) => readonly TaskStorage[] = memoize((task: Task) =>
   mountsOf(task).flatMap((mount) => {
     const source = expandedSource(task, mount.source);
     if (source === "") return [];

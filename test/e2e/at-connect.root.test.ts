@@ -1,7 +1,7 @@
 /** `--vip-at-connect`: whom a container's socket is connected to when it calls a service. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { hasUnified, restartAtConnect, showUnified, unifiedOptions } from "../support/at-connect.ts";
@@ -102,7 +102,7 @@ test("virtual IPs at connect()", { skip }, async (t) => {
 
   await t.test("without the daemon the table translates, and the next daemon takes over", async () => {
     const { daemon } = hostOf(lab.lab, "a").state;
-    assert.ok(daemon && (await end(daemon, "SIGKILL", 5_000)));
+    assert.ok(daemon && (await terminate(daemon, "SIGKILL", 5_000)));
     await eventually("calls to go by the table", async () => `${await peers(vip)}` === vip);
     await restartAtConnect(lab, "a", true);
     await reachesTasks(2);

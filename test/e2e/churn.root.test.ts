@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { saveState } from "../../src/lab/state.ts";
@@ -57,7 +57,7 @@ after(async () => {
 
 async function restart(host: string, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
   const { host: spec, state } = hostOf(lab.lab, host);
-  assert.ok(state.daemon && (await end(state.daemon, signal, 15_000)));
+  assert.ok(state.daemon && (await terminate(state.daemon, signal, 15_000)));
   lab.lab.state.running[host] = await startDaemon(spec, state);
   saveState(lab.lab.state);
 }
@@ -150,7 +150,7 @@ test("scaled down while a daemon is away: nothing stale when it is back", async 
   await lab.ok("manager", "service", "scale", "web=4");
   await settled("four", 4);
   const { host, state } = hostOf(lab.lab, "worker-2");
-  assert.ok(state.daemon && (await end(state.daemon, "SIGKILL", 15_000)));
+  assert.ok(state.daemon && (await terminate(state.daemon, "SIGKILL", 15_000)));
   await lab.ok("manager", "service", "scale", "--detach", "web=1");
   await delay(2_000);
   lab.lab.state.running["worker-2"] = await startDaemon(host, state);

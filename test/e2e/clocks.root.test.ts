@@ -9,7 +9,7 @@ import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { SkeinError } from "../../src/base/errors.ts";
 import { hasOwnClock, setClock } from "../../src/lab/clock.ts";
-import { setCable } from "../../src/lab/switch.ts";
+import { setLink } from "../../src/lab/switch.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { powerOff, powerOn } from "../support/machines.ts";
@@ -141,9 +141,9 @@ test("certificates that hold for an hour", { skip: steps === 0 }, async (t) => {
     await eventually("both are ready", both, 15_000);
   }
   // Cut off beyond its end: managers refuse it, it says what to do, and is readmitted.
-  setCable(lab.host("worker"), false);
+  setLink(lab.host("worker"), false);
   await step(80);
-  setCable(lab.host("worker"), true);
+  setLink(lab.host("worker"), true);
   const says = (host: Host, words: RegExp) =>
     eventually(`${host} says so`, async () => logged(host).some((line) => words.test(line)), 120_000);
   await says("manager", /refused.*certificate has expired/);

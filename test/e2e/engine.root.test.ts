@@ -4,7 +4,7 @@ import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { hostOf, requireLab, up } from "../../src/lab/lab.ts";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { clis, control, EngineHost, skipControl } from "../support/engine.ts";
@@ -376,7 +376,7 @@ for (const [version, cli] of clis) {
       const pid = await inspect("k1", "{{.State.Pid}}");
       const { daemon } = hostOf(requireLab(lab.name), "host").state;
       assert.ok(daemon);
-      assert.ok(await end(daemon, "SIGKILL", 5_000));
+      assert.ok(await terminate(daemon, "SIGKILL", 5_000));
       await up(lab);
       assert.equal(await inspect("k1", "{{.State.Pid}} {{.State.Running}}"), `${pid} true`);
       const reached = await run(

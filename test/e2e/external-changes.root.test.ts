@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { ask } from "../../bench/support/api.ts";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { control, EngineHost, skipControl } from "../support/engine.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { eventually } from "../support/lab.ts";
@@ -125,7 +125,7 @@ test("a container that has the engine's socket reaches the next daemon by it", s
   const before = await mounted();
   assert.match(before, /docker.sock ro/);
   for (const signal of ["SIGTERM", "SIGKILL"] as const) {
-    assert.ok(host.state.daemon && (await end(host.state.daemon, signal, 20_000)));
+    assert.ok(host.state.daemon && (await terminate(host.state.daemon, signal, 20_000)));
     await ensureDaemon(host, "host");
     await eventually(`it is answered after ${signal}`, async () => (await pings()) === "OKOK", 10_000);
     assert.equal(await mounted(), before);

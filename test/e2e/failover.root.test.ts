@@ -8,13 +8,13 @@ import { readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { after, before, type TestContext, test } from "node:test";
 import { sleep, systemClock } from "../../src/base/time/clock.ts";
-import { end, signal } from "../../src/base/process/process.ts";
+import { terminate, signal } from "../../src/base/process/process.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
 import { tcpConnectIn } from "../../src/kernel/sockets/socket.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { saveState } from "../../src/lab/state.ts";
-import { setCable } from "../../src/lab/switch.ts";
+import { setLink } from "../../src/lab/switch.ts";
 import { dealtTo } from "../support/consistency.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { Talk } from "../support/open-connections.ts";
@@ -187,7 +187,7 @@ test("a cable is pulled, and plugged in again; who talked to the lost task is to
   const host = lab.host("worker-2");
   await ready();
   const open = await talks();
-  await lose(t, "worker-2", () => setCable(host, false), true);
+  await lose(t, "worker-2", () => setLink(host, false), true);
   const told = await since(Date.now(), "programs that only wait are told of the end", async () => {
     return open.vip.some((talk) => talk.ended === "ECONNABORTED");
   });
@@ -205,7 +205,7 @@ test("a cable is pulled, and plugged in again; who talked to the lost task is to
     for (const talk of all) talk[Symbol.dispose]();
   }
   const began = Date.now();
-  setCable(host, true);
+  setLink(host, true);
   await nothingTwice(t, began);
 });
 
@@ -261,9 +261,9 @@ test("the manager's own cable is out for seconds: no task of the others moves", 
   await ready();
   const ids = () => lab.ok("manager", "service", "ps", "web", "--quiet", "--filter", "desired-state=running");
   const before = await ids();
-  setCable(lab.host("manager"), false);
+  setLink(lab.host("manager"), false);
   await sleep(systemClock, 4_000);
-  setCable(lab.host("manager"), true);
+  setLink(lab.host("manager"), true);
   await ready();
   assert.equal(await ids(), before);
 });
@@ -312,7 +312,7 @@ test("an engine is killed and away for seconds: its tasks stay where they are an
   const before = await lab.ok("worker-2", "ps", "--quiet", "--no-trunc");
   const task = (await lab.ok("worker-2", "ps", "--quiet", "--filter", "ancestor=nginx")).split("\n")[0] ?? "";
   const address = await lab.ok("worker-2", "inspect", "--format", "{{.NetworkSettings.Networks.net.IPAddress}}", task);
-  assert.ok(state.daemon && (await end(state.daemon, "SIGKILL", 15_000)));
+  assert.ok(state.daemon && (await terminate(state.daemon, "SIGKILL", 15_000)));
   await eventually("withdrawn", async () => (await backends("manager")).length === 2);
   await sleep(systemClock, 6_000);
   const ping = await lab.try("manager", "exec", "box", "ping", "-c", "3", "-W", "2", address);
@@ -328,7 +328,7 @@ test("a host dies", async (t) => {
   const die = () => {
     signal(state.init, "SIGKILL");
     // Its network namespace lives on; the kernel of a dead host refuses no connections.
-    setCable(host, false);
+    setLink(host, false);
   };
   await lose(t, "worker-2", die, true);
 });

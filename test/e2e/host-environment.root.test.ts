@@ -4,8 +4,8 @@ import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import { end } from "../../src/base/process/process.ts";
-import { answers, daemonCommand, inside } from "../../src/lab/host.ts";
+import { terminate } from "../../src/base/process/process.ts";
+import { respondsToPing, daemonCommand, inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
@@ -57,10 +57,10 @@ test("containers that end while the daemon can open no file have ended, and can 
 async function daemonBy(script: string): Promise<AsyncDisposable> {
   const { state, daemon } = running();
   const host = lab.host("host");
-  await end(daemon, "SIGTERM", 20_000);
+  await terminate(daemon, "SIGTERM", 20_000);
   const [program = "", ...args] = inside(state, ["sh", "-ec", script, "sh", ...daemonCommand(host)]);
   const ended = once(spawn(program, args, { stdio: "ignore" }), "exit");
-  await eventually(`it answers: ${script}`, () => answers(host.socket), 20_000);
+  await eventually(`it answers: ${script}`, () => respondsToPing(host.socket), 20_000);
   return {
     async [Symbol.asyncDispose]() {
       await lab.in("host", "pkill", "--pidfile", `${host.runDir}/skeind.pid`);

@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } f
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { childrenOf, end, type ProcessRef, processRef, startDetached } from "../../src/base/process/process.ts";
+import { childrenOf, terminate, type ProcessRef, processRef, startDetached } from "../../src/base/process/process.ts";
 import { hasFeature } from "../../src/kernel/feature.ts";
 import { dockerCli } from "../../src/lab/docker.ts";
 import { daemonCommand, inside, startDaemon } from "../../src/lab/host.ts";
@@ -70,7 +70,7 @@ const withoutHost = (words: readonly string[]) =>
 
 async function restart(signal: "SIGTERM" | "SIGKILL"): Promise<void> {
   const { host, state } = hostOf(lab.lab, "host");
-  assert.ok(state.daemon && (await end(state.daemon, signal, 15_000)));
+  assert.ok(state.daemon && (await terminate(state.daemon, signal, 15_000)));
   lab.lab.state.running.host = await startDaemon(host, state);
   saveState(lab.lab.state);
 }
@@ -605,7 +605,7 @@ describe("the API on TCP", () => {
   let dir: string;
   let daemon: ProcessRef | undefined;
   after(async () => {
-    if (daemon) await end(daemon, "SIGTERM", 15_000);
+    if (daemon) await terminate(daemon, "SIGTERM", 15_000);
     const { host, state } = hostOf(lab.lab, "host");
     lab.lab.state.running.host = await startDaemon(host, { ...state, daemon: undefined });
     saveState(lab.lab.state);
@@ -618,7 +618,7 @@ describe("the API on TCP", () => {
     const ours = await writeCertificates(dir, ["server", "client"], [own]);
     const foreign = await writeCertificates(join(dir, "foreign"), ["client"], []);
     const { host, state } = hostOf(lab.lab, "host");
-    assert.ok(state.daemon && (await end(state.daemon, "SIGTERM", 15_000)));
+    assert.ok(state.daemon && (await terminate(state.daemon, "SIGTERM", 15_000)));
     const refused = await lab.in("host", ...daemonCommand(host), "--host", `tcp://${own}:2375`);
     assert.equal(refused.code, 78, "by which systemd knows not to try again");
     assert.match(refused.stderr, /root on this host; on TCP it is served with --tlsverify only/);
@@ -666,7 +666,7 @@ describe("the API on TCP", () => {
 describe("containerd of somebody else", () => {
   test("is used, not stopped, and the containers on it are adopted", async () => {
     const { host, state } = hostOf(lab.lab, "outside");
-    assert.ok(state.daemon && (await end(state.daemon, "SIGTERM", 15_000)));
+    assert.ok(state.daemon && (await terminate(state.daemon, "SIGTERM", 15_000)));
     const dir = mkdtempSync(join(tmpdir(), "skein-containerd-"));
     const at = `${host.runDir}/foreign`;
     const socket = `${at}/containerd.sock`;
@@ -701,18 +701,18 @@ describe("containerd of somebody else", () => {
       assert.equal((await docker("load", "-i", image)).code, 0);
       assert.equal((await docker("run", "--rm", "alpine", "echo", "hi")).stdout, "hi\n");
       assert.equal((await docker("run", "-d", "--name", "stays", "alpine", "sleep", "1000")).code, 0);
-      assert.ok(await end(first, "SIGTERM", 15_000));
+      assert.ok(await terminate(first, "SIGTERM", 15_000));
       assert.ok(existsSync(socket), "it was not ours to stop");
       const second = await up();
       assert.equal((await docker("inspect", "-f", "{{.State.Running}}", "stays")).stdout, "true\n");
       assert.equal((await docker("exec", "stays", "echo", "there")).stdout, "there\n");
       await docker("rm", "-f", "stays");
-      assert.ok(await end(second, "SIGTERM", 15_000));
+      assert.ok(await terminate(second, "SIGTERM", 15_000));
       const none = await lab.in("outside", ...daemonCommand(host), "--containerd", `${at}/none.sock`);
       assert.equal(none.code, 1);
       assert.match(none.stderr, /containerd at .*none\.sock/);
     } finally {
-      if (containerd) await end(containerd, "SIGTERM", 10_000);
+      if (containerd) await terminate(containerd, "SIGTERM", 10_000);
       rmSync(dir, { recursive: true, force: true });
     }
   });

@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { createInterface } from "node:readline";
 import { after, before, test } from "node:test";
 import { hijack } from "../../src/console/client.ts";
-import { setCable } from "../../src/lab/switch.ts";
+import { setLink } from "../../src/lab/switch.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 
 let lab: TestLab;
@@ -63,7 +63,7 @@ test("a worker is lost: logs end without it, the way to it closes, and who follo
   const engine = { kind: "unix", path: lab.host("m2").socket } as const;
   const way = await hijack(engine, { method: "POST", path: `/skein/v1/nodes/${id}/connect` });
   way.on("error", () => {}).resume();
-  setCable(lab.host("w1"), false);
+  setLink(lab.host("w1"), false);
   try {
     // The first is asked before the managers know of the loss.
     for (const why of ["(disconnected unexpectedly|is not available)", "is not available"]) {
@@ -74,7 +74,7 @@ test("a worker is lost: logs end without it, the way to it closes, and who follo
     await eventually("the way is closed", async () => !way.readable);
   } finally {
     way.destroy();
-    setCable(lab.host("w1"), true);
+    setLink(lab.host("w1"), true);
   }
   await eventually("it is back", async () => (await told("w1", "Status.State")) === "ready", PATIENCE_MS);
   await Promise.all([all.hears("w1"), last.hears("w1")]);
@@ -98,7 +98,7 @@ test("the leader is lost: who follows logs goes on with the next one", async () 
   using all = follow(one);
   using last = follow(other, "--tail", "1");
   await Promise.all([all.hears("w1", ...managers), last.hears("w1", ...managers)]);
-  setCable(lab.host(leader), false);
+  setLink(lab.host(leader), false);
   await eventually(
     "another one leads",
     async () => (await lab.try(one, "swarm", "update", "--task-history-limit", "6")).code === 0,

@@ -6,11 +6,11 @@ import assert from "node:assert/strict";
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { end, signal } from "../../src/base/process/process.ts";
+import { terminate, signal } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
-import { setCable } from "../../src/lab/switch.ts";
+import { setLink } from "../../src/lab/switch.ts";
 import { type DataKey, forgetUnlockKey, readCredentials, unlockKeys } from "../../src/swarm/ca/files.ts";
 import { parseUnlockKey } from "../../src/swarm/ca/encryption-at-rest.ts";
 import { opened, valuesIn } from "../support/etcd-file.ts";
@@ -43,7 +43,7 @@ function daemonOf(host: string) {
   return daemon;
 }
 
-const kill = async (host: string) => assert.ok(await end(daemonOf(host), "SIGKILL", 5_000));
+const kill = async (host: string) => assert.ok(await terminate(daemonOf(host), "SIGKILL", 5_000));
 
 async function start(host: string): Promise<void> {
   const { host: spec, state } = hostOf(lab.lab, host);
@@ -197,8 +197,8 @@ test("the leader is killed, frozen, or cut off: another one leads within seconds
       back: async (host: string) => signal(daemonOf(host), "SIGCONT"),
     },
     {
-      how: async (host: string) => setCable(lab.host(host), false),
-      back: async (host: string) => setCable(lab.host(host), true),
+      how: async (host: string) => setLink(lab.host(host), false),
+      back: async (host: string) => setLink(lab.host(host), true),
     },
   ];
   for (const { how, back } of ways) {
@@ -423,7 +423,7 @@ test("locked: a restarted manager gives nothing away until it is unlocked", asyn
   assert.doesNotMatch(keyFile, /PRIVATE KEY|DATA KEY/);
   assert.doesNotMatch(readFileSync(`${state}/etcd/data/member/snap/db`, "latin1"), /PRIVATE KEY|skein\/box/);
   await eventually("the old key opens nothing", async () => openedOn("m1", before).db.length === 0);
-  assert.equal(await end(daemonOf("m1"), "SIGTERM", 15_000), true);
+  assert.equal(await terminate(daemonOf("m1"), "SIGTERM", 15_000), true);
   await start("m1");
   assert.equal(await lab.ok("m1", "info", "--format", "{{.Swarm.LocalNodeState}}"), "locked");
   // Nothing of all that is on the disk, the containers of tasks among it, tells a secret or a key.
@@ -465,7 +465,7 @@ test("backup and restore: what was lost with the manager's disk is there again",
   const { stateDir } = lab.host("m1");
   const file = `${stateDir}/kept.tar`;
   const skein = (...args: string[]) => run([`${root}/bin/skein`, "swarm", ...args, "--data-root", stateDir]);
-  const stop = () => end(daemonOf("m1"), "SIGTERM", 15_000);
+  const stop = () => terminate(daemonOf("m1"), "SIGTERM", 15_000);
   assert.match((await skein("backup", file)).stderr, /the swarm's state in \S+ is in use\nskein: stop skeind first/);
   assert.ok(!existsSync(file));
   assert.match((await run([`${root}/bin/skein`, "swarm", "backup", file])).stderr, /there is no manager's state/);

@@ -4,7 +4,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { run } from "../../src/lab/process.ts";
 import { EngineHost } from "../support/engine.ts";
 import { ensureDaemon } from "../support/faults.ts";
@@ -132,7 +132,7 @@ test("the daemon is restarted while containers talk: their logs have every line,
   await host.docker("run", "-d", "--name", "floods", "alpine", "sh", "-c", floods);
   for (let turn = 0; turn < 3; turn++) {
     const { daemon } = host.state;
-    assert.ok(daemon && (await end(daemon, "SIGTERM", 20_000)));
+    assert.ok(daemon && (await terminate(daemon, "SIGTERM", 20_000)));
     await ensureDaemon(host, "host");
   }
   await host.docker("kill", "halves", "floods");

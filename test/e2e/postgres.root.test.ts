@@ -6,12 +6,12 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { sleep, systemClock } from "../../src/base/time/clock.ts";
-import { childrenOf, end, processRef, signal } from "../../src/base/process/process.ts";
+import { childrenOf, terminate, processRef, signal } from "../../src/base/process/process.ts";
 import { startDaemon, stopHost } from "../../src/lab/host.ts";
 import { hostOf, up } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { saveState } from "../../src/lab/state.ts";
-import { setCable } from "../../src/lab/switch.ts";
+import { setLink } from "../../src/lab/switch.ts";
 import { eventually, soonStable, TestLab } from "../support/lab.ts";
 import { POSTGRES_IMAGE, postgresArchive } from "../support/postgres.ts";
 
@@ -88,8 +88,8 @@ async function survives(outcome: "kept" | "replaced", fault: () => Promise<unkno
 }
 
 async function unplugged(meanwhile: () => Promise<unknown>): Promise<void> {
-  setCable(lab.host(WORKER), false);
-  await meanwhile().finally(() => setCable(lab.host(WORKER), true));
+  setLink(lab.host(WORKER), false);
+  await meanwhile().finally(() => setLink(lab.host(WORKER), true));
 }
 
 /** As a paused virtual machine: no process runs, and its kernel does not respond. */
@@ -106,7 +106,7 @@ async function frozen(ms: number): Promise<void> {
 
 /** Kills every process of the worker, and boots it again once the managers have noticed. */
 async function powerCycle(): Promise<void> {
-  setCable(lab.host(WORKER), false);
+  setLink(lab.host(WORKER), false);
   await stopHost(hostOf(lab.lab, WORKER).state);
   await eventually("the worker is down", async () => (await nodeState()) === "down", TIMEOUT_MS);
   lab = new TestLab(await up({ name: lab.lab.spec.name, names: ["manager", WORKER] }));
@@ -168,7 +168,7 @@ test("a stop-first update with a grace period of 2 min, across a restart of the 
     await update("--stop-grace-period", "2s");
     await each((name) => shows(name, /waiting for task \S+ to stop/));
     const { host, state } = hostOf(lab.lab, WORKER);
-    assert.ok(state.daemon && (await end(state.daemon, "SIGKILL", 15_000)));
+    assert.ok(state.daemon && (await terminate(state.daemon, "SIGKILL", 15_000)));
     lab.lab.state.running[WORKER] = await startDaemon(host, state);
     saveState(lab.lab.state);
   }),
@@ -179,7 +179,7 @@ test("a power cut", () => survives("replaced", powerCycle));
 test("a reboot", () =>
   survives("replaced", async () => {
     const { daemon } = hostOf(lab.lab, WORKER).state;
-    assert.ok(daemon && (await end(daemon, "SIGPWR", TIMEOUT_MS)));
+    assert.ok(daemon && (await terminate(daemon, "SIGPWR", TIMEOUT_MS)));
     await powerCycle();
   }));
 

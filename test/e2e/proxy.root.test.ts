@@ -9,7 +9,7 @@ import { createServer } from "node:http";
 import { type AddressInfo, connect, type Server } from "node:net";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { end, type ProcessRef, startDetached } from "../../src/base/process/process.ts";
+import { terminate, type ProcessRef, startDetached } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { EngineHost } from "../support/engine.ts";
@@ -83,7 +83,7 @@ async function startProxy(registryPort: number): Promise<string> {
 async function restart(env: Record<string, string>): Promise<void> {
   const { host: spec, state } = hostOf(host.lab, "host");
   const running = host.lab.state.running.host;
-  assert.ok(running?.daemon && (await end(running.daemon, "SIGTERM", 20_000)));
+  assert.ok(running?.daemon && (await terminate(running.daemon, "SIGTERM", 20_000)));
   Object.assign(process.env, env);
   host.lab.state.running.host = await startDaemon(spec, state);
   for (const name of Object.keys(env)) delete process.env[name];
@@ -103,7 +103,7 @@ before(async () => {
   await host.docker("tag", "skein/box", IMAGE);
 });
 after(async () => {
-  if (registry) await end(registry, "SIGTERM", 3_000);
+  if (registry) await terminate(registry, "SIGTERM", 3_000);
   proxy?.close();
   await host?.[Symbol.asyncDispose]();
 });

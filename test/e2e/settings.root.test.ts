@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
@@ -39,7 +39,7 @@ const ok = async (...args: string[]) => {
 async function restartWith(settings: object): Promise<void> {
   const { host: spec, state } = hostOf(host.lab, "host");
   const running = host.lab.state.running.host;
-  assert.ok(running?.daemon && (await end(running.daemon, "SIGTERM", 20_000)));
+  assert.ok(running?.daemon && (await terminate(running.daemon, "SIGTERM", 20_000)));
   writeFileSync(`${spec.stateDir}/engine.json`, JSON.stringify(settings));
   host.lab.state.running.host = await startDaemon(spec, state, control ? "dockerd" : "skeind");
 }

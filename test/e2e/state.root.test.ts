@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { inside, startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
@@ -24,7 +24,7 @@ after(async () => {
 async function stop(host: string, signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
   const daemon = lab.lab.state.running[host]?.daemon;
   assert.ok(daemon, `no skeind runs on ${host}`);
-  assert.ok(await end(daemon, signal, 20_000));
+  assert.ok(await terminate(daemon, signal, 20_000));
 }
 
 async function start(host: string): Promise<void> {

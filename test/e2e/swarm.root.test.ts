@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { hasFeature } from "../../src/kernel/feature.ts";
-import { findRegistry, pullImages, removeStandIns } from "../../src/lab/registry-images.ts";
+import { findRegistry, pullImages, removeSubstitutes } from "../../src/lab/registry-images.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { byCli } from "../support/engine.ts";
@@ -276,7 +276,7 @@ test("a registry on a host of the lab: every host pulls from it, and a service r
   for (const host of hosts) {
     assert.equal(await lab.ok(host, "inspect", "--format", "{{.Id}}", "redis:latest"), wanted, host);
   }
-  await removeStandIns(lab.lab);
+  await removeSubstitutes(lab.lab);
   assert.match((await lab.try("worker-1", "inspect", "alpine:latest")).stderr, /No such/);
   assert.equal((await lab.try("worker-1", "inspect", "skein/box:latest")).code, 0);
 });

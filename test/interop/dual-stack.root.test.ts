@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { down, up } from "../../src/lab/lab.ts";
-import { makeImages } from "../../src/lab/demo.ts";
+import { provisionImages } from "../../src/lab/demo.ts";
 import { eventually, TestLab } from "../support/lab.ts";
 import { answersOf } from "../support/backend-sampling.ts";
 
@@ -15,7 +15,7 @@ let lab: TestLab;
 before(async () => {
   await down("ovx");
   const made = await up({ name: "ovx", subnet: "10.90.0.0/24", names: ["skein", "docker"], dockerd: ["docker"] });
-  await makeImages(made, "basic");
+  await provisionImages(made, "basic");
   lab = new TestLab(made);
   await lab.swarm();
 });

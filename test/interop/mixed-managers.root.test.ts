@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, it } from "node:test";
 import { down, up } from "../../src/lab/lab.ts";
-import { makeImages } from "../../src/lab/demo.ts";
+import { provisionImages } from "../../src/lab/demo.ts";
 import { ensureDaemon, killDaemon } from "../support/faults.ts";
 import { TestLab } from "../support/lab.ts";
 import { dockerdMissing } from "./support/dockerd.ts";
@@ -56,7 +56,7 @@ describe("a real Docker Engine under three managers of Skein", { skip: dockerdMi
       await up({ name: "mxm", subnet: "10.95.0.0/24", names: [...managers, "docker"], dockerd: ["docker"] }),
     );
     names = await serveNoNames(lab);
-    await makeImages(lab.lab, "basic");
+    await provisionImages(lab.lab, "basic");
     await lab.ok("m1", "swarm", "init", "--advertise-addr", address("m1"));
     const token = await lab.ok("m1", "swarm", "join-token", "-q", "manager");
     for (const host of ["m2", "m3"]) {

@@ -2,7 +2,7 @@
 import { mkdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { messageOf } from "../../src/base/errors.ts";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { inside, startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
@@ -101,7 +101,7 @@ async function shell({ lab, host, scratch, moved }: Place, script: string): Prom
 
 async function stop({ lab, host }: Place, signal: "SIGTERM" | "SIGKILL"): Promise<void> {
   const daemon = lab.lab.state.running[host]?.daemon;
-  if (daemon && !(await end(daemon, signal, 30_000))) throw new Error(`the engine of ${host} does not stop`);
+  if (daemon && !(await terminate(daemon, signal, 30_000))) throw new Error(`the engine of ${host} does not stop`);
 }
 
 /** Why it does not start, if it does not. */

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { inParallel } from "../../src/base/async.ts";
 import { messageOf } from "../../src/base/errors.ts";
-import { end, startDetached } from "../../src/base/process/process.ts";
+import { terminate, startDetached } from "../../src/base/process/process.ts";
 import { inside } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { TestLab } from "../support/lab.ts";
@@ -51,7 +51,7 @@ await inParallel(chosen, pairs.length, async (row) => {
   // In the order of the rows, each as soon as it can be told.
   for (let next = chosen[printed]; next && lines.has(next); next = chosen[++printed]) console.log(lines.get(next));
 });
-if (load) await end(load, "SIGTERM", 10_000);
+if (load) await terminate(load, "SIGTERM", 10_000);
 rmSync(scratch, { recursive: true, force: true });
 if (wrong > 0) process.exitCode = 1;
 

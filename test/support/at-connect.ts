@@ -1,7 +1,7 @@
 /** A lab's host with `vip-at-connect`. */
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import type { TestLab } from "./lab.ts";
@@ -24,7 +24,7 @@ export async function showUnified(lab: TestLab, host: string): Promise<void> {
 
 export async function restartAtConnect(lab: TestLab, name: string, on: boolean): Promise<void> {
   const { host, state } = hostOf(lab.lab, name);
-  if (state.daemon) assert.ok(await end(state.daemon, "SIGTERM", 20_000));
+  if (state.daemon) assert.ok(await terminate(state.daemon, "SIGTERM", 20_000));
   writeFileSync(`${host.stateDir}/engine.json`, JSON.stringify({ "vip-at-connect": on }));
   lab.lab.state.running[name] = await startDaemon(host, state, "skeind");
 }

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { down, hostOf, type Lab, up } from "../../src/lab/lab.ts";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { labSpec } from "../../src/lab/spec.ts";
-import { makeImages } from "../../src/lab/demo.ts";
+import { provisionImages } from "../../src/lab/demo.ts";
 import { TestLab } from "./lab.ts";
 import { seed } from "./preloaded-data.ts";
 
@@ -48,7 +48,7 @@ export class EngineHost extends TestLab {
     }
     if (!control) seed(hosts, ["basic"]);
     const lab: Lab = await up({ name, subnet, names: ["host"], ...(control && { dockerd: ["host"] }) });
-    await makeImages(lab, "basic");
+    await provisionImages(lab, "basic");
     return new EngineHost(lab);
   }
 

@@ -1,6 +1,6 @@
 /** What lies in the files of a stopped or running etcd: values of objects, wherever in the file they are, also long deleted ones. */
 import { readFileSync } from "node:fs";
-import { isSealed, sealedAs, unseal, unsealNamed } from "../../src/swarm/ca/encryption-at-rest.ts";
+import { isEncrypted, keyIdOf, decryptAtRest, decryptWithKeyId } from "../../src/swarm/ca/encryption-at-rest.ts";
 
 export interface FoundValue {
   /** "kind/id". */
@@ -47,8 +47,8 @@ function varint(bytes: Uint8Array, from: number): { value: number; end: number }
 export function opened(found: readonly FoundValue[], key: Uint8Array): { object: string; plain: Buffer }[] {
   return found.flatMap(({ object, value }) => {
     try {
-      if (sealedAs(value) === undefined && !isSealed(value)) return [{ object, plain: Buffer.from(value) }];
-      const open = sealedAs(value) === undefined ? unseal : unsealNamed;
+      if (keyIdOf(value) === undefined && !isEncrypted(value)) return [{ object, plain: Buffer.from(value) }];
+      const open = keyIdOf(value) === undefined ? decryptAtRest : decryptWithKeyId;
       return [{ object, plain: Buffer.from(open(key, value, object)) }];
     } catch {
       return [];

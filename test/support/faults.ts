@@ -1,11 +1,11 @@
 /** Faults of a lab, drawn from a seed, and the state in which every run of them must end. */
 import assert from "node:assert/strict";
 import { sleep, systemClock } from "../../src/base/time/clock.ts";
-import { end, isAlive } from "../../src/base/process/process.ts";
+import { terminate, isAlive } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { saveState } from "../../src/lab/state.ts";
-import { isPlugged, setCable } from "../../src/lab/switch.ts";
+import { isPlugged, setLink } from "../../src/lab/switch.ts";
 import {
   doorsOf,
   inconsistencies,
@@ -31,7 +31,7 @@ export function seeded(seed: number): () => number {
 /** Kills a host's engine and gives it no time. */
 export async function killDaemon(lab: TestLab, host: string): Promise<void> {
   const { daemon } = hostOf(lab.lab, host).state;
-  if (daemon) assert.ok(await end(daemon, "SIGKILL", 10_000));
+  if (daemon) assert.ok(await terminate(daemon, "SIGKILL", 10_000));
 }
 
 /** Starts a host's engine when it does not run. */
@@ -51,7 +51,7 @@ export async function killProgram(lab: TestLab, host: string, program: "containe
 export async function onSmallDisk(lab: TestLab, host: string, megabytes: number): Promise<void> {
   // A daemon that stops takes its containerd with it.
   const { daemon } = hostOf(lab.lab, host).state;
-  if (daemon) assert.ok(await end(daemon, "SIGTERM", 60_000));
+  if (daemon) assert.ok(await terminate(daemon, "SIGTERM", 60_000));
   const dir = lab.host(host).stateDir;
   const script = `set -e
 cp -a ${dir} /run/small-disk
@@ -83,7 +83,7 @@ export async function killTask(lab: TestLab, host: string, random: () => number)
 
 export function cable(lab: TestLab, host: string, plugged: boolean): void {
   const spec = lab.host(host);
-  if (isPlugged(spec) !== plugged) setCable(spec, plugged);
+  if (isPlugged(spec) !== plugged) setLink(spec, plugged);
 }
 
 export interface Wanted {

@@ -4,12 +4,12 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { sleep, systemClock } from "../../src/base/time/clock.ts";
 import { docker, dockerOk } from "../../src/lab/docker.ts";
-import { inside, patience } from "../../src/lab/host.ts";
+import { inside, TIMEOUT_SCALE } from "../../src/lab/host.ts";
 import type { Collection } from "../../src/lab/image/library.ts";
 import { down, hostOf, type Lab, up } from "../../src/lab/lab.ts";
 import { type ProcessOutput, run } from "../../src/lab/process.ts";
 import { type HostSpec, hostNames, labSpec } from "../../src/lab/spec.ts";
-import { makeImages } from "../../src/lab/demo.ts";
+import { provisionImages } from "../../src/lab/demo.ts";
 import { missedDeadline } from "./deadline.ts";
 import { seed } from "./preloaded-data.ts";
 
@@ -45,7 +45,7 @@ export class TestLab implements AsyncDisposable {
     }
     seed(hosts, images, options.dockerd);
     const lab = await up({ ...wanted, name, subnet });
-    for (const collection of images) await makeImages(lab, collection);
+    for (const collection of images) await provisionImages(lab, collection);
     return new TestLab(lab);
   }
 
@@ -124,7 +124,7 @@ export async function eventually<T>(
     if (value !== undefined && value !== false) return value;
     const now = Date.now();
     const waited = now - began;
-    if (waited > timeoutMs * patience) throw missedDeadline(timeoutMs, what);
+    if (waited > timeoutMs * TIMEOUT_SCALE) throw missedDeadline(timeoutMs, what);
     // A question is often a command of its own: the longer it takes anyhow, the less the machine is kept busy with asking.
     await sleep(systemClock, Math.max(50, Math.min(750, 3 * (now - asked)), Math.min(250, waited / 20)));
   }

@@ -1,7 +1,7 @@
 /** What tests leave when their process ends before they have cleared up: labs, processes, mounts, devices, files. */
 import { readdirSync, readFileSync, readlinkSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { end, isAlive, type ProcessRef, parentOf, processRef } from "../../src/base/process/process.ts";
+import { terminate, isAlive, type ProcessRef, parentOf, processRef } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { mountPointsIn, unmount } from "../../src/kernel/mounts/mount.ts";
 import { thawCgroup } from "../../src/lab/cgroup.ts";
@@ -51,8 +51,8 @@ async function endAll(isDoomed: Doomed): Promise<void> {
     const sockets = all.map(({ pid }) => /^unix:\/\/(\/run\/containerd\/s\/\w+)$/.exec(ask(pid, "cwd/address"))?.[1]);
     const freezers = all.map(({ pid }) => /:freezer:\/(skein.+)/.exec(ask(pid, "cgroup"))?.[1]);
     for (const name of freezers) if (name) thawCgroup(name);
-    await Promise.all(all.map((ref) => end(ref, "SIGTERM", GRACE_MS)));
-    const ended = await Promise.all(all.map((ref) => end(ref, "SIGKILL", END_MS)));
+    await Promise.all(all.map((ref) => terminate(ref, "SIGTERM", GRACE_MS)));
+    const ended = await Promise.all(all.map((ref) => terminate(ref, "SIGKILL", END_MS)));
     for (const path of sockets) if (path) rmSync(path, { force: true });
     const stay = all.filter((_, index) => !ended[index]).map(({ pid }) => pid);
     if (stay.length > 0) return console.log(`processes of tests do not end: ${stay.join(", ")}`);

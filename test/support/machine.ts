@@ -16,13 +16,13 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { readFileIfAny } from "../../src/base/storage/file.ts";
 import { childrenOf } from "../../src/base/process/process.ts";
 import { cgroupTrees } from "../../src/kernel/process/cgroup.ts";
-import { patience } from "../../src/lab/host.ts";
+import { TIMEOUT_SCALE } from "../../src/lab/host.ts";
 import { madeOnce } from "./fixture-cache.ts";
 
 const cache = new URL("../../.cache/hosts", import.meta.url).pathname;
 const debian = process.env.SKEIN_DEBIAN ?? "bookworm";
 const base = join(cache, debian);
-const BOOT_MS = 120_000 * patience;
+const BOOT_MS = 120_000 * TIMEOUT_SCALE;
 /** A command that enters a machine is still in a cgroup outside of it. */
 const ENTER = `for tree in /sys/fs/cgroup /sys/fs/cgroup/systemd; do
   [ ! -e $tree/user.slice/cgroup.procs ] || echo $$ >$tree/user.slice/cgroup.procs
@@ -239,7 +239,7 @@ export class Machine {
       const child = spawn("nsenter", args, {
         env,
         stdio: ["ignore", "pipe", "pipe"],
-        timeout: options.timeout ?? 300_000 * patience,
+        timeout: options.timeout ?? 300_000 * TIMEOUT_SCALE,
       });
       let stdout = "";
       let stderr = "";

@@ -1,7 +1,7 @@
 /** A lab of three managers, with access to their daemons and their etcd processes. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { childrenOf, end, type ProcessRef, processRef } from "../../src/base/process/process.ts";
+import { childrenOf, terminate, type ProcessRef, processRef } from "../../src/base/process/process.ts";
 import { startDaemon } from "../../src/lab/host.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { eventually, TestLab } from "./lab.ts";
@@ -56,7 +56,7 @@ export class ManagerLab extends TestLab {
   }
 
   async stopDaemon(host: string): Promise<void> {
-    assert.ok(await end(this.daemon(host), "SIGTERM", 60_000));
+    assert.ok(await terminate(this.daemon(host), "SIGTERM", 60_000));
   }
 
   async startDaemon(host: string): Promise<void> {

@@ -7,12 +7,12 @@ import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { end } from "../../src/base/process/process.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { type Collection, collections } from "../../src/lab/image/library.ts";
 import { down, hostOf, up } from "../../src/lab/lab.ts";
 import type { HostSpec } from "../../src/lab/spec.ts";
-import { makeImages } from "../../src/lab/demo.ts";
+import { provisionImages } from "../../src/lab/demo.ts";
 
 /** Says where the copies are, to all processes of a run. */
 const VARIABLE = "SKEIN_TEST_SEEDS";
@@ -34,8 +34,9 @@ export async function makeSeeds(): Promise<void> {
     for (const [index, collection] of collections.entries()) {
       const lab = await up(LAB);
       const { host, state } = hostOf(lab, "host");
-      await makeImages(lab, collection);
-      if (!state.daemon || !(await end(state.daemon, "SIGTERM", 20_000))) throw new Error("the engine does not end");
+      await provisionImages(lab, collection);
+      if (!state.daemon || !(await terminate(state.daemon, "SIGTERM", 20_000)))
+        throw new Error("the engine does not end");
       copy(dataOf(host), seedOf(dir, collections.slice(0, index + 1)));
     }
   } catch (error) {

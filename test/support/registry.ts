@@ -1,7 +1,7 @@
 /** Debian's docker-registry inside a lab host, on its loopback or where the other hosts reach it. */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { end, startDetached } from "../../src/base/process/process.ts";
+import { terminate, startDetached } from "../../src/base/process/process.ts";
 import { inside } from "../../src/lab/host.ts";
 import { run } from "../../src/lab/process.ts";
 import type { EngineHost } from "./engine.ts";
@@ -56,7 +56,7 @@ export async function startRegistry(
     blob: (digest) => `${files}/docker/registry/v2/blobs/sha256/${digest.slice(7, 9)}/${digest.slice(7)}/data`,
     pulls: () => readFileSync(join(dir, "log"), "utf8").match(/"GET \S+\/manifests\//g)?.length ?? 0,
     async [Symbol.asyncDispose]() {
-      await end(outer, "SIGTERM", 3_000);
+      await terminate(outer, "SIGTERM", 3_000);
     },
   };
 }

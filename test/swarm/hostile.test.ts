@@ -18,7 +18,7 @@ import { Managers } from "#proto/skein/swarm/managers_pb.js";
 import { Child } from "../../bench/support/process.ts";
 import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../src/base/grpc/grpc.ts";
 import { createCsr, createRootCa, MANAGER_OU, WORKER_OU } from "../../src/swarm/ca/certificates.ts";
-import { makeToken } from "../../src/swarm/ca/token.ts";
+import { createToken } from "../../src/swarm/ca/token.ts";
 import { TUNNEL_ALPN } from "../../src/swarm/store/etcd/tunnel.ts";
 import { eventually } from "../interop/support/dockerd.ts";
 import { closes, forge, grpcTo, hungUp, join, type Pair, RawHttp2, tlsTo } from "./support/hostile.ts";
@@ -150,8 +150,8 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
   it("join tokens: forged, malformed, of another swarm, rotated", async () => {
     const secret = cluster.worker.split("-")[3] ?? "";
     const forged = [
-      makeToken(cluster.root.certPem),
-      makeToken((await createRootCa()).certPem),
+      createToken(cluster.root.certPem),
+      createToken((await createRootCa()).certPem),
       cluster.worker.slice(0, -1),
       `${cluster.worker}0`,
       cluster.worker.toUpperCase(),
@@ -471,7 +471,7 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
     await using forgers = new Child("../../test/swarm/support/flood-child.ts");
     const { addr } = leader;
     const before = (await leader.usage()).rssMb;
-    const token = makeToken(cluster.root.certPem);
+    const token = createToken(cluster.root.certPem);
     secrets.add(token);
     const refused = forgers.ask<number>("forged", { addr, rootPem: cluster.root.certPem, token });
     let joined = 0;

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { hostOf } from "../../src/lab/lab.ts";
-import { setCable } from "../../src/lab/switch.ts";
+import { setLink } from "../../src/lab/switch.ts";
 import { eventually } from "../support/lab.ts";
 import { rows, Walk } from "../support/walk.ts";
 
@@ -132,7 +132,7 @@ test("challenge 2: a cable is pulled, the tasks move, the service goes on", asyn
     "docker service create --quiet --update-monitor 100ms --name heal --replicas 3 --network heal-net -p 8080:80 nginx",
   );
   const host = hostOf(walk.lab.lab, "worker-2").host;
-  setCable(host, false);
+  setLink(host, false);
   try {
     await eventually(
       "worker-2 is Down",
@@ -158,7 +158,7 @@ test("challenge 2: a cable is pulled, the tasks move, the service goes on", asyn
       assert.match(await walk.sh("manager", "curl -s -m 5 http://10.75.10.12:8080"), /Welcome to nginx!/);
     }
   } finally {
-    setCable(host, true);
+    setLink(host, true);
   }
   await eventually(
     "worker-2 is Ready again",

@@ -2,7 +2,7 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 
-export interface Leaving {
+export interface ClientDisconnect {
   /** The client has ended its side. Mostly it has gone, which cannot be told from that: nothing is waited for on its behalf. */
   readonly left: AbortSignal;
   /** Nothing reaches it any more. */
@@ -10,11 +10,11 @@ export interface Leaving {
 }
 
 /** `upgraded`: there the end of the client's side is the end of stdin. */
-export function leavingOf(
+export function clientDisconnectOf(
   { socket }: IncomingMessage,
   response: ServerResponse,
   upgraded: Duplex | undefined,
-): Leaving {
+): ClientDisconnect {
   const [left, closed] = [new AbortController(), new AbortController()];
   const leave = () => {
     if (!response.writableFinished) left.abort(new Error("the client went away"));

@@ -1,5 +1,5 @@
 /** Large documents as JSON, a piece at a time, so that other requests are answered in between. */
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 
 /** Longer lists are written entry by entry. */
 const LONG = 64;
@@ -8,7 +8,7 @@ const PIECE = 64 * 1024;
 
 /** The document with a newline, as `JSON.stringify` would write it. */
 export async function jsonBytes(value: unknown, signal?: AbortSignal): Promise<Buffer[]> {
-  const breathe = breather(signal);
+  const breathe = createYielder(signal);
   const parts: Buffer[] = [];
   let text = "";
   for (const piece of pieces(value)) {

@@ -12,7 +12,7 @@ const headEnd = /\n\r?\n/;
 const taken = new WeakSet<Duplex>();
 
 /** For `clientError`. True where the connection is served from here, from now on or already. */
-export function servesBareLines(server: Server, error: Error, socket: Duplex, maxHead: number): boolean {
+export function acceptLfRequest(server: Server, error: Error, socket: Duplex, maxHead: number): boolean {
   if (taken.has(socket)) return true;
   const { rawPacket } = error as Error & { rawPacket?: Buffer };
   if (!rawPacket || !(socket instanceof Socket) || socket.bytesRead !== rawPacket.length) return false;

@@ -1,7 +1,7 @@
 import type { IncomingHttpHeaders } from "node:http";
 import type { Readable } from "node:stream";
 import { invalid, SkeinError } from "../../base/errors.ts";
-import type { Shape } from "../../base/go-json.ts";
+import type { Decoder } from "../../base/go-json.ts";
 import type { Filters } from "../../engine/types.ts";
 import { compareVersions } from "./version.ts";
 
@@ -59,7 +59,7 @@ export class ApiRequest<P extends string = string> {
   }
 
   /** The body as one JSON document of this shape. An empty body is the zero value, unless one is `required`. */
-  async json<T>(shape: Shape<T>, { required = false } = {}): Promise<T> {
+  async json<T>(shape: Decoder<T>, { required = false } = {}): Promise<T> {
     const raw = await readAll(this.body, MAX_JSON_BODY);
     if (raw.length === 0 && required) throw invalid("got EOF while reading request body");
     if (raw.length === 0) return shape(undefined, "");

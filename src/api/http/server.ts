@@ -9,11 +9,11 @@ import { firstFailure, invalid, messageOf, notFound, SkeinError, unavailable } f
 import { grpcCodeOf, status as grpcStatus } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { rpcErrorText } from "../../base/grpc/rpc-error.ts";
-import { servesBareLines } from "./lf-requests.ts";
+import { acceptLfRequest } from "./lf-requests.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
 import { drained, hijackedOver, hijackHead, noInput, takeOver } from "./hijack.ts";
 import { jsonBytes } from "./json.ts";
-import { type Leaving, leavingOf } from "./client-disconnect.ts";
+import { type ClientDisconnect, clientDisconnectOf } from "./client-disconnect.ts";
 import { refuseForeignPages } from "./origin.ts";
 import type { Reply } from "./reply.ts";
 import { ApiRequest } from "./request.ts";
@@ -69,7 +69,7 @@ export function createHttpServer(options: HttpOptions): Server {
       .catch((error) => socket.end(badRequest(error)));
   });
   server.on("clientError", (error, socket) => {
-    if (!options.tls && servesBareLines(server, error, socket, MAX_URL)) return;
+    if (!options.tls && acceptLfRequest(server, error, socket, MAX_URL)) return;
     if (socket.writable) socket.end(badRequest(error));
   });
   return server;
@@ -86,7 +86,7 @@ async function serve(
   response: ServerResponse,
   socket: Duplex | undefined,
 ): Promise<void> {
-  const leaving = leavingOf(message, response, socket);
+  const leaving = clientDisconnectOf(message, response, socket);
   const method = message.method ?? "GET";
   try {
     for (const [name, value] of Object.entries(options.headers?.() ?? {})) response.setHeader(name, value);
@@ -158,7 +158,7 @@ async function send(
   response: ServerResponse,
   message: IncomingMessage,
   socket: Duplex | undefined,
-  leaving: Leaving,
+  leaving: ClientDisconnect,
 ): Promise<void> {
   const { left: signal, closed } = leaving;
   if (reply.kind !== "hijack" && reply.kind !== "webSocket" && reply.kind !== "upgrade") bind(response, socket);
@@ -252,7 +252,7 @@ async function sendHijack(
   response: ServerResponse,
   message: IncomingMessage,
   upgraded: Duplex | undefined,
-  { left, closed }: Leaving,
+  { left, closed }: ClientDisconnect,
 ): Promise<void> {
   // Where that fails the client has gone, and what waits for it is let go below.
   const socket = upgraded ?? (await takeOver(message).catch(() => undefined));

@@ -39,7 +39,7 @@ export function frames(pieces: readonly Piece[]): Buffer {
 }
 
 /** What ends logs early is told in them, as Docker does: their status is sent, and a broken connection says nothing. */
-export async function* tellingErrors(parts: AsyncIterable<Uint8Array>, tty: boolean): AsyncGenerator<Uint8Array> {
+export async function* withStreamedErrors(parts: AsyncIterable<Uint8Array>, tty: boolean): AsyncGenerator<Uint8Array> {
   try {
     yield* parts;
   } catch (error) {

@@ -1,7 +1,7 @@
 /** The swarm's part of `docker info` and of the `Swarm` header. */
 import { conditionWarnings } from "../../swarm/conditions.ts";
 import { duplicateWarnings } from "../../swarm/duplicates.ts";
-import { passedOver } from "../../swarm/manager/overlay/encryption.ts";
+import { skippedNodes } from "../../swarm/manager/overlay/encryption.ts";
 import { nodesAlone } from "../../swarm/manager/overlay/overlay-support.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import { clusterInfoToJson } from "./convert/cluster.ts";
@@ -31,7 +31,7 @@ export function swarmInfo(node: SwarmNode | undefined) {
   try {
     const control = node.control();
     const nodes = control.nodes();
-    const lacking = [passedOver(control.networks(), nodes), nodesAlone(nodes)].flatMap((words) => words ?? []);
+    const lacking = [skippedNodes(control.networks(), nodes), nodesAlone(nodes)].flatMap((words) => words ?? []);
     const managers = nodes.filter((entry) => entry.managerStatus).length;
     return {
       ...base,

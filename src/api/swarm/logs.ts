@@ -13,7 +13,7 @@ import { parseTimestamp } from "../../engine/time.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { bytes, MULTIPLEXED_STREAM, RAW_STREAM, type Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
-import { frames, tellingErrors } from "../http/stdcopy.ts";
+import { frames, withStreamedErrors } from "../http/stdcopy.ts";
 
 /** SwarmKit's tail: 0 is all, -(n+1) the last n lines. */
 function tailOf(text: string): bigint {
@@ -84,7 +84,7 @@ export function logsReply(
   const shown = { timestamps: request.query.bool("timestamps"), details: request.query.bool("details") };
   const type = !tty && request.atLeast("1.42") ? MULTIPLEXED_STREAM : RAW_STREAM;
   const messages = control.logs(selector, options, request.signal);
-  return bytes(type, tellingErrors(lines(messages, shown, tty), tty));
+  return bytes(type, withStreamedErrors(lines(messages, shown, tty), tty));
 }
 
 async function* lines(

@@ -2,7 +2,7 @@
 import { changesBetween, type ListChanges, sameList } from "./list.ts";
 
 /** Entries never change, and none is in the list twice. A group is the same object for as long as it has the same entries. */
-export class Grouped<T> {
+export class IncrementalIndex<T> {
   readonly #keysOf: (entry: T) => readonly string[];
   readonly #groups = new Map<string, readonly T[]>();
   #list: readonly T[] = [];

@@ -1,7 +1,7 @@
 import { sameList } from "./list.ts";
 
 /** `work` once for each object, for objects that never change: what it gave is kept as long as the object is. */
-export function oncePer<K extends object, V>(work: (key: K) => V): (key: K) => V {
+export function memoize<K extends object, V>(work: (key: K) => V): (key: K) => V {
   const known = new WeakMap<K, V>();
   return (key) => {
     const found = known.get(key);
@@ -13,7 +13,7 @@ export function oncePer<K extends object, V>(work: (key: K) => V): (key: K) => V
 }
 
 /** Likewise for what depends on more than the object: the last result is kept as long as the other arguments are the same. */
-export function lastPer<K extends object, A extends readonly unknown[], V>(
+export function memoizeLast<K extends object, A extends readonly unknown[], V>(
   work: (key: K, ...more: A) => V,
 ): (key: K, ...more: A) => V {
   const known = new WeakMap<K, { readonly more: A; readonly made: V }>();
@@ -27,7 +27,7 @@ export function lastPer<K extends object, A extends readonly unknown[], V>(
 }
 
 /** Likewise for lists that are made anew of the same objects: kept as long as the first of them is, and begins no other list. */
-export function oncePerList<K extends object, V>(work: (list: readonly K[]) => V): (list: readonly K[]) => V {
+export function memoizeList<K extends object, V>(work: (list: readonly K[]) => V): (list: readonly K[]) => V {
   const known = new WeakMap<K, { readonly list: readonly K[]; readonly made: V }>();
   return (list) => {
     const [first] = list;

@@ -153,7 +153,7 @@ export function addService<S extends DescService>(
 }
 
 /** The same with handlers whose messages, both ways, are the bytes of the wire. */
-export function addPassingService(
+export function addRawService(
   server: grpc.Server,
   service: DescService,
   handlerOf: (method: DescMethod) => AnyHandler,

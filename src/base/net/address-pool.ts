@@ -5,7 +5,7 @@
  */
 import { lastOf, type Subnet } from "./address.ts";
 
-export const REST_MS = 60_000;
+export const ADDRESS_QUARANTINE_MS = 60_000;
 
 export class AddressPool {
   readonly #first: bigint;
@@ -18,7 +18,7 @@ export class AddressPool {
   #free: bigint;
 
   /** Only addresses from `first` to `last` are chosen; others can be taken by name. */
-  constructor(first: bigint, last: bigint, restMs: number = REST_MS) {
+  constructor(first: bigint, last: bigint, restMs: number = ADDRESS_QUARANTINE_MS) {
     this.#first = first;
     this.#last = last;
     this.#restMs = restMs;

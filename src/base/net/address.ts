@@ -37,7 +37,7 @@ export function formatIp(ip: Ip): string {
 }
 
 /** The one spelling of an address that has many; an IPv4 address in the form of IPv6 (::ffff:a.b.c.d) is that of IPv4. */
-export function usualIp(text: string): string | undefined {
+export function canonicalIp(text: string): string | undefined {
   const ip = parseIp(text);
   if (!ip) return undefined;
   const isMapped = ip.family === 6 && ip.value >> 32n === 0xffffn;
@@ -126,7 +126,7 @@ export function isMac(text: string): boolean {
 }
 
 /** The one spelling of a MAC address that users may also write 02-42-AC-11-00-02 or 0242.ac11.0002, as Docker lets them. */
-export function usualMac(text: string): string | undefined {
+export function canonicalMac(text: string): string | undefined {
   if (!/^(?:[0-9a-f]{2}([:-])[0-9a-f]{2}(?:\1[0-9a-f]{2}){4}|[0-9a-f]{4}(?:\.[0-9a-f]{4}){2})$/i.test(text))
     return undefined;
   return formatMac([...Buffer.from(text.replace(/[:.-]/g, ""), "hex")]);

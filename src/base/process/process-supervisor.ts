@@ -5,7 +5,7 @@
 import { type Clock, sleep } from "../time/clock.ts";
 import { messageOf, unavailable } from "../errors.ts";
 import type { Logger } from "../log.ts";
-import { end, isAlive, type ProcessRef, processRef, signal, spawnDetached } from "./process.ts";
+import { terminate, isAlive, type ProcessRef, processRef, signal, spawnDetached } from "./process.ts";
 
 const FIRST_PAUSE_MS = 100;
 const LONGEST_PAUSE_MS = 5_000;
@@ -14,7 +14,7 @@ const SOUND_MS = 60_000;
 /** An adopted process is nobody's child: its end is noticed by looking. */
 const ADOPTED_POLL_MS = 1_000;
 
-export interface ChildDaemonOptions {
+export interface ProcessSupervisorOptions {
   /** For the log. */
   readonly name: string;
   /** After so long SIGTERM is followed by SIGKILL. */
@@ -36,8 +36,8 @@ export interface Launched {
   readonly failure: Error | undefined;
 }
 
-export class ChildDaemon {
-  readonly #options: ChildDaemonOptions;
+export class ProcessSupervisor {
+  readonly #options: ProcessSupervisorOptions;
   #process: ProcessRef | undefined;
   #startedAt = 0;
   #pause = FIRST_PAUSE_MS;
@@ -46,7 +46,7 @@ export class ChildDaemon {
   #stopWatch: () => void = () => {};
   readonly #stopped = new AbortController();
 
-  constructor(options: ChildDaemonOptions) {
+  constructor(options: ProcessSupervisorOptions) {
     this.#options = options;
   }
 
@@ -132,7 +132,7 @@ export class ChildDaemon {
     const process = this.#process;
     this.#process = undefined;
     this.#stopWatch();
-    if (process) await endSurely(process, this.#options.stopTimeoutMs, this.#options.clock);
+    if (process) await terminateThenKill(process, this.#options.stopTimeoutMs, this.#options.clock);
   }
 
   #ended(process: ProcessRef, how: string): void {
@@ -175,7 +175,7 @@ export class ChildDaemon {
 }
 
 /** Ends a process, by force when it does not go by itself. */
-export async function endSurely(process: ProcessRef, timeoutMs: number, clock: Clock): Promise<void> {
-  if (await end(process, "SIGTERM", timeoutMs, clock)) return;
-  while (!(await end(process, "SIGKILL", 1_000, clock)));
+export async function terminateThenKill(process: ProcessRef, timeoutMs: number, clock: Clock): Promise<void> {
+  if (await terminate(process, "SIGTERM", timeoutMs, clock)) return;
+  while (!(await terminate(process, "SIGKILL", 1_000, clock)));
 }

@@ -56,7 +56,7 @@ export function signal(ref: ProcessRef, name: NodeJS.Signals): void {
 }
 
 /** Signals, and waits until the process is gone; false when it is still there after that time. */
-export async function end(
+export async function terminate(
   ref: ProcessRef,
   name: NodeJS.Signals,
   timeoutMs: number,

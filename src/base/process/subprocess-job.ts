@@ -18,15 +18,19 @@ export interface JobStreams {
 
 type Outcome = { readonly value?: unknown } | { readonly failure: string; readonly code?: ErrorCode };
 
-/** The descriptor that the job has for `fd` of `runApart`. */
-export const HANDED = 4;
+/** The descriptor that the job has for `fd` of `runInSubprocess`. */
+export const INHERITED_FD = 4;
 
 /** The program `name` beside the module at `url`, as a source or as a bundle. */
-export const programBeside = (url: string, name: string): string =>
+export const siblingProgram = (url: string, name: string): string =>
   fileURLToPath(new URL(`./${name}.${url.endsWith(".ts") ? "ts" : "js"}`, url));
 
 /** Settles only when the process has ended: until then it may work on what its caller would take away. */
-export async function runApart(program: string, job: object, io: JobStreams & { fd?: number } = {}): Promise<unknown> {
+export async function runInSubprocess(
+  program: string,
+  job: object,
+  io: JobStreams & { fd?: number } = {},
+): Promise<unknown> {
   const { input, output, fd } = io;
   const child = spawn(process.execPath, [program], {
     stdio: [input ? "pipe" : "ignore", output ? "pipe" : "ignore", "pipe", "ipc", fd ?? "ignore"],
@@ -63,8 +67,8 @@ export async function runApart(program: string, job: object, io: JobStreams & { 
   throw outcome.code ? new SkeinError(outcome.code, outcome.failure) : new Error(outcome.failure);
 }
 
-/** All that the program of `runApart` does. It ends with its caller, whose successor may begin the same job anew. */
-export function serveApart<Job>(work: (job: Job) => unknown): void {
+/** All that the program of `runInSubprocess` does. It ends with its caller, whose successor may begin the same job anew. */
+export function serveSubprocessJob<Job>(work: (job: Job) => unknown): void {
   // An upgrade has put this program under a daemon that hands jobs over in another way. To end well would tell it that all is done.
   if (!process.send) {
     process.stderr.write("skeind's files were replaced while it runs: restart it\n");

@@ -5,10 +5,10 @@
 import { randomBytes } from "node:crypto";
 import { closeSync, fsync, mkdirSync, openSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
-import { Slots } from "../async.ts";
+import { Semaphore } from "../async.ts";
 
 /** Node has four threads for all that waits: lookups of names, packing and large files keep two. */
-const flushes = new Slots(() => 2);
+const flushes = new Semaphore(() => 2);
 
 const flush = (fd: number): Promise<void> =>
   new Promise((resolve, reject) => fsync(fd, (error) => (error ? reject(error) : resolve())));

@@ -40,7 +40,7 @@ export function isEmptyDirectory(path: string, but?: string): boolean {
 }
 
 /** As `writeFileAtomic` whatever ends the process, but after power loss the new file may be empty. No disk is waited for. */
-export function writeFileWhole(path: string, content: string | Uint8Array, mode = 0o600): void {
+export function writeFileAtomicNoSync(path: string, content: string | Uint8Array, mode = 0o600): void {
   mkdirSync(dirname(path), { recursive: true });
   const temporary = `${path}.${randomBytes(4).toString("hex")}.tmp`;
   writeFileSync(temporary, content, { mode, flag: "wx" });

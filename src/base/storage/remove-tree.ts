@@ -18,7 +18,7 @@ import {
 } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { resolve } from "node:path";
-import { breather } from "../yield.ts";
+import { createYielder } from "../yield.ts";
 import { errnoOf, messageOf, SkeinError } from "../errors.ts";
 import { closeLast } from "./file.ts";
 
@@ -69,7 +69,7 @@ const unlinkNow = (path: PathLike): void => void closeLast(unlinkHeld(path));
  */
 export async function removeTreeLater(path: string): Promise<void> {
   const walk = removal(path);
-  const breath = breather();
+  const breath = createYielder();
   for (let step = walk.next(); !step.done; ) {
     await breath();
     let failure: unknown;

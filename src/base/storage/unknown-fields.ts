@@ -16,10 +16,10 @@ type Node = Readonly<Record<string, unknown>>;
 const isNode = (value: unknown): value is Node => typeof value === "object" && value !== null && !Array.isArray(value);
 
 /** What is in `written` and not in `read`, which was made from it; undefined when that is nothing. */
-export function restOf(written: unknown, read: unknown): Rest | undefined {
+export function unknownFieldsOf(written: unknown, read: unknown): Rest | undefined {
   if (Array.isArray(written) && Array.isArray(read) && written.length === read.length) {
     const items = written.flatMap((item: unknown, index) => {
-      const rest = restOf(item, read[index]);
+      const rest = unknownFieldsOf(item, read[index]);
       return rest ? [[JSON.stringify(read[index]), rest] as const] : [];
     });
     return items.length > 0 ? { keys: {}, within: new Map(), items } : undefined;
@@ -28,7 +28,7 @@ export function restOf(written: unknown, read: unknown): Rest | undefined {
   const keys: Record<string, unknown> = {};
   const within = new Map<string, Rest>();
   for (const [key, value] of Object.entries(written)) {
-    const rest = key in read ? restOf(value, read[key]) : undefined;
+    const rest = key in read ? unknownFieldsOf(value, read[key]) : undefined;
     if (!(key in read)) keys[key] = value;
     else if (rest) within.set(key, rest);
   }
@@ -36,14 +36,14 @@ export function restOf(written: unknown, read: unknown): Rest | undefined {
 }
 
 /** `value` with the rest in its places, as far as these are still there. */
-export function withRest(value: unknown, rest: Rest | undefined): unknown {
+export function withUnknownFields(value: unknown, rest: Rest | undefined): unknown {
   if (!rest) return value;
   if (Array.isArray(value)) {
     const known = new Map(rest.items);
-    return value.map((item: unknown) => withRest(item, known.get(JSON.stringify(item))));
+    return value.map((item: unknown) => withUnknownFields(item, known.get(JSON.stringify(item))));
   }
   if (!isNode(value)) return value;
   const whole: Record<string, unknown> = { ...value };
-  for (const [key, inner] of rest.within) if (key in value) whole[key] = withRest(value[key], inner);
+  for (const [key, inner] of rest.within) if (key in value) whole[key] = withUnknownFields(value[key], inner);
   return { ...rest.keys, ...whole };
 }

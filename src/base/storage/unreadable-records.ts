@@ -4,7 +4,7 @@
  */
 import { errnoOf, messageOf } from "../errors.ts";
 
-export interface Unread {
+export interface UnreadableRecord {
   /** "container", "network", … */
   readonly kind: string;
   readonly id: string;
@@ -16,7 +16,13 @@ export interface Unread {
 }
 
 /** `text` undefined: the file itself cannot be read. */
-export function unreadOf(kind: string, id: string, path: string, text: string | undefined, error: unknown): Unread {
+export function unreadableRecord(
+  kind: string,
+  id: string,
+  path: string,
+  text: string | undefined,
+  error: unknown,
+): UnreadableRecord {
   return { kind, id, name: nameIn(text ?? ""), path, reason: reasonOf(error), text: text ?? "" };
 }
 
@@ -39,7 +45,7 @@ function nameIn(text: string): string {
 }
 
 /** Whether the document may be about this name or id: it stands in it, wherever that is, or may have stood in a damaged one. */
-export const mentions = ({ text }: Unread, word: string): boolean =>
+export const mentions = ({ text }: UnreadableRecord, word: string): boolean =>
   text.includes(JSON.stringify(word)) || !isWhole(text);
 
 function isWhole(text: string): boolean {
@@ -52,5 +58,5 @@ function isWhole(text: string): boolean {
 }
 
 /** One line for people. */
-export const wordsOf = ({ kind, id, name, path, reason }: Unread): string =>
+export const describeUnreadable = ({ kind, id, name, path, reason }: UnreadableRecord): string =>
   `${kind} ${name || id} is left as it is: this version cannot read ${path} (${reason})`;

@@ -22,17 +22,17 @@ export interface BuildkitOptions {
 }
 
 /** A build by one request, as `docker build` asked for it when it had no connection for BuildKit yet. */
-export interface WholeBuild extends SolveOrder {
+export interface BuildkitBuild extends SolveOrder {
   readonly attributes: FrontendAttributes;
   readonly archive: Readable | undefined;
   readonly signal: AbortSignal;
 }
 
 /** An encoded `StatusResponse`, or the image in the end. */
-export type WholeEvent = { readonly status: Uint8Array } | { readonly image: string };
+export type BuildkitEvent = { readonly status: Uint8Array } | { readonly image: string };
 
 export interface Buildkit extends Disposable {
-  build(build: WholeBuild): AsyncIterable<WholeEvent>;
+  build(build: BuildkitBuild): AsyncIterable<BuildkitEvent>;
   /** Serves a connection on which the client asks. */
   serve(socket: Duplex): void;
   /** Takes a connection on which the client answers; resolves when it has gone. */

@@ -9,7 +9,7 @@ import { uploadOf } from "./client.ts";
 import { contentOf } from "./content.ts";
 import type { SourceText } from "./failure.ts";
 import type { BuildSession } from "./sessions.ts";
-import { telling } from "./transfer-progress.ts";
+import { withTransferProgress } from "./transfer-progress.ts";
 
 export interface ContextOptions {
   readonly attributes: FrontendAttributes;
@@ -100,7 +100,7 @@ function sourceFiles(files: Files, dockerfile: string, { tell, onSource }: Conte
     ...files,
     async read(path, options) {
       if (path !== dockerfile) return await files.read(path, options);
-      const found = await telling(tell, name, "transferring dockerfile", async (progress) => {
+      const found = await withTransferProgress(tell, name, "transferring dockerfile", async (progress) => {
         let there = await files.read(path, options);
         if (!there && posix.basename(path) === "Dockerfile") {
           there = await files.read(posix.join(posix.dirname(path), "dockerfile"), options);
@@ -120,7 +120,7 @@ function ignoringFiles(files: Files, tell: (event: BuildEvent) => void): Files {
     async read(path, options) {
       const read = () => files.read(path, options);
       return path === ".dockerignore"
-        ? await telling(tell, `[internal] load ${path}`, "transferring context", read)
+        ? await withTransferProgress(tell, `[internal] load ${path}`, "transferring context", read)
         : await read();
     },
   };

@@ -12,7 +12,7 @@ import type { BuildResult, BuildClient, BuildOutput } from "../types.ts";
 import type { Exporter, SolveJob } from "./job.ts";
 import type { BuildSession } from "./sessions.ts";
 import { send } from "./sync/send.ts";
-import { telling } from "./transfer-progress.ts";
+import { withTransferProgress } from "./transfer-progress.ts";
 
 const METHOD = "/moby.filesync.v1.FileSend/DiffCopy";
 
@@ -83,10 +83,12 @@ export async function exportFiles(
     const call = session.channel.call(METHOD, { signal: job.signal, metadata });
     const archive = type === "tar" ? result.files : result.archive;
     if (tree) {
-      await telling(job.tell, "exporting to client directory", "copying files", (told) => send(call, tree, told));
+      await withTransferProgress(job.tell, "exporting to client directory", "copying files", (told) =>
+        send(call, tree, told),
+      );
     } else if (archive) {
       const step = type === "tar" ? "exporting to client tarball" : `exporting to ${type} image format`;
-      await telling(job.tell, step, "sending tarball", async (told) => {
+      await withTransferProgress(job.tell, step, "sending tarball", async (told) => {
         let sent = 0;
         for await (const data of archive) {
           sent += data.length;
@@ -101,7 +103,7 @@ export async function exportFiles(
 }
 
 /** An image is in the engine's store when the builder is done; its clients want to hear of it. */
-export function tellImage({ tell }: SolveJob, id: string, names: readonly string[]): void {
+export function reportImageExport({ tell }: SolveJob, id: string, names: readonly string[]): void {
   const step = "exporting to image";
   const at = Date.now();
   tell({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
@@ -131,7 +133,7 @@ export async function pushImage(
   const { signal, tell } = job;
   const step = `pushing ${full}`;
   let done: { digest: string; size: number } | undefined;
-  await telling(tell, step, "pushing layers", async () => {
+  await withTransferProgress(tell, step, "pushing layers", async () => {
     const startedAt = Date.now();
     for await (const line of images.push({ name: repository, tag, signal, ...(auth && { auth }) })) {
       const { aux, id, status, progressDetail } = pushed(line, "");

@@ -11,11 +11,11 @@ import { attributesOf, type FrontendAttributes, optionsOf } from "./attributes.t
 import { cacheSourcesOf, cacheTargetsOf } from "./caches.ts";
 import { sessionClient } from "./client.ts";
 import { contextsOf } from "./contexts.ts";
-import { exportFiles, isPushed, outputsOf, pushImage, tellImage } from "./export.ts";
+import { exportFiles, isPushed, outputsOf, pushImage, reportImageExport } from "./export.ts";
 import { failureOf, type SourceText } from "./failure.ts";
 import type { SolveJob } from "./job.ts";
 import type { Sessions } from "./sessions.ts";
-import { type Answer, answerTo } from "./subrequests.ts";
+import { type SubrequestResult, handleSubrequest } from "./subrequests.ts";
 import { sessionFiles } from "./sync/files.ts";
 
 export interface Solving {
@@ -35,7 +35,7 @@ export interface Solved {
   readonly image?: string;
   readonly built?: readonly BuiltImage[];
   /** To a question about the Dockerfile. */
-  readonly answer?: Answer;
+  readonly answer?: SubrequestResult;
 }
 
 export class Solver {
@@ -69,7 +69,7 @@ export class Solver {
     onSource: (source: SourceText) => void,
   ): Promise<Solved> {
     checkFrontend(frontend, attributes);
-    const answer = attributes.requestid ? answerTo(attributes.requestid) : undefined;
+    const answer = attributes.requestid ? handleSubrequest(attributes.requestid) : undefined;
     const { asked, signal, tell } = job;
     const session = asked.session === "" ? undefined : await this.#sessions.get(asked.session);
     const others = attributesOf(attributes, "local-sessionid:");
@@ -117,7 +117,7 @@ export class Solver {
     const cache = result.cache && { "cache.manifest": JSON.stringify(result.cache) };
     if (!image) return { built, response: { ...cache } };
     const names = image.names.map((name) => normalise(name).replace(/:latest$/, ""));
-    if (outputs.some(({ kind }) => kind === "image")) tellImage(job, image.id, names);
+    if (outputs.some(({ kind }) => kind === "image")) reportImageExport(job, image.id, names);
     let sent: { digest: string; size: number } | undefined;
     if (asked.exporters.some(isPushed)) {
       for (const name of image.names) sent = await pushImage(job, this.#images, client, name);

@@ -6,7 +6,7 @@ import type { SourceText } from "./failure.ts";
 
 const VERSION = "1.0.0";
 
-export type Answer = Readonly<Record<string, string>>;
+export type SubrequestResult = Readonly<Record<string, string>>;
 
 const DESCRIBE = "frontend.subrequests.describe";
 const described = [
@@ -27,7 +27,7 @@ interface Question {
   readonly source: () => SourceText | undefined;
 }
 
-const answers: Record<string, (question: Question) => Promise<Answer>> = {
+const answers: Record<string, (question: Question) => Promise<SubrequestResult>> = {
   "frontend.lint": async ({ builder, request, tell, source }) =>
     lintAnswer(await builder.check(request, tell), source()),
   "frontend.outline": async ({ builder, request, tell, source }) =>
@@ -38,13 +38,13 @@ const answers: Record<string, (question: Question) => Promise<Answer>> = {
 };
 
 /** The answer to a request that is none for an image; refused where there is no such request. */
-export function answerTo(name: string): (question: Question) => Promise<Answer> {
+export function handleSubrequest(name: string): (question: Question) => Promise<SubrequestResult> {
   const answer = Object.hasOwn(answers, name) ? answers[name] : undefined;
   if (!answer) throw invalid(`unsupported request ${name}`);
   return answer;
 }
 
-function describeAnswer(): Answer {
+function describeAnswer(): SubrequestResult {
   const fields = ["result.json", "result.txt"].map((name) => ({ name, description: "" }));
   const all = described.map(({ name, description, opts }) => ({
     ...{ name, version: VERSION, type: "rpc", description, opts, inputs: null, metadata: fields, refs: null },
@@ -53,7 +53,7 @@ function describeAnswer(): Answer {
   return answerOf(all, table([["NAME", "VERSION", "DESCRIPTION"], ...rows], 1));
 }
 
-const answerOf = (document: unknown, text: string): Answer => ({
+const answerOf = (document: unknown, text: string): SubrequestResult => ({
   "result.json": JSON.stringify(document, null, 2),
   "result.txt": text,
   version: VERSION,
@@ -82,7 +82,10 @@ const sourcesOf = (source: SourceText | undefined) => [Buffer.from(source?.text 
 const filled = (fields: Readonly<Record<string, string | boolean>>) =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== "" && value !== false));
 
-function outlineAnswer({ name, description, args, secrets, agents }: BuildOutline, source?: SourceText): Answer {
+function outlineAnswer(
+  { name, description, args, secrets, agents }: BuildOutline,
+  source?: SourceText,
+): SubrequestResult {
   const mounts = (all: BuildOutline["secrets"]) =>
     all.map(({ line, ...one }) => ({ ...filled(one), location: locationOf(line) }));
   const document = {
@@ -121,7 +124,7 @@ function outlineAnswer({ name, description, args, secrets, agents }: BuildOutlin
   return answerOf(document, parts.join("\n"));
 }
 
-function targetsAnswer(targets: readonly BuildTarget[], source?: SourceText): Answer {
+function targetsAnswer(targets: readonly BuildTarget[], source?: SourceText): SubrequestResult {
   const document = {
     targets: targets.map(({ name, description, last, base, platform, line }) => ({
       ...filled({ name, default: last, description, base, platform }),
@@ -136,7 +139,7 @@ function targetsAnswer(targets: readonly BuildTarget[], source?: SourceText): An
   return answerOf(document, table([["TARGET", "DESCRIPTION"], ...rows], 1));
 }
 
-function lintAnswer({ findings, error }: CheckReport, source: SourceText | undefined): Answer {
+function lintAnswer({ findings, error }: CheckReport, source: SourceText | undefined): SubrequestResult {
   const warnings = findings.map(({ rule, detail, first, last }) => ({
     ruleName: rule,
     description: aboutRule(rule),

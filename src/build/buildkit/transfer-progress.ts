@@ -2,7 +2,7 @@
 import { messageOf } from "../../base/errors.ts";
 import type { BuildEvent } from "../types.ts";
 
-export async function telling<T>(
+export async function withTransferProgress<T>(
   tell: (event: BuildEvent) => void,
   step: string,
   action: string,

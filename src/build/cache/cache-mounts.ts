@@ -4,12 +4,12 @@ import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync, utimesSync } from "node:fs";
 import { join } from "node:path";
 import { deferred } from "../../base/async.ts";
-import { readFileIfAny, writeFileWhole } from "../../base/storage/file.ts";
+import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
 import { hexId } from "../../base/id.ts";
 import { removeTree, removeTreeLater } from "../../base/storage/remove-tree.ts";
 import type { RunMount } from "../plan/mounts.ts";
 
-export interface KeptDirectory {
+export interface StoredCacheMount {
   readonly id: string;
   readonly path: string;
   readonly createdAt: number;
@@ -17,7 +17,7 @@ export interface KeptDirectory {
   readonly inUse: boolean;
 }
 
-export interface CacheDirectory extends KeptDirectory {
+export interface CacheMount extends StoredCacheMount {
   /** What the Dockerfile calls it. */
   readonly name: string;
 }
@@ -29,7 +29,7 @@ interface Use {
   readonly undo: AsyncDisposableStack;
 }
 
-export class CacheDirectories {
+export class CacheMounts {
   readonly #root: string;
   readonly #uses = new Map<string, Use[]>();
 
@@ -75,13 +75,13 @@ export class CacheDirectories {
     const dir = join(this.#root, id);
     const fresh = !existsSync(join(dir, "name"));
     mkdirSync(join(dir, "files"), { recursive: true, mode: 0o755 });
-    if (fresh) writeFileWhole(join(dir, "name"), name, 0o600);
+    if (fresh) writeFileAtomicNoSync(join(dir, "name"), name, 0o600);
     const now = new Date();
     utimesSync(join(dir, "name"), now, now);
     return { path: join(dir, "files"), fresh };
   }
 
-  list(): CacheDirectory[] {
+  list(): CacheMount[] {
     return readdirSync(this.#root).flatMap((id) => {
       const dir = join(this.#root, id);
       const name = readFileIfAny(join(dir, "name"));

@@ -5,15 +5,15 @@ import { layerSize } from "../../runtime/layer-size.ts";
 import type { BuildHost } from "../run/host.ts";
 import type { BuildCache, CacheRecord } from "../types.ts";
 import { choose } from "./eviction.ts";
-import type { CacheDirectories, KeptDirectory } from "./cache-mounts.ts";
-import type { Mirrors } from "./context-cache.ts";
+import type { CacheMounts, StoredCacheMount } from "./cache-mounts.ts";
+import type { ContextCache } from "./context-cache.ts";
 import type { StepRecords } from "./records.ts";
 
 export function buildCache(
   host: BuildHost,
   records: StepRecords,
-  directories: CacheDirectories,
-  mirrors: Mirrors,
+  directories: CacheMounts,
+  mirrors: ContextCache,
 ): BuildCache {
   const list = async (): Promise<CacheRecord[]> => {
     const images = await host.engine.runtime.images.list();
@@ -61,7 +61,7 @@ export function buildCache(
 }
 
 async function recordOf(
-  { path, ...kept }: KeptDirectory,
+  { path, ...kept }: StoredCacheMount,
   kind: CacheRecord["kind"],
   description: string,
 ): Promise<CacheRecord> {

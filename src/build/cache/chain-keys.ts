@@ -8,20 +8,20 @@ import type { BuildRequest } from "../types.ts";
 import { hasFiles, isUncached, keyOf } from "./keys.ts";
 
 /** What of a step takes files from elsewhere. */
-export type Taker = CopyWork | PlannedMount;
+export type LayerConsumer = CopyWork | PlannedMount;
 
-export function takersIn(work: Work | undefined): Taker[] {
+export function layerConsumersIn(work: Work | undefined): LayerConsumer[] {
   if (work?.kind === "copy") return [work];
   return work?.kind === "run" ? work.mounts.filter((mount) => mount.type === "bind" || isSeeded(mount)) : [];
 }
 
-export class Recipes {
+export class ChainKeys {
   readonly #request: BuildRequest;
-  readonly #digestOf: (taker: Taker) => Promise<string>;
+  readonly #digestOf: (taker: LayerConsumer) => Promise<string>;
   readonly #known = new Map<StepPlan, Promise<string | undefined>>();
 
   /** `digestOf`: of the files that are taken from a context. */
-  constructor(request: BuildRequest, digestOf: (taker: Taker) => Promise<string>) {
+  constructor(request: BuildRequest, digestOf: (taker: LayerConsumer) => Promise<string>) {
     this.#request = request;
     this.#digestOf = digestOf;
   }
@@ -45,7 +45,7 @@ export class Recipes {
   async #after(before: string, work: Work | undefined): Promise<string | undefined> {
     if (!work) return before;
     const inputs = ["recipe"];
-    for (const taker of takersIn(work)) {
+    for (const taker of layerConsumersIn(work)) {
       const isFiles = "sources" in taker ? hasFiles(taker) : taker.origin.kind === "context";
       const input = isFiles ? await this.#digestOf(taker) : await this.#ofOrigin(taker.origin);
       if (input === undefined) return undefined;

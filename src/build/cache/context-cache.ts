@@ -7,8 +7,8 @@ import { existsSync, mkdirSync, readdirSync, renameSync, statSync } from "node:f
 import { join } from "node:path";
 import { hexId } from "../../base/id.ts";
 import { removeTree, removeTreeLater } from "../../base/storage/remove-tree.ts";
-import type { ContextMirrors, FileTree } from "../types.ts";
-import type { KeptDirectory } from "./cache-mounts.ts";
+import type { ContextCopies, FileTree } from "../types.ts";
+import type { StoredCacheMount } from "./cache-mounts.ts";
 
 /** As BuildKit's own: what nobody used for two days goes. */
 const KEPT_MS = 48 * 3_600_000;
@@ -20,7 +20,7 @@ interface Shared {
   users: number;
 }
 
-export class Mirrors implements ContextMirrors {
+export class ContextCache implements ContextCopies {
   readonly #root: string;
   readonly #now: () => number;
   readonly #busy = new Set<string>();
@@ -71,7 +71,7 @@ export class Mirrors implements ContextMirrors {
     }
   }
 
-  list(): KeptDirectory[] {
+  list(): StoredCacheMount[] {
     return readdirSync(this.#root).flatMap((id) => {
       if (id.startsWith(GONE)) return [];
       const path = join(this.#root, id);

@@ -4,7 +4,7 @@ import { parseDuration } from "../../base/time/duration.ts";
 import type { CacheRecord, PruneOptions } from "../types.ts";
 
 /** What the cache may have of a disk without being asked: what Docker's has. */
-export const unasked = (disk: number): PruneOptions => ({
+export const defaultEviction = (disk: number): PruneOptions => ({
   ...{ all: false, filters: new Map() },
   ...{ keepBytes: disk * 0.1, maxUsedBytes: disk * 0.6, minFreeBytes: disk * 0.2 },
 });

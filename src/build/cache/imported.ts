@@ -5,16 +5,16 @@ import { normalPlatform, type Platform, runsOn } from "../../base/platform.ts";
 import { withDefaultTag } from "../../engine/images/references.ts";
 import type { BuildJob } from "../run/host.ts";
 import type { CacheSource } from "../types.ts";
-import { lentFrom } from "./remote.ts";
-import { type LentRecord, lentBy } from "./inline.ts";
+import { importCache } from "./remote.ts";
+import { type ImportedRecord, inlineCacheRecords } from "./inline.ts";
 
 type LendingJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
 
-export async function lentIn(
+export async function importedSteps(
   job: LendingJob,
   source: CacheSource,
   platform: Platform,
-): Promise<ReadonlyMap<string, LentRecord>> {
+): Promise<ReadonlyMap<string, ImportedRecord>> {
   const { host, tell } = job;
   const name = source.kind === "image" ? source.reference : source.name;
   const step = `importing cache manifest from ${name}`;
@@ -34,15 +34,15 @@ async function find(
   { host, request, signal, work }: LendingJob,
   source: CacheSource,
   platform: Platform,
-): Promise<ReadonlyMap<string, LentRecord>> {
-  if (source.kind === "elsewhere") return await lentFrom(source.source, source.digest);
+): Promise<ReadonlyMap<string, ImportedRecord>> {
+  if (source.kind === "elsewhere") return await importCache(source.source, source.digest);
   const { images } = host.engine.runtime;
   const here = request.pull ? undefined : await images.find(source.reference, platform);
-  const lent = here && runsOn(platform, normalPlatform(here)) && lentBy(await work.base(here.id));
+  const lent = here && runsOn(platform, normalPlatform(here)) && inlineCacheRecords(await work.base(here.id));
   // One that was made elsewhere says nothing of its steps; there may be a cache of that name.
   if (lent && lent.size > 0) return lent;
   const name = withDefaultTag(source.reference);
   const auth = await request.client.registryAuth?.(registryOf(name));
   const there = await images.source(name, { signal, ...(auth && { auth }) });
-  return await lentFrom(there.source, there.top);
+  return await importCache(there.source, there.top);
 }

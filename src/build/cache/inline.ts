@@ -42,7 +42,7 @@ export function stepsOf(config: Uint8Array): readonly DoneStep[] {
 }
 
 /** A step as the cache has it, but of an image: only the build that names the image believes it. */
-export interface LentRecord extends Pick<StepRecord, "id" | "keys" | "chain" | "layer" | "createdAt"> {
+export interface ImportedRecord extends Pick<StepRecord, "id" | "keys" | "chain" | "layer" | "createdAt"> {
   /** The chain that it stands on. */
   readonly parent: string;
   /** Brings its layer here, from where the image is. */
@@ -50,9 +50,9 @@ export interface LentRecord extends Pick<StepRecord, "id" | "keys" | "chain" | "
 }
 
 /** The steps of an image, by each of their keys and by their recipes. */
-export function lentBy({ config, layers }: BaseImage): ReadonlyMap<string, LentRecord> {
+export function inlineCacheRecords({ config, layers }: BaseImage): ReadonlyMap<string, ImportedRecord> {
   const chains = chainIds(layers.map(({ diffId }) => diffId));
-  const lent = new Map<string, LentRecord>();
+  const lent = new Map<string, ImportedRecord>();
   for (const { keys, layers: height, wrote, at, recipe } of stepsOf(config)) {
     const [id = "", ...more] = keys;
     const layer = wrote ? layers[height - 1] : undefined;

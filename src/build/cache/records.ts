@@ -7,7 +7,7 @@ import { join } from "node:path";
 import * as z from "zod";
 import { KeyedMutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
-import { readFileIfAny, writeFileWhole } from "../../base/storage/file.ts";
+import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
 import type { Logger } from "../../base/log.ts";
 import type { CommittedLayer, Layers } from "../../runtime/types.ts";
@@ -157,7 +157,7 @@ export class StepRecords {
   }
 
   #save(record: StepRecord): void {
-    writeFileWhole(join(this.#dir, `${record.id}.json`), JSON.stringify(record), 0o600);
+    writeFileAtomicNoSync(join(this.#dir, `${record.id}.json`), JSON.stringify(record), 0o600);
   }
 
   async remove(record: StepRecord): Promise<void> {

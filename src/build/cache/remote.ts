@@ -7,22 +7,22 @@ import { invalid, messageOf } from "../../base/errors.ts";
 import { sha256 } from "../../runtime/images/content.ts";
 import { chainIds, parseConfig, parseIndex, parseManifest } from "../../runtime/images/manifest.ts";
 import type { BaseImage, BlobSource, IndexEntry, LayerWork } from "../../runtime/types.ts";
-import type { MadeTarget } from "../execute.ts";
+import type { TargetResult } from "../execute.ts";
 import type { BuildJob } from "../run/host.ts";
 import type { CacheTarget } from "../types.ts";
-import { cacheNote, type LentRecord, lentBy } from "./inline.ts";
+import { cacheNote, type ImportedRecord, inlineCacheRecords } from "./inline.ts";
 
 /** A configuration has no more. */
 const MAX_CONFIG = 32 * 1024 * 1024;
 
 /** The steps that are told of below a digest, by each of their keys. */
-export async function lentFrom(source: BlobSource, digest: string): Promise<ReadonlyMap<string, LentRecord>> {
+export async function importCache(source: BlobSource, digest: string): Promise<ReadonlyMap<string, ImportedRecord>> {
   const { bytes } = await source.manifest(digest);
-  const lent = new Map<string, LentRecord>();
+  const lent = new Map<string, ImportedRecord>();
   if ("manifests" in JSON.parse(bytes.toString("utf8"))) {
     for (const { digest: member, platform } of parseIndex(bytes).manifests) {
       if (platform?.os === "unknown") continue;
-      for (const [key, record] of await lentFrom(source, member)) lent.set(key, record);
+      for (const [key, record] of await importCache(source, member)) lent.set(key, record);
     }
     return lent;
   }
@@ -36,7 +36,7 @@ export async function lentFrom(source: BlobSource, digest: string): Promise<Read
     layers: layers.map((blob, place) => ({ diffId: diffIds[place] ?? "", blob })),
     ...{ chain: chains.at(-1) ?? "", manifest: digest },
   };
-  for (const [key, record] of lentBy(image)) {
+  for (const [key, record] of inlineCacheRecords(image)) {
     const { layer, chain } = record;
     const below = diffIds.slice(0, chains.indexOf(chain));
     lent.set(key, layer ? { ...record, fetch: (work) => work.take(source, layer, below) } : record);
@@ -61,9 +61,9 @@ async function documentOf(source: BlobSource, { digest, size }: { digest: string
 type CacheJob = Pick<BuildJob, "work" | "host" | "tell">;
 
 /** Puts the steps of a build there; gives the digest of it all. */
-export async function sendCache(
+export async function exportCache(
   { work, host, tell }: CacheJob,
-  all: readonly MadeTarget[],
+  all: readonly TargetResult[],
   { name, whole, ignoreErrors, open }: CacheTarget,
 ): Promise<IndexEntry["manifest"] | undefined> {
   const step = `exporting cache to ${name}`;
@@ -81,7 +81,7 @@ export async function sendCache(
   }
 }
 
-async function indexOf(work: LayerWork, all: readonly MadeTarget[], whole: boolean): Promise<IndexEntry["manifest"]> {
+async function indexOf(work: LayerWork, all: readonly TargetResult[], whole: boolean): Promise<IndexEntry["manifest"]> {
   const entries: IndexEntry[] = [];
   for (const { platform, made, stages } of all) {
     const { os, architecture, variant } = platform;

@@ -29,7 +29,7 @@ interface OwnGround {
 }
 
 /** What a stage begins with: what its image has, or an earlier stage in the end. */
-export type StageGround = OwnGround | { readonly stage: number };
+export type StageBase = OwnGround | { readonly stage: number };
 
 export interface CheckedFile {
   readonly parsed: ParsedDockerfile;
@@ -40,7 +40,7 @@ export interface CheckedFile {
   /** The client's value of an argument. */
   readonly given: (name: string) => string | undefined;
   /** By the stage's place; only stages that the build needs are looked into. */
-  readonly grounds: ReadonlyMap<number, StageGround>;
+  readonly grounds: ReadonlyMap<number, StageBase>;
   /** Undefined where there is no .dockerignore. */
   readonly ignores: ((path: string) => boolean) | undefined;
 }

@@ -1,6 +1,6 @@
 /** Variables and quotes in the words of a Dockerfile, by the rules of BuildKit, which are nearly those of a shell. Pure. */
 import { invalid, messageOf } from "../../base/errors.ts";
-import { linearPattern } from "../../base/safe-regexp.ts";
+import { safeRegExp } from "../../base/safe-regexp.ts";
 
 export type Variables = (name: string) => string | undefined;
 
@@ -240,7 +240,7 @@ function globOf(pattern: string, longest: boolean, anchor = ""): RegExp {
       at++;
     } else source += char.replace(/[[\]{}.+()|^$]/, "\\$&");
   }
-  return linearPattern(source);
+  return safeRegExp(source);
 }
 
 /** What ${value#pattern} (from the front) and ${value%pattern} (from the end) leave. */

@@ -1,1 +1,1 @@
-export { breather } from "../../base/yield.ts";
+export { createYielder as breather } from "../../base/yield.ts";

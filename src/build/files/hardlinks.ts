@@ -45,7 +45,7 @@ async function lookedThrough(layer: Raw, breath: () => Promise<void> | undefined
 }
 
 /** A file gets another name: what is known of its layer is no longer all. */
-export function noteShared(at: Raw): void {
+export function recordHardlinks(at: Raw): void {
   for (const layer of known.keys()) if (at.startsWith(`${layer}/`)) known.delete(layer);
   for (const look of looking) if (at.startsWith(`${look.layer}/`)) look.changed = true;
 }

@@ -26,7 +26,7 @@ import { breather } from "./breath.ts";
 import type { Above, Patterns } from "./patterns.ts";
 import { place, type Raw, rawOf, shown } from "./byte-paths.ts";
 import type { Selected } from "./select.ts";
-import { noteShared, sharedFiles } from "./hardlinks.ts";
+import { recordHardlinks, sharedFiles } from "./hardlinks.ts";
 import { type Node, Tree } from "./tree.ts";
 
 /** Copying as many files takes no longer than looking through an image. */
@@ -50,7 +50,7 @@ export interface PutOptions {
   readonly signal: AbortSignal;
 }
 
-export class Composer {
+export class LayerFileWriter {
   readonly #upper: Raw;
   readonly #lower: readonly Raw[];
   readonly #image: Tree;
@@ -285,7 +285,7 @@ export class Composer {
     try {
       linkSync(place(at), path);
       this.#taken.add(ino);
-      noteShared(at);
+      recordHardlinks(at);
       return true;
     } catch (error) {
       // Another file system, or one without links.

@@ -41,7 +41,7 @@ export interface HistoryEntry {
   readonly empty_layer?: boolean | undefined;
 }
 
-export interface Draft {
+export interface ImageDraft {
   readonly platform: Platform;
   author: string;
   config: DraftConfig;
@@ -51,7 +51,7 @@ export interface Draft {
   readonly created: string | undefined;
 }
 
-export const emptyDraft = (platform: Platform): Draft => ({
+export const emptyDraft = (platform: Platform): ImageDraft => ({
   platform,
   author: "",
   config: { WorkingDir: "/" },
@@ -59,7 +59,7 @@ export const emptyDraft = (platform: Platform): Draft => ({
   created: undefined,
 });
 
-export function draftOf(bytes: Uint8Array): Draft {
+export function draftOf(bytes: Uint8Array): ImageDraft {
   const read = documentShape.safeParse(configJson(bytes));
   if (!read.success) throw invalid(`invalid image configuration: ${read.error.issues[0]?.message ?? "malformed"}`);
   const { os, architecture, variant, author, config, history, created } = read.data;
@@ -73,7 +73,7 @@ export function draftOf(bytes: Uint8Array): Draft {
 }
 
 /** For a stage that goes on from another: its triggers were that one's. */
-export const continued = (draft: Draft): Draft => {
+export const continued = (draft: ImageDraft): ImageDraft => {
   const { OnBuild, ...config } = structuredClone(draft.config);
   return { ...draft, config, history: [...draft.history] };
 };

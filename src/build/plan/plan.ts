@@ -10,7 +10,7 @@ import { DockerfileError, readDockerfile } from "../dockerfile/lines.ts";
 import { hint, nearest } from "../dockerfile/suggest.ts";
 import { parseCommand } from "../dockerfile/parse.ts";
 import type { BuildRequest, Context } from "../types.ts";
-import { continued, type Draft, draftOf, emptyDraft } from "./image-config.ts";
+import { continued, type ImageDraft, draftOf, emptyDraft } from "./image-config.ts";
 import { expandGlobal, globalArgsOf } from "./globals.ts";
 import { type NamedContext, namedContext } from "./named-contexts.ts";
 import { formatPlatform, type Platform, parsePlatform } from "./platform.ts";
@@ -175,7 +175,7 @@ class Planner {
     ];
     const commands = [...triggers, ...own];
     const origins = await this.#origins(commands, index, platform);
-    const draft: Draft = base.draft;
+    const draft: ImageDraft = base.draft;
     delete draft.config.OnBuild;
     const shown = this.#parsed.stages.length > 1 ? stage.name || `stage-${index}` : "";
     const writers = commands.filter(({ kind }) => ["run", "copy", "add", "workdir"].includes(kind)).length;
@@ -236,7 +236,7 @@ class Planner {
     replacement: NamedContext | undefined,
   ): Promise<{
     plan: StagePlan["base"];
-    draft: Draft;
+    draft: ImageDraft;
     args: ReadonlyMap<string, string>;
     variables: ReadonlyMap<string, string>;
     triggers: readonly string[];

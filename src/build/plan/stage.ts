@@ -8,7 +8,7 @@ import { invalid, messageOf } from "../../base/errors.ts";
 import type { DockerfileCommand, Copy, Run, Written } from "../dockerfile/commands.ts";
 import { expandWord, expandWords } from "../dockerfile/expand.ts";
 import { chomped, hereDocument, DockerfileError } from "../dockerfile/lines.ts";
-import { DEFAULT_PATH, type Draft, exposedPorts, setEnv } from "./image-config.ts";
+import { DEFAULT_PATH, type ImageDraft, exposedPorts, setEnv } from "./image-config.ts";
 import { literally } from "../files/patterns.ts";
 import { gitOf } from "./git-url.ts";
 import { isSeeded, parseMount } from "./mounts.ts";
@@ -24,7 +24,7 @@ export interface StageContext {
   readonly scope: string;
   /** The token by which a character is escaped. */
   readonly token: string;
-  readonly draft: Draft;
+  readonly draft: ImageDraft;
   /** Of the client, by name. */
   readonly buildArgs: ReadonlyMap<string, string | undefined>;
   /** Those before the first FROM, and the platform's. */
@@ -44,7 +44,7 @@ const HISTORY = "buildkit.dockerfile.v0";
 
 export class StagePlanner {
   readonly #ctx: StageContext;
-  readonly #draft: Draft;
+  readonly #draft: ImageDraft;
   /** What RUN gets: the image's variables and the arguments. */
   readonly #env = new Map<string, string>();
   /** Declared arguments. */

@@ -1,6 +1,6 @@
 /** What a build will do, known whole before its first step runs. */
 import type { BaseImage } from "../../runtime/types.ts";
-import type { Draft } from "./image-config.ts";
+import type { ImageDraft } from "./image-config.ts";
 import type { RunMount } from "./mounts.ts";
 import type { Platform } from "./platform.ts";
 
@@ -93,7 +93,7 @@ export interface StagePlan {
   /** Its arguments, as they are in the end. */
   readonly args: ReadonlyMap<string, string>;
   /** What the image of this stage will say of itself. */
-  readonly draft: Draft;
+  readonly draft: ImageDraft;
 }
 
 export interface BuildPlan {

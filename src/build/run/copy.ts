@@ -4,7 +4,7 @@ import type { Readable } from "node:stream";
 import { invalid } from "../../base/errors.ts";
 import { extract } from "../../engine/containers/files/extract.ts";
 import type { CommittedLayer, OpenLayer } from "../../runtime/types.ts";
-import { Composer, type Owner, type PutOptions } from "../files/layer-writer.ts";
+import { LayerFileWriter, type Owner, type PutOptions } from "../files/layer-writer.ts";
 import { digestOf } from "../files/digest.ts";
 import { Patterns } from "../files/patterns.ts";
 import { rawOf } from "../files/byte-paths.ts";
@@ -18,7 +18,7 @@ import type { BuildJob } from "./host.ts";
 import { mountLayers } from "./overlay.ts";
 import { modeOf, ownerOf } from "./owner.ts";
 import type { Fetched } from "./remote.ts";
-import type { Ground } from "./run.ts";
+import type { RunEnvironment } from "./run.ts";
 
 /** The files of one COPY, found and fetched; their digest tells whether the step was done before. */
 export interface Gathered {
@@ -67,11 +67,11 @@ export async function copyStep(
   job: BuildJob,
   work: CopyWork,
   files: Gathered,
-  ground: Ground,
+  ground: RunEnvironment,
 ): Promise<CommittedLayer> {
   const layer = await job.work.open(ground.chain);
   try {
-    let composer = new Composer(layer);
+    let composer = new LayerFileWriter(layer);
     const owner = ownerFor(work, layer.lower);
     const chosen = work.chown ? owner : undefined;
     const options: PutOptions = {
@@ -93,7 +93,7 @@ export async function copyStep(
         composer.directory(dest, chosen);
         await unpackInto(job, layer, dest, archive, chosen);
         // What the composer knew of the layer is no longer true: a directory may have become a link.
-        composer = new Composer(layer, { link: false });
+        composer = new LayerFileWriter(layer, { link: false });
       }
     }
     for (const { name, content } of work.documents) composer.write(work.dest, name, content, options);
@@ -121,10 +121,14 @@ function ownerFor({ chown, origin }: CopyWork, layers: readonly string[]): Owner
   return origin.kind === "context" ? { uid: 0, gid: 0 } : undefined;
 }
 
-export async function directoryStep(job: BuildJob, work: DirectoryWork, ground: Ground): Promise<CommittedLayer> {
+export async function directoryStep(
+  job: BuildJob,
+  work: DirectoryWork,
+  ground: RunEnvironment,
+): Promise<CommittedLayer> {
   const layer = await job.work.open(ground.chain);
   try {
-    new Composer(layer).directory(work.path, work.user ? ownerOf(work.user, layer.lower) : undefined);
+    new LayerFileWriter(layer).directory(work.path, work.user ? ownerOf(work.user, layer.lower) : undefined);
     return await job.work.commit(layer, ground.diffIds);
   } catch (error) {
     await job.work.discard(layer);

@@ -12,7 +12,7 @@ import { Tree } from "../files/tree.ts";
 const always = ["/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 
 /** To be called before the step; gives what clears away after it. */
-export function noteStubs({ upper, lower }: OpenLayer, targets: readonly string[]): () => void {
+export function recordStubs({ upper, lower }: OpenLayer, targets: readonly string[]): () => void {
   const before = new Tree([upper, ...lower], true);
   const missing = new Set<Raw>();
   for (const target of [...always, ...targets]) {

@@ -5,8 +5,8 @@ import { invalid, notFound } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import type { Mount } from "../../runtime/types.ts";
 import { builtinArgs } from "../builtin-args.ts";
-import type { CacheDirectories } from "../cache/cache-mounts.ts";
-import { Composer } from "../files/layer-writer.ts";
+import type { CacheMounts } from "../cache/cache-mounts.ts";
+import { LayerFileWriter } from "../files/layer-writer.ts";
 import { Patterns } from "../files/patterns.ts";
 import { type Raw, rawOf, shown } from "../files/byte-paths.ts";
 import type { Node } from "../files/tree.ts";
@@ -23,7 +23,7 @@ export interface ReadyMounts {
 
 export async function prepareMounts(
   job: BuildJob,
-  caches: CacheDirectories,
+  caches: CacheMounts,
   planned: readonly PlannedMount[],
   undo: AsyncDisposableStack,
 ): Promise<ReadyMounts> {
@@ -40,7 +40,7 @@ type Maker = (
   mount: PlannedMount,
   ready: ReadyMounts,
   undo: AsyncDisposableStack,
-  caches: CacheDirectories,
+  caches: CacheMounts,
 ) => Promise<void>;
 
 const makers: Record<PlannedMount["type"], Maker> = { bind, cache, tmpfs, secret, ssh };
@@ -88,7 +88,7 @@ async function copyInto(job: BuildJob, dir: string, mount: PlannedMount): Promis
   const source = await job.source(mount.origin);
   const found = find(source, mount);
   const target = found.node.stat.isDirectory() ? "" : posix.basename(found.path);
-  const composer = new Composer({ key: "", parent: "", upper: dir, lower: [] }, { link: false });
+  const composer = new LayerFileWriter({ key: "", parent: "", upper: dir, lower: [] }, { link: false });
   const options = { owner: undefined, mode: undefined, exclude: new Patterns([]), signal: job.signal };
   await composer.put(source.tree, [{ target, ...found, parents: [] }], "/", options);
 }
@@ -110,7 +110,7 @@ async function cache(
   mount: PlannedMount,
   { mounts }: ReadyMounts,
   undo: AsyncDisposableStack,
-  caches: CacheDirectories,
+  caches: CacheMounts,
 ): Promise<void> {
   const seed = isSeeded(mount) ? await job.source(mount.origin) : undefined;
   const name = cacheMountName(job.request, mount) + (seed ? `${SEED}${seed.id}:${mount.source}` : "");

@@ -8,18 +8,18 @@ import { hexId } from "../../base/id.ts";
 import type { Platform } from "../../base/platform.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { CommittedLayer, ContainerSpec, Mount, ProcessIo } from "../../runtime/types.ts";
-import type { CacheDirectories } from "../cache/cache-mounts.ts";
+import type { CacheMounts } from "../cache/cache-mounts.ts";
 import { BuildFailure } from "../failure.ts";
 import type { RunWork, StepPlan } from "../plan/types.ts";
 import { missingEmulator } from "./emulator.ts";
 import type { BuildJob } from "./host.ts";
 import { prepareMounts } from "./mounts.ts";
 import { hostnameOf, joinNetwork } from "./network.ts";
-import { noteStubs } from "./mountpoint-stubs.ts";
+import { recordStubs } from "./mountpoint-stubs.ts";
 
 const KILL = 9;
 
-export interface Ground {
+export interface RunEnvironment {
   /** The chain of layers that a step stands on. */
   readonly chain: string;
   readonly diffIds: readonly string[];
@@ -27,10 +27,10 @@ export interface Ground {
 
 export async function runStep(
   job: BuildJob,
-  caches: CacheDirectories,
+  caches: CacheMounts,
   step: StepPlan,
   work: RunWork,
-  ground: Ground,
+  ground: RunEnvironment,
   platform: Platform,
 ): Promise<CommittedLayer> {
   const { host, request, signal } = job;
@@ -47,7 +47,7 @@ export async function runStep(
   signal.throwIfAborted();
   const layer = await job.work.open(ground.chain, id);
   undo.defer(() => job.work.discard(layer));
-  const clear = noteStubs(
+  const clear = recordStubs(
     layer,
     mounts.map(({ target }) => target),
   );

@@ -1,9 +1,9 @@
 /** `skein show …`: a look inside an engine. What it prints is a reading; nothing is changed by it. */
 import { Command } from "commander";
 import { notFound } from "../../base/errors.ts";
-import { ask, targetOf } from "../../console/client.ts";
+import { engineRequest, targetOf } from "../../console/client.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
-import type { NetworkLook, Trace } from "../../network/inspect/types.ts";
+import type { NetworkInfo, Trace } from "../../network/inspect/types.ts";
 import {
   gossipText,
   networksText,
@@ -45,7 +45,7 @@ export function showCommand(): Command {
   );
   add("network <name>", "a network: planned and actual, who is on it, who told of whom, what was mended").action(
     (name: string, options: ShowOptions, command: Command) =>
-      print<NetworkLook>(given(options, command), `networks/${encodeURIComponent(name)}`, (view) =>
+      print<NetworkInfo>(given(options, command), `networks/${encodeURIComponent(name)}`, (view) =>
         networkText(view, Date.now()),
       ),
   );
@@ -87,6 +87,6 @@ export function traceCommand(): Command {
 
 /** What an engine of this version answers is what its types say: one program, two ends. */
 async function print<T>(options: ShowOptions, path: string, text: (view: T) => string): Promise<void> {
-  const view = await ask(targetOf(options.host, process.env), `/skein/v1/${path}`);
+  const view = await engineRequest(targetOf(options.host, process.env), `/skein/v1/${path}`);
   process.stdout.write(options.json ? `${JSON.stringify(view, null, 2)}\n` : text(view as T));
 }

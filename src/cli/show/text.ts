@@ -1,6 +1,6 @@
 /** The views as text for a person. Pure: a document in, text out; `now` in milliseconds since the epoch. */
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
-import type { NetworkLook, RefusedTunnels, Trace } from "../../network/inspect/types.ts";
+import type { NetworkInfo, RefusedTunnels, Trace } from "../../network/inspect/types.ts";
 import { ago, count, fields, indent, section, table } from "./table.ts";
 
 const short = (id: string) => id.slice(0, 12);
@@ -84,15 +84,15 @@ export function networksText(rows: readonly ShownNetwork[]): string {
   );
 }
 
-function encryptionText({ mode, blocked, refused }: NonNullable<NetworkLook["encryption"]>): string {
+function encryptionText({ mode, blocked, refused }: NonNullable<NetworkInfo["encryption"]>): string {
   const from = refused.from.map(({ host, packets }) => `${host} (${packets})`).join(", ");
   return `${mode.toUpperCase()}; in clear: ${count(blocked, "packet")} not sent, ${refused.total} refused${from && `, of late from ${from}`}`;
 }
 
-const keysText = (keys: NetworkLook["hosts"][number]["keys"]) =>
+const keysText = (keys: NetworkInfo["hosts"][number]["keys"]) =>
   keys ? `out ${keys.sends || "none"}, in ${keys.receives || "none yet"}` : "";
 
-export function networkText(network: NetworkLook, now: number): string {
+export function networkText(network: NetworkInfo, now: number): string {
   const subnets = network.subnets.map(
     ({ subnet, gateway, vni }) =>
       `${subnet}${gateway && ` gateway ${gateway}`}${vni === undefined ? "" : ` VNI ${vni}`}`,

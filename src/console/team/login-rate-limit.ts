@@ -10,7 +10,7 @@ const MAX_KNOWN = 10_000;
 export const networkOf = (address: string): string =>
   address.includes(":") ? address.split(":").slice(0, 4).join(":") : address;
 
-export class Tries {
+export class LoginRateLimiter {
   readonly #clock: Clock;
   readonly #wrong = new Map<string, { count: number; readonly until: number }>();
 

@@ -6,11 +6,11 @@ import type { IncomingMessage } from "node:http";
 import type { Clock } from "../../base/time/clock.ts";
 import { forbidden, notFound, SkeinError } from "../../base/errors.ts";
 import type { Role } from "../roles.ts";
-import { type Gate, json, openRoute } from "../routes.ts";
+import { type Authenticator, json, openRoute } from "../routes.ts";
 import { Oidc } from "./oidc.ts";
 import { PasswordCheck } from "./passwords.ts";
-import { SignIns } from "./sessions.ts";
-import { Tries } from "./login-rate-limit.ts";
+import { SessionStore } from "./sessions.ts";
+import { LoginRateLimiter } from "./login-rate-limit.ts";
 import { type TeamIdentity, roleIn, type Users } from "./users.ts";
 
 const SESSION = "__Host-skein";
@@ -31,7 +31,7 @@ export function cookieIn({ headers }: IncomingMessage, name: string): string {
   return "";
 }
 
-export interface TeamGateOptions {
+export interface TeamAuthenticatorOptions {
   readonly users: Users;
   /** "https://console.example.org" */
   readonly origin: string;
@@ -41,10 +41,17 @@ export interface TeamGateOptions {
   readonly log: (text: string) => void;
 }
 
-export function teamGate({ clock, fromOf, idleHours, log, origin, users }: TeamGateOptions): Gate {
-  const sessions = new SignIns(clock, idleHours);
+export function teamAuthenticator({
+  clock,
+  fromOf,
+  idleHours,
+  log,
+  origin,
+  users,
+}: TeamAuthenticatorOptions): Authenticator {
+  const sessions = new SessionStore(clock, idleHours);
   const passwords = new PasswordCheck();
-  const tries = new Tries(clock);
+  const tries = new LoginRateLimiter(clock);
   const oidc = new Oidc(origin + BACK, clock);
   /** Why the last try of a browser failed, by its ticket: not in an address, where others could write anything. */
   const failures = new Map<string, string>();

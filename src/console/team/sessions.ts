@@ -16,7 +16,7 @@ interface Session {
 
 const hashOf = (key: string) => createHash("sha256").update(key).digest("base64url");
 
-export class SignIns {
+export class SessionStore {
   readonly #clock: Clock;
   readonly #idleMs: number;
   readonly #sessions = new Map<string, Session>();

@@ -7,7 +7,7 @@ import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
 import type { EngineAddress } from "../client.ts";
 import { listen, MAX_HEADERS, type RunningConsole, serveConsole } from "../server.ts";
-import { teamGate } from "./login.ts";
+import { teamAuthenticator } from "./login.ts";
 import { Users } from "./users.ts";
 
 export interface TeamOptions {
@@ -59,7 +59,7 @@ export async function startTeamConsole(options: TeamOptions): Promise<TeamConsol
   if (origin === "") origin = originOf(`${tls ? "https" : "http"}://${inUrl(host)}:${open}`);
   const place = { host: new URL(origin).host, origin };
   const fromOf = tls ? peerOf : (request: IncomingMessage) => forwardedFor(request) || peerOf(request);
-  const gate = teamGate({ users, origin, idleHours, clock, fromOf, log });
+  const gate = teamAuthenticator({ users, origin, idleHours, clock, fromOf, log });
   const running = serveConsole(server, { ...options, clock, gate, place: () => place });
   const stop = tls ? followFiles(tls, server, clock, log) : () => {};
   return {

@@ -7,12 +7,12 @@
 import { type Deferred, Emitter } from "../../base/async.ts";
 import type { OutputChunk, StartedProcess } from "../../runtime/types.ts";
 import type { LoggedRun } from "../logs/follow-notifier.ts";
-import type { LogIntake } from "../logs/write-buffer.ts";
+import type { LogWriteBuffer } from "../logs/write-buffer.ts";
 import type { ContainerLog } from "../logs/log.ts";
 import type { ExecConfig } from "../request-schemas.ts";
 import { parseRfc3339 } from "../time.ts";
 import type { ContainerStatus } from "../types.ts";
-import type { Flow } from "./io/backpressure.ts";
+import type { Backpressure } from "./io/backpressure.ts";
 import type { HealthMonitor } from "./lifecycle/health.ts";
 import type { ContainerRecord } from "./record.ts";
 import { isUp } from "./lifecycle/states.ts";
@@ -23,14 +23,14 @@ export interface ContainerRun {
   /** Resolves when the exit has been dealt with: state saved, network gone. */
   readonly over: Deferred<void>;
   /** Holds the process up for slow readers. */
-  readonly flow: Flow;
-  readonly intake: LogIntake;
+  readonly flow: Backpressure;
+  readonly intake: LogWriteBuffer;
   /** Its part of the log, which ends before the run is over. */
   readonly logged: LoggedRun;
 }
 
 /** A run is over, also one that the restart policy follows up; or the container is gone. */
-export interface ContainerEnd {
+export interface ContainerExit {
   readonly what: "exit" | "removed";
   readonly exitCode: number;
 }
@@ -58,7 +58,7 @@ export class Container {
   /** A run began, or is over (also one that failed to begin). */
   readonly runs = new Emitter<"begin" | "end">();
   /** What `docker wait` waits for. */
-  readonly ends = new Emitter<ContainerEnd>();
+  readonly ends = new Emitter<ContainerExit>();
   run: ContainerRun | undefined;
   health: HealthMonitor | undefined;
   cancelRestart: (() => void) | undefined;

@@ -12,11 +12,19 @@ import { emitContainer } from "./event-attributes.ts";
 import { restart, start } from "./lifecycle/start.ts";
 import { connect, disconnect, leaveSwarm } from "./network/connect.ts";
 import { createContainer } from "./lifecycle/create.ts";
-import { claimExec, createExec, execDocument, execSession, findExec, launchDetached, requireRunning } from "./io/exec.ts";
+import {
+  claimExec,
+  createExec,
+  execDocument,
+  execSession,
+  findExec,
+  launchDetached,
+  requireRunning,
+} from "./io/exec.ts";
 import { inspectContainer } from "./inspect.ts";
 import { linked, removeLink } from "./network/links.ts";
 import { listContainers, writeContainers } from "./list.ts";
-import { askProcess, hasEnded, reach } from "./lifecycle/exit-race.ts";
+import { queryProcess, hasExited, reach } from "./lifecycle/exit-race.ts";
 import { networkToJoin } from "./network/networking.ts";
 import { claim, remove } from "./lifecycle/remove.ts";
 import { streamStats, top } from "./stats.ts";
@@ -100,7 +108,7 @@ export function createContainers(ctx: EngineContext): Containers {
       const container = get(ref);
       const size = checkedSize(width, height);
       container.size = size;
-      await askProcess(ctx, container, () => {
+      await queryProcess(ctx, container, () => {
         if (!container.up) throw new SkeinError("conflict", `container ${container.id} is not running`);
         return reach(ctx.runtime.resize(container.id, size.width, size.height));
       });
@@ -136,7 +144,7 @@ export function createContainers(ctx: EngineContext): Containers {
       try {
         await ctx.runtime.resize(container.id, size.width, size.height, id);
       } catch (error) {
-        if (!(await hasEnded(ctx, { process }))) throw error;
+        if (!(await hasExited(ctx, { process }))) throw error;
       }
     },
 

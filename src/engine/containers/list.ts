@@ -1,6 +1,6 @@
 /** `docker ps`. */
 import { inParallel } from "../../base/async.ts";
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 import { invalid } from "../../base/errors.ts";
 import type { NetworkSpec } from "../../network/types.ts";
 import type { Image } from "../../runtime/types.ts";
@@ -71,7 +71,7 @@ export interface ListOptions {
 }
 
 export async function listContainers(ctx: EngineContext, options: ListOptions): Promise<Json[]> {
-  const breathe = breather();
+  const breathe = createYielder();
   const documents: Json[] = [];
   for (const entry of await writeContainers(ctx, options)) {
     await breathe();
@@ -90,7 +90,7 @@ export async function writeContainers(ctx: EngineContext, options: ListOptions):
   for (const health of filters.get("health") ?? []) {
     if (!healths.includes(health)) throw invalid(`Unrecognised filter value for health: ${health}`);
   }
-  const breathe = breather();
+  const breathe = createYielder();
   const dated: { container: Container; created: number }[] = [];
   for (const container of ctx.registry.all()) {
     await breathe();

@@ -1,11 +1,11 @@
 /** One change of a container at a time. Whoever made one goes on when the record tells of it; the next change need not wait for that. */
 import { KeyedMutex } from "../../base/async.ts";
-import type { ContainerRegistry } from "./store.ts";
+import type { ContainerStore } from "./store.ts";
 
 export class ContainerLocks extends KeyedMutex {
-  readonly #registry: ContainerRegistry;
+  readonly #registry: ContainerStore;
 
-  constructor(registry: ContainerRegistry) {
+  constructor(registry: ContainerStore) {
     super();
     this.#registry = registry;
   }

@@ -1,5 +1,5 @@
 /** What is kept of a container on disk: everything that must survive the daemon and a power cut. */
-import { bool, dict, int, list, num, optional, type Shape, type ShapeOf, str, struct } from "../../base/go-json.ts";
+import { bool, dict, int, list, num, optional, type Decoder, type Decoded, str, struct } from "../../base/go-json.ts";
 import type { IngressPort } from "../../network/types.ts";
 import { containerConfig, endpointSettings, hostConfig } from "../request-schemas.ts";
 import type { Status } from "./lifecycle/states.ts";
@@ -9,7 +9,7 @@ import type { Status } from "./lifecycle/states.ts";
  * container would run as something else. The first one stands for none.
  */
 const oneOf =
-  <T extends string>(first: T, ...others: T[]): Shape<T> =>
+  <T extends string>(first: T, ...others: T[]): Decoder<T> =>
   (value, path) => {
     if (value === undefined || value === null) return first;
     const known = [first, ...others].find((word) => word === value);
@@ -17,7 +17,7 @@ const oneOf =
     return known;
   };
 
-const status: Shape<Status> = (value, path) => {
+const status: Decoder<Status> = (value, path) => {
   if (typeof value !== "string") throw new Error("it has no status");
   return oneOf<Status>("created", "running", "paused", "restarting", "exited", "removing", "dead")(value, path);
 };
@@ -59,7 +59,7 @@ const mountPoint = struct({
   fromMounts: bool,
   subpath: str,
 });
-export type MountPoint = ShapeOf<typeof mountPoint>;
+export type MountPoint = Decoded<typeof mountPoint>;
 
 const networkUse = struct({
   settings: endpointSettings,
@@ -70,9 +70,9 @@ const networkUse = struct({
   /** The managers' promise of an address, for attachable swarm networks. */
   attachmentId: str,
 });
-export type NetworkUse = ShapeOf<typeof networkUse>;
+export type NetworkUse = Decoded<typeof networkUse>;
 
-const ingressPorts: Shape<readonly IngressPort[]> = list(
+const ingressPorts: Decoder<readonly IngressPort[]> = list(
   struct({
     name: str,
     protocol: oneOf("tcp", "udp", "sctp"),
@@ -109,7 +109,7 @@ const taskAttachment = struct({
     service,
   }),
 });
-export type StoredAttachment = ShapeOf<typeof taskAttachment>;
+export type StoredAttachment = Decoded<typeof taskAttachment>;
 
 export const containerRecord = struct({
   id: str,
@@ -139,4 +139,4 @@ export const containerRecord = struct({
     }),
   ),
 });
-export type ContainerRecord = ShapeOf<typeof containerRecord>;
+export type ContainerRecord = Decoded<typeof containerRecord>;

@@ -9,7 +9,7 @@ import type { EngineContext } from "../context.ts";
 import { NEVER } from "../time.ts";
 import type { Json } from "../types.ts";
 import type { Container } from "./container.ts";
-import { askProcess, reach } from "./lifecycle/exit-race.ts";
+import { queryProcess, reach } from "./lifecycle/exit-race.ts";
 
 const NS_PER_TICK = 1e7;
 
@@ -155,7 +155,7 @@ export async function top(
   container: Container,
   psArgs: string,
 ): Promise<{ Titles: string[]; Processes: string[][] }> {
-  const found = await askProcess(ctx, container, () => {
+  const found = await queryProcess(ctx, container, () => {
     if (!container.up) throw conflict(`container ${container.id} is not running`);
     return reach(ctx.runtime.pids(container.id));
   });

@@ -8,12 +8,17 @@ import { existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { DurableFiles, flushDirectory } from "../../base/storage/durable-files.ts";
 import { conflict, invalid, notFound } from "../../base/errors.ts";
-import { readFileIfAny, writeFileWhole } from "../../base/storage/file.ts";
+import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
 import type { Logger } from "../../base/log.ts";
-import { type Rest, restOf, withRest } from "../../base/storage/unknown-fields.ts";
-import { mentions, type Unread, unreadOf, wordsOf } from "../../base/storage/unreadable-records.ts";
-import type { Leftovers } from "../deferred-cleanup.ts";
+import { type Rest, unknownFieldsOf, withUnknownFields } from "../../base/storage/unknown-fields.ts";
+import {
+  mentions,
+  type UnreadableRecord,
+  unreadableRecord,
+  describeUnreadable,
+} from "../../base/storage/unreadable-records.ts";
+import type { DeferredCleanup } from "../deferred-cleanup.ts";
 import { logAttributes, logFacts } from "../logs/attributes.ts";
 import type { Forwarding } from "../logs/forward/forwarding.ts";
 import { ContainerLog } from "../logs/log.ts";
@@ -25,10 +30,10 @@ const FILE = "container.json";
 /** Of records that a power cut may empty: nobody is told of their containers afterwards. */
 const BRIEF_MODE = 0o400;
 
-export class ContainerRegistry {
+export class ContainerStore {
   readonly #dir: string;
   readonly #log: Logger;
-  readonly #leftovers: Leftovers;
+  readonly #leftovers: DeferredCleanup;
   readonly #forwarding: Forwarding;
   readonly #files = new DurableFiles();
   readonly #byId = new Map<string, Container>();
@@ -36,11 +41,11 @@ export class ContainerRegistry {
   readonly #names = new Map<string, string>();
   /** What a later version wrote into records beside what this one knows. */
   readonly #rests = new Map<string, Rest>();
-  readonly #unread = new Map<string, Unread>();
+  readonly #unread = new Map<string, UnreadableRecord>();
   /** Directories without a record that an earlier daemon left. */
   readonly #unfinished = new Set<string>();
 
-  constructor(dir: string, log: Logger, leftovers: Leftovers, forwarding: Forwarding) {
+  constructor(dir: string, log: Logger, leftovers: DeferredCleanup, forwarding: Forwarding) {
     this.#dir = dir;
     this.#log = log;
     this.#leftovers = leftovers;
@@ -71,12 +76,12 @@ export class ContainerRegistry {
     if (found) return found;
     const id = this.#names.get(ref.replace(/^\//, "")) ?? ref;
     const unread = [...this.#unread.values()].find((one) => id.length >= 12 && one.id.startsWith(id));
-    if (unread) throw conflict(wordsOf(unread));
+    if (unread) throw conflict(describeUnreadable(unread));
     throw notFound(`No such container: ${ref}`);
   }
 
   /** Containers whose records this version cannot read. What they are made of is theirs. */
-  unread(): Unread[] {
+  unread(): UnreadableRecord[] {
     return [...this.#unread.values()];
   }
 
@@ -159,8 +164,8 @@ export class ContainerRegistry {
   async save(container: Container): Promise<void> {
     const { id, record } = container;
     const path = join(this.dir(id), FILE);
-    const text = JSON.stringify(withRest(record, this.#rests.get(id)));
-    if (isBriefly(record)) writeFileWhole(path, text, BRIEF_MODE);
+    const text = JSON.stringify(withUnknownFields(record, this.#rests.get(id)));
+    if (isBriefly(record)) writeFileAtomicNoSync(path, text, BRIEF_MODE);
     else await this.#files.write(path, text);
   }
 
@@ -237,14 +242,14 @@ export class ContainerRegistry {
       const record = containerRecord(written, "");
       if (record.id !== id) throw new Error(`it is the record of ${record.id || "nothing"}`);
       this.reserve(record.name, id);
-      const rest = restOf(written, record);
+      const rest = unknownFieldsOf(written, record);
       if (rest) this.#rests.set(id, rest);
       this.add(record);
     } catch (error) {
-      const unread = unreadOf("container", id, path, text, error);
+      const unread = unreadableRecord("container", id, path, text, error);
       this.#unread.set(id, unread);
       if (unread.name && !this.#names.has(unread.name)) this.#names.set(unread.name, id);
-      this.#log.error(wordsOf(unread));
+      this.#log.error(describeUnreadable(unread));
     }
   }
 }
@@ -264,11 +269,11 @@ const isBrief = (path: string): boolean =>
   ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & 0o777) === BRIEF_MODE;
 
 /** Ids of the containers that mount a volume. */
-export const volumeUsers = (ctx: { readonly registry: ContainerRegistry }, name: string): string[] =>
+export const volumeUsers = (ctx: { readonly registry: ContainerStore }, name: string): string[] =>
   usersOfVolumes(ctx)(name);
 
 /** One look at the containers, for who asks about many volumes. */
-export function usersOfVolumes({ registry }: { readonly registry: ContainerRegistry }): (name: string) => string[] {
+export function usersOfVolumes({ registry }: { readonly registry: ContainerStore }): (name: string) => string[] {
   const users = new Map<string, Set<string>>();
   for (const { id, record } of registry.all()) {
     for (const { type, name } of record.mounts) {

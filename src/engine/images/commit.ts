@@ -3,7 +3,7 @@ import { notFound } from "../../base/errors.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
 import { emitContainer } from "../containers/event-attributes.ts";
 import type { Container } from "../containers/container.ts";
-import { hasEnded, reach, withProcess } from "../containers/lifecycle/exit-race.ts";
+import { hasExited, reach, withProcess } from "../containers/lifecycle/exit-race.ts";
 import type { EngineContext } from "../context.ts";
 import type { ContainerConfig } from "../request-schemas.ts";
 import type { CommitRequest } from "../types.ts";
@@ -59,7 +59,7 @@ async function thaw(ctx: EngineContext, { id, run }: Container): Promise<void> {
   try {
     await ctx.runtime.unpause(id);
   } catch (error) {
-    if (!run || !(await hasEnded(ctx, run))) throw error;
+    if (!run || !(await hasExited(ctx, run))) throw error;
   }
 }
 

@@ -1,6 +1,6 @@
 /** `docker images` and its kin, over the runtime's image store. */
 import { invalid, notFound } from "../../base/errors.ts";
-import { linearPattern } from "../../base/safe-regexp.ts";
+import { safeRegExp } from "../../base/safe-regexp.ts";
 import { type Platform, parsePlatform } from "../../base/platform.ts";
 import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
 import type { Container } from "../containers/container.ts";
@@ -15,7 +15,7 @@ import { manifestsOf } from "./manifests.ts";
 import { requirePlatform } from "./platforms.ts";
 import { push } from "./push.ts";
 import { familiar, parseReference, withDefaultTag, withTag } from "./references.ts";
-import { reported } from "./progress-stream.ts";
+import { progressStream } from "./progress-stream.ts";
 
 const uses = ({ record }: Container, imageId: string): boolean =>
   record.imageId === imageId || record.mounts.some(({ image }) => image === imageId);
@@ -130,7 +130,7 @@ export function createImages(ctx: EngineContext): Images {
 
     async *load(archive, { quiet, platforms }) {
       let names: string[] = [];
-      const progress = reported<Progress>(async (report) => {
+      const progress = progressStream<Progress>(async (report) => {
         names = await store.load(archive, quiet ? undefined : report, platforms);
       });
       for await (const item of progress) yield { ...item };
@@ -225,7 +225,7 @@ async function* pull(
   options: Parameters<Images["pull"]>[1],
 ): AsyncGenerator<Progress> {
   const name = withDefaultTag(reference);
-  yield* reported<Progress>(async (report) => {
+  yield* progressStream<Progress>(async (report) => {
     await ctx.runtime.images.pull(name, { ...options, onProgress: report });
   });
   emit(ctx, "pull", name, name);
@@ -267,7 +267,7 @@ function referenceFilter(filters: Filters): (name: string) => boolean {
 
 /** A shell pattern against "repo:tag", "repo@digest" or "repo". */
 export function matchesReference(tag: string, wanted: string): boolean {
-  const glob = linearPattern(
+  const glob = safeRegExp(
     `^${wanted
       .replace(/[.+^${}()|\\]/g, "\\$&")
       .replace(/\*/g, "[^/]*")

@@ -4,7 +4,7 @@ import type { EngineContext } from "../context.ts";
 import type { Json, PushRequest } from "../types.ts";
 import { requirePlatform } from "./platforms.ts";
 import { parseReference } from "./references.ts";
-import { reported } from "./progress-stream.ts";
+import { progressStream } from "./progress-stream.ts";
 
 /** Progress documents as the CLI draws them, and a last one with digest and size for each tag. */
 export async function* push(ctx: EngineContext, request: PushRequest): AsyncGenerator<Json> {
@@ -15,7 +15,7 @@ export async function* push(ctx: EngineContext, request: PushRequest): AsyncGene
     const image = platform && (await ctx.runtime.images.find(reference, platform));
     if (image) requirePlatform(reference, image, platform);
     let done: { digest: string; size: number } | undefined;
-    yield* reported<Progress & Json>(async (report) => {
+    yield* progressStream<Progress & Json>(async (report) => {
       done = await ctx.runtime.images.push(reference, {
         onProgress: (item) => report({ ...item }),
         ...(auth && { auth }),

@@ -6,10 +6,10 @@ import type {
   BackendView,
   GossipView,
   NamespaceDifferences,
-  NetworkLook,
-  PortLook,
+  NetworkInfo,
+  PortInfo,
   RefusedTunnels,
-  ServiceLook,
+  ServiceInfo,
   Trace,
 } from "../../network/inspect/types.ts";
 
@@ -17,7 +17,7 @@ export interface Views {
   status(): Promise<StatusView>;
   networks(): Promise<ShownNetwork[]>;
   /** By name, id or id prefix; throws for unknown ones and those of the swarm that are not on this node. */
-  network(ref: string): Promise<NetworkLook>;
+  network(ref: string): Promise<NetworkInfo>;
   gossip(): NamedGossip;
   services(): ServiceView[];
   service(ref: string): ServiceView;
@@ -97,8 +97,8 @@ export interface NamedGossip extends Omit<GossipView, "members"> {
   readonly members: readonly (GossipView["members"][number] & { readonly hostname: string })[];
 }
 
-export interface ServiceView extends Omit<ServiceLook, "networks"> {
-  readonly networks: readonly (Omit<ServiceLook["networks"][number], "backends"> & {
+export interface ServiceView extends Omit<ServiceInfo, "networks"> {
+  readonly networks: readonly (Omit<ServiceInfo["networks"][number], "backends"> & {
     readonly backends: readonly (BackendView & { readonly hostname: string })[];
   })[];
   /** What the managers say of its tasks that are wanted; on managers only. */
@@ -113,7 +113,7 @@ export interface ServiceView extends Omit<ServiceLook, "networks"> {
   }[];
 }
 
-export type PortView = PortLook & {
+export type PortView = PortInfo & {
   /** Of this host's containers by id, of nodes by address. */
   readonly names: Readonly<Record<string, string>>;
 };
@@ -165,7 +165,7 @@ export interface LogRow {
 }
 
 /** An event as it is kept. Fields are added, never renamed. */
-export interface Happening {
+export interface StoredEvent {
   /** Milliseconds since the epoch. */
   readonly at: number;
   readonly type: string;
@@ -174,7 +174,7 @@ export interface Happening {
   readonly attributes: Readonly<Record<string, string>>;
 }
 
-export interface HappeningsAsked {
+export interface EventQuery {
   /** Words that are to be in it: a name, an id. */
   readonly about: string;
   /** Those before this time; 0: the newest. */

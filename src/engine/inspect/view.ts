@@ -1,11 +1,11 @@
 /** The views put together: the network room's part and what this node knows of the swarm. Reading changes nothing. */
 import { release } from "node:os";
 import { invalid, notFound } from "../../base/errors.ts";
-import type { NetworkLook, PortLook, ServiceLook } from "../../network/inspect/types.ts";
+import type { NetworkInfo, PortInfo, ServiceInfo } from "../../network/inspect/types.ts";
 import { conditionWarnings } from "../../swarm/conditions.ts";
 import type { EngineContext } from "../context.ts";
 import { controlIfAny } from "../swarm/control.ts";
-import { keptAside } from "../system/system.ts";
+import { unreadableStateWarnings } from "../system/system.ts";
 import { VERSION } from "../version.ts";
 import { hostnames, nodeRows, taskRows } from "./swarm.ts";
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView, Views } from "./types.ts";
@@ -35,7 +35,7 @@ export function createViews(ctx: EngineContext): Views {
     };
   }
 
-  function withHosts({ networks, ...service }: ServiceLook): ServiceView {
+  function withHosts({ networks, ...service }: ServiceInfo): ServiceView {
     const manager = control();
     const names = hostnames(manager);
     const backends = networks.flatMap((network) => network.backends);
@@ -54,7 +54,7 @@ export function createViews(ctx: EngineContext): Views {
   }
 
   /** A service that no network of this node tells of: without networks, or with none of its tasks announced. */
-  function unannounced(ref: string): ServiceLook | undefined {
+  function unannounced(ref: string): ServiceInfo | undefined {
     const found = control()
       ?.services()
       .find((service) => service.id === ref || service.spec?.annotations?.name === ref);
@@ -105,7 +105,12 @@ export function createViews(ctx: EngineContext): Views {
       const conditions = [ctx.diskPressure.problem ?? [], conditionWarnings(control()?.nodes() ?? [])].flat();
       return {
         ...status,
-        warnings: [...warningsOf(status, gossip), ...conditions, ...ctx.network.obstacles(), ...keptAside(ctx)],
+        warnings: [
+          ...warningsOf(status, gossip),
+          ...conditions,
+          ...ctx.network.obstacles(),
+          ...unreadableStateWarnings(ctx),
+        ],
       };
     },
 
@@ -146,7 +151,7 @@ export function createViews(ctx: EngineContext): Views {
     ports(port): PortView[] {
       const wanted = port === undefined ? undefined : parsePort(port);
       const names = Object.fromEntries(hostnames(control()));
-      const named = (look: PortLook): PortView => {
+      const named = (look: PortInfo): PortView => {
         if (look.kind === "mesh") return { ...look, names };
         const name = ctx.registry.byId(look.container)?.record.name ?? "";
         return { ...look, names: { [look.container]: name.replace(/^\//, "") } };
@@ -170,7 +175,7 @@ export function createViews(ctx: EngineContext): Views {
   };
 }
 
-function rowOf(network: NetworkLook): ShownNetwork {
+function rowOf(network: NetworkInfo): ShownNetwork {
   return {
     id: network.id,
     name: network.name,

@@ -1,6 +1,6 @@
 /** What a log tells of its container beside the lines: `--log-opt labels, env, tag` and their `-regex` forms. */
 import { invalid } from "../../base/errors.ts";
-import { linearPattern } from "../../base/safe-regexp.ts";
+import { safeRegExp } from "../../base/safe-regexp.ts";
 import type { HostConfig } from "../request-schemas.ts";
 import { forwardingDriver } from "./drivers.ts";
 import type { LogFacts } from "./forward/types.ts";
@@ -22,7 +22,7 @@ const words = (list: string | undefined): string[] => (list ?? "").split(",").fi
 function pattern(source: string | undefined): RegExp | undefined {
   if (!source) return undefined;
   try {
-    return linearPattern(source);
+    return safeRegExp(source);
   } catch {
     throw invalid(`invalid log opt regular expression: ${source}`);
   }

@@ -3,18 +3,18 @@ import { closeSync, fstatSync, ftruncateSync, mkdirSync, openSync, readSync, wri
 import { dirname } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
 import type { Rotation } from "./rotation.ts";
-import type { Shelf } from "./rotated-files.ts";
+import type { RotatedFiles } from "./rotated-files.ts";
 
 /** Appends whole lines; rotates before a write when the current file is full. */
 export class RotatingFile {
   readonly #path: string;
   readonly #rotation: Rotation;
-  readonly #shelf: Shelf;
+  readonly #shelf: RotatedFiles;
   /** Undefined after a rotation, until the next file could be made. */
   #fd: number | undefined;
   #size: number;
 
-  constructor(path: string, rotation: Rotation, shelf: Shelf) {
+  constructor(path: string, rotation: Rotation, shelf: RotatedFiles) {
     this.#path = path;
     this.#rotation = rotation;
     this.#shelf = shelf;

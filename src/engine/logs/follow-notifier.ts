@@ -2,7 +2,7 @@
 import { Emitter } from "../../base/async.ts";
 
 /** A place in a log: the file by how many were rotated away before it, and bytes into it. */
-export interface LogPlace {
+export interface LogLocation {
   readonly turn: number;
   readonly at: number;
 }
@@ -10,10 +10,10 @@ export interface LogPlace {
 /** One run of the process. */
 export interface LoggedRun {
   /** Where its last line ends. */
-  end?: LogPlace;
+  end?: LogLocation;
 }
 
-export class Growth {
+export class FollowNotifier {
   readonly #changes = new Emitter<void>();
   /** How many files were rotated away. */
   turns = 0;

@@ -13,11 +13,11 @@ import { parseSize } from "../values.ts";
 import { BATCH, LineBatch } from "./json-file-encoder.ts";
 import { RotatingFile } from "./files.ts";
 import type { LogForwarder } from "./forward/forwarder.ts";
-import { Growth } from "./follow-notifier.ts";
+import { FollowNotifier } from "./follow-notifier.ts";
 import { type CutLine, LineCutter } from "./lines.ts";
 import { type ReadOptions, readEntries } from "./read.ts";
 import { isQueue, type Rotation, rotationOf } from "./rotation.ts";
-import { Shelf } from "./rotated-files.ts";
+import { RotatedFiles } from "./rotated-files.ts";
 
 export class ContainerLog {
   readonly path: string;
@@ -27,13 +27,13 @@ export class ContainerLog {
   readonly buffer: number | undefined;
   readonly #config: HostConfig["LogConfig"];
   readonly #report: Logger;
-  readonly growth = new Growth();
+  readonly growth = new FollowNotifier();
   /** Of drivers that send lines on. */
   forwarder: LogForwarder | undefined;
   readonly #batch: LineBatch;
   #cutter = new LineCutter();
   readonly #rotation: Rotation;
-  #shelf: Shelf | undefined;
+  #shelf: RotatedFiles | undefined;
   #file: RotatingFile | undefined;
 
   constructor(
@@ -92,7 +92,7 @@ export class ContainerLog {
     if (this.#batch.size === 0) return;
     const bytes = this.#batch.take();
     try {
-      this.#shelf ??= new Shelf(this.path, this.#rotation, this.growth);
+      this.#shelf ??= new RotatedFiles(this.path, this.#rotation, this.growth);
       this.#file ??= new RotatingFile(this.path, this.#rotation, this.#shelf);
       this.#file.append(bytes, this.#mayRotate(this.#file.size));
       this.growth.tell();

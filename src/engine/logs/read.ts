@@ -11,7 +11,7 @@ import { blocksOf, closeLast } from "../../base/storage/file.ts";
 import type { LogEntry } from "../types.ts";
 import { type LogFile, openLogFile, openSnapshot } from "./files.ts";
 import { decodeEntry } from "./format.ts";
-import type { Growth, LoggedRun, LogPlace } from "./follow-notifier.ts";
+import type { FollowNotifier, LoggedRun, LogLocation } from "./follow-notifier.ts";
 import { beginsBefore, startOfTail, startOfTime } from "./seek.ts";
 
 const BLOCK = 64 * 1024;
@@ -31,7 +31,11 @@ export interface ReadOptions {
  * The entries of a log as it is when the first one is asked for, and those that come where it is followed; as many at a time as
  * are read at a time.
  */
-export async function* readEntries(path: string, growth: Growth, options: ReadOptions): AsyncGenerator<LogEntry[]> {
+export async function* readEntries(
+  path: string,
+  growth: FollowNotifier,
+  options: ReadOptions,
+): AsyncGenerator<LogEntry[]> {
   const { turns: turn } = growth;
   const files = openSnapshot(path);
   try {
@@ -103,9 +107,9 @@ let reading = 0;
 /** What is written from a place on, file after file, to the end of the run. Files that went before they were come to are missing. */
 async function* followed(
   path: string,
-  growth: Growth,
+  growth: FollowNotifier,
   run: LoggedRun,
-  from: LogPlace,
+  from: LogLocation,
   begun: number | undefined,
   signal: AbortSignal,
 ): AsyncGenerator<LogEntry[]> {

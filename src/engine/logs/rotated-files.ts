@@ -10,9 +10,9 @@ import { createGzip } from "node:zlib";
 import { errnoOf } from "../../base/errors.ts";
 import { blocksOf, closeLast } from "../../base/storage/file.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
-import type { Growth } from "./follow-notifier.ts";
+import type { FollowNotifier } from "./follow-notifier.ts";
 
-export interface ShelfOptions {
+export interface RotatedFilesOptions {
   /** How many files the log has, the one that is written included. */
   readonly maxFiles: number;
   readonly compress: boolean;
@@ -23,14 +23,14 @@ interface Job {
   age: number;
 }
 
-export class Shelf {
+export class RotatedFiles {
   readonly #path: string;
-  readonly #options: ShelfOptions;
-  readonly #growth: Growth;
+  readonly #options: RotatedFilesOptions;
+  readonly #growth: FollowNotifier;
   readonly #jobs: Job[] = [];
   #working: Promise<void> | undefined;
 
-  constructor(path: string, options: ShelfOptions, growth: Growth) {
+  constructor(path: string, options: RotatedFilesOptions, growth: FollowNotifier) {
     this.#path = path;
     this.#growth = growth;
     this.#options = options;

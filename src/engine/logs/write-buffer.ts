@@ -3,7 +3,7 @@
  * in slices between which the event loop turns, and the process is held up when too much waits.
  */
 import type { OutputChunk } from "../../runtime/types.ts";
-import { Backlog, type Flow } from "../containers/io/backpressure.ts";
+import { Backlog, type Backpressure } from "../containers/io/backpressure.ts";
 import type { ContainerLog } from "./log.ts";
 
 /** Milliseconds of work per turn, and bytes per piece: the clock is looked at after each. */
@@ -12,15 +12,15 @@ const PIECE = 16 * 1024;
 /** Bytes that may wait before the process is held up: one read. They die with a daemon that is killed; those in the pipe do not. */
 const HIGH = 64 * 1024;
 
-export class LogIntake {
+export class LogWriteBuffer {
   readonly #log: ContainerLog;
-  readonly #flow: Flow;
+  readonly #flow: Backpressure;
   readonly #backlog: Backlog;
   readonly #queue: OutputChunk[] = [];
   #waiting = 0;
   #scheduled = false;
 
-  constructor(log: ContainerLog, flow: Flow) {
+  constructor(log: ContainerLog, flow: Backpressure) {
     this.#log = log;
     this.#flow = flow;
     this.#backlog = new Backlog(() => flow, HIGH);

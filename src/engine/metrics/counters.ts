@@ -4,7 +4,7 @@ import type { Containers, Images } from "../types.ts";
 
 const LOOK_MS = 1_000;
 
-export class Tally {
+export class ActionCounters {
   readonly containerActions = new Map(
     ["changes", "commit", "create", "delete", "start"].map((action) => [action, new Histogram()]),
   );

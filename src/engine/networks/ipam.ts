@@ -2,7 +2,7 @@
 import { contains, containsSubnet, formatSubnet, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 
-export interface AskedPool {
+export interface RequestedPool {
   readonly Subnet: string;
   readonly IPRange: string;
   readonly Gateway: string;
@@ -11,7 +11,7 @@ export interface AskedPool {
 }
 
 /** Throws one error that names all that is wrong. Host bits of a subnet are allowed, as users write them. */
-export function checkIpam(pools: readonly AskedPool[], ipv6: boolean): void {
+export function checkIpam(pools: readonly RequestedPool[], ipv6: boolean): void {
   const wrong = pools.flatMap((pool) => faults(pool, ipv6));
   if (wrong.length === 0) return;
   throw invalid(
@@ -19,7 +19,7 @@ export function checkIpam(pools: readonly AskedPool[], ipv6: boolean): void {
   );
 }
 
-function faults(pool: AskedPool, ipv6: boolean): string[] {
+function faults(pool: RequestedPool, ipv6: boolean): string[] {
   const aux = Object.entries(pool.AuxiliaryAddresses ?? pool.AuxAddress ?? {});
   if (pool.Subnet === "") {
     if (!pool.IPRange && !pool.Gateway && aux.length === 0) return [];

@@ -10,13 +10,13 @@ import { serviceOptions } from "../../swarm/labels.ts";
 import type { TaskAttachment } from "../types.ts";
 import { isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";
 
-export const protocolWord = (port: PortConfig): "tcp" | "udp" | "sctp" =>
+export const protocolName = (port: PortConfig): "tcp" | "udp" | "sctp" =>
   port.protocol === PortConfig_Protocol.UDP ? "udp" : port.protocol === PortConfig_Protocol.SCTP ? "sctp" : "tcp";
 
 /** What the service's labels say of a port. */
 export const optionsOf = (task: Task, port: PortConfig): PublishOptions =>
   publishOptions(task.serviceAnnotations?.labels ?? {}, {
-    protocol: protocolWord(port),
+    protocol: protocolName(port),
     publishedPort: port.publishedPort,
   });
 
@@ -44,7 +44,7 @@ function bindingOf(task: Task, attachment: NetworkAttachment, networkId: string,
       .filter((port) => port.publishMode === PortConfig_PublishMode.INGRESS)
       .map((port) => ({
         name: port.name,
-        protocol: protocolWord(port),
+        protocol: protocolName(port),
         targetPort: port.targetPort,
         publishedPort: port.publishedPort,
         ...optionsOf(task, port),

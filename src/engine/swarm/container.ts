@@ -24,7 +24,7 @@ import {
   mountSpec,
 } from "../request-schemas.ts";
 import type { ContainerCreate, TaskExtras } from "../types.ts";
-import { optionsOf, predefinedNetwork, protocolWord } from "./attachments.ts";
+import { optionsOf, predefinedNetwork, protocolName } from "./attachments.ts";
 
 const LABEL = "com.docker.swarm";
 export const TASK_LABEL = `${LABEL}.task.id`;
@@ -153,7 +153,7 @@ function configOf(task: Task, spec: ContainerSpec): ContainerConfig {
       Hostname: spec.hostname,
       WorkingDir: spec.dir,
       Image: spec.image,
-      ExposedPorts: Object.fromEntries(hostPorts(task).map((port) => [`${port.targetPort}/${protocolWord(port)}`, {}])),
+      ExposedPorts: Object.fromEntries(hostPorts(task).map((port) => [`${port.targetPort}/${protocolName(port)}`, {}])),
       Healthcheck: health && {
         Test: health.test.length ? health.test : undefined,
         Interval: nanoseconds(health.interval),
@@ -184,7 +184,7 @@ function hostConfigOf(task: Task, spec: ContainerSpec): HostConfig {
   const swap = task.spec?.resources?.swapBytes;
   const bindings: Record<string, { HostIp?: string; HostPort: string }[]> = {};
   for (const port of hostPorts(task)) {
-    const key = `${port.targetPort}/${protocolWord(port)}`;
+    const key = `${port.targetPort}/${protocolName(port)}`;
     const HostPort = port.publishedPort ? String(port.publishedPort) : "";
     const { bound } = optionsOf(task, port);
     const places = bound ? hostAddresses(bound).map((HostIp) => ({ HostIp, HostPort })) : [{ HostPort }];

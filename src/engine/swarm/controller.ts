@@ -20,7 +20,7 @@ import { taskContainerName } from "../../swarm/templates.ts";
 import { type Dependencies, type TaskLogLine, type TaskController, TaskFailed, TaskRetry } from "../../swarm/types.ts";
 import type { ContainerStatus, Containers, Events, Images } from "../types.ts";
 import { containerCreate, TASK_LABEL } from "./container.ts";
-import { payloadFiles } from "./secret-files.ts";
+import { secretFiles } from "./secret-files.ts";
 import { type Verdict, verdict } from "./task-health.ts";
 import type { SwarmNetworks } from "./networks.ts";
 import { ensureImage } from "./task-image.ts";
@@ -75,7 +75,7 @@ export class ContainerController implements TaskController {
     const { containers, networks } = this.#host;
     if (this.#find()) return;
     const attachments = await networks.attachments(this.#task, signal);
-    const files = payloadFiles(this.#task, this.#spec, this.#dependencies, this.#context);
+    const files = secretFiles(this.#task, this.#spec, this.#dependencies, this.#context);
     await ensureImage(this.#host, this.#spec, signal);
     signal.throwIfAborted();
     try {

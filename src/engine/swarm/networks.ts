@@ -7,7 +7,7 @@ import { deferred, KeyedMutex } from "../../base/async.ts";
 import { type Clock, sleep, sleepWhile } from "../../base/time/clock.ts";
 import { notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
-import { oncePer } from "../../base/collections/memo.ts";
+import { memoize } from "../../base/collections/memo.ts";
 import type { NetworkController, NetworkSpec } from "../../network/types.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import type { NetworkCreate } from "../request-schemas.ts";
@@ -192,7 +192,7 @@ export class SwarmNetworks implements SwarmNetworkSource {
 }
 
 /** A network whose driver this host does not know is not shown, rather than hiding all others behind an error. */
-const viewOf = oncePer((network: Network): SwarmNetworkView[] => {
+const viewOf = memoize((network: Network): SwarmNetworkView[] => {
   try {
     const version = network.meta?.version;
     return [{ spec: toNetworkSpec(network), ...(version && { version: version.index }) }];

@@ -44,7 +44,7 @@ function rendered(
 }
 
 /** Throws when a secret or config that the spec names has not come to this node. */
-export function payloadFiles(
+export function secretFiles(
   task: Task,
   spec: ContainerSpec,
   dependencies: Dependencies,

@@ -3,7 +3,7 @@ import { existsSync, readdirSync, readFileSync, statfsSync } from "node:fs";
 import { arch, availableParallelism, release, totalmem } from "node:os";
 import { inParallel } from "../../base/async.ts";
 import { invalid } from "../../base/errors.ts";
-import { wordsOf } from "../../base/storage/unreadable-records.ts";
+import { describeUnreadable } from "../../base/storage/unreadable-records.ts";
 import { cgroupVersion } from "../../kernel/process/cgroup.ts";
 import { layerSize } from "../../runtime/layer-size.ts";
 import { masked, type ProxySettings } from "../../runtime/registry/proxy.ts";
@@ -257,8 +257,8 @@ function imageUsage(ctx: EngineContext, images: readonly Image[]): Json {
 }
 
 /** What is on disk and could not be taken up, or not be removed. */
-export function keptAside(ctx: EngineContext): string[] {
-  return [...[...ctx.registry.unread(), ...ctx.network.unread()].map(wordsOf), ...ctx.leftovers.list()];
+export function unreadableStateWarnings(ctx: EngineContext): string[] {
+  return [...[...ctx.registry.unread(), ...ctx.network.unread()].map(describeUnreadable), ...ctx.leftovers.list()];
 }
 
 /** What `docker info` shows as warnings. */
@@ -278,6 +278,6 @@ function warnings(ctx: EngineContext): string[] {
   if (ctx.diskPressure.problem) texts.push(`WARNING: ${ctx.diskPressure.problem}`);
   const { profile, missing } = ctx.runtime.appArmor;
   if (profile === "") texts.push(`WARNING: containers run without an AppArmor profile: ${missing}`);
-  texts.push(...keptAside(ctx).map((words) => `WARNING: ${words}`));
+  texts.push(...unreadableStateWarnings(ctx).map((words) => `WARNING: ${words}`));
   return texts;
 }

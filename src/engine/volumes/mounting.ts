@@ -7,12 +7,12 @@ import { existsSync } from "node:fs";
 import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { untilServed } from "../../kernel/mounts/network-fs.ts";
 import { isMounted } from "../../kernel/mounts/mount.ts";
-import { mountApart, unmountApart } from "../../kernel/mounts/mount-process.ts";
+import { mountInSubprocess, unmountInSubprocess } from "../../kernel/mounts/mount-process.ts";
 import type { Container } from "../containers/container.ts";
 import type { MountPoint } from "../containers/record.ts";
 import type { EngineContext } from "../context.ts";
 import { fileSystemOf, withAddress, withoutPasswords } from "./file-system.ts";
-import { refuseUnread, type Volume } from "./stored.ts";
+import { refuseUnreadable, type Volume } from "./stored.ts";
 
 /** Records name their volumes. Where those are is found out by each daemon: the data root may have been moved. */
 export function placeVolumes(ctx: EngineContext): void {
@@ -37,7 +37,7 @@ export async function mountVolumes(ctx: EngineContext, container: Container): Pr
   container.holdsVolumes = true;
   try {
     await mountThose(ctx, container, () => true);
-    await mountsAnswer(ctx, container.record.mounts);
+    await mountsRespond(ctx, container.record.mounts);
   } catch (error) {
     await unmountVolumes(ctx, container);
     throw error;
@@ -58,7 +58,7 @@ export async function borrowVolumes(
   container.copies++;
   try {
     await mountThose(ctx, container, wanted);
-    await mountsAnswer(
+    await mountsRespond(
       ctx,
       container.record.mounts.filter(({ name }) => wanted(name)),
     );
@@ -70,7 +70,7 @@ export async function borrowVolumes(
 }
 
 /** Before the daemon's own thread touches what is in them. */
-export function mountsAnswer(ctx: EngineContext, mounts: readonly MountPoint[]): Promise<void> {
+export function mountsRespond(ctx: EngineContext, mounts: readonly MountPoint[]): Promise<void> {
   const isElsewhere = ({ type, name }: MountPoint) =>
     type === "bind" || (type === "volume" && ctx.volumes.find(name)?.options.type);
   return untilServed(mounts.filter(isElsewhere).map(({ source }) => source));
@@ -79,7 +79,7 @@ export function mountsAnswer(ctx: EngineContext, mounts: readonly MountPoint[]):
 async function mountThose(ctx: EngineContext, container: Container, wanted: (name: string) => boolean): Promise<void> {
   for (const mount of container.record.mounts) {
     if (mount.type !== "volume" || !wanted(mount.name)) continue;
-    const { path, options } = refuseUnread(ctx.volumes.get(mount.name), "mount");
+    const { path, options } = refuseUnreadable(ctx.volumes.get(mount.name), "mount");
     mount.source = path;
     // The OCI runtime would make an empty directory in its place. A file server that is mounted there may not answer.
     if (!options.type && !existsSync(path)) throw notFound(`get ${mount.name}: its files are not at ${path}`);
@@ -93,7 +93,7 @@ async function mount({ path, options }: Volume): Promise<void> {
   if (isMounted(path)) return;
   try {
     const { device, o = "" } = options;
-    await mountApart(await withAddress(fileSystemOf(options)), path).catch((error) => {
+    await mountInSubprocess(await withAddress(fileSystemOf(options)), path).catch((error) => {
       throw new Error(
         `failed to mount local volume: mount ${device}:${path}, data: ${withoutPasswords(o)}: ${messageOf(error)}`,
       );
@@ -104,7 +104,7 @@ async function mount({ path, options }: Volume): Promise<void> {
 }
 
 /** Tells that the volumes of a container are in its reach now, or no longer. */
-export function tellVolumes(ctx: EngineContext, { record }: Container, action: "mount" | "unmount"): void {
+export function emitVolumeEvents(ctx: EngineContext, { record }: Container, action: "mount" | "unmount"): void {
   for (const { type, name, target, propagation, rw } of record.mounts) {
     if (type !== "volume") continue;
     const where = { destination: target, propagation, "read/write": String(rw) };
@@ -126,7 +126,7 @@ async function unmountUnused(ctx: EngineContext, container: Container): Promise<
   const has = (other: Container) => other.copies > 0 || other.up || other.holdsVolumes;
   const unmount = async (volume: Volume) => {
     if (ctx.registry.all().some((other) => has(other) && mountable(ctx, other).includes(volume))) return;
-    await unmountApart(fileSystemOf(volume.options), volume.path).catch((error) =>
+    await unmountInSubprocess(fileSystemOf(volume.options), volume.path).catch((error) =>
       ctx.log.warn("a volume that nobody uses stays mounted", { volume: volume.name, error: messageOf(error) }),
     );
   };

@@ -8,7 +8,7 @@ import { linkSync, lstatSync, readlinkSync, renameSync, statSync, symlinkSync, u
 import { readdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 import { errnoOf, SkeinError } from "../../base/errors.ts";
 import { isEmptyDirectory } from "../../base/storage/file.ts";
 import { removeTreeLater } from "../../base/storage/remove-tree.ts";
@@ -33,7 +33,7 @@ export const isCutOff = (volume: string): boolean =>
   [beside(volume), beside(volume) + WHOLE, meantFor(volume)].some(isThere);
 
 /** Ends what a killed daemon has begun there. */
-export async function finishFill(volume: string): Promise<void> {
+export async function finishPopulate(volume: string): Promise<void> {
   const isPart = isThere(meantFor(volume));
   using place = openPlace(volume, isPart ? readlinkSync(meantFor(volume)) : "");
   await finish(beside(volume), place?.dir);
@@ -41,8 +41,8 @@ export async function finishFill(volume: string): Promise<void> {
 }
 
 /** `subpath`: only that directory of the volume, if there is one. */
-export async function fillIfEmpty(volume: string, from: string, subpath = ""): Promise<void> {
-  if (isCutOff(volume)) await finishFill(volume);
+export async function populateIfEmpty(volume: string, from: string, subpath = ""): Promise<void> {
+  if (isCutOff(volume)) await finishPopulate(volume);
   using place = openPlace(volume, subpath);
   if (!place) return;
   const { dir, path } = place;
@@ -97,7 +97,7 @@ async function finish(copy: string, dir: string | undefined): Promise<void> {
 async function moveIn(copy: string, volume: string): Promise<void> {
   try {
     const { atime, mtime } = statSync(copy);
-    const breath = breather();
+    const breath = createYielder();
     for (const name of await readdir(copy, "buffer")) {
       await breath();
       const [source, target] = [copy, volume].map((dir) => Buffer.concat([Buffer.from(`${dir}/`), name]));

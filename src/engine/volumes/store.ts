@@ -11,13 +11,13 @@ import type { Logger } from "../../base/log.ts";
 import { removeTreeLater } from "../../base/storage/remove-tree.ts";
 import { mountPointsIn } from "../../kernel/mounts/mount.ts";
 import type { MountWatch } from "../../kernel/mounts/mount-watch.ts";
-import { unmountApart } from "../../kernel/mounts/mount-process.ts";
-import { fillVolume } from "../file-copy-process.ts";
+import { unmountInSubprocess } from "../../kernel/mounts/mount-process.ts";
+import { populateVolume } from "../file-copy-process.ts";
 import { rfc3339Nano } from "../time.ts";
 import { fileSystemOf } from "./file-system.ts";
-import { finishFill, isCutOff } from "./populate.ts";
+import { finishPopulate, isCutOff } from "./populate.ts";
 import { verifyOptions } from "./options.ts";
-import { readVolume, refuseUnread, type Volume } from "./stored.ts";
+import { readVolume, refuseUnreadable, type Volume } from "./stored.ts";
 
 export type { Volume } from "./stored.ts";
 
@@ -58,7 +58,7 @@ export class VolumeStore {
       if (volume.unread) log.error("volume is left as it is", { volume: name, error: volume.unread });
       else if (isCutOff(volume.path)) {
         this.#filling
-          .run(name, () => finishFill(volume.path))
+          .run(name, () => finishPopulate(volume.path))
           .catch((error) => log.error("a volume lacks files of its image", { volume: name, error: messageOf(error) }));
       }
     }
@@ -103,7 +103,7 @@ export class VolumeStore {
       );
     }
     const known = this.find(name);
-    if (known) return { volume: refuseUnread(known, "create"), made: false };
+    if (known) return { volume: refuseUnreadable(known, "create"), made: false };
     const options = request.options ?? {};
     verifyOptions(name, options);
     const path = join(this.#dir, name, "_data");
@@ -142,7 +142,7 @@ export class VolumeStore {
     }
     const users = this.#usersOf(name);
     if (users.length > 0) throw conflict(`remove ${name}: volume is in use - [${users.join(", ")}]`);
-    refuseUnread(volume, "remove");
+    refuseUnreadable(volume, "remove");
     const dir = join(this.#dir, name);
     const [mounted] = mountPointsIn(dir, mounts?.table());
     if (mounted !== undefined) throw conflict(`remove ${name}: something is mounted at ${mounted}, unmount it first`);
@@ -173,12 +173,12 @@ export class VolumeStore {
   async #unmountUnused(name: string): Promise<void> {
     const volume = this.find(name);
     if (!volume?.options.type || this.#usersOf(name).length > 0) return;
-    await unmountApart(fileSystemOf(volume.options), volume.path);
+    await unmountInSubprocess(fileSystemOf(volume.options), volume.path);
   }
 
   /** Gives a volume, or a part, that has no files yet those of a directory. One at a time: of thirty equal containers one copies. */
   fill(name: string, from: string, subpath = ""): Promise<void> {
-    return this.#filling.run(name, () => fillVolume(this.get(name).path, from, subpath));
+    return this.#filling.run(name, () => populateVolume(this.get(name).path, from, subpath));
   }
 
   /** Resolves when no files are on their way into the volume: one that is not empty may have only the first of them. */

@@ -4,12 +4,12 @@ import { join } from "node:path";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
 import { isEmptyDirectory, readFileIfAny } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
-import { bool, dict, type ShapeOf, str, struct } from "../../base/go-json.ts";
+import { bool, dict, type Decoded, str, struct } from "../../base/go-json.ts";
 import { rfc3339Nano } from "../time.ts";
 
 const volumeRecord = struct({ name: str, created: str, labels: dict(str), options: dict(str), anonymous: bool });
 
-export type Volume = ShapeOf<typeof volumeRecord> & {
+export type Volume = Decoded<typeof volumeRecord> & {
   readonly path: string;
   /** Why its `volume.json` cannot be read: nobody knows what it is, and nobody may use or remove it. */
   readonly unread: string | undefined;
@@ -49,7 +49,7 @@ function madeAt(dir: string): string {
 }
 
 /** Lets a volume pass that is understood. */
-export function refuseUnread(volume: Volume, action: string): Volume {
+export function refuseUnreadable(volume: Volume, action: string): Volume {
   if (volume.unread === undefined) return volume;
   throw conflict(`${action} ${volume.name}: the volume is left as it is until it can be read again: ${volume.unread}`);
 }

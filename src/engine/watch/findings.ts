@@ -5,7 +5,7 @@ const count = (n: number, one: string) => `${n} ${n === 1 ? one : `${one}s`}`;
 /** So many failures within an hour that it is no accident. */
 const LOOP = 3;
 
-export function serviceMark(service: ServiceRow): Finding | undefined {
+export function serviceFinding(service: ServiceRow): Finding | undefined {
   const { id, name, running, wanted, failures, update, why } = service;
   const mark = (level: Finding["level"], what: string, reason: string): Finding => {
     return { id: `service/${id}`, kind: "service", about: id, name, level, what, why: reason };
@@ -26,7 +26,7 @@ export function serviceMark(service: ServiceRow): Finding | undefined {
   return undefined;
 }
 
-export function nodeMarks(nodes: readonly NodeRow[]): Finding[] {
+export function nodeFindings(nodes: readonly NodeRow[]): Finding[] {
   const managers = nodes.filter(({ role }) => role !== "worker");
   const reachable = managers.filter((node) => node.reachable !== false).length;
   const spare = reachable - Math.floor(managers.length / 2) - 1;
@@ -45,7 +45,7 @@ export function nodeMarks(nodes: readonly NodeRow[]): Finding[] {
 }
 
 /** What this host's engine warns of; what the rows tell already is left out. */
-export function hostMarks(host: string, warnings: readonly string[]): Finding[] {
+export function hostFindings(host: string, warnings: readonly string[]): Finding[] {
   return warnings
     .filter((text) => !/^(node|manager) /.test(text))
     .map((text) => ({ id: `host/${text}`, kind: "host", about: "", name: host, level: "warn", what: text, why: "" }));

@@ -4,9 +4,9 @@
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { isWanted, stateOf } from "../../swarm/manager/tasks.ts";
+import { isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
 import type { ControlApi } from "../../swarm/types.ts";
-import { type Census, isTask } from "./task-index.ts";
+import { type TaskIndex, isTask } from "./task-index.ts";
 import type { RowSource } from "./row-source.ts";
 import { failuresOf, nameOf, reasonOf } from "./rows.ts";
 import type { PlacementRow } from "./types.ts";
@@ -14,14 +14,14 @@ import type { PlacementRow } from "./types.ts";
 /** Of the tasks that no node has been found for. */
 const UNPLACED = "unplaced";
 
-export function placementSource(control: ControlApi, census: Census, now: () => number): RowSource {
+export function placementSource(control: ControlApi, census: TaskIndex, now: () => number): RowSource {
   const numbers = new Map<string, number>();
   const numberOf = (service: string): number => {
     const known = numbers.get(service) ?? numbers.size;
     numbers.set(service, known);
     return known;
   };
-  const isShown = (task: Task) => isWanted(task) && stateOf(task) !== TaskState.COMPLETE;
+  const isShown = (task: Task) => isDesiredRunning(task) && stateOf(task) !== TaskState.COMPLETE;
   const runs = (task: Task) => stateOf(task) === TaskState.RUNNING;
   const ofNode = (id: string, tasks: readonly Task[]): PlacementRow => {
     const here = tasks.filter(isShown);

@@ -10,7 +10,7 @@ interface Shared {
   readonly rows: Map<string, ReturnType<RowSource["row"]>>;
 }
 
-export class SharedRows {
+export class RowCache {
   readonly #all = new Map<string, Shared>();
 
   /** The source of that name; `make` makes it where there is none yet. */

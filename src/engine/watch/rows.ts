@@ -11,9 +11,9 @@ import {
   TaskState,
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
-import { isOurs } from "../../swarm/manager/control/roles.ts";
+import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
-import { isOver, isWanted, stateOf } from "../../swarm/manager/tasks.ts";
+import { isOver, isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
 import { serviceStatuses, taskError } from "../../swarm/service-status.ts";
 import { familiar, parseReference } from "../images/references.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
@@ -78,7 +78,7 @@ export function reasonOf(tasks: readonly Task[]): string {
   const told = tasks
     .filter(({ status }) => status?.err)
     .sort((a, b) => msOf(b.status?.timestamp) - msOf(a.status?.timestamp));
-  return (told.find((task) => isWanted(task) && !isOver(task)) ?? told[0])?.status?.err ?? "";
+  return (told.find((task) => isDesiredRunning(task) && !isOver(task)) ?? told[0])?.status?.err ?? "";
 }
 
 export function serviceRow(service: Service, tasks: readonly Task[], world: SwarmRows): ServiceRow {
@@ -147,7 +147,7 @@ export function nodeRow(node: Node, tasks: readonly Task[]): NodeRow {
   let [running, wanted, cpus, memory] = [0, 0, 0, 0];
   for (const task of tasks) {
     if (stateOf(task) === TaskState.RUNNING) running++;
-    if (!isWanted(task)) continue;
+    if (!isDesiredRunning(task)) continue;
     wanted++;
     const reserved = task.spec?.resources?.reservations;
     if (!reserved) continue;
@@ -164,7 +164,7 @@ export function nodeRow(node: Node, tasks: readonly Task[]): NodeRow {
     availability: word(NodeSpec_Availability, node.spec?.availability),
     ...(managerStatus && { reachable: managerStatus.reachability === RaftMemberStatus_Reachability.REACHABLE }),
     engine: description?.engine?.engineVersion ?? "",
-    skein: isOurs(node),
+    skein: isSkeinNode(node),
     tasks: { running, wanted },
     cpus: { reserved: cpus, total: Number(description?.resources?.nanoCpus ?? 0n) },
     memory: { reserved: memory, total: Number(description?.resources?.memoryBytes ?? 0n) },

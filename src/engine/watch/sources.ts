@@ -4,11 +4,11 @@ import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
 import { TASK_LABEL } from "../swarm/container.ts";
 import { parseRfc3339 } from "../time.ts";
-import { type Census, type ControlChange, isTask } from "./task-index.ts";
+import { type TaskIndex, type ControlChange, isTask } from "./task-index.ts";
 import { placementSource } from "./placement.ts";
 import type { RowSource } from "./row-source.ts";
 import { nameOf, networkRow, nodeNameOf, nodeRow, serviceRow, taskRow, type SwarmRows } from "./rows.ts";
-import type { SharedRows } from "./row-cache.ts";
+import type { RowCache } from "./row-cache.ts";
 import { trafficSource } from "./traffic.ts";
 import type { ContainerRow } from "./types.ts";
 import { usageSource } from "./usage.ts";
@@ -16,8 +16,8 @@ import { usageSource } from "./usage.ts";
 /** What a manager knows. */
 export interface Swarm {
   readonly control: ControlApi;
-  readonly census: Census;
-  readonly shared: SharedRows;
+  readonly census: TaskIndex;
+  readonly shared: RowCache;
 }
 
 const nothing: RowSource = { ids: () => [], row: () => undefined, touched: () => [] };

@@ -1,7 +1,7 @@
 /** The look `now`: how everything is, in one row, and a row for each thing that wants attention. */
 import type { EngineContext } from "../context.ts";
 import { VERSION } from "../version.ts";
-import { hostMarks, nodeMarks, serviceMark } from "./findings.ts";
+import { hostFindings, nodeFindings, serviceFinding } from "./findings.ts";
 import type { RowSource } from "./row-source.ts";
 import { nodesAlone, type Swarm, sourceOf } from "./sources.ts";
 import type { Finding, NodeRow, ServiceRow, Summary } from "./types.ts";
@@ -41,7 +41,11 @@ class Kept<Row> {
   }
 }
 
-export function nowSource(swarm: Swarm | undefined, ctx: EngineContext, warnings: () => readonly string[]): RowSource {
+export function summarySource(
+  swarm: Swarm | undefined,
+  ctx: EngineContext,
+  warnings: () => readonly string[],
+): RowSource {
   const services = new Kept<ServiceRow>(sourceOf("services", swarm, ctx));
   const nodes = new Kept<NodeRow>(nodesAlone(swarm));
   let rows = new Map<string, Summary | Finding>();
@@ -49,9 +53,9 @@ export function nowSource(swarm: Swarm | undefined, ctx: EngineContext, warnings
     ids: () => {
       const all = { services: services.all(), nodes: nodes.all() };
       const marks = [
-        ...nodeMarks(all.nodes),
-        ...all.services.flatMap((service) => serviceMark(service) ?? []),
-        ...hostMarks(ctx.hostname, warnings()),
+        ...nodeFindings(all.nodes),
+        ...all.services.flatMap((service) => serviceFinding(service) ?? []),
+        ...hostFindings(ctx.hostname, warnings()),
       ];
       rows = new Map([summaryOf(ctx, swarm && all), ...marks].map((row) => [row.id, row]));
       return [...rows.keys()];
@@ -89,7 +93,7 @@ function summaryOf(
     },
     ...(swarm && {
       services: {
-        well: swarm.services.filter((service) => serviceMark(service)?.level !== "bad" && isWhole(service)).length,
+        well: swarm.services.filter((service) => serviceFinding(service)?.level !== "bad" && isWhole(service)).length,
         total: swarm.services.length,
       },
       tasks: {

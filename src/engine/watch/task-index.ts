@@ -10,7 +10,7 @@ export const isTask = (object: StoreObject | undefined): object is Task =>
 /** Ids of tasks. Most changes of a task are of its state, and cost nothing here. */
 type Index = Map<string, Set<string>>;
 
-export class Census {
+export class TaskIndex {
   readonly #control: Pick<ControlApi, "task" | "tasks">;
   readonly #byService: Index = new Map();
   readonly #byNode: Index = new Map();

@@ -8,10 +8,10 @@ import { invalid, messageOf } from "../../base/errors.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
 import { controlIfAny } from "../swarm/control.ts";
-import { Census } from "./task-index.ts";
-import { nowSource } from "./summary.ts";
+import { TaskIndex } from "./task-index.ts";
+import { summarySource } from "./summary.ts";
 import type { RowSource } from "./row-source.ts";
-import { SharedRows } from "./row-cache.ts";
+import { RowCache } from "./row-cache.ts";
 import { type Swarm, sourceOf } from "./sources.ts";
 import { WatchTable } from "./table.ts";
 import type { EngineWatch, WatchLine } from "./types.ts";
@@ -48,7 +48,7 @@ interface Live {
 
 const gone: RowSource = { ids: () => [], row: () => undefined, touched: () => [] };
 
-export class Gathering implements EngineWatch {
+export class WatchHub implements EngineWatch {
   readonly #ctx: EngineContext;
   readonly #warningsNow: () => Promise<readonly string[]>;
   readonly #live = new Map<string, Live>();
@@ -165,7 +165,7 @@ export class Gathering implements EngineWatch {
 
   #source(look: string): RowSource {
     return look === "now"
-      ? nowSource(this.#swarm, this.#ctx, () => this.#warnings)
+      ? summarySource(this.#swarm, this.#ctx, () => this.#warnings)
       : sourceOf(look, this.#swarm, this.#ctx);
   }
 
@@ -205,7 +205,7 @@ export class Gathering implements EngineWatch {
     const waits = !control && local?.isManager && local.state === "active";
     if (control !== this.#swarm?.control && !waits) {
       this.#stopControl();
-      const swarm = control && { control, census: new Census(control), shared: new SharedRows() };
+      const swarm = control && { control, census: new TaskIndex(control), shared: new RowCache() };
       this.#swarm = swarm;
       this.#stopControl =
         control?.onChange((change) => {

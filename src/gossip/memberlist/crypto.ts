@@ -13,7 +13,7 @@ const TAG_SIZE = 16;
 const UNPADDED = 1;
 
 /** Bytes that sealing adds. */
-export const SEAL_OVERHEAD = 1 + NONCE_SIZE + TAG_SIZE;
+export const ENCRYPTION_OVERHEAD = 1 + NONCE_SIZE + TAG_SIZE;
 
 /** A key set up once: from its bytes alone a cipher takes four times as long. */
 interface Key {
@@ -45,7 +45,7 @@ export class Keyring {
 
   /** Decrypts with whichever key fits; undefined when none does or the layout is wrong. */
   open(sealed: Buffer, aad: Uint8Array = new Uint8Array()): Buffer | undefined {
-    if (sealed[0] !== UNPADDED || sealed.length < SEAL_OVERHEAD) return undefined;
+    if (sealed[0] !== UNPADDED || sealed.length < ENCRYPTION_OVERHEAD) return undefined;
     for (const key of this.#keys) {
       const plain = openWith(key, sealed, aad);
       if (plain) return plain;

@@ -4,12 +4,12 @@
  * by `probe.ts` and answered by `responder.ts`; exchanges on streams are `streams.ts`.
  */
 import { addressBytes } from "./address.ts";
-import { afterReading } from "./late-timer.ts";
+import { afterPendingInput } from "./late-timer.ts";
 import { Awareness } from "./awareness.ts";
 import { pushPullInterval } from "./config.ts";
 import { decodeMessage, encodeMessage, messageType, type Ping } from "./messages.ts";
 import { Outbox, userMessage } from "./outbox.ts";
-import { openPacket } from "./packet.ts";
+import { decodePacket } from "./packet.ts";
 import { Prober } from "./probe.ts";
 import type { PushPull } from "./pushpull.ts";
 import { retransmitLimit, TransmitQueue } from "./queue.ts";
@@ -234,7 +234,7 @@ export class Memberlist {
     if (deadline === undefined || this.#closed) return;
     const { clock, config } = this.#options;
     const wait = Math.max(0, deadline - clock.now());
-    this.#cancelSuspicion = afterReading(clock, wait, config.probeTimeoutMs, () => {
+    this.#cancelSuspicion = afterPendingInput(clock, wait, config.probeTimeoutMs, () => {
       this.#perform(this.#state.tick(clock.now()));
       this.#armSuspicion();
     });
@@ -282,7 +282,7 @@ export class Memberlist {
     if (this.#closed) return;
     const { keyring, counters } = this.#options;
     counters.add("packets");
-    openPacket(
+    decodePacket(
       keyring,
       packet,
       (message) => this.#onMessage(message, address, port),

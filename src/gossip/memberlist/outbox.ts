@@ -1,8 +1,8 @@
 /** Packets on their way out: what they carry beside what they are sent for, and what surrounds it. */
 
-import { SEAL_OVERHEAD } from "./crypto.ts";
+import { ENCRYPTION_OVERHEAD } from "./crypto.ts";
 import { messageType } from "./messages.ts";
-import { COMPOUND_HEAD, COMPOUND_PART, encodeCompounds, packetRoom, sealPacket } from "./packet.ts";
+import { COMPOUND_HEAD, COMPOUND_PART, encodeCompounds, packetCapacity, encodePacket } from "./packet.ts";
 import type { TransmitQueue } from "./queue.ts";
 import type { KnownMember } from "./state.ts";
 import type { Delegate, MemberlistOptions } from "./types.ts";
@@ -36,18 +36,19 @@ export class Outbox {
     const [first] = messages;
     if (!first) return;
     const packets = messages.length === 1 ? [first] : encodeCompounds(messages);
-    for (const packet of packets) transport.send(address, port, sealPacket(keyring, packet, checksum));
+    for (const packet of packets) transport.send(address, port, encodePacket(keyring, packet, checksum));
   }
 
   /** A message and, in the room that it leaves, queued broadcasts. */
   sendAlong(address: string, port: number, message: Buffer): void {
-    const room = this.#options.config.packetBytes - message.length - COMPOUND_HEAD - COMPOUND_PART - SEAL_OVERHEAD;
+    const room =
+      this.#options.config.packetBytes - message.length - COMPOUND_HEAD - COMPOUND_PART - ENCRYPTION_OVERHEAD;
     this.sendTo(address, port, [message, ...this.#broadcasts(room)]);
   }
 
   /** A packet of queued broadcasts; false when there are none. */
   gossip(to: KnownMember): boolean {
-    const messages = this.#broadcasts(packetRoom(this.#options.config.packetBytes));
+    const messages = this.#broadcasts(packetCapacity(this.#options.config.packetBytes));
     if (messages.length === 0) return false;
     this.send(to, messages);
     return true;

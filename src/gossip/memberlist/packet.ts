@@ -3,7 +3,7 @@
  * if the receiver is known to check, encrypted. The receiver undoes it in reverse; compound and compress may nest.
  */
 import { crc32 } from "node:zlib";
-import { type Keyring, SEAL_OVERHEAD } from "./crypto.ts";
+import { type Keyring, ENCRYPTION_OVERHEAD } from "./crypto.ts";
 import { lzwDecode, lzwEncode } from "./lzw.ts";
 import { messageType, typed } from "./messages.ts";
 import { bytesField, MsgReader, uintField } from "./msgpack.ts";
@@ -70,7 +70,7 @@ export function encodeCrc(bytes: Uint8Array): Buffer {
 }
 
 /** A message (or compound) as it travels. `checksum` only towards nodes whose pmax is 5 or more. */
-export function sealPacket(keyring: Keyring, message: Uint8Array, checksum: boolean): Buffer {
+export function encodePacket(keyring: Keyring, message: Uint8Array, checksum: boolean): Buffer {
   let body = message;
   if (message.length >= WORTH_COMPRESSING) {
     const compressed = encodeCompress(message);
@@ -83,10 +83,10 @@ export function sealPacket(keyring: Keyring, message: Uint8Array, checksum: bool
 export type Drop = "undecryptable" | "label" | "crc" | "malformed" | "truncatedCompound" | "unknownType";
 
 /**
- * Undoes `sealPacket` and hands each message inside to `accept`. What is wrong is reported to `dropped`;
+ * Undoes `encodePacket` and hands each message inside to `accept`. What is wrong is reported to `dropped`;
  * errors thrown by `accept` count as malformed.
  */
-export function openPacket(
+export function decodePacket(
   keyring: Keyring,
   packet: Buffer,
   accept: (message: Buffer) => void,
@@ -141,6 +141,6 @@ export function openPacket(
 }
 
 /** How much a packet of `size` bytes may carry beside a compound's head and encryption. */
-export function packetRoom(size: number): number {
-  return size - COMPOUND_HEAD - SEAL_OVERHEAD;
+export function packetCapacity(size: number): number {
+  return size - COMPOUND_HEAD - ENCRYPTION_OVERHEAD;
 }

@@ -3,7 +3,7 @@
  * are asked to ping it and it is tried over TCP. What is left unanswered by the end of the round is suspected.
  */
 import type { Clock } from "../../base/time/clock.ts";
-import { afterReading } from "./late-timer.ts";
+import { afterPendingInput } from "./late-timer.ts";
 import type { Awareness } from "./awareness.ts";
 import type { IndirectPing, Ping } from "./messages.ts";
 import { sample } from "./shuffle.ts";
@@ -147,7 +147,7 @@ export class Prober {
         streamAnswered = answered;
       });
     });
-    const cancelEnd = afterReading(clock, budget, this.#options.timeoutMs, () => {
+    const cancelEnd = afterPendingInput(clock, budget, this.#options.timeoutMs, () => {
       finish();
       if (streamAnswered) {
         this.#deps.onlyStream(target);

@@ -43,7 +43,7 @@ export class StreamBudget {
   }
 }
 
-export function sealStream(keyring: Keyring, message: Uint8Array): Buffer {
+export function encodeStream(keyring: Keyring, message: Uint8Array): Buffer {
   const body = message.length <= WORTH_COMPRESSING ? encodeCompress(message) : message;
   const head = Buffer.alloc(HEAD_SIZE, messageType.encrypt);
   // The sealed length is known beforehand, and must be: the head is authenticated.
@@ -51,7 +51,7 @@ export function sealStream(keyring: Keyring, message: Uint8Array): Buffer {
   return Buffer.concat([head, keyring.seal(body, head)]);
 }
 
-export function openStream(keyring: Keyring, head: Buffer, sealed: Buffer): Buffer {
+export function decodeStream(keyring: Keyring, head: Buffer, sealed: Buffer): Buffer {
   const plain = keyring.open(sealed, head);
   if (!plain || plain.length === 0) throw new StreamError("streamUndecryptable");
   if (plain[0] !== messageType.compress) return plain;
@@ -68,9 +68,9 @@ export async function readStream(stream: GossipStream, keyring: Keyring, budget:
   if (head[0] !== messageType.encrypt) throw new StreamError("streamPlain");
   const length = head.readUInt32BE(1);
   if (length > MAX_STREAM_BYTES) throw new StreamError("streamTooLarge");
-  return budget.hold(length, async () => openStream(keyring, head, await stream.read(length)));
+  return budget.hold(length, async () => decodeStream(keyring, head, await stream.read(length)));
 }
 
 export function writeStream(stream: GossipStream, keyring: Keyring, message: Uint8Array): Promise<void> {
-  return stream.write(sealStream(keyring, message));
+  return stream.write(encodeStream(keyring, message));
 }

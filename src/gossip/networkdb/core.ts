@@ -9,7 +9,7 @@ import type { NodeEvent, TableEvent } from "../types.ts";
 import { BulkSyncer } from "./bulksync.ts";
 import { LamportClock } from "./clock.ts";
 import { withText } from "./digest.ts";
-import { Later } from "./keyed-timer.ts";
+import { KeyedTimer } from "./keyed-timer.ts";
 import { type BulkSync, encodeDb } from "./messages.ts";
 import { Peers } from "./peers.ts";
 import { type OwnNetwork, SyncPlan } from "./sync-plan.ts";
@@ -49,7 +49,7 @@ export class NetworkDbCore {
   readonly queue: TransmitQueue;
   readonly gossip: TableGossip;
   readonly bulk: BulkSyncer;
-  readonly later: Later;
+  readonly later: KeyedTimer;
   readonly plan: SyncPlan;
   /** Undefined until networkdb is started. */
   list: Memberlist | undefined;
@@ -85,7 +85,7 @@ export class NetworkDbCore {
         await this.list.sendStream(member, payload);
       },
     });
-    this.later = new Later(clock);
+    this.later = new KeyedTimer(clock);
     const { bulk, peers, own, later, tables } = this;
     this.plan = new SyncPlan(options, { bulk, peers, own, later, tables });
   }

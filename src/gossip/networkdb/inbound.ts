@@ -3,7 +3,7 @@
  * that has not come yet waits for it a little; what is about ourselves goes to our defence.
  */
 import type { NetworkDbCore } from "./core.ts";
-import type { Defence } from "./refute.ts";
+import type { Refuter } from "./refute.ts";
 import {
   type BulkSync,
   type DbMessage,
@@ -28,9 +28,9 @@ const PENDING_CAPACITY = 8192;
 /** A tombstone of something never seen is passed on only with this much of its life left. */
 const YOUNG_TOMBSTONE_MS = REAP_ENTRY_MS / 6;
 
-export class Intake {
+export class InboundHandler {
   readonly #core: NetworkDbCore;
-  readonly #defence: Defence;
+  readonly #defence: Refuter;
   readonly #left: (name: string) => void;
   readonly #pendingTables = new Pending<{ event: TableMessage; bulk: boolean }>(PENDING_MS, PENDING_CAPACITY);
   readonly #pendingNetworks = new Pending<NetworkMessage>(PENDING_MS, PENDING_CAPACITY);
@@ -38,7 +38,7 @@ export class Intake {
   #bad = 0;
 
   /** `left`: a node said that it leaves the cluster. */
-  constructor(core: NetworkDbCore, defence: Defence, left: (name: string) => void) {
+  constructor(core: NetworkDbCore, defence: Refuter, left: (name: string) => void) {
     this.#core = core;
     this.#defence = defence;
     this.#left = left;

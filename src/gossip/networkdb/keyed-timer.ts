@@ -1,7 +1,7 @@
 import type { Clock } from "../../base/time/clock.ts";
 
 /** Jobs that run once, after a while, by key: asking again meanwhile changes nothing. */
-export class Later {
+export class KeyedTimer {
   readonly #clock: Clock;
   readonly #waiting = new Map<string, () => void>();
   #closed = false;

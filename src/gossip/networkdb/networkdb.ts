@@ -10,10 +10,10 @@ import type { Delegate } from "../memberlist/types.ts";
 import type { TableEntry } from "../types.ts";
 import { Announcer } from "./announcer.ts";
 import { NetworkDbCore, type NetworkDbOptions } from "./core.ts";
-import { Defence } from "./refute.ts";
-import { Intake } from "./inbound.ts";
+import { Refuter } from "./refute.ts";
+import { InboundHandler } from "./inbound.ts";
 import { encodeDb, isId } from "./messages.ts";
-import { Roster } from "./node-events.ts";
+import { NodeEventHandler } from "./node-events.ts";
 import { type OwnNetwork, SETTLE_MS } from "./sync-plan.ts";
 import { REAP_ENTRY_MS } from "./tables.ts";
 import type { TableMessage } from "./wire.ts";
@@ -24,18 +24,18 @@ export class NetworkDb implements Delegate {
   readonly #options: NetworkDbOptions;
   readonly #core: NetworkDbCore;
   readonly #announcer: Announcer;
-  readonly #defence: Defence;
-  readonly #intake: Intake;
-  readonly #roster: Roster;
+  readonly #defence: Refuter;
+  readonly #intake: InboundHandler;
+  readonly #roster: NodeEventHandler;
   readonly #timers: (() => void)[] = [];
 
   constructor(options: NetworkDbOptions) {
     this.#options = options;
     this.#core = new NetworkDbCore(options, (sync) => this.#intake.bulk(sync));
     this.#announcer = new Announcer(this.#core);
-    this.#defence = new Defence(this.#core, this.#announcer);
-    this.#intake = new Intake(this.#core, this.#defence, (name) => this.#roster.gone(name, "left"));
-    this.#roster = new Roster(this.#core, this.#announcer, (name) => this.#intake.explained(name));
+    this.#defence = new Refuter(this.#core, this.#announcer);
+    this.#intake = new InboundHandler(this.#core, this.#defence, (name) => this.#roster.gone(name, "left"));
+    this.#roster = new NodeEventHandler(this.#core, this.#announcer, (name) => this.#intake.explained(name));
   }
 
   start(list: Memberlist): void {

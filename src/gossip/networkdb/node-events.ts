@@ -11,7 +11,7 @@ import type { PeerStatus } from "./peers.ts";
 
 const MAX_RECONNECTS = 4;
 
-export class Roster {
+export class NodeEventHandler {
   readonly #core: NetworkDbCore;
   readonly #announcer: Announcer;
   readonly #explained: (name: string) => void;

@@ -12,7 +12,7 @@ import type { TableMessage } from "./wire.ts";
 /** So much is set right per second at most: whoever makes us talk shall not make us shout. */
 const PER_SECOND = 200;
 
-export class Defence {
+export class Refuter {
   readonly #core: NetworkDbCore;
   readonly #announcer: Announcer;
   #left = PER_SECOND;

@@ -2,7 +2,7 @@
 import type { Clock } from "../../base/time/clock.ts";
 import { sample } from "../memberlist/shuffle.ts";
 import type { BulkSyncer } from "./bulksync.ts";
-import type { Later } from "./keyed-timer.ts";
+import type { KeyedTimer } from "./keyed-timer.ts";
 import type { Peers } from "./peers.ts";
 
 export interface OwnNetwork {
@@ -32,7 +32,7 @@ export class SyncPlan {
   readonly #bulk: BulkSyncer;
   readonly #peers: Peers;
   readonly #own: ReadonlyMap<string, OwnNetwork>;
-  readonly #later: Later;
+  readonly #later: KeyedTimer;
   readonly #tables: { readonly size: number };
   #round = 0;
   #restsUntil = 0;
@@ -43,7 +43,7 @@ export class SyncPlan {
       bulk: BulkSyncer;
       peers: Peers;
       own: ReadonlyMap<string, OwnNetwork>;
-      later: Later;
+      later: KeyedTimer;
       tables: { readonly size: number };
     },
   ) {

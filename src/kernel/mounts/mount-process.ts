@@ -1,7 +1,7 @@
 /** Mounts of disks and file servers, and those in other namespaces, made and ended by a process of their own. */
 import { closeSync, openSync, readFileSync, realpathSync } from "node:fs";
-import { programBeside, runApart } from "../../base/process/subprocess-job.ts";
-import { hasFileServers } from "./network-fs.ts";
+import { siblingProgram, runInSubprocess } from "../../base/process/subprocess-job.ts";
+import { hasNetworkFs } from "./network-fs.ts";
 import { isMounted, mountWith, unmountAll } from "./mount.ts";
 import { type MountLine, mountsOfFormer } from "./mount-table.ts";
 
@@ -20,21 +20,21 @@ export type MountJob =
 
 /** Memory, and another view of a disk that is mounted already. */
 const isInKernel = ({ type, options }: FileSystem): boolean =>
-  type === "tmpfs" || ((options.includes("bind") || options.includes("rbind")) && !hasFileServers());
+  type === "tmpfs" || ((options.includes("bind") || options.includes("rbind")) && !hasNetworkFs());
 
-export async function mountApart(wanted: FileSystem, target: string): Promise<void> {
+export async function mountInSubprocess(wanted: FileSystem, target: string): Promise<void> {
   if (isInKernel(wanted)) mountWith(wanted.type, wanted.source, target, wanted.options);
   else await inChild({ target, wanted });
 }
 
 /** `target`: its path without links. */
-export async function unmountApart(there: FileSystem, target: string): Promise<void> {
+export async function unmountInSubprocess(there: FileSystem, target: string): Promise<void> {
   if (isInKernel(there)) unmountAll(target);
   else if (isMounted(target)) await inChild({ target });
 }
 
 /** Where a process has a file mounted that once had this path, it gets the one that has it now. */
-export async function mountAnew(path: string, pid: number): Promise<void> {
+export async function remount(path: string, pid: number): Promise<void> {
   const source = realpathSync(path);
   const tableOf = (of: number | "self") => readFileSync(`/proc/${of}/mountinfo`, "utf8");
   const theirs = tableOf(pid);
@@ -46,4 +46,4 @@ export async function mountAnew(path: string, pid: number): Promise<void> {
 }
 
 const inChild = (job: MountJob, io: { fd?: number } = {}) =>
-  runApart(programBeside(import.meta.url, "mount-child"), job, io);
+  runInSubprocess(siblingProgram(import.meta.url, "mount-child"), job, io);

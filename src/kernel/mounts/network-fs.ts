@@ -20,17 +20,17 @@ const servedIn = (table: string): string[] =>
     .filter((line) => !line.split(" ")[4]?.startsWith("/proc/"));
 
 /** On the host as a whole: a link may lead there from anywhere. */
-export const hasFileServers = (table = readFileSync("/proc/self/mountinfo", "utf8")): boolean =>
+export const hasNetworkFs = (table = readFileSync("/proc/self/mountinfo", "utf8")): boolean =>
   servedIn(table).length > 0;
 
 /** At a directory or below it. `dir`: its path without links. */
-export const hasFileServersIn = (dir: string, table = readFileSync("/proc/self/mountinfo", "utf8")): boolean =>
+export const hasNetworkFsIn = (dir: string, table = readFileSync("/proc/self/mountinfo", "utf8")): boolean =>
   mountPointsIn(dir, servedIn(table).join("\n")).length > 0;
 
 /** Among all that a process sees, whoever has mounted it. Of one that has just ended nobody can tell. */
-export function maySeeFileServers(pid: number): boolean {
+export function maySeeNetworkFs(pid: number): boolean {
   try {
-    return hasFileServers(readFileSync(`/proc/${pid}/mountinfo`, "utf8"));
+    return hasNetworkFs(readFileSync(`/proc/${pid}/mountinfo`, "utf8"));
   } catch {
     return true;
   }
@@ -39,7 +39,7 @@ export function maySeeFileServers(pid: number): boolean {
 /** Resolves when whatever serves these paths, and the directories above them, has answered; if only that there is no such file. */
 export async function untilServed(paths: readonly string[]): Promise<void> {
   // The list of mounts grows with each container: 10 ms for four hundred.
-  if (paths.every(staysOnRootMount) || !hasFileServers()) return;
+  if (paths.every(staysOnRootMount) || !hasNetworkFs()) return;
   const all = new Set<string>();
   for (const path of paths) for (let at = path; !all.has(at); at = dirname(at)) all.add(at);
   // For the size of the file system, which no cache knows.

@@ -4,13 +4,13 @@
  */
 import { closeSync, openSync, readSync } from "node:fs";
 import { Mutex } from "../../base/async.ts";
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 import { KernelError } from "../error.ts";
 import { fromBytes, toBytes } from "../sockets/inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import { type NetlinkAttributes, attributes, MessageBuilder, type NetlinkMessage, nested } from "../netlink/codec.ts";
 import { NETLINK_NETFILTER, NetlinkSocket } from "../netlink/socket.ts";
-import type { Conntrack, ConntrackFilter, ConntrackFlow, NetNs, TrackingLosses } from "../types.ts";
+import type { Conntrack, ConntrackFilter, ConntrackFlow, NetNs, ConntrackDrops } from "../types.ts";
 
 const CTNETLINK = 1 << 8;
 const CT_GET = CTNETLINK | 1;
@@ -89,7 +89,7 @@ class Table implements Conntrack {
     if (this.count() === 0) return [];
     const family = filter.family === 4 ? AF_INET : AF_INET6;
     const found = await walks.run(() => this.#search(family, filter));
-    const breath = breather();
+    const breath = createYielder();
     const deleted: ConntrackFlow[] = [];
     for (let at = 0; at < found.length; at += BATCH) {
       await breath();
@@ -130,7 +130,7 @@ class Table implements Conntrack {
     return (message && attributes(message.body, 4).get(CTA_STATS_GLOBAL_ENTRIES)?.readUInt32BE()) ?? 0;
   }
 
-  losses(): TrackingLosses {
+  losses(): ConntrackDrops {
     const cpus = this.#socket
       .dump("connection statistics", CT_GET_STATS_CPU, new MessageBuilder(header(0)))
       .map(({ body }) => attributes(body, 4));

@@ -13,7 +13,7 @@ export type PolicyFamily = "ip" | "ip6";
 export type Direction = "iifname" | "oifname";
 
 /** A rule that lets a device's packets pass. */
-export interface Passage {
+export interface ForwardRule {
   readonly family: PolicyFamily;
   readonly direction: Direction;
   readonly device: string;
@@ -24,7 +24,7 @@ export interface ForwardPolicy {
   /** Whether what no rule decides is dropped. */
   readonly drops: boolean;
   /** Rules of the given mark, with the kernel's handle. */
-  readonly passages: readonly (Passage & { readonly handle: number })[];
+  readonly passages: readonly (ForwardRule & { readonly handle: number })[];
 }
 
 interface Item {
@@ -56,14 +56,14 @@ function listOf(nft: Pick<Nft, "list">, what: string): Item[] | undefined {
   }
 }
 
-function passageOf(expressions: readonly unknown[]): Omit<Passage, "family"> | undefined {
+function passageOf(expressions: readonly unknown[]): Omit<ForwardRule, "family"> | undefined {
   const { match } = (expressions[0] ?? {}) as { match?: { left?: { meta?: { key?: string } }; right?: unknown } };
   const key = match?.left?.meta?.key;
   if ((key !== "iifname" && key !== "oifname") || typeof match?.right !== "string") return undefined;
   return { direction: key, device: match.right };
 }
 
-export const passageRule = ({ family, direction, device }: Passage, mark: string): string =>
+export const forwardAcceptRule = ({ family, direction, device }: ForwardRule, mark: string): string =>
   `add rule ${family} filter FORWARD ${direction} "${device}" counter accept comment "${mark}"\n`;
 
 export const closeRule = ({ family, handle }: { family: PolicyFamily; handle: number }): string =>
@@ -74,14 +74,14 @@ export const policyScript = (family: PolicyFamily, policy: "drop" | "accept"): s
   `add table ${family} filter\nadd chain ${family} filter FORWARD { type filter hook forward priority filter; policy ${policy}; }\n`;
 
 /** What is to be added and deleted so that exactly these devices pass wherever the policy drops, and no rule is left where not. */
-export function passageChanges(
+export function forwardRuleChanges(
   policies: readonly ForwardPolicy[],
   devices: readonly string[],
-): { add: Passage[]; remove: ForwardPolicy["passages"][number][] } {
-  const add: Passage[] = [];
+): { add: ForwardRule[]; remove: ForwardPolicy["passages"][number][] } {
+  const add: ForwardRule[] = [];
   const remove: ForwardPolicy["passages"][number][] = [];
   for (const { family, drops, passages } of policies) {
-    const missing = new Map<string, Passage>();
+    const missing = new Map<string, ForwardRule>();
     for (const device of drops ? devices : []) {
       for (const direction of ["iifname", "oifname"] as const) {
         missing.set(`${direction} ${device}`, { family, direction, device });

@@ -50,7 +50,7 @@ export function nftSocket(): number {
   return fd;
 }
 
-export interface NftAnswer {
+export interface NftResult {
   readonly output: string;
   /** Undefined where the script was taken. */
   readonly problem: string | undefined;
@@ -89,14 +89,14 @@ export class NftContext {
     this.#lent = undefined;
   }
 
-  run(script: string, flags: number): NftAnswer {
+  run(script: string, flags: number): NftResult {
     this.#lib.setFlags(this.#context, flags);
     // A child that ends while libnftables looks for the kernel's answer would fail a transaction that is done.
     return this.#answer(libc.withoutSignals(() => this.#lib.run(this.#context, script)));
   }
 
   /** On a pool thread: nothing else is to be asked of this context meanwhile. */
-  async runAsync(script: string, flags: number): Promise<NftAnswer> {
+  async runAsync(script: string, flags: number): Promise<NftResult> {
     this.#lib.setFlags(this.#context, flags);
     const { promise, resolve, reject } = Promise.withResolvers<number>();
     this.#lib.run.async(this.#context, script, (error, status) => (error ? reject(error) : resolve(status)));
@@ -104,7 +104,7 @@ export class NftContext {
   }
 
   /** What would come of the script in a file; nothing is changed. */
-  check(path: string): NftAnswer {
+  check(path: string): NftResult {
     this.#lib.setDryRun(this.#context, true);
     try {
       return this.#answer(this.#lib.runFile(this.#context, path));
@@ -122,7 +122,7 @@ export class NftContext {
     this.run("nonsense", 0);
   }
 
-  #answer(status: number): NftAnswer {
+  #answer(status: number): NftResult {
     const output = this.#lib.output(this.#context) ?? "";
     const problem = (this.#lib.error(this.#context) ?? "").trim();
     return { output, problem: status === 0 ? undefined : problem };

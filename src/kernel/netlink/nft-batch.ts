@@ -2,10 +2,10 @@
  * Changes of nftables by the kernel's own messages. libnftables, which can write anything, reads all chains and sets and clears
  * megabytes for each script: 0.5 to 4 ms, for every container that calls a service, whenever one of its tasks comes or goes.
  */
-import { oncePer } from "../../base/collections/memo.ts";
+import { memoize } from "../../base/collections/memo.ts";
 import { toBytes } from "../sockets/inet.ts";
 import type { AddressElement, AddressesChange, TableChange } from "../types.ts";
-import { dealRequests } from "./nft-dnat.ts";
+import { randomDnatRequests } from "./nft-dnat.ts";
 import { batchBounds, elementRequests, type RawElement } from "./nft-messages.ts";
 import type { NetlinkRequest, NetlinkSocket } from "./socket.ts";
 
@@ -15,8 +15,8 @@ export function changeTables(socket: NetlinkSocket, changes: readonly TableChang
 }
 
 /** The same go to each container of a network. */
-const requestsOf = oncePer((changes: readonly TableChange[]) =>
-  changes.flatMap((change) => ("chain" in change ? dealRequests(change) : addressRequests(change))),
+const requestsOf = memoize((changes: readonly TableChange[]) =>
+  changes.flatMap((change) => ("chain" in change ? randomDnatRequests(change) : addressRequests(change))),
 );
 
 const rawOf = ({ key, value }: AddressElement): RawElement => ({

@@ -6,7 +6,7 @@
  * differ. The second rule is for a connection that is on its way while this is written, and draws a number that has just gone.
  */
 import { toBytes } from "../sockets/inet.ts";
-import { type Deal, FEW_TO_DEAL } from "../types.ts";
+import { type RandomDnat, MAX_INLINE_BACKENDS } from "../types.ts";
 import { type MessageBuilder, NLM_F_CREATE, u32 } from "./codec.ts";
 import { DATA_VALUE, elementRequests, families, LIST_ELEMENT, messageAbout, NFTABLES } from "./nft-messages.ts";
 import type { NetlinkRequest } from "./socket.ts";
@@ -26,7 +26,7 @@ const DESTINATION = 1;
 const be32 = (value: number) => u32(value).swap32();
 
 /** They make a chain deal anew. */
-export function dealRequests(deal: Deal): NetlinkRequest[] {
+export function randomDnatRequests(deal: RandomDnat): NetlinkRequest[] {
   const { family, chain, addresses, before } = deal;
   const message = () => messageAbout(deal);
   const flush = { type: DELETE_RULE, flags: 0, builder: message().text(rule.chain, chain) };
@@ -53,7 +53,7 @@ export function dealRequests(deal: Deal): NetlinkRequest[] {
         part.attr(1, be32(REGISTER)).nest(2, (data) => void data.attr(DATA_VALUE, toBytes(address))),
       );
     });
-  if (addresses.length <= FEW_TO_DEAL)
+  if (addresses.length <= MAX_INLINE_BACKENDS)
     return [flush, ...addresses.map((address, index) => to(address, addresses.length - index))];
   const oneOfThem = translate((list) => {
     expression(list, "numgen", (part) => numbers(part, REGISTER, addresses.length, RANDOM, 0));

@@ -55,7 +55,7 @@ export interface NetlinkRequest {
   readonly builder: MessageBuilder;
 }
 
-export type Wanted = (message: NetlinkMessage) => boolean;
+export type DumpFilter = (message: NetlinkMessage) => boolean;
 
 /** Opened in the namespace that the calling thread is in. */
 export class NetlinkSocket implements Disposable {
@@ -137,7 +137,7 @@ export class NetlinkSocket implements Disposable {
   }
 
   /** A complete listing, or what is `wanted` of it; begun anew when something changed under it. */
-  dump(operation: string, type: number, builder: MessageBuilder, wanted?: Wanted): NetlinkMessage[] {
+  dump(operation: string, type: number, builder: MessageBuilder, wanted?: DumpFilter): NetlinkMessage[] {
     for (let attempt = 1; ; attempt++) {
       const seq = this.#next();
       libc.send(this.#fd, builder.finish(type, NLM_F_REQUEST | NLM_F_DUMP, seq));
@@ -150,7 +150,12 @@ export class NetlinkSocket implements Disposable {
    * A listing for which the kernel works long, on a pool thread, and not begun anew. Gives the messages that are `wanted`; the
    * others are not kept. Nothing else may be asked of this socket meanwhile.
    */
-  async search(operation: string, type: number, builder: MessageBuilder, wanted: Wanted): Promise<NetlinkMessage[]> {
+  async search(
+    operation: string,
+    type: number,
+    builder: MessageBuilder,
+    wanted: DumpFilter,
+  ): Promise<NetlinkMessage[]> {
     const seq = this.#next();
     await libc.sendAsync(this.#fd, builder.finish(type, NLM_F_REQUEST | NLM_F_DUMP, seq));
     const buffer = Buffer.allocUnsafe(DUMP_PART);
@@ -169,7 +174,7 @@ export class NetlinkSocket implements Disposable {
   #pending: NetlinkMessage[] = [];
 
   /** Reads up to the end of the answer to `seq`. What belongs to later requests of a batch is kept. */
-  #collect(operation: string, seq: number, wanted?: Wanted): { messages: NetlinkMessage[]; interrupted: boolean } {
+  #collect(operation: string, seq: number, wanted?: DumpFilter): { messages: NetlinkMessage[]; interrupted: boolean } {
     const found: NetlinkMessage[] = [];
     let interrupted = false;
     for (;;) {

@@ -26,7 +26,7 @@ let jobs = 0;
 let moving = false;
 
 /** Runs `job`, whose moves into cgroups need not wait. Where this process may not move itself they take as long as ever. */
-export async function withQuickMoves<T>(job: () => Promise<T>): Promise<T> {
+export async function withCgroupWarmup<T>(job: () => Promise<T>): Promise<T> {
   jobs++;
   if (!moving) void keepMoving();
   try {
@@ -38,7 +38,7 @@ export async function withQuickMoves<T>(job: () => Promise<T>): Promise<T> {
 
 /** Begins to open the way for a job that is some milliseconds off: a runtime is at its move sooner than the way is open. */
 export function expectMove(): void {
-  void withQuickMoves(async () => {});
+  void withCgroupWarmup(async () => {});
 }
 
 async function keepMoving(): Promise<void> {

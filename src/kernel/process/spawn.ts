@@ -52,7 +52,7 @@ function reap(): void {
 }
 
 /** Gives the pid of `program`, which is in a session of its own. */
-export function spawnQuickly(program: string, args: readonly string[], options: SpawnOptions): number {
+export function posixSpawn(program: string, args: readonly string[], options: SpawnOptions): number {
   const check = (error: number, operation: string) => {
     if (error !== 0) throw new KernelError(error, operation);
   };

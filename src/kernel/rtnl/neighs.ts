@@ -71,7 +71,7 @@ export function set(socket: NetlinkSocket, link: number, address: string, mac: s
   socket.request(`set neighbour ${address}`, RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, builder);
 }
 
-export function ask(socket: NetlinkSocket, link: number, address: string): void {
+export function solicit(socket: NetlinkSocket, link: number, address: string): void {
   socket.request(`ask for neighbour ${address}`, RTM_NEWNEIGH, NLM_F_CREATE, message(link, address, 0, NTF_USE));
 }
 

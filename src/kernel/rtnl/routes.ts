@@ -10,7 +10,7 @@ import {
   NLM_F_REPLACE,
   u32Of,
 } from "../netlink/codec.ts";
-import type { NetlinkSocket, Wanted } from "../netlink/socket.ts";
+import type { NetlinkSocket, DumpFilter } from "../netlink/socket.ts";
 import type { NewRoute, Route } from "../types.ts";
 import { scopeName, scopeNumber } from "./scope.ts";
 
@@ -71,7 +71,7 @@ export const list = (socket: NetlinkSocket, table?: number): Route[] =>
   [AF_INET, AF_INET6].flatMap((family) => listed(socket, family, table));
 
 /** The others are passed over as bytes, which takes a fifth of the time. */
-export function meeting(socket: NetlinkSocket, subnets: readonly string[]): Route[] {
+export function overlapping(socket: NetlinkSocket, subnets: readonly string[]): Route[] {
   const all = subnets.map(parseCidr).map(({ address, prefix }) => ({ bytes: toBytes(address), prefix }));
   return [...Map.groupBy(all, ({ bytes }) => (bytes.length === 4 ? AF_INET : AF_INET6))].flatMap(([family, some]) =>
     listed(socket, family, undefined, ({ body }) => {
@@ -87,7 +87,7 @@ function beginAlike(one: Buffer, other: Buffer, bits: number): boolean {
 }
 
 /** The kernel's cached clones left out. */
-function listed(socket: NetlinkSocket, family: number, table: number | undefined, wanted?: Wanted): Route[] {
+function listed(socket: NetlinkSocket, family: number, table: number | undefined, wanted?: DumpFilter): Route[] {
   const builder = new MessageBuilder(header({ family, prefix: 0, ...(table !== undefined && { table }) }));
   if (table !== undefined) builder.u32(RTA_TABLE, table);
   try {

@@ -10,7 +10,7 @@ import { descriptorOf } from "./socket.ts";
 const IN_ONE_TURN = 16;
 
 /** For a server that listens on a unix socket. The further connections may be half-open, and its `close` does not wait for them. */
-export function acceptSeveral(server: net.Server): void {
+export function acceptBatch(server: net.Server): void {
   let isAccepting = false;
   server.on("connection", () => {
     if (isAccepting) return;

@@ -43,8 +43,8 @@ import {
   tableOf,
   type TablePart,
 } from "../plan/nft-table.ts";
-import { CLAMP_MSS, dealingPorts, hex, portKey, quoted } from "./nft-fragments.ts";
-import type { MeshHost, MeshLeg } from "./types.ts";
+import { CLAMP_MSS, portDnatRules, hex, portKey, quoted } from "./nft-fragments.ts";
+import type { MeshHost, MeshIngressVeth } from "./types.ts";
 
 /** After the host's own marks (-150), before translation (-100). */
 const MARKING = -140;
@@ -84,12 +84,12 @@ export function meshHostTable(state: MeshHost): PlannedTable {
   ]);
 }
 
-function shortWay(leg: MeshLeg, toSandbox: string): TablePart[] {
+function shortWay(leg: MeshIngressVeth, toSandbox: string): TablePart[] {
   const device = quoted(leg.device);
   const others = hex(~leg.mask >>> 0);
   const marked = `ct mark and ${hex(leg.mask)} == ${hex(leg.mark)}`;
   const mark = `meta mark set meta mark and ${others} or ${hex(leg.mark)}`;
-  const tasks = dealingPorts("tasks", leg.ports);
+  const tasks = portDnatRules("tasks", leg.ports);
   return [
     intervalSet("near", "ipv4_addr", leg.near),
     ofAddresses(namedSet("local-to-tasks", "ipv4_addr", leg.localToTasks)),

@@ -13,8 +13,17 @@
  *    Overlay packets are smaller than others: `clamping` tells both ends of TCP connections.
  * 3. The answer arrives here, is translated back and leaves by the default route, docker_gwbridge.
  */
-import { baseChain, DSTNAT, MANGLE, namedSet, ofAddresses, type PlannedTable, SRCNAT, tableOf } from "../plan/nft-table.ts";
-import { CLAMP_MSS, dealingPorts, localToTasks, quoted } from "./nft-fragments.ts";
+import {
+  baseChain,
+  DSTNAT,
+  MANGLE,
+  namedSet,
+  ofAddresses,
+  type PlannedTable,
+  SRCNAT,
+  tableOf,
+} from "../plan/nft-table.ts";
+import { CLAMP_MSS, portDnatRules, localToTasks, quoted } from "./nft-fragments.ts";
 import type { MeshSandbox } from "./types.ts";
 
 export function meshSandboxTable(state: MeshSandbox): PlannedTable {
@@ -22,7 +31,7 @@ export function meshSandboxTable(state: MeshSandbox): PlannedTable {
     state.ports.flatMap(({ backends }) => backends.filter((one) => !one.returnsToEntry).map((one) => one.address)),
   );
   const ports = state.ports.map((port) => ({ ...port, tasks: port.backends.map(({ address }) => address) }));
-  const services = dealingPorts("services", ports);
+  const services = portDnatRules("services", ports);
   const out = `oifname ${quoted(state.ingressDevice)}`;
   return tableOf("ip", "skein-mesh", [
     services.map,

@@ -1,7 +1,7 @@
 /** Pieces of rules and elements that several tables have. */
 
 import { familyOf } from "../../kernel/sockets/inet.ts";
-import { FEW_TO_DEAL } from "../../kernel/types.ts";
+import { MAX_INLINE_BACKENDS } from "../../kernel/types.ts";
 import { chain, mapTypedAs, namedMap, type TablePart } from "../plan/nft-table.ts";
 import { inSlots } from "./slots.ts";
 import type { MeshPort } from "./types.ts";
@@ -51,10 +51,10 @@ export const quoted = (name: string): string => JSON.stringify(name);
  * there is none. Of few, each takes its share of what those before it have left. Many are in a map of the chain's name: a connection
  * that is in the chain while both change may draw a number that is gone, and goes to the first.
  */
-export function dealing(name: string, addresses: readonly string[], otherwise: readonly string[]): TablePart[] {
+export function dnatRules(name: string, addresses: readonly string[], otherwise: readonly string[]): TablePart[] {
   const [one] = addresses;
   if (one === undefined) return [chain(name, otherwise)];
-  if (addresses.length <= FEW_TO_DEAL) {
+  if (addresses.length <= MAX_INLINE_BACKENDS) {
     const rules = addresses.map((address, index) => {
       const left = addresses.length - index;
       return `${left > 1 ? `numgen random mod ${left} 0 ` : ""}dnat to ${address}`;
@@ -73,7 +73,7 @@ export function dealing(name: string, addresses: readonly string[], otherwise: r
  * A verdict map from published ports to chains that deal, and those chains with their maps. Ports with the same tasks share the chain
  * of the first: the kernel walks all maps for every new one.
  */
-export function dealingPorts(
+export function portDnatRules(
   name: string,
   ports: readonly (Port & { readonly tasks: readonly string[] })[],
 ): { readonly map: TablePart; readonly chains: TablePart[] } {
@@ -81,7 +81,7 @@ export function dealingPorts(
   const elements = ports.map((port) => {
     const own = `${port.protocol}-${port.publishedPort}`;
     const key = port.tasks.join() || own;
-    const shared = chains.get(key) ?? { name: own, parts: dealing(own, port.tasks, refusalRules) };
+    const shared = chains.get(key) ?? { name: own, parts: dnatRules(own, port.tasks, refusalRules) };
     chains.set(key, shared);
     return `${portKey(port)} : goto ${shared.name}`;
   });

@@ -50,11 +50,11 @@ export interface MeshHost {
   readonly ingressSubnet: string;
   readonly ports: readonly MeshHostPort[];
   /** The host's own way to the tasks, where it has one. */
-  readonly leg?: MeshLeg;
+  readonly leg?: MeshIngressVeth;
 }
 
 /** The host's own leg in the ingress network, and what goes by it. */
-export interface MeshLeg {
+export interface MeshIngressVeth {
   readonly device: string;
   /** Of packets and connections that go by it. */
   readonly mark: number;

@@ -48,7 +48,7 @@ export function relayedScript(relayed: readonly RelayedPort[], which: "all" | "m
 }
 
 /** Whether a listing of the table (`nft -j list table`) shows it whole: both ways lead to the operator's chain. */
-export function isUserChainWhole(listed: readonly unknown[] | undefined): boolean {
+export function isUserChainIntact(listed: readonly unknown[] | undefined): boolean {
   const leads = (chain: string) =>
     (listed ?? []).filter((item) => {
       const { rule } = item as { rule?: { chain?: string; expr?: unknown[] } };

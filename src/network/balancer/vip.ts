@@ -17,7 +17,7 @@
  * their next packet is then dealt to another task, which resets what it does not know.
  */
 import { maxOf } from "../../base/collections/list.ts";
-import { oncePer } from "../../base/collections/memo.ts";
+import { memoize } from "../../base/collections/memo.ts";
 import {
   baseChain,
   chain,
@@ -30,7 +30,7 @@ import {
   tableOf,
 } from "../plan/nft-table.ts";
 import { inSlots } from "./slots.ts";
-import { dealing, refusalRules, refusalRules6 } from "./nft-fragments.ts";
+import { dnatRules, refusalRules, refusalRules6 } from "./nft-fragments.ts";
 import type { VipService } from "./types.ts";
 
 const words = {
@@ -39,19 +39,19 @@ const words = {
 } as const;
 
 /** A service of more tasks is large. Each shared map adds to the start of every container. */
-export const MOST_SHARED = 32;
+export const MAX_SHARED_MAP_TASKS = 32;
 /** There are as many maps as one of these, so that their number seldom changes. */
-const depths = [4, 8, 16, MOST_SHARED];
+const depths = [4, 8, 16, MAX_SHARED_MAP_TASKS];
 
 const mapOf = (slot: number): string => `task-${slot + 1}`;
 
 /** A large service keeps its first task among the others: a connection that meets its chain in the making finds that empty. */
-const partsOf = oncePer(({ id, vip, backends }: VipService) => {
-  const isLarge = backends.length > MOST_SHARED;
+const partsOf = memoize(({ id, vip, backends }: VipService) => {
+  const isLarge = backends.length > MAX_SHARED_MAP_TASKS;
   return {
     // Joined, each is one string: V8 keeps what a template makes in parts, which are slow to sort.
     shared: (isLarge ? backends.slice(0, 1) : inSlots(backends)).map((task) => [vip, task].join(" : ")),
-    own: isLarge ? { way: `${vip} : jump svc-${id}`, parts: dealing(`svc-${id}`, backends, []) } : undefined,
+    own: isLarge ? { way: `${vip} : jump svc-${id}`, parts: dnatRules(`svc-${id}`, backends, []) } : undefined,
   };
 });
 

@@ -1,6 +1,6 @@
 /** From discovery to what the balancer is asked for, in its own words. Pure. */
 import { plainIp } from "../../base/net/address.ts";
-import { lastPer } from "../../base/collections/memo.ts";
+import { memoizeLast } from "../../base/collections/memo.ts";
 import { subnetsOf } from "../../base/net/publish-labels.ts";
 import { localToTasks } from "../balancer/nft-fragments.ts";
 import type {
@@ -8,7 +8,7 @@ import type {
   MeshBackend,
   MeshEntry,
   MeshHost,
-  MeshLeg,
+  MeshIngressVeth,
   MeshPort,
   MeshSandbox,
   MeshTask,
@@ -17,9 +17,9 @@ import type {
 } from "../balancer/types.ts";
 import type { EntryNode } from "../discovery/mesh-record.ts";
 import type { Participant } from "../discovery/records.ts";
-import { type Leg, legMac, LEG_NAME, legOf } from "../plan/ingress-veth.ts";
+import { type IngressVeth, ingressVethMac, INGRESS_VETH_NAME, ingressVethOf } from "../plan/ingress-veth.ts";
 import { bridgesOf } from "../plan/bridges.ts";
-import { bridgeName, type NetworkWorld, wayOut } from "../plan/inputs.ts";
+import { bridgeName, type PlanInputs, egressRoute } from "../plan/inputs.ts";
 import { GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type NetworkState, type SandboxState } from "../state.ts";
 import type { Reach } from "./host-ports.ts";
 import { type ServiceBackends, servicesOf } from "./services.ts";
@@ -38,7 +38,7 @@ export function vipsOf(networkId: string, participants: readonly Participant[], 
 }
 
 const vipIn = (family: 4 | 6) =>
-  lastPer(
+  memoizeLast(
     (service: ServiceBackends, networkId: string): VipService => ({
       id: `${service.id}.${networkId.slice(0, 12)}`,
       vip: family === 4 ? service.vip : service.vip6,
@@ -48,7 +48,7 @@ const vipIn = (family: 4 | 6) =>
 const vipOf = { 4: vipIn(4), 6: vipIn(6) };
 
 /** The overlays whose virtual addresses a container can call. */
-export function callableNetworks(world: NetworkWorld, sandbox: SandboxState): string[] {
+export function callableNetworks(world: PlanInputs, sandbox: SandboxState): string[] {
   if (sandbox.kind !== "container") return [];
   return sandbox.endpoints.flatMap(({ networkId }) => {
     const spec = world.networks.get(networkId)?.spec;
@@ -122,28 +122,28 @@ interface TaskedPort {
 }
 
 /** The ingress network of this host, if it has one. */
-export function ingressOf(world: NetworkWorld): NetworkState | undefined {
+export function ingressOf(world: PlanInputs): NetworkState | undefined {
   for (const network of world.networks.others()) if (network.spec.ingress) return network;
   return undefined;
 }
 
-function gatewayBridgeOf(world: NetworkWorld): { name: string; subnet: string } | undefined {
+function gatewayBridgeOf(world: PlanInputs): { name: string; subnet: string } | undefined {
   const network = world.networks.named(GATEWAY_BRIDGE).find(({ spec }) => spec.driver === "bridge");
   return network && { name: bridgeName(network), subnet: network.spec.ipam.config[0]?.subnet ?? "" };
 }
 
 /** The mesh's sandbox on this host: its devices and addresses; undefined until both are there. */
-export function meshSandboxOf(world: NetworkWorld) {
+export function meshSandboxOf(world: PlanInputs) {
   const sandbox = world.sandboxes.get(INGRESS_SANDBOX_ID);
   const ingress = sandbox?.endpoints.find((endpoint) => endpoint.role === "lb");
   const gateway = sandbox?.endpoints.find((endpoint) => endpoint.role === "gateway");
   return ingress && gateway ? { ingress, gateway } : undefined;
 }
 
-export function meshHost(world: NetworkWorld, ports: readonly MeshPort[]): MeshHost | undefined {
+export function meshHost(world: PlanInputs, ports: readonly MeshPort[]): MeshHost | undefined {
   const ends = meshSandboxOf(world);
   const bridge = gatewayBridgeOf(world);
-  const leg = legOf(world);
+  const leg = ingressVethOf(world);
   // Connections by the leg end later than their port, and their packets are ours as long.
   if (!ends || !bridge || (ports.length === 0 && !leg)) return undefined;
   return {
@@ -161,10 +161,10 @@ export function meshHost(world: NetworkWorld, ports: readonly MeshPort[]): MeshH
 }
 
 /** What goes by the host's own leg: ports all of whose tasks can answer to it, whoever asks from beyond this host. */
-function meshLeg(world: NetworkWorld, { routing, subnet }: Leg, ports: readonly MeshPort[]): MeshLeg {
+function meshLeg(world: PlanInputs, { routing, subnet }: IngressVeth, ports: readonly MeshPort[]): MeshIngressVeth {
   const bridges = bridgesOf(world).networks.flatMap(({ spec }) => spec.ipam.config.map((pool) => pool.subnet));
   return {
-    device: LEG_NAME,
+    device: INGRESS_VETH_NAME,
     mark: routing.mark,
     mask: routing.mask,
     near: subnetsOf(["127.0.0.0/8", subnet, ...bridges], 4),
@@ -179,7 +179,7 @@ function meshLeg(world: NetworkWorld, { routing, subnet }: Leg, ports: readonly 
   };
 }
 
-export function meshSandbox(world: NetworkWorld, ports: readonly MeshPort[]): MeshSandbox | undefined {
+export function meshSandbox(world: PlanInputs, ports: readonly MeshPort[]): MeshSandbox | undefined {
   const ends = meshSandboxOf(world);
   const bridge = gatewayBridgeOf(world);
   if (!ends || !bridge) return undefined;
@@ -196,19 +196,19 @@ export function meshSandbox(world: NetworkWorld, ports: readonly MeshPort[]): Me
  * Every Skein node's entry into the mesh: where replies to clients of that node go back through. No address and no MAC comes twice:
  * a host that came back with nothing left is told of under its former name, too, for a while. The last word counts.
  */
-export function meshEntries(world: NetworkWorld, entryNodes: ReadonlyMap<string, EntryNode>): readonly MeshEntry[] {
+export function meshEntries(world: PlanInputs, entryNodes: ReadonlyMap<string, EntryNode>): readonly MeshEntry[] {
   const own = meshSandboxOf(world)?.ingress;
   return entriesWith(entryNodes, own?.ipv4, own?.mac);
 }
 
-const entriesWith = lastPer((entryNodes: ReadonlyMap<string, EntryNode>, ownIpv4?: string, ownMac?: string) => {
+const entriesWith = memoizeLast((entryNodes: ReadonlyMap<string, EntryNode>, ownIpv4?: string, ownMac?: string) => {
   const told: MeshEntry[] = [...entryNodes.values()].map(({ address, mac, leg }) => ({
     address,
     mac,
     ...(leg !== undefined && { leg }),
   }));
   if (ownIpv4 !== undefined && ownMac !== undefined) {
-    told.push({ address: plainIp(ownIpv4), mac: ownMac, leg: legMac(ownMac) });
+    told.push({ address: plainIp(ownIpv4), mac: ownMac, leg: ingressVethMac(ownMac) });
   }
   const seen = new Set<string>();
   const entries = told.reverse().filter(({ address, mac }) => {
@@ -224,7 +224,7 @@ const entriesWith = lastPer((entryNodes: ReadonlyMap<string, EntryNode>, ownIpv4
  * port that speaks the PROXY protocol are taken.
  */
 export function meshTask(
-  world: NetworkWorld,
+  world: PlanInputs,
   sandbox: SandboxState,
   entries: readonly MeshEntry[],
   kernel: Pick<MeshTask, "egressHook" | "socketLookup">,
@@ -234,7 +234,7 @@ export function meshTask(
   const endpoint = sandbox.endpoints.find(({ networkId, role }) => role === "user" && networkId === network?.spec.id);
   const ports = endpoint?.service?.ingressPorts ?? [];
   if (!network || !endpoint || ports.length === 0) return undefined;
-  const out = wayOut(world, sandbox)?.endpoint ?? endpoint;
+  const out = egressRoute(world, sandbox)?.endpoint ?? endpoint;
   return {
     ingressDevice: endpoint.ifName,
     ingressAddress: plainIp(endpoint.ipv4),
@@ -253,19 +253,19 @@ export function meshTask(
 }
 
 /** Where a container's published ports lead. An owner that is none, the routing mesh, is reached in `ingress_sbox` over IPv4. */
-export function reachOf(world: NetworkWorld, owner: string): Reach {
+export function reachOf(world: PlanInputs, owner: string): Reach {
   const sandbox = world.sandboxes.get(owner);
   if (!sandbox) return { ipv4: plainIp(meshSandboxOf(world)?.gateway.ipv4 ?? "127.0.0.1"), ipv6: "", lingers: true };
-  const out = wayOut(world, sandbox)?.endpoint;
+  const out = egressRoute(world, sandbox)?.endpoint;
   return { ipv4: plainIp(out?.ipv4 ?? ""), ipv6: plainIp(out?.ipv6 ?? "") };
 }
 
 /** Published ports of the host's own containers, and its bridges; undefined where there are no such ports. */
-export function hostState(world: NetworkWorld): HostState | undefined {
+export function hostState(world: PlanInputs): HostState | undefined {
   const ports: { protocol: Protocol; hostIp: string; hostPort: number; address: string; containerPort: number }[] = [];
   for (const sandbox of world.sandboxes.values()) {
     if (sandbox.ports.length === 0) continue;
-    const out = wayOut(world, sandbox)?.endpoint;
+    const out = egressRoute(world, sandbox)?.endpoint;
     for (const { protocol, hostIp, hostPort, containerPort } of sandbox.ports) {
       const address = plainIp((hostIp.includes(":") ? out?.ipv6 : out?.ipv4) ?? "");
       if (address && hostPort !== 0) ports.push({ protocol, hostIp, hostPort, address, containerPort });

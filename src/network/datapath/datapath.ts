@@ -11,8 +11,8 @@ import { portsTable } from "../balancer/ports.ts";
 import type { MeshPort, MeshTask } from "../balancer/types.ts";
 import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
-import type { Names } from "../dns/sandbox-dns.ts";
-import { LEG_NAME, legOf } from "../plan/ingress-veth.ts";
+import type { SandboxDns } from "../dns/sandbox-dns.ts";
+import { INGRESS_VETH_NAME, ingressVethOf } from "../plan/ingress-veth.ts";
 import { bridgesOf } from "../plan/bridges.ts";
 import { type PlannedTable, tableId } from "../plan/nft-table.ts";
 import { tunnelTable } from "../plan/vxlan-filter.ts";
@@ -21,10 +21,10 @@ import { attachedTo } from "../plan/inputs.ts";
 import { resolverTable, translatingTable } from "../dns/resolver/nft-redirect.ts";
 import { INGRESS_SANDBOX_ID, type NetworkState, type SandboxState, sandboxKey } from "../state.ts";
 import type { PublishedPort } from "../types.ts";
-import { AtConnect } from "./vip-bpf-maps.ts";
+import { VipBpfMaps } from "./vip-bpf-maps.ts";
 import { hostState, ingressOf, meshEntries, meshHost, meshPorts, meshSandbox, meshTask } from "./balancer-state.ts";
-import { forgetUntranslated } from "./udp-conntrack.ts";
-import { GoneTasks } from "./stale-connections.ts";
+import { flushUntranslated } from "./udp-conntrack.ts";
+import { StaleConnectionReaper } from "./stale-connections.ts";
 import type { HostPorts } from "./host-ports.ts";
 import { MeshReservations } from "./mesh-ports.ts";
 import type { Proxies } from "./proxies.ts";
@@ -34,11 +34,11 @@ import { VipTables } from "./vips.ts";
 export class Datapath {
   readonly #core: Core;
   readonly #cluster: GossipCluster;
-  readonly #names: Names;
+  readonly #names: SandboxDns;
   readonly #vips: VipTables;
   /** Where it is asked for. */
-  readonly atConnect: AtConnect | undefined;
-  readonly gone: GoneTasks;
+  readonly atConnect: VipBpfMaps | undefined;
+  readonly gone: StaleConnectionReaper;
   /** Networks whose services are other than their containers' tables may have them. */
   readonly #unshown = new Set<string>();
   #mesh: readonly MeshPort[] | undefined;
@@ -49,14 +49,14 @@ export class Datapath {
   readonly #reservations: MeshReservations;
   readonly #proxies: Proxies;
 
-  constructor(core: Core, cluster: GossipCluster, names: Names, ports: HostPorts, proxies: Proxies) {
+  constructor(core: Core, cluster: GossipCluster, names: SandboxDns, ports: HostPorts, proxies: Proxies) {
     this.#proxies = proxies;
     this.#core = core;
     this.#cluster = cluster;
     this.#names = names;
-    this.gone = new GoneTasks(core, cluster);
+    this.gone = new StaleConnectionReaper(core, cluster);
     this.#vips = new VipTables(core, cluster);
-    this.atConnect = core.options.vipAtConnect ? new AtConnect(core.log) : undefined;
+    this.atConnect = core.options.vipAtConnect ? new VipBpfMaps(core.log) : undefined;
     this.#reservations = new MeshReservations(ports, core.log);
   }
 
@@ -71,7 +71,7 @@ export class Datapath {
 
   /** Before `changed`: the way to the tasks is there before the first port leads into it. */
   async prepare({ spec }: NetworkState): Promise<void> {
-    if (!spec.ingress || legOf(this.#core.world)) return;
+    if (!spec.ingress || ingressVethOf(this.#core.world)) return;
     const services = servicesOf(this.#cluster.participants(spec.id));
     if (services.some(({ ports }) => ports.length > 0)) await this.#core.wantLeg(spec.id);
   }
@@ -124,7 +124,7 @@ export class Datapath {
     if (!cluster || overlays.length === 0) return undefined;
     const hosts = [...overlays.flatMap(({ spec }) => this.#cluster.hostsOn(spec.id)), ...this.#cluster.members()];
     const end = core.tunnelEnd ?? { address: cluster.dataPathAddress, wired: true };
-    return tunnelTable(cluster, hosts, end, [...bridgesOf(core).names, LEG_NAME]);
+    return tunnelTable(cluster, hosts, end, [...bridgesOf(core).names, INGRESS_VETH_NAME]);
   }
 
   /** Whether hosts came or went since the filter was loaded. */
@@ -190,7 +190,7 @@ export class Datapath {
       .map(({ publishedPort }) => publishedPort);
     // A flow that the host still translates to ingress_sbox has ended there while the port was unpublished.
     for (const key of [sandboxKey(INGRESS_SANDBOX_ID), "host"] as const) {
-      await forgetUntranslated(this.#core, new Set(added), key);
+      await flushUntranslated(this.#core, new Set(added), key);
     }
   }
 

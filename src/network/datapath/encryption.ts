@@ -10,14 +10,14 @@ import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import { type IpsecKey, type KnownHosts, type PlannedIpsec, planIpsec, REQID } from "../plan/ipsec.ts";
-import { sealedTable, SEALED_TABLE_NAME } from "../plan/drop-plaintext.ts";
+import { dropPlaintextTable, DROP_PLAINTEXT_TABLE_NAME } from "../plan/drop-plaintext.ts";
 import type { PlannedTable } from "../plan/nft-table.ts";
 import { diffIpsec, RENEWED_AFTER } from "../reconcile/ipsec.ts";
 import { encryptedBy } from "../plan/inputs.ts";
 import type { NetworkState } from "../state.ts";
 import type { ClusterNetworking, NetworkSpec } from "../types.ts";
 import { dropped, keysOf, statOf } from "../inspect/encryption.ts";
-import type { EncryptionLook, HostKeys } from "../inspect/types.ts";
+import type { EncryptionInfo, HostKeys } from "../inspect/types.ts";
 import type { WireguardTunnels } from "./wireguard.ts";
 
 export class NetworkEncryption {
@@ -82,7 +82,7 @@ export class NetworkEncryption {
       networks.flatMap(({ spec }) => parseOverlay(spec).subnets.map(({ vni }) => vni));
     const esp = missing(cluster) === undefined ? vnisOf(this.#networks()) : [];
     const wireguard = vnisOf(encryptedBy(this.#core, "wireguard"));
-    return esp.length + wireguard.length > 0 ? sealedTable(cluster.dataPathPort, esp, wireguard) : undefined;
+    return esp.length + wireguard.length > 0 ? dropPlaintextTable(cluster.dataPathPort, esp, wireguard) : undefined;
   }
 
   /** Whether the host's IPsec is to follow hosts or keys. */
@@ -99,10 +99,10 @@ export class NetworkEncryption {
   }
 
   /** What people see of it; undefined for networks that are not encrypted. */
-  look(spec: NetworkSpec): EncryptionLook | undefined {
+  look(spec: NetworkSpec): EncryptionInfo | undefined {
     const mode = encryptionOf(spec);
     if (mode === "none") return undefined;
-    const table = this.#core.namespaces.host.nft.list(`table inet ${SEALED_TABLE_NAME}`) ?? [];
+    const table = this.#core.namespaces.host.nft.list(`table inet ${DROP_PLAINTEXT_TABLE_NAME}`) ?? [];
     return { mode, ...dropped(table, statOf(readFileIfAny("/proc/self/net/xfrm_stat") ?? "", "XfrmOutPolBlock")) };
   }
 
@@ -125,7 +125,7 @@ export class NetworkEncryption {
 }
 
 /** In which a host with this data path address can; its kernel alone counts while it has none. */
-export const waysToEncrypt = (core: Core, dataPathAddress: string): ("esp" | "wireguard")[] => [
+export const encryptionMethods = (core: Core, dataPathAddress: string): ("esp" | "wireguard")[] => [
   ...(obstacle(core, { dataPathAddress }) === undefined ? (["esp"] as const) : []),
   ...(missingFeature("wireguard") === undefined ? (["wireguard"] as const) : []),
 ];

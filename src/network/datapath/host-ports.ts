@@ -4,12 +4,12 @@
  * what cannot be translated, IPv6 for a container without it, is carried from there by the daemon.
  */
 import { isIPv6 } from "node:net";
-import { parseIp, usualIp } from "../../base/net/address.ts";
+import { parseIp, canonicalIp } from "../../base/net/address.ts";
 import { errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { bindHostPort } from "../../kernel/sockets/socket.ts";
 import type { RelayedPort } from "../balancer/user-chain.ts";
-import type { CarrierTarget, CarrierEnd } from "../userland-proxy/types.ts";
+import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
 import type { PortBinding, PublishedPort } from "../types.ts";
 import { openRelay } from "./relay.ts";
 
@@ -23,7 +23,7 @@ export interface Reach {
   /** Others stand behind it, who end their connections themselves: those outlive the port. */
   readonly lingers?: boolean;
   /** A way to the port on which is said who the client is; undefined where that is not wanted. */
-  readonly routeOf?: (port: PublishedPort, client: CarrierEnd, at: CarrierEnd) => CarrierTarget | undefined;
+  readonly routeOf?: (port: PublishedPort, client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined;
 }
 
 /** How a network publishes. */
@@ -281,7 +281,7 @@ export class HostPorts {
 /** Addresses are compared as text from here on. Docker takes what is no address for all of them, and opens the port to everybody. */
 function hostAddressOf({ hostIp, containerPort, protocol }: PortBinding): string {
   // With a zone it stays as it is.
-  const address = usualIp(hostIp) ?? (isIPv6(hostIp) ? hostIp : undefined);
+  const address = canonicalIp(hostIp) ?? (isIPv6(hostIp) ? hostIp : undefined);
   if (address) return address;
   throw invalid(`host address ${JSON.stringify(hostIp)} of port ${containerPort}/${protocol} is not an IP address`);
 }

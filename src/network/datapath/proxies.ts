@@ -7,7 +7,7 @@ import { plainIp } from "../../base/net/address.ts";
 import { duplicate } from "../../kernel/sockets/epoll.ts";
 import type { MeshPort } from "../balancer/types.ts";
 import { proxyHeader } from "../userland-proxy/proxy-protocol.ts";
-import type { CarrierTarget, CarrierEnd } from "../userland-proxy/types.ts";
+import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
 import type { Core } from "../core.ts";
 import { INGRESS_SANDBOX_ID, type SandboxState, sandboxKey } from "../state.ts";
 import { openProxy, type ProxiedPort } from "./proxy.ts";
@@ -61,7 +61,7 @@ export class Proxies {
    * The way of this host's client to one of the port's tasks, which is told of the client; undefined where no task wants
    * that.
    */
-  routeOf(port: MeshPort | undefined, client: CarrierEnd, at: CarrierEnd): CarrierTarget | undefined {
+  routeOf(port: MeshPort | undefined, client: ProxyEndpoint, at: ProxyEndpoint): ProxyTarget | undefined {
     const tasks = port?.backends.filter(({ headedPort }) => headedPort !== undefined) ?? [];
     const { ns } = this.#core.namespaces.find(sandboxKey(INGRESS_SANDBOX_ID)) ?? { ns: undefined };
     if (!ns || tasks.length === 0) return undefined;

@@ -20,7 +20,7 @@ import type { Logger } from "../../base/log.ts";
 import { duplicate } from "../../kernel/sockets/epoll.ts";
 import { listeningSocketIn } from "../../kernel/sockets/socket.ts";
 import type { NetNs } from "../../kernel/types.ts";
-import { type CarriedListener, carrier } from "../userland-proxy/proxy.ts";
+import { type ProxiedListener, userlandProxy } from "../userland-proxy/proxy.ts";
 
 export interface ProxyOptions {
   /** The task's namespace. */
@@ -44,12 +44,12 @@ export interface ProxiedPort extends Disposable {
 export function openProxy(options: ProxyOptions): ProxiedPort {
   const { ns, address, publishedPort, targetPort, most } = options;
   const log = options.log.with({ publishedPort });
-  const open: CarriedListener[] = [];
+  const open: ProxiedListener[] = [];
   const listen = (header: boolean): number => {
     const { fd, port } = listeningSocketIn(ns, address, 0);
     const said = header ? { address, port: publishedPort } : undefined;
     const route = { ns: duplicate(ns.fd), address, port: targetPort, header: said };
-    open.push(carrier().listen({ fd, route, most, log }));
+    open.push(userlandProxy().listen({ fd, route, most, log }));
     return port;
   };
   const close = () => {

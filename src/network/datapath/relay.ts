@@ -12,8 +12,8 @@ import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { hostSocket } from "../../kernel/sockets/socket.ts";
-import { carrier } from "../userland-proxy/proxy.ts";
-import type { CarrierTarget, CarrierEnd } from "../userland-proxy/types.ts";
+import { userlandProxy } from "../userland-proxy/proxy.ts";
+import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
 
 export interface RelayOptions {
   readonly protocol: "tcp" | "udp";
@@ -23,7 +23,7 @@ export interface RelayOptions {
   /** Where it goes to, from the daemon's namespace; asked for each client. Nowhere: the client is turned away. */
   readonly target: () => { readonly address: string; readonly port: number } | undefined;
   /** TCP: another way for this client, if there is one. */
-  readonly routeOf?: ((client: CarrierEnd, at: CarrierEnd) => CarrierTarget | undefined) | undefined;
+  readonly routeOf?: ((client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined) | undefined;
   /** Connections go on when the relay is closed, until one of their ends ends them. */
   readonly lingers?: boolean;
   readonly log: Logger;
@@ -47,8 +47,8 @@ export function openRelay(options: RelayOptions): Relay {
 /** Carried in a thread of its own (../userland-proxy), which asks for each client. */
 function relayTcp({ address, target, routeOf, lingers, log, ...options }: RelayOptions): Relay {
   const { fd, port } = hostSocket("tcp", address, options.port);
-  const route = (client: CarrierEnd, at: CarrierEnd) => routeOf?.(client, at) ?? target();
-  const listener = carrier().listen({ fd, route, log: log.with({ port }) });
+  const route = (client: ProxyEndpoint, at: ProxyEndpoint) => routeOf?.(client, at) ?? target();
+  const listener = userlandProxy().listen({ fd, route, log: log.with({ port }) });
   return {
     port,
     async [Symbol.asyncDispose]() {

@@ -1,6 +1,6 @@
 /** From the participants of a network to its services and their backends, as the balancers want them. Pure. */
 import { pushAll } from "../../base/collections/list.ts";
-import { oncePerList } from "../../base/collections/memo.ts";
+import { memoizeList } from "../../base/collections/memo.ts";
 import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { IngressPort } from "../types.ts";
@@ -64,7 +64,7 @@ function taskOf({ service, address, address6, local, draining, owner }: Particip
 
 const noHeaded: Backend["headed"] = new Map();
 
-const entriesOf = oncePerList((tasks: readonly Participant[]): ServiceBackends[] => {
+const entriesOf = memoizeList((tasks: readonly Participant[]): ServiceBackends[] => {
   const found = new Map<
     string,
     Omit<ServiceBackends, "vip6" | "backends"> & { vip6: string; backends: Map<string, Backend> }

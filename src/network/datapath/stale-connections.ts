@@ -5,11 +5,11 @@
  * For each container that has connections the kernel walks the table of the whole machine, a second for seventy. So that goes on
  * beside the changes of a network, which wait for it only when they bring such an address back.
  */
-import { type Deferred, deferred, inBatches } from "../../base/async.ts";
+import { type Deferred, deferred, coalesce } from "../../base/async.ts";
 import { sleep } from "../../base/time/clock.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
 import { messageOf } from "../../base/errors.ts";
-import { Grouped } from "../../base/collections/incremental-index.ts";
+import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import { changesBetween } from "../../base/collections/list.ts";
 import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
 import { abortTcp, tcpConnectionsTo } from "../../kernel/sockets/sockdiag.ts";
@@ -17,8 +17,8 @@ import type { Core } from "../core.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import type { Participant } from "../discovery/records.ts";
 import { dualStack } from "../drivers/overlay.ts";
-import { defaultRouting, legOf } from "../plan/ingress-veth.ts";
-import { attachedTo, type NetworkWorld } from "../plan/inputs.ts";
+import { defaultRouting, ingressVethOf } from "../plan/ingress-veth.ts";
+import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
 import { sandboxKey } from "../state.ts";
 
 const IPPROTO_TCP = 6;
@@ -35,7 +35,7 @@ interface Gone {
 interface OfNetwork {
   /** Who took part when the tables were last written. */
   known: readonly Participant[];
-  readonly byAddress: Grouped<Participant>;
+  readonly byAddress: IncrementalIndex<Participant>;
   /** Those whose connections are still to be ended. */
   readonly pending: Set<Gone>;
   readonly sweep: (gone: readonly Gone[]) => Promise<void>;
@@ -46,7 +46,7 @@ function takenAmong({ byAddress }: OfNetwork, everybody: readonly Participant[])
   return (address) => byAddress.get(address) !== undefined;
 }
 
-export class GoneTasks {
+export class StaleConnectionReaper {
   readonly #core: Core;
   readonly #cluster: Pick<GossipCluster, "everybody" | "isFinal">;
   readonly #networks = new Map<string, OfNetwork>();
@@ -94,7 +94,7 @@ export class GoneTasks {
     this.#networks.delete(id);
     const { world } = this.#core;
     // The leg went with it, and what was on its way there would now go anywhere.
-    if (!legOf(world)) void this.#flushMarked(world, {});
+    if (!ingressVethOf(world)) void this.#flushMarked(world, {});
   }
 
   close(): void {
@@ -104,7 +104,7 @@ export class GoneTasks {
   #add(id: string): OfNetwork {
     const { clock } = this.#core;
     const pending = new Set<Gone>();
-    const sweep = inBatches<Gone>(async (batch) => {
+    const sweep = coalesce<Gone>(async (batch) => {
       const began = clock.steady();
       const addresses = batch.map(({ address }) => address);
       await this.#flush(id, addresses).catch((error) => this.#failed("all", error));
@@ -114,7 +114,12 @@ export class GoneTasks {
       }
       await this.#after(Math.min(clock.steady() - began, REST_MS));
     });
-    const network = { known: [], byAddress: new Grouped<Participant>(({ address }) => [address]), pending, sweep };
+    const network = {
+      known: [],
+      byAddress: new IncrementalIndex<Participant>(({ address }) => [address]),
+      pending,
+      sweep,
+    };
     this.#networks.set(id, network);
     return network;
   }
@@ -166,10 +171,10 @@ export class GoneTasks {
   /** Connections that went by the host's own leg: those of the host's own to the same addresses elsewhere are not ours. */
   async #flushLeg(networkId: string, replySrc: readonly string[]): Promise<void> {
     const { world } = this.#core;
-    if (legOf(world)?.network.spec.id === networkId) await this.#flushMarked(world, { replySrc });
+    if (ingressVethOf(world)?.network.spec.id === networkId) await this.#flushMarked(world, { replySrc });
   }
 
-  async #flushMarked({ meshRouting }: NetworkWorld, of: { replySrc?: readonly string[] }): Promise<void> {
+  async #flushMarked({ meshRouting }: PlanInputs, of: { replySrc?: readonly string[] }): Promise<void> {
     const { mark: value, mask } = meshRouting || defaultRouting;
     try {
       using conntrack = openConntrack();

@@ -16,7 +16,7 @@ const IPPROTO_UDP = 17;
 const ENTRIES_PER_WALK = 2_000;
 
 /** Ports that a namespace translates from now on. */
-export async function forgetUntranslated(
+export async function flushUntranslated(
   core: Core,
   origDstPorts: ReadonlySet<number>,
   key: NamespaceKey = "host",
@@ -40,7 +40,7 @@ export async function forgetUntranslated(
  * Translations outlive their rule, and would lead the next user's clients astray. Only when the rule is out of the kernel, or a
  * sender's next packet makes them anew; and before the addresses are another container's.
  */
-export async function forgetTranslated(core: Core, endpoints: readonly EndpointState[]): Promise<void> {
+export async function flushTranslated(core: Core, endpoints: readonly EndpointState[]): Promise<void> {
   try {
     using conntrack = openConntrack();
     for (const [family, field] of [

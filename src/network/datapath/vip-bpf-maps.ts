@@ -33,7 +33,7 @@ interface Group {
 
 type Entries = Pick<BpfMap, "set" | "delete">;
 
-export class AtConnect implements Disposable {
+export class VipBpfMaps implements Disposable {
   readonly #maps: { readonly callers: Entries; readonly tasks: Entries } & Disposable;
   readonly #log: Logger;
   readonly #groups = new Map<string, Group>();

@@ -20,7 +20,7 @@ import {
   WIREGUARD_KEY,
   WIREGUARD_PORT,
   type WireguardKey,
-  type WireguardWorld,
+  type WireguardInputs,
 } from "../plan/wireguard.ts";
 import { encryptedBy } from "../plan/inputs.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
@@ -35,7 +35,7 @@ export class WireguardTunnels {
   #endpoints = new Map<string, HostEndpoint>();
   #before = new Map<string, WireguardPeer>();
   /** As hosts and endpoints are now; each plan of a network asks. */
-  #world: WireguardWorld | undefined;
+  #world: WireguardInputs | undefined;
 
   constructor(core: Core) {
     this.#core = core;
@@ -85,7 +85,7 @@ export class WireguardTunnels {
     if (there) await this.#core.settle([WIREGUARD_KEY, ...this.#networks().map(({ spec }) => overlayKey(spec.id))]);
   }
 
-  world(): WireguardWorld | undefined {
+  world(): WireguardInputs | undefined {
     if (this.#networks().length === 0 || missingFeature("wireguard") !== undefined) return undefined;
     if (!this.#world) {
       const hosts = this.#hosts ?? [];

@@ -6,7 +6,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
-import { lastPer } from "../../base/collections/memo.ts";
+import { memoizeLast } from "../../base/collections/memo.ts";
 import { createGossip } from "../../gossip/gossip.ts";
 import { type KeyId, keyIds } from "../../gossip/keys.ts";
 import type { Gossip, GossipKey, NodeEvent, TableEvent } from "../../gossip/types.ts";
@@ -18,21 +18,21 @@ import type { EndpointState, SandboxState } from "../state.ts";
 import type { ClusterNetworking } from "../types.ts";
 import { EntryNodes } from "./ingress-nodes.ts";
 import { HostProbes, probeHost } from "./host-probes.ts";
-import { type HeardRecord, KeptRecords } from "./record-cache.ts";
+import { type ReceivedRecord, RecordCache } from "./record-cache.ts";
 import { LastResort } from "./last-resort.ts";
 import { type EntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { OwnRecords } from "./own-records.ts";
 import { localParticipants, participantsOf } from "./participants.ts";
 import { ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
 import { StaleRecords } from "./stale-records.ts";
-import { type Changed, type HeardEndpoint, NetworkTables } from "./tables.ts";
+import { type Changed, type RemoteEndpointRecord, NetworkTables } from "./tables.ts";
 
 /** Changes that come within this many milliseconds are taken together. */
 const SETTLE_MS = 5;
 
-const withLeg = lastPer((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
+const withLeg = memoizeLast((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
 
-const withLegs = lastPer((peers: readonly RemotePeer[], entryNodes: ReadonlyMap<string, EntryNode>) => {
+const withLegs = memoizeLast((peers: readonly RemotePeer[], entryNodes: ReadonlyMap<string, EntryNode>) => {
   const legs = new Map([...entryNodes.values()].map(({ mac, leg }) => [mac, leg]));
   return peers.map((peer) => {
     const leg = legs.get(peer.mac);
@@ -50,7 +50,7 @@ export class GossipCluster {
   readonly #suspended = new Set<string>();
   readonly #stale: StaleRecords;
   readonly #lastResort: LastResort;
-  readonly #kept: KeptRecords;
+  readonly #kept: RecordCache;
   /** What this node tells of its own endpoints. */
   readonly own: OwnRecords;
   readonly #dirty = new Map<string, Set<Changed>>();
@@ -79,7 +79,7 @@ export class GossipCluster {
       isJoined: (networkId) => this.#tables.has(networkId),
       log,
     });
-    this.#kept = new KeptRecords({
+    this.#kept = new RecordCache({
       store,
       heard: (networkId) => this.#records(networkId),
       count: (networkId) => this.#tables.get(networkId)?.size ?? 0,
@@ -308,7 +308,7 @@ export class GossipCluster {
   }
 
   /** All that was heard of a network and is believed. */
-  #records(networkId: string): HeardRecord[] {
+  #records(networkId: string): ReceivedRecord[] {
     const entryNodes = this.#entryNodes
       .entries(networkId)
       .map((entry) => ({ table: MESH_TABLE, ...entry, ownerAddress: "" }));
@@ -401,7 +401,7 @@ export class GossipCluster {
   }
 
   /** What other nodes told of a network, used or not. */
-  heard(networkId: string): HeardEndpoint[] {
+  heard(networkId: string): RemoteEndpointRecord[] {
     return this.#tables.get(networkId)?.heard() ?? [];
   }
 

@@ -3,7 +3,7 @@
  * would turn a stalled daemon into an outage. So they remain in use for as long as their host's kernel responds.
  */
 import type { Clock } from "../../base/time/clock.ts";
-import { lastPer } from "../../base/collections/memo.ts";
+import { memoizeLast } from "../../base/collections/memo.ts";
 import type { Participant } from "./records.ts";
 
 const PROBE_INTERVAL_MS = 1_000;
@@ -22,7 +22,7 @@ function serviceKeys({ service }: Participant): string[] {
   return [service.id, service.name, service.vip, ...ports].filter(Boolean);
 }
 
-const namesOnly = lastPer(
+const namesOnly = memoizeLast(
   (participant: Participant, ...aliases: string[]): Participant => ({ ...participant, service: undefined, aliases }),
 );
 

@@ -9,7 +9,7 @@ import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Gossip } from "../../gossip/types.ts";
 import { hasFeature } from "../../kernel/feature.ts";
-import { legMac } from "../plan/ingress-veth.ts";
+import { ingressVethMac } from "../plan/ingress-veth.ts";
 import type { Activity, EndpointState } from "../state.ts";
 import { encodeEntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { encodeEndpoint, encodePeer, ENDPOINT_TABLE, PEER_TABLE } from "./records.ts";
@@ -42,7 +42,7 @@ export class OwnRecords {
   /** That replies of this node's tasks to clients of the mesh find back through this endpoint of its `ingress_sbox`. */
   entryNode(endpoint: EndpointState): void {
     const { ipv4, mac } = endpoint;
-    const entry = { address: plainIp(ipv4), mac, returns: hasFeature("nftEgress"), leg: legMac(mac) };
+    const entry = { address: plainIp(ipv4), mac, returns: hasFeature("nftEgress"), leg: ingressVethMac(mac) };
     this.#create(MESH_TABLE, endpoint, encodeEntryNode(entry));
   }
 

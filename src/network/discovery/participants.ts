@@ -1,19 +1,19 @@
 /** Who takes part in discovery on a network, here and elsewhere. Pure; each is the same object for as long as it is the same. */
 import { plainIp } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
-import { lastPer } from "../../base/collections/memo.ts";
+import { memoizeLast } from "../../base/collections/memo.ts";
 import { dualStack } from "../drivers/overlay.ts";
-import { attachedTo, type NetworkWorld } from "../plan/inputs.ts";
+import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
 import type { EndpointState } from "../state.ts";
 import type { NetworkSpec, ServiceBinding } from "../types.ts";
 import type { Participant } from "./records.ts";
 
 /**
  * The other nodes' endpoints, then the active ones of this: they are few, so that most of the list stays where it is. `remote`: those
- * that were told, reachable and not suspected; `isOurs`: whether a node, by its gossip name, is a Skein node.
+ * that were told, reachable and not suspected; `isSkeinNode`: whether a node, by its gossip name, is a Skein node.
  */
 export function participantsOf(
-  world: NetworkWorld,
+  world: PlanInputs,
   networkId: string,
   remote: readonly Participant[],
   isOurs: (node: string) => boolean,
@@ -23,7 +23,7 @@ export function participantsOf(
   return spec && dualStack(spec) ? all.map((p) => inBothFamilies(p, spec, isOurs(p.owner))) : all;
 }
 
-const inBothFamilies = lastPer((p: Participant, spec: NetworkSpec, isOnOurs: boolean): Participant => {
+const inBothFamilies = memoizeLast((p: Participant, spec: NetworkSpec, isOnOurs: boolean): Participant => {
   const dual = dualStack(spec);
   if (!dual) return p;
   // Docker's nodes do not carry IPv6 over a tunnel, so that only what is here and on ours has an address to tell.
@@ -36,7 +36,7 @@ const inBothFamilies = lastPer((p: Participant, spec: NetworkSpec, isOnOurs: boo
 export const ownFirst = (participants: readonly Participant[]): Participant[] =>
   participants.toSorted((a, b) => Number(b.local) - Number(a.local));
 
-export function localParticipants(world: NetworkWorld, networkId: string): Participant[] {
+export function localParticipants(world: PlanInputs, networkId: string): Participant[] {
   const hostAddress = world.cluster?.advertiseAddress ?? "";
   return attachedTo(world, networkId)
     .filter(({ sandbox, endpoint }) => endpoint.role === "user" && sandbox.activity !== "inactive")
@@ -47,7 +47,7 @@ export function localParticipants(world: NetworkWorld, networkId: string): Parti
 }
 
 /** An endpoint's state is changed in place: all that is read of it is an argument. */
-const localOf = lastPer(
+const localOf = memoizeLast(
   (
     { id }: EndpointState,
     name: string,

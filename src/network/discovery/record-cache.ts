@@ -15,7 +15,7 @@ const PAUSE_MS_A_RECORD = 1;
 const MOST_KEPT = 20_000;
 
 /** A record as it was last heard. */
-export interface HeardRecord {
+export interface ReceivedRecord {
   readonly table: string;
   readonly key: string;
   readonly value: Uint8Array;
@@ -23,18 +23,18 @@ export interface HeardRecord {
   readonly ownerAddress: string;
 }
 
-export interface KeptRecordsOptions {
+export interface RecordCacheOptions {
   readonly store: Pick<NetworkStore, "records" | "saveRecords" | "deleteRecords">;
   /** All that is known of a network now. */
-  readonly heard: (networkId: string) => readonly HeardRecord[];
+  readonly heard: (networkId: string) => readonly ReceivedRecord[];
   /** How many those are, at less cost. */
   readonly count: (networkId: string) => number;
   readonly clock: Clock;
   readonly log: Logger;
 }
 
-export class KeptRecords {
-  readonly #options: KeptRecordsOptions;
+export class RecordCache {
+  readonly #options: RecordCacheOptions;
   /** Networks that changed since they were written down. */
   readonly #due = new Set<string>();
   /** Networks that are too large to be written down meanwhile. */
@@ -42,12 +42,12 @@ export class KeptRecords {
   #cancel: (() => void) | undefined;
   #pauseEnds = 0;
 
-  constructor(options: KeptRecordsOptions) {
+  constructor(options: RecordCacheOptions) {
     this.#options = options;
   }
 
   /** What the last life heard. */
-  read(networkId: string): HeardRecord[] {
+  read(networkId: string): ReceivedRecord[] {
     const kept = this.#options.store.records(networkId);
     return kept.map((record) => ({ ...record, value: Buffer.from(record.value, "base64") }));
   }

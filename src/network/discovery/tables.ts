@@ -25,7 +25,7 @@ interface Owned<T> {
 }
 
 /** An endpoint of another node as it was told, for people who look. */
-export interface HeardEndpoint {
+export interface RemoteEndpointRecord {
   readonly endpointId: string;
   readonly owner: string;
   readonly ownerAddress: string;
@@ -226,7 +226,7 @@ export class NetworkTables {
   }
 
   /** Everything, joined by endpoint, whether it is used or not. */
-  heard(): HeardEndpoint[] {
+  heard(): RemoteEndpointRecord[] {
     return [...new Set([...this.#peers.keys(), ...this.#endpoints.keys()])].flatMap((endpointId) => {
       const peer = this.#peers.get(endpointId);
       const named = this.#endpoints.get(endpointId);

@@ -2,21 +2,23 @@
  * From the participants of a network to its names: containers, services, and SRV records of what services publish. Who bears a name
  * is kept up as they come and go; its record is made when somebody asks.
  */
-import { Grouped } from "../../base/collections/incremental-index.ts";
-import { lastPer } from "../../base/collections/memo.ts";
+import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
+import { memoizeLast } from "../../base/collections/memo.ts";
 import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { NameNetwork, NameRecord, SrvTarget } from "./resolver/types.ts";
 import type { ServiceBinding } from "../types.ts";
 
 /** What it answers by are properties, not methods: a sandbox with names of its own has a copy. */
-export class ServiceNames implements NameNetwork {
+export class DnsRecords implements NameNetwork {
   readonly name: string;
   readonly #isIngress: boolean;
   readonly #portsOf: (serviceId: string) => readonly ServicePort[];
-  readonly #byName = new Grouped<Participant>((p) => claimsOf(p).map(({ name }) => name));
+  readonly #byName = new IncrementalIndex<Participant>((p) => claimsOf(p).map(({ name }) => name));
   /** Follows when it is asked: few do. */
-  readonly #byAddress = new Grouped<Participant>((p) => (p.draining ? [] : [p.address, p.address6].filter(Boolean)));
+  readonly #byAddress = new IncrementalIndex<Participant>((p) =>
+    p.draining ? [] : [p.address, p.address6].filter(Boolean),
+  );
   #participants: readonly Participant[] = [];
 
   constructor(
@@ -74,7 +76,7 @@ function claimsOf(p: Participant): { name: string; address: string }[] {
   return claims;
 }
 
-const recordOf = lastPer((bearers: readonly Participant[], name: string): NameRecord => {
+const recordOf = memoizeLast((bearers: readonly Participant[], name: string): NameRecord => {
   const addresses = new Set<string>();
   for (const p of bearers) for (const claim of claimsOf(p)) if (claim.name === name) addresses.add(claim.address);
   const all = [...addresses];

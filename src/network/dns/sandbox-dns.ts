@@ -17,7 +17,7 @@ import { type SandboxState, sandboxKey } from "../state.ts";
 import { effectiveDns, hostsFile, isLoopback, resolvConf } from "./files.ts";
 import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
 import { inSearchOrder } from "./search-order.ts";
-import { ServiceNames, type ServicePort } from "./records.ts";
+import { DnsRecords, type ServicePort } from "./records.ts";
 
 /** Where a server of `--dns` is asked from. One on a loopback address is the container's own, or else the host's. */
 function placesOf(address: string): Upstream["from"][] {
@@ -33,10 +33,10 @@ const sumOf = (a: ResolverStats, b: ResolverStats): ResolverStats => ({
   pending: a.pending + b.pending,
 });
 
-export class Names {
+export class SandboxDns {
   readonly #core: Core;
   readonly #participants: (networkId: string) => readonly Participant[];
-  readonly #networks = new Map<string, ServiceNames>();
+  readonly #networks = new Map<string, DnsRecords>();
   /** Networks whose names are as their participants are; the others follow when somebody asks. */
   readonly #current = new Set<string>();
   /** By service; made anew when somebody asks. */
@@ -78,7 +78,7 @@ export class Names {
   network(networkId: string): NameNetwork | undefined {
     const spec = this.#core.networks.get(networkId)?.spec;
     if (!spec) return undefined;
-    const names = this.#networks.get(networkId) ?? new ServiceNames(spec, (id) => this.#portsOf(id));
+    const names = this.#networks.get(networkId) ?? new DnsRecords(spec, (id) => this.#portsOf(id));
     if (this.#current.has(networkId)) return names;
     this.#networks.set(networkId, names.follow(this.#participants(networkId)));
     this.#current.add(networkId);

@@ -1,5 +1,5 @@
 /** Options of bridge networks, by Docker's names. */
-import { parseIp, usualIp } from "../../base/net/address.ts";
+import { parseIp, canonicalIp } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 import type { NetworkSpec } from "../types.ts";
 import { booleanOption, mtuOption } from "./options.ts";
@@ -73,7 +73,7 @@ export function parseBridge(spec: Pick<NetworkSpec, "id" | "options" | "internal
   };
   // Of either family, whatever its name says.
   const binding = get(bridgeOption.hostBinding);
-  const hostBinding = binding ? usualIp(binding) : "";
+  const hostBinding = binding ? canonicalIp(binding) : "";
   if (hostBinding === undefined) throw invalid(`invalid ${bridgeOption.hostBinding}: ${binding}`);
   const ifPrefix = get(bridgeOption.ifPrefix) || "eth";
   if (!/^[\w.-]{1,12}$/.test(ifPrefix)) throw invalid(`invalid interface prefix: ${ifPrefix}`);

@@ -1,7 +1,7 @@
 /** Encryption of overlay networks as people see it: by which keys hosts send, and what was dropped for being in clear. Pure. */
 import type { XfrmState } from "../../kernel/types.ts";
 import { type IpsecKey, sendingKey, sorted, spiOf, stateId } from "../plan/ipsec.ts";
-import type { EncryptionLook, HostKeys } from "./types.ts";
+import type { EncryptionInfo, HostKeys } from "./types.ts";
 
 /** Keys are told by their numbers, which only grow. */
 export function keysOf(
@@ -50,7 +50,7 @@ export function sendersIn(table: readonly unknown[]): { host: string; packets: n
 export const dropped = (
   table: readonly unknown[],
   policyDrops: number,
-): Pick<EncryptionLook, "blocked" | "refused"> => ({
+): Pick<EncryptionInfo, "blocked" | "refused"> => ({
   blocked: policyDrops + countedBy(table, "blocked"),
   refused: { total: countedBy(table, "refused"), from: sendersIn(table) },
 });

@@ -2,15 +2,15 @@
 import { plainIp } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
 import type { Link } from "../../kernel/types.ts";
-import type { HeardEndpoint } from "../discovery/tables.ts";
+import type { RemoteEndpointRecord } from "../discovery/tables.ts";
 import { type OverlayOptions, parseOverlay } from "../drivers/overlay.ts";
 import { endOf, subnetIndex } from "../plan/fdb.ts";
 import { wayOf } from "../plan/overlay.ts";
 import type { NamespacePlan, PlannedLink } from "../plan/types.ts";
-import { attachedTo, type NetworkWorld } from "../plan/inputs.ts";
+import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
 import type { Actual } from "../reconcile/diff.ts";
 import type { NetworkState } from "../state.ts";
-import type { LinkLook, LocalEndpoint, NodeState, RemoteEndpoint } from "./types.ts";
+import type { LinkInfo, LocalEndpoint, NodeState, RemoteEndpoint } from "./types.ts";
 
 /** What is known of who told something. */
 interface Announcer {
@@ -18,7 +18,7 @@ interface Announcer {
   isSuspended(node: string): boolean;
 }
 
-export function localEndpoints(world: NetworkWorld, networkId: string): LocalEndpoint[] {
+export function localEndpoints(world: PlanInputs, networkId: string): LocalEndpoint[] {
   return attachedTo(world, networkId).map(({ sandbox, endpoint }) => ({
     endpointId: endpoint.id,
     name: endpoint.name,
@@ -35,9 +35,9 @@ export function localEndpoints(world: NetworkWorld, networkId: string): LocalEnd
 
 /** `actual` is undefined where the network's namespace was not looked at. */
 export function remoteEndpoints(
-  told: readonly HeardEndpoint[],
+  told: readonly RemoteEndpointRecord[],
   network: NetworkState,
-  world: NetworkWorld,
+  world: PlanInputs,
   plan: NamespacePlan | undefined,
   actual: Actual | undefined,
   announcer: Announcer,
@@ -73,7 +73,7 @@ export function remoteEndpoints(
 }
 
 function standing(
-  participant: HeardEndpoint["participant"],
+  participant: RemoteEndpointRecord["participant"],
   reachable: boolean,
   suspended: boolean,
 ): RemoteEndpoint["state"] {
@@ -84,9 +84,9 @@ function standing(
 }
 
 function whyUnused(
-  peer: NonNullable<HeardEndpoint["peer"]>,
+  peer: NonNullable<RemoteEndpointRecord["peer"]>,
   options: OverlayOptions,
-  world: NetworkWorld,
+  world: PlanInputs,
   way: boolean,
 ): string {
   if (!world.cluster) return "this host is in no swarm";
@@ -98,14 +98,14 @@ function whyUnused(
   return "a later record has its address or MAC";
 }
 
-export function linkLooks(plan: NamespacePlan, actual: Actual): LinkLook[] {
+export function linkInfos(plan: NamespacePlan, actual: Actual): LinkInfo[] {
   const there = new Map(actual.links.map((link) => [link.name, link]));
   const planned = plan.links.filter(({ kind }) => kind !== "loopback");
   const names = new Set(plan.links.map(({ name }) => name));
   const state = (link: Link | undefined) => (!link ? "missing" : link.up ? "up" : "down");
   return [
     ...planned.map(
-      (link): LinkLook => ({
+      (link): LinkInfo => ({
         name: link.name,
         kind: link.kind,
         purpose: purposeOf(link),
@@ -115,7 +115,7 @@ export function linkLooks(plan: NamespacePlan, actual: Actual): LinkLook[] {
     ),
     ...actual.links
       .filter(({ name }) => !names.has(name))
-      .map(({ name, kind, mtu }): LinkLook => ({ name, kind, purpose: "", mtu, state: "unplanned" })),
+      .map(({ name, kind, mtu }): LinkInfo => ({ name, kind, purpose: "", mtu, state: "unplanned" })),
   ];
 }
 

@@ -1,12 +1,12 @@
 /** Services and published ports as this node's tables have them. Pure. */
 import { plainIp } from "../../base/net/address.ts";
 import { portKey } from "../balancer/nft-fragments.ts";
-import type { MeshLeg, MeshPort } from "../balancer/types.ts";
+import type { MeshIngressVeth, MeshPort } from "../balancer/types.ts";
 import type { meshSandboxOf } from "../datapath/balancer-state.ts";
 import type { Participant } from "../discovery/records.ts";
-import type { NetworkWorld } from "../plan/inputs.ts";
+import type { PlanInputs } from "../plan/inputs.ts";
 import { compareAddresses } from "./overlay.ts";
-import type { BackendView, PortLook, ServiceLook } from "./types.ts";
+import type { BackendView, PortInfo, ServiceInfo } from "./types.ts";
 
 /** Who takes part on a network: those that count, and those of suspected nodes. */
 export interface Participants {
@@ -17,7 +17,7 @@ export interface Participants {
   readonly suspended: readonly Participant[];
 }
 
-export function serviceLooks(networks: readonly Participants[]): ServiceLook[] {
+export function serviceInfos(networks: readonly Participants[]): ServiceInfo[] {
   const found = new Map<string, Entry>();
   for (const network of networks) {
     for (const [id, members] of groupsOf(network, ({ service }) => (service ? [service.id] : []))) {
@@ -63,8 +63,8 @@ function groupsOf(participants: Participants, keysOf: (one: Participant) => stri
   return groups;
 }
 
-type Port = ServiceLook["ports"][number];
-type Entry = { name: string; networks: ServiceLook["networks"][number][]; ports: Map<string, Port> };
+type Port = ServiceInfo["ports"][number];
+type Entry = { name: string; networks: ServiceInfo["networks"][number][]; ports: Map<string, Port> };
 
 function backends(counting: readonly Participant[], suspended: readonly Participant[]): BackendView[] {
   const serving = new Set(counting.filter((one) => !one.draining).map((one) => one.address));
@@ -85,12 +85,12 @@ function backends(counting: readonly Participant[], suspended: readonly Particip
 }
 
 /** The ports of the routing mesh: `mesh` as it is planned here, `participants` of the ingress network. */
-export function meshLooks(
+export function meshInfos(
   mesh: readonly MeshPort[],
   participants: Participants,
   ends: ReturnType<typeof meshSandboxOf>,
-  leg: MeshLeg | undefined,
-): PortLook[] {
+  leg: MeshIngressVeth | undefined,
+): PortInfo[] {
   const plannedBy = new Map(mesh.map((port) => [portKey(port), port]));
   const byLeg = new Set(leg?.ports.map(portKey));
   const publishers = groupsOf(participants, ({ service }) => service?.ingressPorts.map(portKey) ?? []);
@@ -127,11 +127,11 @@ export function meshLooks(
 }
 
 /** Ports that containers of this host publish on it. */
-export function containerPortLooks(
-  world: NetworkWorld,
+export function containerPortInfos(
+  world: PlanInputs,
   reach: (sandboxId: string) => { ipv4: string; ipv6: string },
-): PortLook[] {
-  const found = new Map<string, Extract<PortLook, { kind: "container" }> & { addresses: string[] }>();
+): PortInfo[] {
+  const found = new Map<string, Extract<PortInfo, { kind: "container" }> & { addresses: string[] }>();
   for (const sandbox of world.sandboxes.values()) {
     const { ipv4, ipv6 } = reach(sandbox.id);
     for (const { protocol, hostIp, hostPort, containerPort } of sandbox.ports) {

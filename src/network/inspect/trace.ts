@@ -4,14 +4,14 @@
  */
 import { contains, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
-import type { BackendView, NetworkLook, ServiceLook, Trace, TraceStep } from "./types.ts";
+import type { BackendView, NetworkInfo, ServiceInfo, Trace, TraceStep } from "./types.ts";
 
 export interface TraceInputs {
   readonly sandbox: SandboxState;
   /** What the sandbox is called. */
   readonly from: string;
-  readonly networks: readonly NetworkLook[];
-  readonly services: readonly ServiceLook[];
+  readonly networks: readonly NetworkInfo[];
+  readonly services: readonly ServiceInfo[];
   /** Addresses as the sandbox's resolver gives them; undefined for names that no network of its knows. */
   readonly resolve: (name: string) => readonly string[] | undefined;
   /** Whether its TCP connections to a virtual IP get their task before the first packet. */
@@ -69,7 +69,7 @@ export function trace(to: string, inputs: TraceInputs): Trace {
 function serviceAt(
   address: string,
   { sandbox, services }: TraceInputs,
-): { service: ServiceLook; backends: readonly BackendView[] } | undefined {
+): { service: ServiceInfo; backends: readonly BackendView[] } | undefined {
   const on = new Set(sandbox.endpoints.map(({ networkId }) => networkId));
   for (const service of services) {
     const network = service.networks.find(
@@ -92,7 +92,7 @@ function wayTo(address: string, inputs: TraceInputs): Way {
   return outside(address, inputs);
 }
 
-function isOn(network: NetworkLook, address: string): boolean {
+function isOn(network: NetworkInfo, address: string): boolean {
   const ip = parseIp(address);
   return network.subnets.some(({ subnet }) => {
     const parsed = parseCidr(subnet)?.subnet;
@@ -101,7 +101,7 @@ function isOn(network: NetworkLook, address: string): boolean {
 }
 
 /** From the container's device over its network's switch. */
-function through(network: NetworkLook, endpoint: EndpointState, address: string, from: string): Way {
+function through(network: NetworkInfo, endpoint: EndpointState, address: string, from: string): Way {
   const overlay = network.namespace?.split("/").at(-1);
   const where = overlay ?? "host";
   const steps: TraceStep[] = [];

@@ -9,18 +9,18 @@ export interface NetworkView {
   readonly differences: () => Promise<NamespaceDifferences[]>;
   readonly repairs: () => RepairsView;
   /** Costs little, however much there is. */
-  readonly measures: () => NetworkMeasures;
+  readonly measures: () => NetworkMetrics;
   /** Undefined while this host is in no swarm. */
   readonly gossip: () => GossipView | undefined;
   /** VXLAN packets that were dropped on arrival. */
   readonly refusedTunnels: () => RefusedTunnels;
-  readonly networks: () => Promise<NetworkLook[]>;
+  readonly networks: () => Promise<NetworkInfo[]>;
   /** Of an encrypted network of this host, with the keys by host. */
   readonly encryption: (
     networkId: string,
-  ) => (EncryptionLook & { readonly keys: Record<string, HostKeys> }) | undefined;
-  readonly services: () => ServiceLook[];
-  readonly ports: () => PortLook[];
+  ) => (EncryptionInfo & { readonly keys: Record<string, HostKeys> }) | undefined;
+  readonly services: () => ServiceInfo[];
+  readonly ports: () => PortInfo[];
   /** Undefined for sandboxes that are not here. `from`: what the sandbox is called. */
   readonly trace: (sandboxId: string, from: string, to: string) => Promise<Trace | undefined>;
 }
@@ -101,7 +101,7 @@ export interface GossipView {
   readonly counters: Readonly<Record<string, number>>;
 }
 
-export interface NetworkLook {
+export interface NetworkInfo {
   readonly id: string;
   readonly name: string;
   readonly driver: DriverName;
@@ -111,7 +111,7 @@ export interface NetworkLook {
   readonly subnets: readonly { readonly subnet: string; readonly gateway: string; readonly vni?: number }[];
   /** Of an overlay network. */
   readonly mtu?: number;
-  readonly encryption?: EncryptionLook;
+  readonly encryption?: EncryptionInfo;
   /** Where the namespace of an overlay network is pinned. */
   readonly namespace?: string;
   /** This node's load balancer address. */
@@ -119,7 +119,7 @@ export interface NetworkLook {
   readonly here: readonly LocalEndpoint[];
   readonly elsewhere: readonly RemoteEndpoint[];
   readonly hosts: readonly NetworkHost[];
-  readonly links: readonly LinkLook[];
+  readonly links: readonly LinkInfo[];
   /** Between plan and kernel, in the network's own namespace, now. */
   readonly differences: readonly string[];
   /** In the network's own namespace. */
@@ -127,7 +127,7 @@ export interface NetworkLook {
 }
 
 /** Of an encrypted network; what is counted is of all encrypted networks of this host. */
-export interface EncryptionLook {
+export interface EncryptionInfo {
   readonly mode: "esp" | "wireguard";
   /** Packets that were not sent, as nothing would have encrypted them. */
   readonly blocked: number;
@@ -142,7 +142,7 @@ export interface HostKeys {
   readonly receives: string;
 }
 
-export interface LinkLook {
+export interface LinkInfo {
   readonly name: string;
   /** "bridge", "vxlan", "veth": what is planned, or what stands there unplanned. */
   readonly kind: string;
@@ -208,7 +208,7 @@ export interface NetworkHost {
   readonly keys?: HostKeys;
 }
 
-export interface ServiceLook {
+export interface ServiceInfo {
   readonly id: string;
   readonly name: string;
   readonly networks: readonly {
@@ -238,7 +238,7 @@ export interface BackendView {
 }
 
 /** Who answers at a port of this host. */
-export type PortLook =
+export type PortInfo =
   | {
       readonly kind: "mesh";
       readonly protocol: string;
@@ -300,7 +300,7 @@ export interface BackendCount {
   readonly draining: number;
 }
 
-export interface NetworkMeasures {
+export interface NetworkMetrics {
   /** Of all containers since the start, those that are gone included. */
   readonly dns: {
     readonly queries: number;

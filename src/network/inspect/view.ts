@@ -8,34 +8,34 @@ import type { NetworkEncryption } from "../datapath/encryption.ts";
 import type { Acknowledgements } from "../discovery/acknowledgements.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
-import type { Names } from "../dns/sandbox-dns.ts";
+import type { SandboxDns } from "../dns/sandbox-dns.ts";
 import { overlayPin } from "../networks/overlays.ts";
 import { TUNNEL_TABLE_NAME } from "../plan/vxlan-filter.ts";
-import { gatewayOf, wayOut } from "../plan/inputs.ts";
+import { gatewayOf, egressRoute } from "../plan/inputs.ts";
 import { describe } from "../reconcile/diff.ts";
 import type { Comparison } from "../reconcile/reconciler.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
-import type { ConnectionTables } from "../maintenance/conntrack-usage.ts";
+import type { ConntrackUsage } from "../maintenance/conntrack-usage.ts";
 import type { PathMtus } from "../maintenance/path-mtu-probe.ts";
 import type { Repairs } from "../maintenance/repairs.ts";
 import { countedBy, sendersIn } from "./encryption.ts";
 import { gossipView } from "./gossip.ts";
 import { backendCounts } from "./metrics.ts";
-import { compareAddresses, linkLooks, localEndpoints, remoteEndpoints } from "./overlay.ts";
-import { containerPortLooks, meshLooks, type Participants, serviceLooks } from "./services.ts";
+import { compareAddresses, linkInfos, localEndpoints, remoteEndpoints } from "./overlay.ts";
+import { containerPortInfos, meshInfos, type Participants, serviceInfos } from "./services.ts";
 import { trace } from "./trace.ts";
 import type {
   GossipView,
   NamespaceDifferences,
   NetworkHost,
-  NetworkLook,
-  NetworkMeasures,
+  NetworkInfo,
+  NetworkMetrics,
   NetworkView,
   NodeState,
-  PortLook,
+  PortInfo,
   RefusedTunnels,
   RepairsView,
-  ServiceLook,
+  ServiceInfo,
   Trace,
 } from "./types.ts";
 
@@ -45,9 +45,9 @@ export interface ViewParts {
   readonly datapath: Datapath;
   readonly paths: PathMtus;
   readonly repairs: Repairs;
-  readonly names: Names;
+  readonly names: SandboxDns;
   readonly encryption: NetworkEncryption;
-  readonly tables: ConnectionTables;
+  readonly tables: ConntrackUsage;
   readonly acknowledgements: Acknowledgements;
 }
 
@@ -68,7 +68,7 @@ export class View implements NetworkView {
     return found;
   };
 
-  readonly measures = (): NetworkMeasures => {
+  readonly measures = (): NetworkMetrics => {
     const { acknowledgements, cluster, core, names, tables } = this.#parts;
     return {
       dns: names.stats(),
@@ -98,8 +98,8 @@ export class View implements NetworkView {
     return { strangers, from: sendersIn(table), elsewhere };
   };
 
-  readonly networks = async (): Promise<NetworkLook[]> => {
-    const looks: NetworkLook[] = [];
+  readonly networks = async (): Promise<NetworkInfo[]> => {
+    const looks: NetworkInfo[] = [];
     for (const network of [...this.#parts.core.networks.values()]) looks.push(await this.#network(network));
     return looks;
   };
@@ -115,17 +115,17 @@ export class View implements NetworkView {
     return { ...look, keys: Object.fromEntries(hosts.filter((h) => h !== own).map((h) => [h, keys(h)])) };
   };
 
-  readonly services = (): ServiceLook[] => serviceLooks(this.#participants());
+  readonly services = (): ServiceInfo[] => serviceInfos(this.#participants());
 
-  readonly ports = (): PortLook[] => {
+  readonly ports = (): PortInfo[] => {
     const { core, datapath } = this.#parts;
     const { world } = core;
     const ingress = ingressOf(world)?.spec.id;
     const participants = this.#participants().find(({ networkId }) => networkId === ingress);
     const mesh = participants
-      ? meshLooks(datapath.mesh, participants, meshSandboxOf(world), meshHost(world, datapath.mesh)?.leg)
+      ? meshInfos(datapath.mesh, participants, meshSandboxOf(world), meshHost(world, datapath.mesh)?.leg)
       : [];
-    const containers = containerPortLooks(core.world, (sandbox) => reachOf(core.world, sandbox));
+    const containers = containerPortInfos(core.world, (sandbox) => reachOf(core.world, sandbox));
     return [...mesh, ...containers].sort((a, b) => a.port - b.port || (a.protocol < b.protocol ? -1 : 1));
   };
 
@@ -133,7 +133,7 @@ export class View implements NetworkView {
     const { core, names, datapath } = this.#parts;
     const sandbox = core.sandboxes.get(sandboxId);
     if (!sandbox) return undefined;
-    const out = wayOut(core.world, sandbox)?.endpoint;
+    const out = egressRoute(core.world, sandbox)?.endpoint;
     const through = out && core.networks.get(out.networkId);
     return trace(to, {
       sandbox,
@@ -165,7 +165,7 @@ export class View implements NetworkView {
       });
   }
 
-  async #network(network: NetworkState): Promise<NetworkLook> {
+  async #network(network: NetworkState): Promise<NetworkInfo> {
     const { spec } = network;
     const base = {
       id: spec.id,
@@ -207,7 +207,7 @@ export class View implements NetworkView {
       hosts: this.#hosts(spec.id, elsewhere).map((host) =>
         keys && !host.self ? { ...host, keys: keys(host.address) } : host,
       ),
-      links: compared ? linkLooks(compared.plan, compared.actual) : [],
+      links: compared ? linkInfos(compared.plan, compared.actual) : [],
       differences: compared?.steps.map(describe) ?? [],
       repairs: repairs.recent().filter(({ namespace }) => namespace === key),
     };
@@ -219,7 +219,7 @@ export class View implements NetworkView {
   }
 
   /** Members of the network's gossip, and hosts that only records speak of. */
-  #hosts(networkId: string, elsewhere: NetworkLook["elsewhere"]): NetworkHost[] {
+  #hosts(networkId: string, elsewhere: NetworkInfo["elsewhere"]): NetworkHost[] {
     const { core, cluster, paths } = this.#parts;
     const { gossip } = cluster;
     const stateOf = this.#stateOf();

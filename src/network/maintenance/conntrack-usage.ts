@@ -9,7 +9,7 @@ import type { Logger } from "../../base/log.ts";
 import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
 import { KernelError } from "../../kernel/error.ts";
 import { readSysctl } from "../../kernel/sysctl.ts";
-import type { NetNs, TrackingLosses } from "../../kernel/types.ts";
+import type { NetNs, ConntrackDrops } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
 import { sandboxKey } from "../state.ts";
 
@@ -19,23 +19,23 @@ const LOOK_MS = 5_000;
 const FULL = 0.9;
 const RELIEVED = 0.75;
 
-export interface TableUse {
+export interface ConntrackFill {
   /** Whose it is, in words: "this host", "the routing mesh", "container 0123456789ab". */
   readonly owner: string;
   readonly count: number;
   readonly max: number;
 }
 
-export interface ConnectionTable extends TableUse {
+export interface ConntrackTable extends ConntrackFill {
   /** What it could not keep until now. */
-  readonly losses: () => TrackingLosses;
+  readonly losses: () => ConntrackDrops;
 }
 
 /** A table that is full, with what it could not keep since it became so. */
-export type FullTable = TableUse & TrackingLosses;
+export type FullConntrackTable = ConntrackFill & ConntrackDrops;
 
 /** The tables of this host and of its sandboxes; none where the kernel tracks nothing. */
-export function tablesOf({ namespaces, sandboxes }: Pick<Core, "namespaces" | "sandboxes">): ConnectionTable[] {
+export function tablesOf({ namespaces, sandboxes }: Pick<Core, "namespaces" | "sandboxes">): ConntrackTable[] {
   const read = (name: "count" | "max", ns = namespaces.host.ns) =>
     Number(readSysctl(`net.netfilter.nf_conntrack_${name}`, ns));
   try {
@@ -55,20 +55,20 @@ export function tablesOf({ namespaces, sandboxes }: Pick<Core, "namespaces" | "s
   }
 }
 
-function lossesIn(ns: NetNs | undefined): TrackingLosses {
+function lossesIn(ns: NetNs | undefined): ConntrackDrops {
   using conntrack = openConntrack(ns);
   return conntrack.losses();
 }
 
-export class ConnectionTables implements Disposable {
+export class ConntrackUsage implements Disposable {
   readonly #log: Logger;
-  readonly #read: () => readonly ConnectionTable[];
-  readonly #full = new Map<string, { readonly before: TrackingLosses; now: FullTable }>();
+  readonly #read: () => readonly ConntrackTable[];
+  readonly #full = new Map<string, { readonly before: ConntrackDrops; now: FullConntrackTable }>();
   readonly #cancel: () => void;
-  #seen: readonly ConnectionTable[] = [];
+  #seen: readonly ConntrackTable[] = [];
 
   /** `read` gives all tables as they are now. */
-  constructor(options: { clock: Clock; log: Logger; read: () => readonly ConnectionTable[] }) {
+  constructor(options: { clock: Clock; log: Logger; read: () => readonly ConntrackTable[] }) {
     this.#log = options.log;
     this.#read = options.read;
     this.#cancel = options.clock.every(LOOK_MS, () => this.look());
@@ -101,12 +101,12 @@ export class ConnectionTables implements Disposable {
   }
 
   /** All of them, as they were at the last look. */
-  seen(): readonly TableUse[] {
+  seen(): readonly ConntrackFill[] {
     return this.#seen;
   }
 
   /** Those that are full. */
-  full(): FullTable[] {
+  full(): FullConntrackTable[] {
     return [...this.#full.values()].map(({ now }) => now);
   }
 

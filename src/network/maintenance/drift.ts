@@ -6,7 +6,7 @@ import type { Core } from "../core.ts";
 import type { NamespaceKey } from "../plan/types.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
 
-export const LOOK_MS = 500;
+export const DRIFT_POLL_INTERVAL_MS = 500;
 /** A namespace that is touched all the time is compared so often at most. */
 const REST_MS = 1_000;
 

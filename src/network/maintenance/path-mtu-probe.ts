@@ -14,7 +14,7 @@ const TRIES = 3;
 const FIRST_TIMEOUT_MS = 1_000;
 /** An echo may take so many times what the small one took, and so long at least. */
 const slack = { factor: 4, leastMs: 150 } as const;
-export const AGAIN_MS = 2 * 60_000;
+export const REPROBE_INTERVAL_MS = 2 * 60_000;
 
 export interface Path {
   readonly host: string;
@@ -56,7 +56,7 @@ export class PathMtus {
     for (const host of wanted) {
       const known = this.#known.get(host);
       if (this.#trying.has(host)) continue;
-      if (known && known.tried === deviceMtu() && clock.steady() - known.at < AGAIN_MS) continue;
+      if (known && known.tried === deviceMtu() && clock.steady() - known.at < REPROBE_INTERVAL_MS) continue;
       this.#trying.add(host);
       void this.#try(host).finally(() => this.#trying.delete(host));
     }

@@ -21,7 +21,7 @@ const known: ReadonlyMap<string, RepairKind> = new Map(Object.entries(kinds));
 /** So many are remembered one by one. */
 const MOST_RECENT = 200;
 
-export interface Mended {
+export interface RepairRecord {
   /** Milliseconds since the epoch. */
   readonly at: number;
   readonly namespace: string;
@@ -30,7 +30,7 @@ export interface Mended {
 
 export class Repairs {
   readonly #counts = new Map<RepairKind, number>();
-  #recent: Mended[] = [];
+  #recent: RepairRecord[] = [];
 
   /** Takes differences as the reconciler tells them: "set fdb 02:42:… to 192.0.2.1 on vxlan0". */
   add(namespace: string, differences: readonly string[], at: number): void {
@@ -48,7 +48,7 @@ export class Repairs {
   }
 
   /** The last ones, oldest first. */
-  recent(): readonly Mended[] {
+  recent(): readonly RepairRecord[] {
     return this.#recent;
   }
 

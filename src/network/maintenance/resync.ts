@@ -3,7 +3,7 @@
  * many sandboxes in turns, and those that somebody touched (`drift.ts`) at once. What differed is mended, counted, logged and told.
  */
 import { Mutex } from "../../base/async.ts";
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 import { messageOf } from "../../base/errors.ts";
 import { pushAll } from "../../base/collections/list.ts";
 import { MountWatch } from "../../kernel/mounts/mount-watch.ts";
@@ -13,7 +13,7 @@ import { describe } from "../reconcile/diff.ts";
 import type { OpenNamespace } from "../reconcile/namespaces.ts";
 import type { Drifted } from "../reconcile/reconciler.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
-import { Drift, LOOK_MS } from "./drift.ts";
+import { Drift, DRIFT_POLL_INTERVAL_MS } from "./drift.ts";
 import type { Repairs } from "./repairs.ts";
 
 /** How often every namespace is compared with its plan. */
@@ -24,7 +24,7 @@ const PASSES_AT_MANY = 20;
 /** Of so many sandboxes a pass lists all that is in them, whether or not anything has happened there. */
 const SANDBOXES_A_PASS = 20;
 
-export interface UpkeepParts {
+export interface PeriodicResyncParts {
   readonly core: Core;
   readonly repairs: Repairs;
   /** First of a pass: what plans are computed from, and what no plan covers. */
@@ -37,8 +37,8 @@ export interface UpkeepParts {
   readonly after: () => void;
 }
 
-export class Upkeep {
-  readonly #parts: UpkeepParts;
+export class PeriodicResync {
+  readonly #parts: PeriodicResyncParts;
   readonly #cancelLook: () => void;
   readonly #cancelPass: () => void;
   readonly #passes = new Mutex();
@@ -51,7 +51,7 @@ export class Upkeep {
   /** The sandboxes, that which has waited longest first. */
   readonly #queue = new Set<NamespaceKey>();
 
-  constructor(parts: UpkeepParts) {
+  constructor(parts: PeriodicResyncParts) {
     this.#parts = parts;
     const { clock, log } = parts.core;
     const drift = new Drift(parts.core, (key, depth) =>
@@ -62,7 +62,7 @@ export class Upkeep {
       if (this.#mounts.touched()) this.#repin("drift", "pins");
       await drift.look();
     };
-    this.#cancelLook = clock.every(LOOK_MS, () => {
+    this.#cancelLook = clock.every(DRIFT_POLL_INTERVAL_MS, () => {
       if (!this.#restored) return;
       look().catch((error) => log.error("cannot look for drift", { error: messageOf(error) }));
     });
@@ -91,7 +91,7 @@ export class Upkeep {
     // Nothing is known to be loaded yet, so all tables are: a listing would only delay it.
     const depth = reason === "drift" ? "deep" : "quick";
     // Nothing here waits by itself, and the containers' name server is on this thread.
-    const breathe = breather();
+    const breathe = createYielder();
     const keys = core.namespaces.keys();
     const waiting = reason === "drift" ? this.#waiting(keys) : undefined;
     for (const key of keys) {

@@ -1,13 +1,13 @@
 /** The networks of a host by id, and by what is asked of them at each change: a host may have thousands of plain bridges. */
 import type { NetworkState } from "../state.ts";
 
-export class NetworkTable extends Map<string, NetworkState> {
+export class NetworkIndex extends Map<string, NetworkState> {
   /** Those that are no bridges. */
   readonly #others = new Map<string, NetworkState>();
   readonly #byName = new Map<string, Set<string>>();
 
-  static of(networks: Iterable<NetworkState>): NetworkTable {
-    const table = new NetworkTable();
+  static of(networks: Iterable<NetworkState>): NetworkIndex {
+    const table = new NetworkIndex();
     for (const network of networks) table.set(network.spec.id, network);
     return table;
   }

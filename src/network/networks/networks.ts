@@ -4,7 +4,7 @@ import { isDeepStrictEqual } from "node:util";
 import { parseCidr } from "../../base/net/address.ts";
 import { conflict, forbidden } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
-import { wordsOf } from "../../base/storage/unreadable-records.ts";
+import { describeUnreadable } from "../../base/storage/unreadable-records.ts";
 import type { Core } from "../core.ts";
 import { defaultBridgeOptions, gatewayBridgeOptions } from "../drivers/bridge.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
@@ -137,7 +137,7 @@ export class NetworkLifecycle {
   async createLocal(spec: NetworkSpec): Promise<NetworkState> {
     const core = this.#core;
     const unread = core.store.unread().find(({ name }) => name === spec.name);
-    if (unread) throw conflict(`network with name ${spec.name} already exists: ${wordsOf(unread)}`);
+    if (unread) throw conflict(`network with name ${spec.name} already exists: ${describeUnreadable(unread)}`);
     return core.locks.run(`network ${spec.name}`, () => this.#establish(completeLocal(core, spec)));
   }
 

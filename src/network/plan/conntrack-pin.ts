@@ -13,9 +13,9 @@
  */
 import { baseChain, chain, DSTNAT, type PlannedTable, tableId, tableOf } from "./nft-table.ts";
 
-export const trackingTable: PlannedTable = tableOf("inet", "skein-tracking", [
+export const conntrackPinTable: PlannedTable = tableOf("inet", "skein-tracking", [
   chain("on", ["ct state new"]),
   baseChain("translating", "nat", "output", DSTNAT, []),
 ]);
 
-export const TRACKING_ID = tableId(trackingTable);
+export const CONNTRACK_PIN_ID = tableId(conntrackPinTable);

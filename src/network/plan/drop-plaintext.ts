@@ -8,12 +8,12 @@ import { formatSubnet, type Subnet } from "../../base/net/address.ts";
 import { REQID } from "./ipsec.ts";
 import { baseChain, chain, counter, FILTER, filledSet, type PlannedTable, RAW, tableOf } from "./nft-table.ts";
 
-export const SEALED_TABLE_NAME = "skein-sealed";
+export const DROP_PLAINTEXT_TABLE_NAME = "skein-sealed";
 /** How long it is remembered who sent in clear. */
 const REMEMBERED = "1h";
 
 /** Numbers of networks, by how they are encrypted. What WireGuard carries does not pass here (`wireguard.ts`). */
-export function sealedTable(
+export function dropPlaintextTable(
   dataPathPort: number,
   esp: readonly number[],
   wireguard: readonly number[] = [],
@@ -25,7 +25,7 @@ export function sealedTable(
   const refuse = "counter name refused jump refuse";
   const senders = (family: 4 | 6) =>
     filledSet(`clear${family}`, `ipv${family}_addr`, "size 1024", "flags dynamic,timeout", `timeout ${REMEMBERED}`);
-  return tableOf("inet", SEALED_TABLE_NAME, [
+  return tableOf("inet", DROP_PLAINTEXT_TABLE_NAME, [
     counter("refused"),
     counter("blocked"),
     senders(4),
@@ -52,11 +52,11 @@ const noRefusals = (port: number): string[] => [
   `icmpv6 type destination-unreachable @th,112,8 17 @th,400,16 ${port} drop`,
 ];
 
-/** Should a container lose its device on an encrypted network, what it sends there would take its default route, by `wayOut`. */
+/** Should a container lose its device on an encrypted network, what it sends there would take its default route, by `egressRoute`. */
 export function keptInTable(subnets: readonly Subnet[], wayOut: string): PlannedTable {
   const rules = subnets.map(
     (subnet) =>
       `oifname ${JSON.stringify(wayOut)} ${subnet.family === 6 ? "ip6" : "ip"} daddr ${formatSubnet(subnet)} drop`,
   );
-  return tableOf("inet", SEALED_TABLE_NAME, [baseChain("postrouting", "filter", "postrouting", FILTER, rules)]);
+  return tableOf("inet", DROP_PLAINTEXT_TABLE_NAME, [baseChain("postrouting", "filter", "postrouting", FILTER, rules)]);
 }

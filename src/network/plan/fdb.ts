@@ -4,8 +4,8 @@
  */
 import { contains, parseCidr } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
-import { Grouped } from "../../base/collections/incremental-index.ts";
-import { lastPer, oncePer } from "../../base/collections/memo.ts";
+import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
+import { memoizeLast, memoize } from "../../base/collections/memo.ts";
 import { type OverlayOptions, type OverlaySpec, parseOverlay } from "../drivers/overlay.ts";
 import type { NamespacePlan, PlannedFdb, PlannedNeigh } from "./types.ts";
 
@@ -39,7 +39,7 @@ export const endOf = ({ vtep }: RemotePeer, { ends }: Pick<TunnelEnds, "ends">):
  * Entries of the forwarding table (which host a MAC is behind) and of the neighbour table (which MAC an address has). Each is the same
  * object for as long as its record is, and so are the lists.
  */
-export function wayToOthers(
+export function routeToPeers(
   spec: OverlaySpec,
   remote: readonly RemotePeer[],
   { own, ends }: TunnelEnds,
@@ -47,7 +47,7 @@ export function wayToOthers(
   return own === undefined ? { fdb: [], neighs: [] } : peersOf(spec, own, ends).entriesOf(remote);
 }
 
-const peersOf = lastPer(
+const peersOf = memoizeLast(
   (spec: OverlaySpec, own: string, ends: TunnelEnds["ends"]) => new Peers(parseOverlay(spec), { own, ends }),
 );
 
@@ -56,7 +56,7 @@ class Peers {
   readonly #options: OverlayOptions;
   readonly #way: TunnelEnds;
   /** Of the records that can be programmed, by what they claim. */
-  readonly #claims = new Grouped<RemotePeer>((peer) => this.#claimsOf(peer));
+  readonly #claims = new IncrementalIndex<RemotePeer>((peer) => this.#claimsOf(peer));
   readonly #planned = new Map<RemotePeer, TunnelEntries>();
   readonly #fdb = new Set<PlannedFdb>();
   readonly #neighs = new Set<PlannedNeigh>();
@@ -82,7 +82,7 @@ class Peers {
   }
 
   /** Undefined for a record that cannot be programmed: of this host, outside of the subnets, or with another mask. */
-  readonly #placeOf = oncePer((peer: RemotePeer): { index: number; dst: string } | undefined => {
+  readonly #placeOf = memoize((peer: RemotePeer): { index: number; dst: string } | undefined => {
     const dst = endOf(peer, this.#way);
     const index = subnetIndex(this.#options, peer.address);
     const fits = this.#options.subnets[index]?.subnet.prefix === peer.prefix;

@@ -14,7 +14,7 @@ import { plainIp } from "../../base/net/address.ts";
 import type { BridgePart } from "./bridge.ts";
 import type { Bridges } from "./bridges.ts";
 import { baseChain, FILTER, namedSet, type PlannedTable, RAW, SRCNAT, type TablePart, tableOf } from "./nft-table.ts";
-import { type NetworkWorld, wayOut } from "./inputs.ts";
+import { type PlanInputs, egressRoute } from "./inputs.ts";
 
 const quoted = (name: string) => `"${name}"`;
 
@@ -24,10 +24,10 @@ export interface OpenPorts {
   readonly 6: readonly string[];
 }
 
-export function openPorts(world: NetworkWorld): OpenPorts {
+export function openPorts(world: PlanInputs): OpenPorts {
   const open = { 4: new Set<string>(), 6: new Set<string>() };
   for (const sandbox of world.sandboxes.values()) {
-    const out = sandbox.ports.length > 0 ? wayOut(world, sandbox)?.endpoint : undefined;
+    const out = sandbox.ports.length > 0 ? egressRoute(world, sandbox)?.endpoint : undefined;
     for (const { protocol, containerPort } of out ? sandbox.ports : []) {
       if (out?.ipv4) open[4].add(`${plainIp(out.ipv4)} . ${protocol} . ${containerPort}`);
       if (out?.ipv6) open[6].add(`${plainIp(out.ipv6)} . ${protocol} . ${containerPort}`);

@@ -17,10 +17,10 @@ import { bridgePart } from "./bridge.ts";
 import { bridgesOf } from "./bridges.ts";
 import { bridgeFirewall, openPorts } from "./firewall.ts";
 import type { PlannedIpsec } from "./ipsec.ts";
-import { legOnHost } from "./ingress-veth.ts";
+import { ingressVethOnHost } from "./ingress-veth.ts";
 import type { PlannedTable } from "./nft-table.ts";
 import { ALIAS_PREFIX, type NamespacePlan, type PlannedLink } from "./types.ts";
-import { type Attached, innerHalf, type NetworkWorld } from "./inputs.ts";
+import { type Attached, innerHalf, type PlanInputs } from "./inputs.ts";
 
 /** Neighbour table thresholds as Docker raises them: overlays of thousands of containers outgrow the defaults. */
 const neighbourLimits = {
@@ -30,13 +30,13 @@ const neighbourLimits = {
 };
 
 export function planHost(
-  world: NetworkWorld,
+  world: PlanInputs,
   tables: readonly PlannedTable[],
   sysctls: Record<string, string> = {},
   ipsec?: PlannedIpsec,
 ): NamespacePlan {
   const bridges = bridgesOf(world);
-  const leg = legOnHost(world);
+  const leg = ingressVethOnHost(world);
   return {
     key: "host",
     purpose: "the host: bridges, published ports, ways out",
@@ -68,7 +68,7 @@ export function planHost(
 }
 
 /** Devices that we make below macvlan and ipvlan networks. Networks may share a VLAN. */
-function parents(world: NetworkWorld): PlannedLink[] {
+function parents(world: PlanInputs): PlannedLink[] {
   const links = new Map<string, PlannedLink>();
   for (const { spec, bridgeByUser } of world.networks.others()) {
     if (spec.configOnly || (spec.driver !== "macvlan" && spec.driver !== "ipvlan") || bridgeByUser) continue;
@@ -83,7 +83,7 @@ function parents(world: NetworkWorld): PlannedLink[] {
 }
 
 /** The endpoints of this host, by network. */
-function byNetwork({ sandboxes }: NetworkWorld): Map<string, Attached[]> {
+function byNetwork({ sandboxes }: PlanInputs): Map<string, Attached[]> {
   const found = new Map<string, Attached[]>();
   for (const sandbox of sandboxes.values()) {
     for (const endpoint of sandbox.endpoints) {
@@ -96,7 +96,7 @@ function byNetwork({ sandboxes }: NetworkWorld): Map<string, Attached[]> {
 }
 
 /** The host's halves of the veth pairs on all bridges. */
-function ports(world: NetworkWorld): PlannedLink[] {
+function ports(world: PlanInputs): PlannedLink[] {
   return [...byNetwork(world)].flatMap(([id, here]) => {
     const network = world.networks.get(id);
     const isBridge = network?.spec.driver === "bridge" && !network.spec.configOnly;

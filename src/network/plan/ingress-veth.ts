@@ -17,11 +17,11 @@ import { formatSubnet, parseCidr } from "../../base/net/address.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
 import { INGRESS_SANDBOX_ID, type NetworkState, overlayKey } from "../state.ts";
 import type { MeshRouting } from "../types.ts";
-import { neighbourPatience } from "./sandbox.ts";
+import { neighbourTimeouts } from "./sandbox.ts";
 import { ALIAS_PREFIX, type NamespacePlan, type PlannedLink } from "./types.ts";
-import type { NetworkWorld } from "./inputs.ts";
+import type { PlanInputs } from "./inputs.ts";
 
-export interface Leg {
+export interface IngressVeth {
   readonly network: NetworkState;
   readonly routing: MeshRouting;
   readonly mac: string;
@@ -30,8 +30,8 @@ export interface Leg {
 }
 
 /** Of the host's half. Programs that manage devices are mostly told to leave `veth*` alone. */
-export const LEG_NAME = "veth-ingress";
-export const LEG_ON_SWITCH_NAME = "veth-host";
+export const INGRESS_VETH_NAME = "veth-ingress";
+export const INGRESS_VETH_PEER_NAME = "veth-host";
 /** Link-local, and the same on every host. */
 const asks = { address: "169.254.51.1", prefix: 32, scope: "link" } as const;
 
@@ -41,63 +41,63 @@ const IPV6_MTU = 1280;
 const PRIORITY = 51;
 
 /** The leg's MAC: that of its node's ingress_sbox, 02:…, as 06:…: no other of ours begins so. */
-export const legMac = (mac: string): string => `06${mac.slice(2)}`;
+export const ingressVethMac = (mac: string): string => `06${mac.slice(2)}`;
 
 /** Undefined without `ingress_sbox`, and where the ingress network is more than one switch. */
-export function legOf({
+export function ingressVethOf({
   networks,
   sandboxes,
   legless,
   meshRouting: routing = defaultRouting,
-}: NetworkWorld): Leg | undefined {
+}: PlanInputs): IngressVeth | undefined {
   const sandbox = sandboxes.get(INGRESS_SANDBOX_ID);
   const entry = sandbox?.endpoints.find(({ role }) => role === "lb");
   const network = entry && networks.get(entry.networkId);
   const pools = network?.spec.ipam.config.filter(({ subnet }) => !subnet.includes(":")) ?? [];
   const subnet = parseCidr(pools[0]?.subnet ?? "")?.subnet;
   if (legless || !sandbox?.path || !entry || !network?.spec.ingress || !subnet || pools.length !== 1) return undefined;
-  return routing ? { network, routing, mac: legMac(entry.mac), subnet: formatSubnet(subnet) } : undefined;
+  return routing ? { network, routing, mac: ingressVethMac(entry.mac), subnet: formatSubnet(subnet) } : undefined;
 }
 
 /** The switch's half, which makes both. */
-export function legOnSwitch(world: NetworkWorld, { spec }: NetworkState): PlannedLink[] {
-  const leg = spec.ingress ? legOf(world) : undefined;
+export function ingressVethOnBridge(world: PlanInputs, { spec }: NetworkState): PlannedLink[] {
+  const leg = spec.ingress ? ingressVethOf(world) : undefined;
   if (!leg || leg.network.spec.id !== spec.id) return [];
   return [
     {
       kind: "veth",
-      name: LEG_ON_SWITCH_NAME,
+      name: INGRESS_VETH_PEER_NAME,
       mtu: parseOverlay(spec, world).mtu,
       master: "br0",
       isolated: false,
       alias: `${ALIAS_PREFIX}the host's leg in network ${spec.name}`,
-      inner: { namespace: "host", name: LEG_NAME, mac: leg.mac },
+      inner: { namespace: "host", name: INGRESS_VETH_NAME, mac: leg.mac },
     },
   ];
 }
 
 /** The host's half. */
-export function legOnHost(
-  world: NetworkWorld,
+export function ingressVethOnHost(
+  world: PlanInputs,
 ): Pick<NamespacePlan, "links" | "addrs" | "routes" | "rules" | "sysctls" | "ownTable"> {
-  const leg = legOf(world);
+  const leg = ingressVethOf(world);
   const { mark, mask, table } = leg?.routing ?? (world.meshRouting || defaultRouting);
   if (!leg) return { links: [], addrs: [], routes: [], rules: [], sysctls: {}, ownTable: table };
   const { spec } = leg.network;
   const { mtu } = parseOverlay(spec, world);
-  const of = `net.ipv4.conf.${LEG_NAME}`;
+  const of = `net.ipv4.conf.${INGRESS_VETH_NAME}`;
   return {
     links: [
       {
         kind: "inner",
-        name: LEG_NAME,
+        name: INGRESS_VETH_NAME,
         mac: leg.mac,
         mtu,
-        outer: { namespace: overlayKey(spec.id), name: LEG_ON_SWITCH_NAME },
+        outer: { namespace: overlayKey(spec.id), name: INGRESS_VETH_PEER_NAME },
       },
     ],
-    addrs: [{ link: LEG_NAME, ...asks }],
-    routes: [{ family: 4, dst: leg.subnet, link: LEG_NAME, table }],
+    addrs: [{ link: INGRESS_VETH_NAME, ...asks }],
+    routes: [{ family: 4, dst: leg.subnet, link: INGRESS_VETH_NAME, table }],
     rules: [{ family: 4, priority: PRIORITY, mark, mask, table, asKernel: true }],
     sysctls: {
       // Answers are looked up by their mark, so that also a strict filter sees that they come from where tasks are. Where
@@ -107,8 +107,8 @@ export function legOnHost(
       [`${of}.arp_ignore`]: "8",
       [`${of}.arp_announce`]: "2",
       // On smaller devices the kernel has no IPv6 to switch off.
-      ...(mtu >= IPV6_MTU && { [`net.ipv6.conf.${LEG_NAME}.disable_ipv6`]: "1" }),
-      ...neighbourPatience(LEG_NAME, ["ipv4"]),
+      ...(mtu >= IPV6_MTU && { [`net.ipv6.conf.${INGRESS_VETH_NAME}.disable_ipv6`]: "1" }),
+      ...neighbourTimeouts(INGRESS_VETH_NAME, ["ipv4"]),
     },
     ownTable: table,
   };

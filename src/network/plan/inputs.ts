@@ -3,7 +3,7 @@
  * it heard and makes of it (peers, names, balancers). A plan is a function of it. And the small questions planners ask.
  */
 import { type EncryptionMode, encryptionOf } from "../drivers/overlay.ts";
-import type { NetworkTable } from "../networks/network-index.ts";
+import type { NetworkIndex } from "../networks/network-index.ts";
 import { type EndpointState, type NetworkState, type SandboxState, sandboxKey } from "../state.ts";
 import type { ClusterNetworking, MeshRouting } from "../types.ts";
 import { bridgePart } from "./bridge.ts";
@@ -11,8 +11,8 @@ import type { RemotePeer } from "./fdb.ts";
 import type { PlannedIpsec } from "./ipsec.ts";
 import type { PlannedTable } from "./nft-table.ts";
 import type { TunnelEnd } from "./vxlan-filter.ts";
-import { type InnerHalf, type SandboxExtras, USUAL_GSO_MAX } from "./types.ts";
-import type { WireguardWorld } from "./wireguard.ts";
+import { type InnerHalf, type SandboxExtras, DEFAULT_GSO_MAX } from "./types.ts";
+import type { WireguardInputs } from "./wireguard.ts";
 
 /** What gossip tells and load balancing makes of it, worked out for whoever asks: a namespace needs little of it. */
 export interface Discovered {
@@ -22,7 +22,7 @@ export interface Discovered {
   hostSysctls(): Record<string, string>;
   hostIpsec(): PlannedIpsec | undefined;
   /** Undefined where no network needs it, or this host cannot. */
-  wireguard(): WireguardWorld | undefined;
+  wireguard(): WireguardInputs | undefined;
 }
 
 /** Before anything is heard. */
@@ -35,8 +35,8 @@ export const nothingDiscovered: Discovered = {
   wireguard: () => undefined,
 };
 
-export interface NetworkWorld {
-  readonly networks: NetworkTable;
+export interface PlanInputs {
+  readonly networks: NetworkIndex;
   readonly sandboxes: ReadonlyMap<string, SandboxState>;
   readonly cluster: ClusterNetworking | undefined;
   readonly discovered: Discovered;
@@ -60,7 +60,7 @@ export interface Attached {
 }
 
 /** The endpoints of one network on this host, in the order in which they came. */
-export function attachedTo(world: NetworkWorld, networkId: string): Attached[] {
+export function attachedTo(world: PlanInputs, networkId: string): Attached[] {
   const found: Attached[] = [];
   for (const sandbox of world.sandboxes.values()) {
     for (const endpoint of sandbox.endpoints) if (endpoint.networkId === networkId) found.push({ sandbox, endpoint });
@@ -69,7 +69,7 @@ export function attachedTo(world: NetworkWorld, networkId: string): Attached[] {
 }
 
 /** The endpoint through which a sandbox reaches the outside: the first by priority and network name that is not internal. */
-export function wayOut(world: NetworkWorld, sandbox: SandboxState): Attached | undefined {
+export function egressRoute(world: PlanInputs, sandbox: SandboxState): Attached | undefined {
   const candidates = sandbox.endpoints
     .map((endpoint) => ({ sandbox, endpoint, network: world.networks.get(endpoint.networkId)?.spec }))
     .filter(({ network }) => network && !network.internal && ["bridge", "macvlan", "ipvlan"].includes(network.driver))
@@ -85,7 +85,7 @@ export function wayOut(world: NetworkWorld, sandbox: SandboxState): Attached | u
 const compare = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
 
 /** Overlay networks that are encrypted that way. */
-export const encryptedBy = (world: Pick<NetworkWorld, "networks">, way: EncryptionMode): NetworkState[] =>
+export const encryptedBy = (world: Pick<PlanInputs, "networks">, way: EncryptionMode): NetworkState[] =>
   [...world.networks.others()].filter(
     ({ spec }) => spec.driver === "overlay" && !spec.configOnly && encryptionOf(spec) === way,
   );
@@ -95,8 +95,8 @@ export const encryptedBy = (world: Pick<NetworkWorld, "networks">, way: Encrypti
  * large for it into single packets, at a fifth of the speed. So not for what is encrypted, nor for answers to the routing mesh's
  * clients, which may leave by any device.
  */
-export const gsoMaxOf = ({ tunnelEnd }: Pick<NetworkWorld, "tunnelEnd">, { spec }: NetworkState): number =>
-  (spec.ingress || encryptionOf(spec) !== "none" ? undefined : tunnelEnd?.gsoMax) ?? USUAL_GSO_MAX;
+export const gsoMaxOf = ({ tunnelEnd }: Pick<PlanInputs, "tunnelEnd">, { spec }: NetworkState): number =>
+  (spec.ingress || encryptionOf(spec) !== "none" ? undefined : tunnelEnd?.gsoMax) ?? DEFAULT_GSO_MAX;
 
 /** Plain gateway address of a network for one family, "" where there is none. */
 export function gatewayOf(network: NetworkState, family: 4 | 6): string {

@@ -15,8 +15,8 @@ import type { ClusterNetworking } from "../types.ts";
 export const REQID = 0x736b6e;
 
 /** Source ports of encrypted networks' tunnels: what has 61440 in the upper six bits. */
-export const sealedPorts = { value: 61440, mask: 0xfc00 } as const;
-export const sealedSources: PortRange = { from: 61440, to: 62464 };
+export const encryptedPorts = { value: 61440, mask: 0xfc00 } as const;
+export const encryptedSources: PortRange = { from: 61440, to: 62464 };
 /** Those of the others: as the kernel would choose by itself, unless somebody widened `ip_local_port_range`. */
 export const plainSources: PortRange = { from: 32768, to: 61000 };
 
@@ -96,7 +96,7 @@ export function planIpsec(
   hosts: readonly string[],
   known: KnownHosts = new Map(),
 ): PlannedIpsec {
-  const common = { src: own, port, sources: sealedPorts } as const;
+  const common = { src: own, port, sources: encryptedPorts } as const;
   const seal: XfrmPolicy = { ...common, dst: "any", priority: priorities.seal, action: "block" };
   const ring = sorted(keys);
   const sending = sendingKey(ring);

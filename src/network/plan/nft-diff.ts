@@ -5,7 +5,7 @@
  * a filter lets by what it should drop.
  */
 import { commonEnd, commonStart, sameList } from "../../base/collections/list.ts";
-import { oncePer } from "../../base/collections/memo.ts";
+import { memoize } from "../../base/collections/memo.ts";
 import type { AddressElement, TableChange } from "../../kernel/types.ts";
 import { type PlannedTable, type TablePart, type TableStep, tableId, tableOf, textOf } from "./nft-table.ts";
 
@@ -13,7 +13,7 @@ import { type PlannedTable, type TablePart, type TableStep, tableId, tableOf, te
 const known = new WeakMap<PlannedTable, WeakMap<PlannedTable, { readonly step: TableStep | undefined }>>();
 
 /** Undefined where something would have to change that cannot: the type of a set, the hook of a chain. */
-export function stepBetween(from: PlannedTable, to: PlannedTable): TableStep | undefined {
+export function diffNftTables(from: PlannedTable, to: PlannedTable): TableStep | undefined {
   const steps = known.get(from) ?? new WeakMap();
   known.set(from, steps);
   const found = steps.get(to) ?? { step: work(from, to) };
@@ -22,7 +22,7 @@ export function stepBetween(from: PlannedTable, to: PlannedTable): TableStep | u
 }
 
 /** The table with its sets and maps of addresses empty. */
-export const withoutAddresses = oncePer(
+export const withoutAddresses = memoize(
   (table: PlannedTable): PlannedTable =>
     tableOf(
       table.family,

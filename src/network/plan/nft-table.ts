@@ -2,7 +2,7 @@
  * An nftables table as a plan holds it: its parts, by which it is compared with what is loaded (`nft-diff.ts`), and their text.
  * Members come in the order given: equal states give equal text.
  */
-import { oncePer } from "../../base/collections/memo.ts";
+import { memoize } from "../../base/collections/memo.ts";
 import type { TableChange } from "../../kernel/types.ts";
 
 /** What makes one table of another: a script, or what the kernel is told directly. */
@@ -108,7 +108,7 @@ export function tableOf(
 }
 
 /** A table of a thousand services is made anew for each task that comes, of the same parts but one. */
-export const textOf = oncePer(({ kind, name, head, text }: TablePart): string => {
+export const textOf = memoize(({ kind, name, head, text }: TablePart): string => {
   const members = text === "" ? [] : [kind === "chain" ? text : `elements = { ${text} }`];
   return [`  ${kind} ${name} {`, ...[...head, ...members].map((line) => `    ${line}`), "  }"].join("\n");
 });

@@ -9,16 +9,16 @@
 
 import { type EncryptionMode, parseOverlay } from "../drivers/overlay.ts";
 import { type NetworkState, overlayKey } from "../state.ts";
-import { type RemotePeer, subnetIndex, type TunnelEnds, wayToOthers } from "./fdb.ts";
-import { plainSources, sealedSources } from "./ipsec.ts";
-import { legOnSwitch } from "./ingress-veth.ts";
+import { type RemotePeer, subnetIndex, type TunnelEnds, routeToPeers } from "./fdb.ts";
+import { plainSources, encryptedSources } from "./ipsec.ts";
+import { ingressVethOnBridge } from "./ingress-veth.ts";
 import { ALIAS_PREFIX, bridgedIsNotRouted, type NamespacePlan, type PlannedAddr, type PlannedLink } from "./types.ts";
 import { insideAddress, WIREGUARD_KEY } from "./wireguard.ts";
-import { attachedTo, encryptedBy, gsoMaxOf, innerHalf, type NetworkWorld } from "./inputs.ts";
+import { attachedTo, encryptedBy, gsoMaxOf, innerHalf, type PlanInputs } from "./inputs.ts";
 
 /** Beside an encrypted network the others must keep out of its ports. */
-function sourcesOf(world: NetworkWorld, encryption: EncryptionMode) {
-  if (encryption === "esp") return { sources: sealedSources, sealed: true } as const;
+function sourcesOf(world: PlanInputs, encryption: EncryptionMode) {
+  if (encryption === "esp") return { sources: encryptedSources, sealed: true } as const;
   const plain = { sources: plainSources, sealed: false } as const;
   if (encryption === "wireguard") return { ...plain, anySources: true, below: WIREGUARD_KEY } as const;
   return { ...plain, ...(encryptedBy(world, "esp").length === 0 && { anySources: true }) } as const;
@@ -26,7 +26,7 @@ function sourcesOf(world: NetworkWorld, encryption: EncryptionMode) {
 
 /** A host whose key for WireGuard is not known is not reached in any other way. */
 export function wayOf(
-  { cluster, discovered, tunnelEnd }: Pick<NetworkWorld, "cluster" | "discovered" | "tunnelEnd">,
+  { cluster, discovered, tunnelEnd }: Pick<PlanInputs, "cluster" | "discovered" | "tunnelEnd">,
   encryption: EncryptionMode,
 ): TunnelEnds {
   if (encryption !== "wireguard") return { own: tunnelEnd?.address ?? cluster?.dataPathAddress };
@@ -34,7 +34,7 @@ export function wayOf(
   return { own: wireguard && insideAddress(wireguard.key.public), ends: wireguard?.inside ?? new Map() };
 }
 
-export function planOverlay(world: NetworkWorld, network: NetworkState, remote: readonly RemotePeer[]): NamespacePlan {
+export function planOverlay(world: PlanInputs, network: NetworkState, remote: readonly RemotePeer[]): NamespacePlan {
   const { spec } = network;
   const options = parseOverlay(spec, world);
   const sizes = { mtu: options.mtu, gsoMax: gsoMaxOf(world, network) };
@@ -72,7 +72,7 @@ export function planOverlay(world: NetworkWorld, network: NetworkState, remote: 
       inner: innerHalf(sandbox, endpoint),
     });
   }
-  links.push(...legOnSwitch(world, network));
+  links.push(...ingressVethOnBridge(world, network));
   return {
     key: overlayKey(spec.id),
     purpose: `the switch of overlay network ${spec.name} on this host`,
@@ -81,7 +81,7 @@ export function planOverlay(world: NetworkWorld, network: NetworkState, remote: 
     addrs,
     routes: [],
     rules: [],
-    ...wayToOthers(spec, remote, way),
+    ...routeToPeers(spec, remote, way),
     sysctls: {
       "net.ipv4.ip_forward": "1",
       ...bridgedIsNotRouted,

@@ -5,10 +5,10 @@ import { planSandbox, sandboxTables } from "./sandbox.ts";
 import type { NamespaceKey, NamespacePlan } from "./types.ts";
 import { WIREGUARD_KEY } from "./wireguard.ts";
 import { planWireguard } from "./wireguard-netns.ts";
-import { encryptedBy, type NetworkWorld } from "./inputs.ts";
+import { encryptedBy, type PlanInputs } from "./inputs.ts";
 
 /** For who brings only tables up to date: of a sandbox the rest stays that of `last`. A service's change concerns hundreds. */
-export function planForTables(world: NetworkWorld, key: NamespaceKey, last?: NamespacePlan): NamespacePlan | undefined {
+export function planForTables(world: PlanInputs, key: NamespaceKey, last?: NamespacePlan): NamespacePlan | undefined {
   const sandbox = key.startsWith("sandbox/") ? world.sandboxes.get(idIn(key)) : undefined;
   if (!last || !sandbox?.path) return planOf(world, key);
   return { ...last, tables: sandboxTables(world, sandbox, world.discovered.sandboxExtras(sandbox)) };
@@ -17,7 +17,7 @@ export function planForTables(world: NetworkWorld, key: NamespaceKey, last?: Nam
 const idIn = (key: NamespaceKey): string => key.slice(key.indexOf("/") + 1);
 
 /** Undefined for a namespace that should not be there. */
-export function planOf(world: NetworkWorld, key: NamespaceKey): NamespacePlan | undefined {
+export function planOf(world: PlanInputs, key: NamespaceKey): NamespacePlan | undefined {
   const { discovered, networks, sandboxes } = world;
   if (key === "host") return planHost(world, discovered.hostTables(), discovered.hostSysctls(), discovered.hostIpsec());
   if (key === WIREGUARD_KEY) {

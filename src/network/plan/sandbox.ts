@@ -11,7 +11,7 @@ import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
 import { type EndpointState, type NetworkState, overlayKey, type SandboxState, sandboxKey } from "../state.ts";
 import { keptInTable } from "./drop-plaintext.ts";
 import type { PlannedTable } from "./nft-table.ts";
-import { trackingTable } from "./conntrack-pin.ts";
+import { conntrackPinTable } from "./conntrack-pin.ts";
 import {
   type NamespacePlan,
   type PlannedAddr,
@@ -20,9 +20,9 @@ import {
   type SandboxExtras,
   sysctlName,
 } from "./types.ts";
-import { gatewayOf, gsoMaxOf, type NetworkWorld, wayOut } from "./inputs.ts";
+import { gatewayOf, gsoMaxOf, type PlanInputs, egressRoute } from "./inputs.ts";
 
-export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: SandboxExtras): NamespacePlan {
+export function planSandbox(world: PlanInputs, sandbox: SandboxState, extras: SandboxExtras): NamespacePlan {
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];
   const addrs: PlannedAddr[] = [];
   const routes: PlannedRoute[] = [];
@@ -37,7 +37,7 @@ export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: 
     if (network.spec.driver === "overlay") {
       Object.assign(
         patience,
-        neighbourPatience(endpoint.ifName, network.spec.enableIPv6 ? ["ipv4", "ipv6"] : ["ipv4"]),
+        neighbourTimeouts(endpoint.ifName, network.spec.enableIPv6 ? ["ipv4", "ipv6"] : ["ipv4"]),
       );
     }
     for (const [path, value] of Object.entries(endpoint.sysctls ?? {})) {
@@ -76,20 +76,20 @@ export function planSandbox(world: NetworkWorld, sandbox: SandboxState, extras: 
   };
 }
 
-export const sandboxTables = (world: NetworkWorld, sandbox: SandboxState, extras: SandboxExtras): PlannedTable[] => [
-  ...(translates(sandbox, extras) ? [trackingTable] : []),
+export const sandboxTables = (world: PlanInputs, sandbox: SandboxState, extras: SandboxExtras): PlannedTable[] => [
+  ...(translates(sandbox, extras) ? [conntrackPinTable] : []),
   ...extras.tables,
   ...keptIn(world, sandbox),
 ];
 
-function keptIn(world: NetworkWorld, sandbox: SandboxState): PlannedTable[] {
+function keptIn(world: PlanInputs, sandbox: SandboxState): PlannedTable[] {
   const sealed = sandbox.endpoints.flatMap(({ networkId }) => {
     const spec = world.networks.get(networkId)?.spec;
     // Clients of the routing mesh may have addresses of `ingress`.
     if (spec?.driver !== "overlay" || spec.ingress || encryptionOf(spec) === "none") return [];
     return spec.ipam.config.flatMap(({ subnet }) => parseCidr(subnet)?.subnet ?? []);
   });
-  const out = sealed.length > 0 && wayOut(world, sandbox)?.endpoint;
+  const out = sealed.length > 0 && egressRoute(world, sandbox)?.endpoint;
   if (!out) return [];
   const beside = [out.ipv4, out.ipv6].flatMap((cidr) => parseCidr(cidr)?.subnet ?? []);
   const subnets = sealed.filter((subnet) => !beside.some((own) => overlaps(own, subnet)));
@@ -114,7 +114,7 @@ const translates = (sandbox: SandboxState, { tables }: SandboxExtras): boolean =
  * said again after 100 ms instead of a second, for three seconds in all as ever. That happens to each container that starts
  * on a fresh overlay: others know it before its own host knows them, and it has to answer.
  */
-export function neighbourPatience(link: string, families: readonly ("ipv4" | "ipv6")[]): Record<string, string> {
+export function neighbourTimeouts(link: string, families: readonly ("ipv4" | "ipv6")[]): Record<string, string> {
   const found: Record<string, string> = {};
   for (const family of families) {
     const prefix = `net.${family}.neigh.${sysctlName(link)}`;
@@ -135,7 +135,7 @@ function purposeOf(sandbox: SandboxState): string {
   }
 }
 
-function linkOf(network: NetworkState, endpoint: EndpointState, world: NetworkWorld): PlannedLink {
+function linkOf(network: NetworkState, endpoint: EndpointState, world: PlanInputs): PlannedLink {
   const { spec } = network;
   const name = endpoint.ifName;
   const { mac } = endpoint;
@@ -182,8 +182,8 @@ function otherSubnets(network: NetworkState, endpoint: EndpointState): PlannedRo
     .map((pool) => ({ family: 4, dst: pool.subnet, gateway: gateway.split("/")[0] ?? "", link: endpoint.ifName }));
 }
 
-function defaultRoutes(world: NetworkWorld, sandbox: SandboxState): PlannedRoute[] {
-  const out = wayOut(world, sandbox);
+function defaultRoutes(world: PlanInputs, sandbox: SandboxState): PlannedRoute[] {
+  const out = egressRoute(world, sandbox);
   const network = out && world.networks.get(out.endpoint.networkId);
   if (!out || !network) return [];
   const link = out.endpoint.ifName;

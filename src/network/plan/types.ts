@@ -13,7 +13,7 @@ export type NamespaceKey = "host" | "wireguard" | `overlay/${string}` | `sandbox
 export type DeviceSettings = Readonly<Partial<Record<DeviceSetting, string>>>;
 
 /** Bytes of TCP that a device takes at once unless it is told otherwise. */
-export const USUAL_GSO_MAX = 65_536;
+export const DEFAULT_GSO_MAX = 65_536;
 
 interface LinkBase {
   readonly name: string;

@@ -12,14 +12,14 @@ import {
   peersOf,
   WIREGUARD_KEY,
   WIREGUARD_PORT,
-  type WireguardWorld,
+  type WireguardInputs,
 } from "./wireguard.ts";
 
 /** IPv6 has no smaller packets. */
 const LEAST_MTU = 1280;
 
 export function planWireguard(
-  world: Omit<WireguardWorld, "inside">,
+  world: Omit<WireguardInputs, "inside">,
   networks: readonly NetworkState[],
   underlay: Underlay,
 ): NamespacePlan {

@@ -76,7 +76,7 @@ export function nextEndpoint(
   return candidates[(at + 1) % candidates.length];
 }
 
-export interface WireguardWorld {
+export interface WireguardInputs {
   readonly key: WireguardKey;
   /** All of the swarm that have a key, this one included. */
   readonly hosts: readonly WireguardHost[];
@@ -94,7 +94,7 @@ export function peersOf({
   hosts,
   endpoints,
   translated,
-}: Omit<WireguardWorld, "inside">): ReadonlyMap<string, PlannedPeer> {
+}: Omit<WireguardInputs, "inside">): ReadonlyMap<string, PlannedPeer> {
   const peers = new Map<string, PlannedPeer>();
   for (const host of hosts) {
     const { publicKey } = host;

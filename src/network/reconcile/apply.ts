@@ -1,14 +1,14 @@
 /** Carries the steps of a difference out. One function per kind of step; a step without one does not compile. */
 import { randomBytes } from "node:crypto";
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 import { errnoOf } from "../../base/errors.ts";
-import { closeRule, passageRule, policyScript } from "../../kernel/netfilter/forward-policy.ts";
+import { closeRule, forwardAcceptRule, policyScript } from "../../kernel/netfilter/forward-policy.ts";
 import { currentNetNs } from "../../kernel/netns.ts";
 import { readSysctl, writeSysctl } from "../../kernel/sysctl.ts";
 import { tableId } from "../plan/nft-table.ts";
 import { ALIAS_PREFIX, type PlannedLink, type PlannedRoute, RULE_MARK, sysctlName } from "../plan/types.ts";
 import type { RepairStep } from "./diff.ts";
-import { forwardingSwitches } from "./forwarding.ts";
+import { forwardingSysctls } from "./forwarding.ts";
 import { type IpsecStep, performAll } from "./ipsec.ts";
 import type { Namespaces, OpenNamespace } from "./namespaces.ts";
 import { loadTable } from "./nft-apply.ts";
@@ -50,7 +50,7 @@ const isEntry = (step: RepairStep): step is EntryStep => step.do.endsWith(" neig
 function entryWriter(open: OpenNamespace, all: Namespaces): (step: EntryStep) => Promise<void> | undefined {
   const { rtnl } = open;
   const indexes = new Map<string, number>();
-  const breathe = open.key.startsWith("overlay/") ? breather() : undefined;
+  const breathe = open.key.startsWith("overlay/") ? createYielder() : undefined;
   return (step) => {
     const link = indexes.get(step.link) ?? indexOf(open, step.link);
     indexes.set(step.link, link);
@@ -97,7 +97,7 @@ function perform(
       open.nft.run(policyScript(step.family, step.policy));
       return undefined;
     case "set sysctl":
-      if (open.key === "host" && step.path === forwardingSwitches.ip6) keepDefaultRoutes(open);
+      if (open.key === "host" && step.path === forwardingSysctls.ip6) keepDefaultRoutes(open);
       setSysctl(open, step.path, step.value);
       return undefined;
     case "load table":
@@ -148,7 +148,7 @@ function perform(
       return undefined;
     }
     case "add passage":
-      open.nft.run(passageRule(step, RULE_MARK));
+      open.nft.run(forwardAcceptRule(step, RULE_MARK));
       return undefined;
     case "delete passage":
       open.nft.run(closeRule(step));

@@ -4,7 +4,7 @@
  * Order matters: switches and filters before anything can flow, old links away before new ones want
  * their names, a bridge before its ports, addresses before the routes that need them.
  */
-import { type ForwardPolicy, type Passage, passageChanges } from "../../kernel/netfilter/forward-policy.ts";
+import { type ForwardPolicy, type ForwardRule, forwardRuleChanges } from "../../kernel/netfilter/forward-policy.ts";
 import {
   type Addr,
   type FdbEntry,
@@ -16,7 +16,7 @@ import {
   type Rule,
 } from "../../kernel/types.ts";
 import { type PlannedTable, tableId, TABLE_PREFIX } from "../plan/nft-table.ts";
-import { TRACKING_ID } from "../plan/conntrack-pin.ts";
+import { CONNTRACK_PIN_ID } from "../plan/conntrack-pin.ts";
 import {
   ALIAS_PREFIX,
   type NamespacePlan,
@@ -29,7 +29,7 @@ import {
   settingPath,
   settingsOf,
   sysctlName,
-  USUAL_GSO_MAX,
+  DEFAULT_GSO_MAX,
 } from "../plan/types.ts";
 import { afterwards, diffForwarding, type ForwardPolicyStep, type HostForwarding } from "./forwarding.ts";
 import { type ActualIpsec, describeIpsec, diffIpsec, type IpsecStep } from "./ipsec.ts";
@@ -81,8 +81,8 @@ export type RepairStep =
   | ({ readonly do: "set neighbour" } & PlannedNeigh)
   | ({ readonly do: "delete fdb" } & PlannedFdb)
   | ({ readonly do: "set fdb" } & PlannedFdb)
-  | ({ readonly do: "add passage" } & Passage)
-  | ({ readonly do: "delete passage"; readonly handle: number } & Passage)
+  | ({ readonly do: "add passage" } & ForwardRule)
+  | ({ readonly do: "delete passage"; readonly handle: number } & ForwardRule)
   | ForwardPolicyStep
   | IpsecStep
   | WireguardStep
@@ -132,7 +132,7 @@ export function driftAmong(steps: readonly RepairStep[], applied: NamespacePlan,
 
 function diffPassages(plan: NamespacePlan, forwarding: readonly ForwardPolicy[] | undefined): RepairStep[] {
   if (!plan.passages || !forwarding) return [];
-  const { add, remove } = passageChanges(forwarding, plan.passages);
+  const { add, remove } = forwardRuleChanges(forwarding, plan.passages);
   return [
     ...remove.map((passage) => ({ do: "delete passage", ...passage }) as const),
     ...add.map((passage) => ({ do: "add passage", ...passage }) as const),
@@ -172,7 +172,7 @@ export function diffTables(plan: NamespacePlan, actual: Pick<Actual, "tables">):
   const wanted = new Map(plan.tables.map((table) => [tableId(table), table]));
   for (const id of actual.tables.keys()) {
     const [family = "", name = ""] = id.split(" ");
-    if (!wanted.has(id) && name.startsWith(TABLE_PREFIX) && id !== TRACKING_ID)
+    if (!wanted.has(id) && name.startsWith(TABLE_PREFIX) && id !== CONNTRACK_PIN_ID)
       steps.push({ do: "delete table", family, name });
   }
   for (const [id, table] of wanted) {
@@ -281,8 +281,8 @@ function changeOf(want: PlannedLink, have: Link, byIndex: ReadonlyMap<number, Li
 /** Somebody may have lowered it below the usual size, around a fault of a network card. */
 function gsoChange(gsoMax: number | undefined, has?: Link["gsoMax"]): LinkChange {
   if (gsoMax === undefined) return {};
-  const sizes = has ? [has[4], has[6]] : [USUAL_GSO_MAX];
-  return sizes.every((size) => Math.max(size, USUAL_GSO_MAX) === gsoMax) ? {} : { gsoMax };
+  const sizes = has ? [has[4], has[6]] : [DEFAULT_GSO_MAX];
+  return sizes.every((size) => Math.max(size, DEFAULT_GSO_MAX) === gsoMax) ? {} : { gsoMax };
 }
 
 /** A port forgets what it was with its bridge. */

@@ -11,7 +11,7 @@ import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import type { ForwardPolicy, PolicyFamily } from "../../kernel/netfilter/forward-policy.ts";
 import type { NamespacePlan } from "../plan/types.ts";
 
-export const forwardingSwitches: Readonly<Record<PolicyFamily, string>> = {
+export const forwardingSysctls: Readonly<Record<PolicyFamily, string>> = {
   ip: "net.ipv4.ip_forward",
   ip6: "net.ipv6.conf.all.forwarding",
 };
@@ -38,7 +38,7 @@ export const beginsToForward = (
   sysctls: HostForwarding["sysctls"],
   family: PolicyFamily,
 ): boolean => {
-  const key = forwardingSwitches[family];
+  const key = forwardingSysctls[family];
   return plan.sysctls[key] === "1" && sysctls[key] === "0";
 };
 

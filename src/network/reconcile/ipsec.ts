@@ -12,7 +12,7 @@ import {
   type PlannedState,
   policyId,
   REQID,
-  sealedPorts,
+  encryptedPorts,
   stateId,
 } from "../plan/ipsec.ts";
 
@@ -39,7 +39,7 @@ const nothing: ActualIpsec = { states: new Map(), policies: new Map() };
 
 const isOurPolicy = ({ action, sources }: XfrmPolicy): boolean =>
   action === "block"
-    ? sources.value === sealedPorts.value && sources.mask === sealedPorts.mask
+    ? sources.value === encryptedPorts.value && sources.mask === encryptedPorts.mask
     : action.reqid === REQID;
 
 /**

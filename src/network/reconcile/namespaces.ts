@@ -12,7 +12,7 @@ import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
 import type { KnownEntries } from "./fdb-cache.ts";
 import { ClosedNote } from "./forwarding.ts";
 import { HostIpsec } from "./ipsec.ts";
-import { type LoadedTable, TablesNote, type ToldTables } from "./nft-checkpoint.ts";
+import { type LoadedTable, NftCheckpoint, type CheckpointedTables } from "./nft-checkpoint.ts";
 
 const untouched: Touched = { routing: false, tables: false };
 
@@ -24,7 +24,7 @@ export class OpenNamespace implements Disposable {
   readonly nft: Nft;
   readonly loaded = new Map<string, LoadedTable>();
   /** By the daemon before this one; nobody has touched nftables since. */
-  told: ToldTables | undefined;
+  told: CheckpointedTables | undefined;
   /** Tables of an earlier life have been looked for. */
   surveyed = false;
   /** The plan that this namespace was brought to as a whole, as far as we know. */
@@ -108,13 +108,13 @@ export class OpenNamespace implements Disposable {
 }
 
 export class Namespaces implements Disposable {
-  readonly #tablesNote: TablesNote;
+  readonly #tablesNote: NftCheckpoint;
   readonly #dir: string;
   readonly #open = new Map<NamespaceKey, OpenNamespace>();
 
   constructor(dir: string) {
     this.#dir = dir;
-    this.#tablesNote = new TablesNote(`${dir}.tables`);
+    this.#tablesNote = new NftCheckpoint(`${dir}.tables`);
     this.#take(new OpenNamespace("host", undefined, new ClosedNote(`${dir}.forwarding`)));
   }
 

@@ -1,5 +1,5 @@
 /** nftables brought from what is loaded to what should be. */
-import { stepBetween, withoutAddresses } from "../plan/nft-diff.ts";
+import { diffNftTables, withoutAddresses } from "../plan/nft-diff.ts";
 import { confinedTo, type PlannedTable, replaceScript, type TableStep, tableId } from "../plan/nft-table.ts";
 import type { RepairStep } from "./diff.ts";
 import { BIG_TABLE, fingerprint } from "./nft-verify.ts";
@@ -11,7 +11,7 @@ export function loadTable(open: Holder, { table, had }: Extract<RepairStep, { do
   const id = tableId(table);
   const loaded = open.loaded.get(id)?.table;
   // One that others altered has lost its claim to be what it was loaded with.
-  const step = loaded?.body === had ? loaded && stepBetween(loaded, table) : undefined;
+  const step = loaded?.body === had ? loaded && diffNftTables(loaded, table) : undefined;
   const ways = step === undefined ? [] : open.key === "host" ? confined(step, table) : [step];
   const changed = ways.some((way) => takes(open, way));
   if (!changed && !fillsNew(open, table)) replaceTable(open, table);
@@ -32,7 +32,7 @@ function fillsNew(open: Holder, table: PlannedTable): boolean {
   const hasMany = table.body.length > SMALL_TABLE && table.parts.some((part) => part.isOfAddresses);
   if (!hasMany || table.supersedes || isThere(open, table)) return false;
   const empty = withoutAddresses(table);
-  const step = stepBetween(empty, table);
+  const step = diffNftTables(empty, table);
   return step !== undefined && takes(open, replaceScript(empty)) && takes(open, step);
 }
 

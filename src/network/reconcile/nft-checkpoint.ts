@@ -6,8 +6,8 @@
 import { createHash } from "node:crypto";
 import { fstatSync, statSync } from "node:fs";
 import * as z from "zod";
-import { readFileIfAny, writeFileWhole } from "../../base/storage/file.ts";
-import { oncePer } from "../../base/collections/memo.ts";
+import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
+import { memoize } from "../../base/collections/memo.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { type PlannedTable, type TablePart, tableId } from "../plan/nft-table.ts";
 
@@ -30,7 +30,7 @@ interface Holder {
   readonly ns: NetNs | undefined;
   readonly generation: number;
   readonly loaded: Map<string, LoadedTable>;
-  readonly told: ToldTables | undefined;
+  readonly told: CheckpointedTables | undefined;
 }
 
 const told = z.object({
@@ -41,21 +41,21 @@ const told = z.object({
   tables: z.record(z.string(), z.object({ digest: z.string(), fingerprint: z.string().optional() })),
 });
 type Told = z.infer<typeof told>;
-export type ToldTables = Told["tables"];
+export type CheckpointedTables = Told["tables"];
 const note = z.record(z.string(), told);
 
 /** Of what the table is: sets may come in another order when networks and sandboxes are read back. */
-const digestOf = oncePer((table: PlannedTable): string =>
+const digestOf = memoize((table: PlannedTable): string =>
   createHash("sha256").update(table.parts.map(lineOf).sort().join("\n")).digest("base64"),
 );
 
-const lineOf = oncePer(({ kind, name, head, members, isUnordered }: TablePart): string =>
+const lineOf = memoize(({ kind, name, head, members, isUnordered }: TablePart): string =>
   JSON.stringify([kind, name, head, kind === "chain" && !isUnordered ? members : members.toSorted()]),
 );
 
 const inodeOf = ({ ns }: Holder): number => (ns ? fstatSync(ns.fd) : statSync("/proc/self/ns/net")).ino;
 
-export class TablesNote {
+export class NftCheckpoint {
   readonly #path: string;
   /** Of the daemon before this one, by namespace. */
   readonly #before: Map<string, Told>;
@@ -66,7 +66,7 @@ export class TablesNote {
   }
 
   /** What is loaded in a namespace that has just been opened. */
-  of(open: Holder): ToldTables | undefined {
+  of(open: Holder): CheckpointedTables | undefined {
     const before = this.#before.get(open.key);
     this.#before.delete(open.key);
     return before?.generation === open.generation && before.inode === inodeOf(open) ? before.tables : undefined;
@@ -80,7 +80,7 @@ export class TablesNote {
       const tables = known.map(({ table, fingerprint }) => [tableId(table), { digest: digestOf(table), fingerprint }]);
       now[open.key] = { inode: inodeOf(open), generation: open.generation, tables: Object.fromEntries(tables) };
     }
-    writeFileWhole(this.#path, JSON.stringify(now));
+    writeFileAtomicNoSync(this.#path, JSON.stringify(now));
   }
 }
 

@@ -32,7 +32,7 @@ export function intact({ loaded, nft }: Held<"list">, id: string, stamp: number)
 }
 
 /** Looks into the large ones that are due. One that others altered is known no more, and will be loaded again. */
-export async function lookIntoLarge({ loaded, nft }: Held<"textAsync">): Promise<void> {
+export async function verifyLargeTables({ loaded, nft }: Held<"textAsync">): Promise<void> {
   for (const [id, table] of [...loaded]) {
     if (table.table.body.length <= BIG_TABLE || !(table.looks++ % LOOKS_AT_BIG === 1 || table.suspect)) continue;
     table.suspect = false;

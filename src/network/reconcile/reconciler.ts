@@ -9,7 +9,7 @@ import { type Actual, describe, diff, diffTables, driftAmong, type RepairStep } 
 import { entriesAfter, entriesChange } from "./fdb-cache.ts";
 import { stepsToTake } from "./net-admin.ts";
 import type { Namespaces, OpenNamespace } from "./namespaces.ts";
-import { type Depth, glance, snapshot } from "./snapshot.ts";
+import { type Depth, snapshotLinks, snapshot } from "./snapshot.ts";
 import { recall } from "./nft-checkpoint.ts";
 
 /** A namespace as it should be, as it is, and what would be done about the difference. */
@@ -107,7 +107,7 @@ export class Reconciler {
     const leaving = this.#leaving.get(open.key);
     if (!change || change.plan.links.some(({ name }) => leaving?.has(name))) return undefined;
     const links = [...change.links].filter((name) => !leaving?.has(name));
-    const actual = glance(open, change.plan, links);
+    const actual = snapshotLinks(open, change.plan, links);
     if (actual.forwarding) open.passages = wanted.passages;
     return diff(change.plan, actual);
   }

@@ -49,7 +49,7 @@ export function snapshot(open: OpenNamespace, plan: NamespacePlan, options: Snap
 }
 
 /** Of the named links only, and of what a change of them brings with it. */
-export function glance(open: OpenNamespace, plan: NamespacePlan, links: Iterable<string>): Actual {
+export function snapshotLinks(open: OpenNamespace, plan: NamespacePlan, links: Iterable<string>): Actual {
   return {
     links: [...links].flatMap((name) => open.rtnl.link(name) ?? []),
     addrs: [],

@@ -13,7 +13,7 @@ export interface OuterLink {
 /** How long the kernel is given at least. Those that come meanwhile are due together, after as long again. */
 const GRACE_MS = 500;
 
-export class LeavingLinks implements Disposable {
+export class VethCleanup implements Disposable {
   readonly #clock: Clock;
   readonly #onDue: (links: readonly OuterLink[]) => void;
   /** In the order in which they came. */

@@ -3,7 +3,7 @@
  * overlays the managers decided the address; elsewhere this host's pools do.
  */
 import { randomBytes } from "node:crypto";
-import { contains, macOf, parseCidr, parseIp, plainIp, randomMac, usualMac } from "../../base/net/address.ts";
+import { contains, macOf, parseCidr, parseIp, plainIp, randomMac, canonicalMac } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
 import { forbidden, invalid } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
@@ -59,7 +59,7 @@ export class Endpoints {
       return endpoint;
     }
     if (!sandbox.path) throw invalid("container sharing the host's network cannot be connected to another network");
-    const mac = request.mac && usualMac(request.mac);
+    const mac = request.mac && canonicalMac(request.mac);
     if (request.mac && !mac) throw invalid(`invalid MAC address: ${request.mac}`);
     const { ifName, sysctls } = parseEndpoint(request.driverOptions);
     if (ifName && sandbox.endpoints.some((other) => other.ifName === ifName)) {

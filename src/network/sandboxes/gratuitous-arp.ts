@@ -16,7 +16,7 @@ import type { NetworkSpec } from "../types.ts";
 const CARRIER_POLL_MS = 5;
 const CARRIER_POLLS = 400;
 
-export class Advertiser {
+export class GratuitousArp {
   readonly #core: Core;
   readonly #closing = new AbortController();
   /** Bridges on which a MAC was seen that does not follow from its IPv4 address. The others need no word of IPv4. */

@@ -8,10 +8,10 @@
  */
 import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
-import { Grouped } from "../../base/collections/incremental-index.ts";
+import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import type { Neigh } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
-import { LEG_NAME, legOf } from "../plan/ingress-veth.ts";
+import { INGRESS_VETH_NAME, ingressVethOf } from "../plan/ingress-veth.ts";
 import type { NamespaceKey, PlannedNeigh } from "../plan/types.ts";
 import { attachedTo } from "../plan/inputs.ts";
 import { overlayKey, sandboxKey } from "../state.ts";
@@ -20,7 +20,7 @@ type Known = Pick<ReadonlyMap<string, string>, "get">;
 type Claim = Pick<PlannedNeigh, "address" | "mac">;
 
 interface OfNetwork {
-  readonly claims: Grouped<Claim>;
+  readonly claims: IncrementalIndex<Claim>;
   /** The last MAC of every address that was ever known, as the sandboxes were last compared with it. */
   readonly last: Map<string, string>;
 }
@@ -54,7 +54,10 @@ export class Neighbours {
     const core = this.#core;
     const young = core.hasInherited && core.clock.steady() - this.#began < YOUTH_MS;
     const compared = this.#compared.get(networkId);
-    const { claims, last } = compared ?? { claims: new Grouped<Claim>(({ address }) => [address]), last: new Map() };
+    const { claims, last } = compared ?? {
+      claims: new IncrementalIndex<Claim>(({ address }) => [address]),
+      last: new Map(),
+    };
     const { gone, came } = claims.follow(this.#claims(networkId));
     const known: Known = { get: (address) => claims.get(address)?.at(-1)?.mac };
     let outdates = anyway || !compared;
@@ -71,7 +74,8 @@ export class Neighbours {
     for (const { sandbox, endpoint } of attachedTo(core.world, networkId)) {
       if (endpoint.ifName !== "") this.#forgetOutdated(sandboxKey(sandbox.id), endpoint.ifName, known);
     }
-    if (legOf(core.world)?.network.spec.id === networkId) this.#forgetOutdated("host", LEG_NAME, known);
+    if (ingressVethOf(core.world)?.network.spec.id === networkId)
+      this.#forgetOutdated("host", INGRESS_VETH_NAME, known);
   }
 
   #forgetOutdated(key: NamespaceKey, device: string, known: Known): void {

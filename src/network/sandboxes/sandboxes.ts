@@ -1,13 +1,13 @@
 /** Sandboxes and their endpoints: making, connecting, disconnecting, removing. */
-import { inBatches } from "../../base/async.ts";
-import { turnstile } from "../../base/yield.ts";
+import { coalesce } from "../../base/async.ts";
+import { createTickQueue } from "../../base/yield.ts";
 import { forbidden, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import type { Core } from "../core.ts";
-import { forgetTranslated, forgetUntranslated } from "../datapath/udp-conntrack.ts";
+import { flushTranslated, flushUntranslated } from "../datapath/udp-conntrack.ts";
 import type { HostPorts } from "../datapath/host-ports.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import type { NamespaceKey } from "../plan/types.ts";
-import { attachedTo, gatewayOf, wayOut } from "../plan/inputs.ts";
+import { attachedTo, gatewayOf, egressRoute } from "../plan/inputs.ts";
 import {
   type EndpointState,
   type NetworkState,
@@ -37,9 +37,9 @@ export interface EndpointHooks {
 
 export class Sandboxes {
   readonly #core: Core;
-  readonly #turn = turnstile();
+  readonly #turn = createTickQueue();
   /** Each is a walk through all connections of the machine. */
-  readonly #forgetTranslated = inBatches<EndpointState>((endpoints) => forgetTranslated(this.#core, endpoints));
+  readonly #forgetTranslated = coalesce<EndpointState>((endpoints) => flushTranslated(this.#core, endpoints));
   readonly #ports: HostPorts;
   readonly #hooks: EndpointHooks;
   readonly #endpoints: Endpoints;
@@ -207,7 +207,7 @@ export class Sandboxes {
       if (role === "user" && !published) this.#publish(sandbox, endpoint);
       await this.#hooks.joining(sandbox);
       await this.#settle(sandbox, added);
-      if (!published) await forgetUntranslated(core, udpPorts(sandbox.ports));
+      if (!published) await flushUntranslated(core, udpPorts(sandbox.ports));
       core.store.saveSandbox(sandbox);
       for (const one of added) await this.#hooks.joined(sandbox, one);
       if (gateway && !needs) await this.#detach(sandbox, [gateway]);
@@ -235,7 +235,7 @@ export class Sandboxes {
         const link = endpoint.outerName === "" && endpoint.ifName ? rtnl?.link(endpoint.ifName) : undefined;
         if (link) await rtnl?.delLink(link.index);
       }
-      const unpublished = !wayOut(core.world, sandbox) && this.#unpublish(sandbox);
+      const unpublished = !egressRoute(core.world, sandbox) && this.#unpublish(sandbox);
       await this.#settle(sandbox, endpoints);
       if (unpublished) await this.#forgetTranslated(endpoints);
     } finally {
@@ -254,7 +254,7 @@ export class Sandboxes {
     const others = sandbox.endpoints.filter((endpoint) => endpoint.role !== "gateway");
     return (
       sandbox.kind !== "lb" &&
-      !wayOut(core.world, { ...sandbox, endpoints: others }) &&
+      !egressRoute(core.world, { ...sandbox, endpoints: others }) &&
       others.some(({ networkId }) => {
         const spec = core.networks.get(networkId)?.spec;
         return spec?.driver === "overlay" && !spec.internal;
@@ -279,7 +279,7 @@ export class Sandboxes {
   /** Publishes the sandbox's ports as soon as it can be reached from the host. */
   #publish(sandbox: SandboxState, endpoint: EndpointState): void {
     if (sandbox.ports.length > 0 || sandbox.request.ports.length === 0) return;
-    const out = wayOut(this.#core.world, sandbox);
+    const out = egressRoute(this.#core.world, sandbox);
     const network = out && this.#core.networks.get(out.endpoint.networkId);
     if (!out || !network || network.spec.driver !== "bridge") return;
     try {

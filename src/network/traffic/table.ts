@@ -5,11 +5,20 @@
  * one. Peers on the container's overlay networks are counted one by one, in sets that packets fill; everybody else together,
  * however many clients a published port has. Pure.
  */
-import { baseChain, counter, DSTNAT, filledSet, FILTER, type PlannedTable, SRCNAT, tableOf } from "../plan/nft-table.ts";
+import {
+  baseChain,
+  counter,
+  DSTNAT,
+  filledSet,
+  FILTER,
+  type PlannedTable,
+  SRCNAT,
+  tableOf,
+} from "../plan/nft-table.ts";
 
 /** What the container calls, and who calls it. */
-export const ways = ["calls", "called"] as const;
-export type Way = (typeof ways)[number];
+export const directions = ["calls", "called"] as const;
+export type Way = (typeof directions)[number];
 
 /** Connections opened; bytes that the container sent and received on them. */
 export const measures = ["opened", "sent", "received"] as const;
@@ -75,7 +84,8 @@ type Place = (typeof families)[number]["family"] | "far";
 
 const nameOf = (place: Place, way: Way, measure: Measure): string => `${place}-${way}-${measure}`;
 
-const names = (place: Place): string[] => ways.flatMap((way) => measures.map((measure) => nameOf(place, way, measure)));
+const names = (place: Place): string[] =>
+  directions.flatMap((way) => measures.map((measure) => nameOf(place, way, measure)));
 
 interface Counter {
   readonly packets: number;

@@ -9,8 +9,8 @@ import { errnoOf, messageOf } from "../../base/errors.ts";
 import * as epoll from "../../kernel/sockets/epoll.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
-import { carry, CarriedPair, type Side } from "./pair.ts";
-import type { CarrierTarget, FixedRoute, FromCarrier, Parting, ToCarrier } from "./types.ts";
+import { pump, ProxiedConnection, type Side } from "./pair.ts";
+import type { ProxyTarget, FixedRoute, FromProxyThread, Parting, ToProxyThread } from "./types.ts";
 
 const CLIENTS_A_TURN = 32;
 /** Questions that are not answered yet; until then nobody new is taken. */
@@ -42,15 +42,15 @@ interface Question {
 interface LoopOptions {
   /** Counts up when there is something to `read`. */
   readonly wake: number;
-  readonly read: () => ToCarrier | undefined;
-  readonly tell: (message: FromCarrier) => void;
+  readonly read: () => ToProxyThread | undefined;
+  readonly tell: (message: FromProxyThread) => void;
   /** The namespace of a descriptor, and its owner from then on. */
   readonly namespace: (fd: number) => NetNs;
   readonly held: Uint8Array;
   readonly most: number;
 }
 
-export class CarrierLoop {
+export class ProxyLoop {
   readonly #options: LoopOptions;
   readonly #epoll = new epoll.Epoll();
   readonly #sides: (Side | undefined)[] = [];
@@ -102,7 +102,7 @@ export class CarrierLoop {
     }
   }
 
-  #obey(message: ToCarrier): void {
+  #obey(message: ToProxyThread): void {
     switch (message.kind) {
       case "listen":
         this.#listen(message);
@@ -121,7 +121,7 @@ export class CarrierLoop {
     }
   }
 
-  #listen({ id, fd, route, most }: Extract<ToCarrier, { kind: "listen" }>): void {
+  #listen({ id, fd, route, most }: Extract<ToProxyThread, { kind: "listen" }>): void {
     const ns = route?.ns === undefined ? undefined : this.#options.namespace(route.ns);
     const listener: Listener = { id, fd, route, ns, most, open: 0, pausedUntil: undefined, told: new Map() };
     this.#epoll.add(fd, epoll.EPOLLIN);
@@ -171,7 +171,7 @@ export class CarrierLoop {
     this.#options.tell({ kind: "ask", id: listener.id, question, client: end, at: epoll.localEnd(fd) });
   }
 
-  #answered(number: number, route: CarrierTarget | undefined): void {
+  #answered(number: number, route: ProxyTarget | undefined): void {
     const question = this.#questions.get(number);
     if (!question) return;
     this.#questions.delete(number);
@@ -186,14 +186,14 @@ export class CarrierLoop {
   }
 
   /** The way to where the client wants; he hears nothing of it that he would not hear there himself. */
-  #lead(listener: number, client: number, route: CarrierTarget, ns: NetNs | undefined): void {
+  #lead(listener: number, client: number, route: ProxyTarget, ns: NetNs | undefined): void {
     let upstream: number | undefined;
     try {
       const begin = () => epoll.beginConnection(route.address, route.port);
       upstream = ns ? ns.run(begin) : begin();
       this.#options.held[upstream] = 1;
       epoll.prepareStream(upstream);
-      const pair = new CarriedPair(listener, client, upstream, route.preface);
+      const pair = new ProxiedConnection(listener, client, upstream, route.preface);
       this.#sides[client] = pair.client;
       this.#sides[upstream] = pair.upstream;
       for (const fd of [client, upstream]) this.#epoll.add(fd, CONNECTION);
@@ -222,7 +222,7 @@ export class CarrierLoop {
   }
 
   #carry(side: Side): void {
-    switch (carry(side)) {
+    switch (pump(side)) {
       case "waiting":
         break;
       case "more":
@@ -242,7 +242,7 @@ export class CarrierLoop {
     for (const side of sides) if (this.#sides[side.fd] === side) this.#carry(side);
   }
 
-  #end(pair: CarriedPair, how: Parting): void {
+  #end(pair: ProxiedConnection, how: Parting): void {
     for (const { fd } of [pair.client, pair.upstream]) {
       this.#sides[fd] = undefined;
       this.#give(fd, how);
@@ -290,7 +290,7 @@ export class CarrierLoop {
     if (listener) this.#tell(listener, { kind: "trouble", id, error: messageOf(error) });
   }
 
-  #tell({ told }: Listener, message: Extract<FromCarrier, { kind: "full" | "trouble" }>): void {
+  #tell({ told }: Listener, message: Extract<FromProxyThread, { kind: "full" | "trouble" }>): void {
     const now = performance.now();
     if (now < (told.get(message.kind) ?? 0)) return;
     told.set(message.kind, now + QUIET_MS);

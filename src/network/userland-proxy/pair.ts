@@ -19,7 +19,7 @@ const piece = Buffer.allocUnsafeSlow(LARGEST);
 
 export interface Side {
   readonly fd: number;
-  readonly pair: CarriedPair;
+  readonly pair: ProxiedConnection;
   other: Side;
   readable: boolean;
   writable: boolean;
@@ -37,7 +37,7 @@ export interface Side {
 
 export type PairState = "waiting" | "more" | "over" | "broken";
 
-export class CarriedPair {
+export class ProxiedConnection {
   readonly listener: number;
   readonly client: Side;
   readonly upstream: Side;
@@ -53,7 +53,7 @@ export class CarriedPair {
   }
 }
 
-function sideOf(fd: number, pair: CarriedPair): Side {
+function sideOf(fd: number, pair: ProxiedConnection): Side {
   const side = {
     fd,
     pair,
@@ -69,7 +69,7 @@ function sideOf(fd: number, pair: CarriedPair): Side {
 }
 
 /** Carries from one side to the other what there is. */
-export function carry(from: Side): PairState {
+export function pump(from: Side): PairState {
   const to = from.other;
   for (let carried = 0; ; ) {
     if (from.rest) {

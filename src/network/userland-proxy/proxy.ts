@@ -10,10 +10,18 @@ import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import * as epoll from "../../kernel/sockets/epoll.ts";
 import { descriptorOf } from "../../kernel/sockets/socket.ts";
-import type { CarrierData, CarrierTarget, CarrierEnd, FixedRoute, FromCarrier, Parting, ToCarrier } from "./types.ts";
+import type {
+  ProxyThreadData,
+  ProxyTarget,
+  ProxyEndpoint,
+  FixedRoute,
+  FromProxyThread,
+  Parting,
+  ToProxyThread,
+} from "./types.ts";
 
 /** Connections of one listener at once. */
-export const MOST_CLIENTS = 10_000;
+export const MAX_CLIENTS = 10_000;
 
 /** A thread that failed is not replaced at once: what it failed of may still be there. */
 const RESTART_MS = 100;
@@ -22,12 +30,12 @@ interface ListenOptions {
   /** A listening socket that does not block; the carrier's from now on. */
   readonly fd: number;
   /** Where clients lead to: all to one place, or each to where he is said to at that moment; undefined: he is reset. */
-  readonly route: FixedRoute | ((client: CarrierEnd, at: CarrierEnd) => CarrierTarget | undefined);
+  readonly route: FixedRoute | ((client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined);
   readonly most?: number | undefined;
   readonly log: Logger;
 }
 
-export interface CarriedListener {
+export interface ProxiedListener {
   /** Nobody new is taken from now on; the port may be taken again at once. */
   close(parting: Parting): void;
 }
@@ -38,7 +46,7 @@ interface Listener extends ListenOptions {
   sleeping: net.Server | undefined;
 }
 
-export class Carrier {
+export class UserlandProxy {
   readonly #listeners = new Map<number, Listener>();
   readonly #most: number;
   readonly #limit: number;
@@ -51,7 +59,7 @@ export class Carrier {
     this.#most = Math.max(16, this.#limit >> 2);
   }
 
-  listen(options: ListenOptions): CarriedListener {
+  listen(options: ListenOptions): ProxiedListener {
     const id = ++this.#next;
     epoll.prepareStream(options.fd);
     const listener: Listener = { ...options, id, sleeping: undefined };
@@ -113,7 +121,7 @@ export class Carrier {
     const { port1: port, port2 } = new MessageChannel();
     const wake = epoll.eventfd();
     const held = new Uint8Array(new SharedArrayBuffer(this.#limit));
-    const data: CarrierData = { wake, port: port2, held, most: this.#most };
+    const data: ProxyThreadData = { wake, port: port2, held, most: this.#most };
     // Beside this file; in the bundle, beside that.
     const file = import.meta.url.endsWith(".ts") ? "./thread.ts" : "./proxy-thread.js";
     const worker = new Worker(new URL(file, import.meta.url), {
@@ -126,7 +134,7 @@ export class Carrier {
     });
     const thread = { port, wake, worker };
     this.#thread = thread;
-    port.on("message", (message: FromCarrier) => this.#hear(message));
+    port.on("message", (message: FromProxyThread) => this.#hear(message));
     worker.on("error", (error) => this.#log()?.error("the carrier's thread failed", { error: messageOf(error) }));
     const stop = () => this.#send({ kind: "stop" });
     worker.on("exit", () => {
@@ -149,13 +157,13 @@ export class Carrier {
     return [...this.#listeners.values()].filter(({ sleeping }) => !sleeping);
   }
 
-  #send(message: ToCarrier): void {
+  #send(message: ToProxyThread): void {
     if (!this.#thread) return;
     this.#thread.port.postMessage(message);
     epoll.wake(this.#thread.wake);
   }
 
-  #hear(message: FromCarrier): void {
+  #hear(message: FromProxyThread): void {
     const listener = this.#listeners.get(message.id);
     switch (message.kind) {
       case "ask":
@@ -174,14 +182,14 @@ export class Carrier {
   }
 }
 
-function handOver({ id, fd, route, most = MOST_CLIENTS }: Listener): ToCarrier {
+function handOver({ id, fd, route, most = MAX_CLIENTS }: Listener): ToProxyThread {
   return { kind: "listen", id, fd, route: typeof route === "function" ? undefined : route, most };
 }
 
 function routeOf(
   { route, log }: Listener,
-  { client, at }: Extract<FromCarrier, { kind: "ask" }>,
-): CarrierTarget | undefined {
+  { client, at }: Extract<FromProxyThread, { kind: "ask" }>,
+): ProxyTarget | undefined {
   try {
     return typeof route === "function" ? route(client, at) : undefined;
   } catch (error) {
@@ -196,10 +204,10 @@ function descriptorLimit(): number {
   return Math.min(Number(found ?? 1024), 1 << 20);
 }
 
-let shared: Carrier | undefined;
+let shared: UserlandProxy | undefined;
 
 /** The one of this process. */
-export function carrier(): Carrier {
-  shared ??= new Carrier();
+export function userlandProxy(): UserlandProxy {
+  shared ??= new UserlandProxy();
   return shared;
 }

@@ -1,12 +1,12 @@
 /** What the daemon and its carrier tell each other; descriptors that are sent belong to whoever gets them. */
 
-export interface CarrierEnd {
+export interface ProxyEndpoint {
   readonly address: string;
   readonly port: number;
 }
 
 /** Where a client's connection leads to. */
-export interface CarrierTarget extends CarrierEnd {
+export interface ProxyTarget extends ProxyEndpoint {
   /** The namespace from which it is reached; without one, that of the daemon. */
   readonly ns?: number | undefined;
   /** Said before anything else. */
@@ -14,15 +14,15 @@ export interface CarrierTarget extends CarrierEnd {
 }
 
 /** A route that is known before the client is. */
-export interface FixedRoute extends Omit<CarrierTarget, "preface"> {
+export interface FixedRoute extends Omit<ProxyTarget, "preface"> {
   /** The PROXY protocol's header goes first: from the client, to this. */
-  readonly header?: CarrierEnd | undefined;
+  readonly header?: ProxyEndpoint | undefined;
 }
 
 /** What becomes of connections when their listener goes: they are reset, or end in their own time. */
 export type Parting = "reset" | "linger";
 
-export type ToCarrier =
+export type ToProxyThread =
   | {
       readonly kind: "listen";
       readonly id: number;
@@ -35,24 +35,24 @@ export type ToCarrier =
     }
   /** Somebody who came before the listener was handed over. */
   | { readonly kind: "client"; readonly id: number; readonly fd: number }
-  | { readonly kind: "answer"; readonly question: number; readonly route?: CarrierTarget | undefined }
+  | { readonly kind: "answer"; readonly question: number; readonly route?: ProxyTarget | undefined }
   | { readonly kind: "close"; readonly id: number; readonly parting: Parting }
   | { readonly kind: "stop" };
 
-export type FromCarrier =
+export type FromProxyThread =
   | {
       readonly kind: "ask";
       readonly id: number;
       readonly question: number;
-      readonly client: CarrierEnd;
-      readonly at: CarrierEnd;
+      readonly client: ProxyEndpoint;
+      readonly at: ProxyEndpoint;
     }
   /** So many connections are open that further clients wait. */
   | { readonly kind: "full"; readonly id: number; readonly open: number }
   | { readonly kind: "trouble"; readonly id: number; readonly error: string };
 
 /** What a thread is started with. */
-export interface CarrierData {
+export interface ProxyThreadData {
   /** Counts up when there is something to read. */
   readonly wake: number;
   readonly port: import("node:worker_threads").MessagePort;

@@ -11,11 +11,11 @@ import { Version } from "#proto/containerd/services/version/v1/version_pb.js";
 import { type BytesStream, type CallOptions, Channel, credentials, type GrpcClient } from "../../base/grpc/grpc.ts";
 import { hexId } from "../../base/id.ts";
 import type { BlobFiles } from "../images/blob-files.ts";
-import type { Room } from "../images/disk-space.ts";
+import type { DiskSpace } from "../images/disk-space.ts";
 
 export const SNAPSHOTTER = "overlayfs";
 /** How long containerd may take to be there again after its end. Calls wait so long. */
-export const BACK_MS = 10_000;
+export const RECONNECT_TIMEOUT_MS = 10_000;
 
 /** Generous: giving the connection up fails every pull and start that is in progress. */
 const watchdog = { quietMs: 30_000, probeMs: 60_000 };
@@ -23,7 +23,7 @@ const watchdog = { quietMs: 30_000, probeMs: 60_000 };
 export interface Containerd {
   readonly namespace: string;
   /** Of the disk that its content and snapshots lie on. */
-  readonly room: Room;
+  readonly room: DiskSpace;
   /** Of one that is ours. */
   readonly files: BlobFiles | undefined;
   readonly containers: GrpcClient<typeof Containers>;
@@ -42,14 +42,25 @@ export interface Containerd {
   close(): void;
 }
 
-export function connectContainerd(socketPath: string, namespace: string, room: Room, files?: BlobFiles): Containerd {
+export function connectContainerd(
+  socketPath: string,
+  namespace: string,
+  room: DiskSpace,
+  files?: BlobFiles,
+): Containerd {
   const options = {
     // containerd is on this machine: when it was restarted, find it again at once.
     "grpc.initial_reconnect_backoff_ms": 50,
     "grpc.max_reconnect_backoff_ms": 500,
     "grpc.use_local_subchannel_pool": 1,
   };
-  const channel = new Channel(`unix:${socketPath}`, credentials.createInsecure(), options, BACK_MS, watchdog);
+  const channel = new Channel(
+    `unix:${socketPath}`,
+    credentials.createInsecure(),
+    options,
+    RECONNECT_TIMEOUT_MS,
+    watchdog,
+  );
   const plain: CallOptions = { metadata: { "containerd-namespace": namespace } };
   return {
     namespace,
@@ -92,10 +103,10 @@ export async function withLease<T>(containerd: Containerd, job: (lease: Lease) =
     done = await job(lease);
   } catch (error) {
     // What was half-made is collected before anybody is told: it may fill the disk.
-    await endLease(containerd, lease, true);
+    await releaseLease(containerd, lease, true);
     throw error;
   }
-  await endLease(containerd, lease, false);
+  await releaseLease(containerd, lease, false);
   return done;
 }
 
@@ -117,7 +128,7 @@ export async function openLease(containerd: Containerd): Promise<Lease> {
 }
 
 /** `sync`: what nothing else holds is gone when this resolves. */
-export async function endLease(containerd: Containerd, { id }: Lease, sync: boolean): Promise<void> {
+export async function releaseLease(containerd: Containerd, { id }: Lease, sync: boolean): Promise<void> {
   await containerd.leases.delete({ id, sync }, containerd.call()).catch(() => {});
   open.delete(id);
 }
@@ -126,11 +137,11 @@ export async function endLease(containerd: Containerd, { id }: Lease, sync: bool
  * Ends the leases of work that a crash has cut off, of a daemon or of containerd. Until then a pull that is repeated finds what it
  * had. Gives whether there were any. On a containerd that others use too, one may be another engine's.
  */
-export async function endLostLeases(containerd: Containerd): Promise<boolean> {
+export async function releaseOrphanedLeases(containerd: Containerd): Promise<boolean> {
   if (!containerd.files) return false;
   const { leases } = await containerd.leases.list({}, containerd.call());
   const lost = leases.filter(({ id }) => passingLease.test(id) && !open.has(id));
-  for (const lease of lost) await endLease(containerd, lease, false);
+  for (const lease of lost) await releaseLease(containerd, lease, false);
   return lost.length > 0;
 }
 

@@ -1,5 +1,5 @@
 /** The configuration file of Skein's own containerd, and what it and its shims have around them. */
-import { meant } from "../read-only-crun.ts";
+import { clonedBinaryEnv } from "../read-only-crun.ts";
 
 export interface OwnPaths {
   /** Images, snapshots, metadata: survives a reboot. */
@@ -76,7 +76,7 @@ export const SHIM_OOM_SCORE = OOM_SCORE + 1;
  */
 export const containerdEnvironment = (paths: OwnPaths): NodeJS.ProcessEnv => ({
   ...process.env,
-  ...meant,
+  ...clonedBinaryEnv,
   PATH: `${paths.programs}:${process.env.PATH ?? ""}`,
   XDG_RUNTIME_DIR: undefined,
 });

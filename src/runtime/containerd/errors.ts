@@ -1,7 +1,7 @@
 /** containerd's gRPC errors in the words of the error catalogue. */
 import { conflict, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
-import { inRuncWords } from "../crun-errors.ts";
+import { toRuncError } from "../crun-errors.ts";
 
 const isNotFound = (error: unknown): boolean => grpcCodeOf(error) === status.NOT_FOUND;
 export const isAlreadyExists = (error: unknown): boolean => grpcCodeOf(error) === status.ALREADY_EXISTS;
@@ -58,7 +58,7 @@ export function translate(error: unknown, what?: string): unknown {
 export function translateStart(error: unknown, command: string): unknown {
   const code = grpcCodeOf(error);
   if (code === undefined) return error;
-  const message = inRuncWords(grpcMessageOf(error), command);
+  const message = toRuncError(grpcMessageOf(error), command);
   const lower = message.toLowerCase();
   // containerd's client library appends the code's name; Docker's CLI and users know the message so.
   const text = code === status.UNKNOWN && !lower.endsWith(": unknown") ? `${message}: unknown` : message;
@@ -70,7 +70,7 @@ export function translateStart(error: unknown, command: string): unknown {
 }
 
 /** Whether a call failed without a word about what became of it. */
-export function isUnanswered(error: unknown): boolean {
+export function isTimeout(error: unknown): boolean {
   const code = grpcCodeOf(error);
   return code === status.UNAVAILABLE || code === status.DEADLINE_EXCEEDED || code === status.CANCELLED;
 }

@@ -5,7 +5,7 @@
  * written in Go. So a few lines of shell look first.
  */
 import { rmSync } from "node:fs";
-import { writeFileWhole } from "../../base/storage/file.ts";
+import { writeFileAtomicNoSync } from "../../base/storage/file.ts";
 import { findProgram } from "../oci.ts";
 import type { OwnPaths } from "./config.ts";
 
@@ -46,7 +46,7 @@ exec ${quoted(real)} "$@"
 
 export function writeShimStarter(real: string, paths: OwnPaths, namespace: string): void {
   const path = `${paths.programs}/${SHIM}`;
-  writeFileWhole(path, shimStarter(real, paths, namespace), 0o755);
+  writeFileAtomicNoSync(path, shimStarter(real, paths, namespace), 0o755);
   // On a disk that is mounted `noexec` containerd would find it, and start nothing. It does without.
   if (!findProgram(path)) rmSync(path);
 }

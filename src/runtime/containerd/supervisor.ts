@@ -4,7 +4,7 @@
  */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
-import { ChildDaemon, endSurely, type Launched } from "../../base/process/process-supervisor.ts";
+import { ProcessSupervisor, terminateThenKill, type Launched } from "../../base/process/process-supervisor.ts";
 import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, unavailable } from "../../base/errors.ts";
 import { isSameFile, readFileIfAny } from "../../base/storage/file.ts";
@@ -30,7 +30,7 @@ export class Supervisor implements AsyncDisposable {
   #client: Containerd;
   #log: Logger;
   #clock: Clock;
-  #daemon: ChildDaemon;
+  #daemon: ProcessSupervisor;
   #upgrades: Upgrades | undefined;
   /** The identity of the file that containerd was started from. */
   #binary: string | undefined;
@@ -43,7 +43,7 @@ export class Supervisor implements AsyncDisposable {
     this.#client = client;
     this.#log = log;
     this.#clock = clock;
-    this.#daemon = new ChildDaemon({
+    this.#daemon = new ProcessSupervisor({
       ...{ name: "containerd", stopTimeoutMs: STOP_TIMEOUT, clock, log },
       start: (signal) => this.#launch(signal),
       restarted: () => this.onRestart?.(),
@@ -90,7 +90,7 @@ export class Supervisor implements AsyncDisposable {
         return;
       }
       this.#log.warn("containerd runs but does not answer: it is replaced", { pid: old.pid });
-      await endSurely(old, STOP_TIMEOUT, this.#clock);
+      await terminateThenKill(old, STOP_TIMEOUT, this.#clock);
     }
     await this.#daemon.start(signal);
   }

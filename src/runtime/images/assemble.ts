@@ -23,7 +23,7 @@ export interface OriginalManifest {
 }
 
 /** Keeps an image whose layers are unpacked under its id and `names`. Gives the id. */
-export async function keepImage(
+export async function storeImage(
   containerd: Containerd,
   records: Records,
   parts: AssembledImage,
@@ -32,7 +32,7 @@ export async function keepImage(
   original?: OriginalManifest,
   index?: string,
 ): Promise<string> {
-  const target = await keepManifest(containerd, parts, lease, original, { oci: index !== undefined });
+  const target = await storeManifest(containerd, parts, lease, original, { oci: index !== undefined });
   const id = parts.configDigest;
   await records.changing.run(id, async () => {
     for (const name of [id, ...names]) await records.point(name, id, target, lease, index);
@@ -41,7 +41,7 @@ export async function keepImage(
 }
 
 /** Writes an image that nothing but the lease keeps yet. */
-export async function keepManifest(
+export async function storeManifest(
   containerd: Containerd,
   parts: AssembledImage,
   lease: Lease,

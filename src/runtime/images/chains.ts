@@ -7,15 +7,15 @@ import { type Containerd, type Lease, SNAPSHOTTER } from "../containerd/client.t
 import { ifFound, ignoreNotFound, isAlreadyExists } from "../containerd/errors.ts";
 
 /** When it was made: one that was collected may be made anew, in another place. Undefined where it is not there. */
-export async function birthOf(containerd: Containerd, key: string): Promise<string | undefined> {
+export async function createdAtOf(containerd: Containerd, key: string): Promise<string | undefined> {
   const found = await ifFound(containerd.snapshots.stat({ snapshotter: SNAPSHOTTER, key }, containerd.call()));
   return found && `${found.info?.createdAt?.seconds}.${found.info?.createdAt?.nanos}`;
 }
 
 export const hasChain = async (containerd: Containerd, key: string): Promise<boolean> =>
-  (await birthOf(containerd, key)) !== undefined;
+  (await createdAtOf(containerd, key)) !== undefined;
 
-export async function holdChain(containerd: Containerd, id: string, lease: Lease): Promise<void> {
+export async function leaseChain(containerd: Containerd, id: string, lease: Lease): Promise<void> {
   const resource = { id, type: `snapshots/${SNAPSHOTTER}` };
   await containerd.leases.addResource({ id: lease.id, resource }, containerd.call());
 }
@@ -23,7 +23,7 @@ export async function holdChain(containerd: Containerd, id: string, lease: Lease
 /** Whether it is there, and stays as long as the lease. A hold waits for the disk: none is taken for what is not there. */
 export async function takeChain(containerd: Containerd, chain: string, lease: Lease): Promise<boolean> {
   if (!(await hasChain(containerd, chain))) return false;
-  await holdChain(containerd, chain, lease);
+  await leaseChain(containerd, chain, lease);
   return await hasChain(containerd, chain);
 }
 

@@ -3,7 +3,7 @@ import { notFound } from "../../base/errors.ts";
 import { hostPlatform } from "../../base/platform.ts";
 import { type Containerd, withLease } from "../containerd/client.ts";
 import type { CommitOptions, OpenLayer } from "../types.ts";
-import { keepImage } from "./assemble.ts";
+import { storeImage } from "./assemble.ts";
 import { readBytes, sha256 } from "./content.ts";
 import { archiveLayer } from "./layer-diff.ts";
 import { parseConfig } from "./manifest.ts";
@@ -50,6 +50,6 @@ export async function commitContainer(
     };
     const config = Buffer.from(JSON.stringify(document));
     const parts = { config, configDigest: sha256(config), layers, diffIds };
-    return await keepImage(containerd, records, parts, name === undefined ? [] : [name], lease);
+    return await storeImage(containerd, records, parts, name === undefined ? [] : [name], lease);
   });
 }

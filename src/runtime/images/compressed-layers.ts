@@ -19,19 +19,20 @@ const packedTypes: Readonly<Record<string, string>> = {
   [mediaTypes.ociLayer]: mediaTypes.ociLayerGzip,
 };
 
-export const isPacked = ({ mediaType }: Pick<Descriptor, "mediaType">): boolean => packedTypes[mediaType] === undefined;
+export const isCompressed = ({ mediaType }: Pick<Descriptor, "mediaType">): boolean =>
+  packedTypes[mediaType] === undefined;
 
 const packedType = ({ mediaType }: Descriptor): string => packedTypes[mediaType] ?? mediaType;
 
 /** What a layer became when it was pushed before. */
-export async function knownPacked(containerd: Containerd, layer: Descriptor): Promise<Descriptor | undefined> {
+export async function knownCompressed(containerd: Containerd, layer: Descriptor): Promise<Descriptor | undefined> {
   const found = await ifFound(containerd.content.info({ digest: layer.digest }, containerd.call()));
   const [digest, size] = found?.info?.labels[PACKED]?.split(" ") ?? [];
   return digest && size ? { mediaType: packedType(layer), digest, size: Number(size) } : undefined;
 }
 
 /** One layer that is packed while it is sent, at each attempt anew. */
-export class Packing {
+export class LayerCompression {
   readonly #layer: Descriptor;
   readonly #source: () => Readable;
   #sent: Descriptor | undefined;

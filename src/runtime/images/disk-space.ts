@@ -10,13 +10,13 @@ const RESERVE = 512 * 1024 * 1024;
 /** Milliseconds between two looks. A fast disk takes some 200 MiB meanwhile. */
 const PERIOD = 100;
 
-export interface Room {
+export interface DiskSpace {
   /** Throws where there is no room left. */
   check(): void;
 }
 
 /** The room on the file system of a directory. */
-export function roomAt(dir: string): Room {
+export function diskSpaceAt(dir: string): DiskSpace {
   return {
     check() {
       const { bavail, blocks, bsize } = statfsSync(dir);
@@ -35,7 +35,7 @@ export function orFull(error: unknown): unknown {
 }
 
 /** Runs a job that fills the disk; aborts it when the room is used up. */
-export async function watched<T>(room: Room, job: (signal: AbortSignal) => Promise<T>): Promise<T> {
+export async function watched<T>(room: DiskSpace, job: (signal: AbortSignal) => Promise<T>): Promise<T> {
   room.check();
   const full = new AbortController();
   const timer = setInterval(() => {

@@ -1,6 +1,6 @@
 /** Images by what users call them: by name first, then by id or a prefix of it, as Docker does. */
 import { invalid } from "../../base/errors.ts";
-import { oncePer } from "../../base/collections/memo.ts";
+import { memoize } from "../../base/collections/memo.ts";
 import type { Image } from "../types.ts";
 import { familiar, normalise, parseReference, repositoryOf } from "./reference.ts";
 
@@ -13,7 +13,7 @@ interface Found<T extends Image> {
 export type Finder<T extends Image = Image> = (nameOrId: string) => Found<T> | undefined;
 
 /** By the list, which stays the same until an image changes. */
-const indexOf = oncePer((all: readonly Image[]) => {
+const indexOf = memoize((all: readonly Image[]) => {
   const byName = new Map<string, Image>();
   const byId = new Map<string, Image>();
   for (const image of all) {

@@ -5,7 +5,7 @@
 import { availableParallelism } from "node:os";
 import { promisify } from "node:util";
 import { constants, crc32, deflateRaw } from "node:zlib";
-import { Slots } from "../../base/async.ts";
+import { Semaphore } from "../../base/async.ts";
 import { chunked } from "./write.ts";
 
 /** Takes two thirds of the time of the usual level 6, and gives a thirtieth more. */
@@ -20,7 +20,7 @@ const THREADS = 3;
 const header = Buffer.of(0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3);
 /** An empty block that says it is the last. */
 const lastBlock = Buffer.of(3, 0);
-const threads = new Slots(() => Math.min(THREADS, availableParallelism() + 1));
+const threads = new Semaphore(() => Math.min(THREADS, availableParallelism() + 1));
 
 export async function* gzipped(source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): AsyncGenerator<Buffer> {
   const pending: Promise<Buffer>[] = [];

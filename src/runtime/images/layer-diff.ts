@@ -4,7 +4,7 @@
  * is archived, with overlay's marks for what was deleted put into those of archives. containerd is asked where it does not have it.
  */
 import { readdir } from "node:fs/promises";
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 import { isEmptyDirectory, readFileIfAny } from "../../base/storage/file.ts";
 import { hexId } from "../../base/id.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
@@ -62,7 +62,7 @@ function compared(
 async function listed({ upper, lower }: Directories): Promise<LayerListing | undefined> {
   const written: string[] = [];
   const deleted: string[] = [];
-  const breath = breather();
+  const breath = createYielder();
   const todo = [{ at: [] as string[], hidden: false }];
   for (let next = todo.pop(); next; next = todo.pop()) {
     const { at, hidden } = next;

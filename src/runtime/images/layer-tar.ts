@@ -7,7 +7,7 @@ import { once } from "node:events";
 import { basename, dirname, join } from "node:path";
 import { buffer, text } from "node:stream/consumers";
 import { pack } from "tar-stream";
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 
 /** Paths from the layer's root. */
 export interface LayerListing {
@@ -45,7 +45,7 @@ export async function* layerTar(dir: string, { written, deleted }: LayerListing)
 
 /** In parts: what waits in a `pack` is moved up for each entry that leaves it. */
 async function* whiteouts(paths: readonly string[]): AsyncGenerator<Uint8Array> {
-  const breath = breather();
+  const breath = createYielder();
   for (let at = 0; at < paths.length; at += MARKS) {
     await breath();
     const tar = pack();

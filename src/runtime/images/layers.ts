@@ -8,8 +8,8 @@ import type { Logger } from "../../base/log.ts";
 import {
   type Containerd,
   collectGarbage,
-  endLease,
-  endLostLeases,
+  releaseLease,
+  releaseOrphanedLeases,
   type Lease,
   openLease,
   SNAPSHOTTER,
@@ -28,8 +28,8 @@ import type {
   LayerWork,
   OpenLayer,
 } from "../types.ts";
-import { type AssembledImage, keepImage, keepManifest } from "./assemble.ts";
-import { birthOf, commitChain, hasChain, holdChain } from "./chains.ts";
+import { type AssembledImage, storeImage, storeManifest } from "./assemble.ts";
+import { createdAtOf, commitChain, hasChain, leaseChain } from "./chains.ts";
 import { gcLabels, readBytes, sha256 } from "./content.ts";
 import { archiveLayer } from "./layer-diff.ts";
 import { sendIndex, takeLayer } from "./remote-content.ts";
@@ -74,7 +74,7 @@ export class ContainerdLayers implements Layers {
 
   async directories(chain: string): Promise<readonly string[]> {
     if (chain === "") return [];
-    const key = `${chain} ${await birthOf(this.#containerd, chain)}`;
+    const key = `${chain} ${await createdAtOf(this.#containerd, chain)}`;
     const known = this.#directories.get(key);
     if (known) return await known;
     const found = viewOf(this.#containerd, chain).then(layersOf);
@@ -106,7 +106,7 @@ export class ContainerdLayers implements Layers {
   }
 
   async collect(): Promise<void> {
-    await endLostLeases(this.#containerd);
+    await releaseOrphanedLeases(this.#containerd);
     await collectGarbage(this.#containerd);
     this.#log.debug("unused layers collected");
   }
@@ -139,7 +139,7 @@ class Work implements LayerWork {
 
   #lease(): Promise<Lease> {
     this.#opened ??= openLease(this.#containerd).then(async (lease) => {
-      for (const chain of this.#chains) await holdChain(this.#containerd, chain, lease);
+      for (const chain of this.#chains) await leaseChain(this.#containerd, chain, lease);
       return lease;
     });
     return this.#opened;
@@ -148,7 +148,7 @@ class Work implements LayerWork {
   async end(failed: boolean): Promise<void> {
     await this.#held.disposeAsync();
     const lease = await this.#opened?.catch(() => undefined);
-    if (lease) await endLease(this.#containerd, lease, failed);
+    if (lease) await releaseLease(this.#containerd, lease, failed);
   }
 
   async base(imageId: string): Promise<BaseImage> {
@@ -172,7 +172,7 @@ class Work implements LayerWork {
     if (layer) this.#keep(layer.blob.digest);
     if (chain === "" || this.#chains.has(chain)) return;
     this.#chains.add(chain);
-    if (this.#opened) await holdChain(this.#containerd, chain, await this.#opened);
+    if (this.#opened) await leaseChain(this.#containerd, chain, await this.#opened);
   }
 
   async open(parent: string, key = `build-${hexId().slice(0, 24)}`): Promise<OpenLayer> {
@@ -205,7 +205,7 @@ class Work implements LayerWork {
   }
 
   async member(parts: Omit<ImageParts, "names">): Promise<Layer["blob"]> {
-    return await keepManifest(this.#containerd, assembled(parts), await this.#lease(), undefined, { oci: true });
+    return await storeManifest(this.#containerd, assembled(parts), await this.#lease(), undefined, { oci: true });
   }
 
   async document(mediaType: string, bytes: Uint8Array, refersTo: readonly string[] = []): Promise<Layer["blob"]> {
@@ -239,7 +239,7 @@ class Work implements LayerWork {
     const lease = await this.#lease();
     const index = await this.list(entries, annotations);
     const parts = this.#spared(assembled(main));
-    const id = await keepImage(this.#containerd, this.#records, parts, [], lease, undefined, index.digest);
+    const id = await storeImage(this.#containerd, this.#records, parts, [], lease, undefined, index.digest);
     return { id, index };
   }
 
@@ -248,7 +248,7 @@ class Work implements LayerWork {
     const known = names.length === 0 ? await this.#records.get(parts.configDigest) : undefined;
     if (known && known.index === undefined) return { id: known.id, manifest: known.target };
     const lease = await this.#lease();
-    const id = await keepImage(this.#containerd, this.#records, parts, names.map(normalise), lease);
+    const id = await storeImage(this.#containerd, this.#records, parts, names.map(normalise), lease);
     const record = await this.#records.get(id);
     if (!record) throw new Error(`image ${id} was not kept`);
     return { id, manifest: record.target };

@@ -2,14 +2,14 @@
  * Content that a job reads or builds on, while its image may be removed. A lease for each job would wait for the disk three times;
  * so jobs are only noted, and get their leases when something is about to be let go.
  */
-import { type Containerd, endLease, type Lease, openLease } from "../containerd/client.ts";
+import { type Containerd, releaseLease, type Lease, openLease } from "../containerd/client.ts";
 
 interface Hold {
   readonly digests: ReadonlySet<string>;
   lease?: Promise<Lease> | undefined;
 }
 
-export class Holds {
+export class LazyLeases {
   readonly #containerd: Containerd;
   readonly #all = new Set<Hold>();
 
@@ -25,7 +25,7 @@ export class Holds {
       [Symbol.asyncDispose]: async () => {
         this.#all.delete(hold);
         const lease = await hold.lease?.catch(() => undefined);
-        if (lease) await endLease(this.#containerd, lease, false);
+        if (lease) await releaseLease(this.#containerd, lease, false);
       },
     };
   }
@@ -54,7 +54,7 @@ export class Holds {
         await containerd.leases.addResource({ id: lease.id, resource: { id, type: "content" } }, containerd.call());
       }
     } catch (error) {
-      await endLease(containerd, lease, false);
+      await releaseLease(containerd, lease, false);
       throw error;
     }
     return lease;

@@ -10,13 +10,13 @@ import { bestFor, formatPlatform, hostPlatform, normalPlatform, type Platform, r
 import { type Containerd, type Lease, withLease } from "../containerd/client.ts";
 import type { Progress } from "../types.ts";
 import { type ArchiveEntry, openArchive } from "./archive.ts";
-import { keepImage, type OriginalManifest } from "./assemble.ts";
+import { storeImage, type OriginalManifest } from "./assemble.ts";
 import { type Descriptor, gcLabels, sha256 } from "./content.ts";
 import { indexFor } from "./index-subset.ts";
 import { type Manifest, mediaTypes, parseConfig, parseIndex, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
 import { normalise, parseReference } from "./reference.ts";
-import { keepIndex } from "./multi-platform.ts";
+import { storeIndex } from "./multi-platform.ts";
 import type { Compression } from "./sniff.ts";
 import { compressionIn, unpack } from "./unpack.ts";
 import { writeBlob, writeBytes } from "./write.ts";
@@ -195,7 +195,7 @@ class Keeper {
       );
       await writeBytes(this.#containerd, bytes, { lease: this.#lease, labels });
     }
-    return (await keepIndex(this.#containerd, this.#requested(this.#document(blobPath(digest))), this.#lease)).digest;
+    return (await storeIndex(this.#containerd, this.#requested(this.#document(blobPath(digest))), this.#lease)).digest;
   }
 
   async oci(index: Buffer): Promise<string[]> {
@@ -250,7 +250,7 @@ class Keeper {
     const diffIds = rootfs.diff_ids ?? [];
     await unpack(this.#containerd, layers, this.#lease, { diffIds });
     const parts = { config, configDigest: sha256(config), layers, diffIds };
-    const id = await keepImage(this.#containerd, this.#records, parts, names, this.#lease, original, index);
+    const id = await storeImage(this.#containerd, this.#records, parts, names, this.#lease, original, index);
     return names.length > 0 ? [...names] : [id];
   }
 

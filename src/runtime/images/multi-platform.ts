@@ -6,7 +6,7 @@ import { notFound } from "../../base/errors.ts";
 import { bestFor, normalPlatform, type Platform } from "../../base/platform.ts";
 import { type Containerd, type Lease, withLease } from "../containerd/client.ts";
 import type { Image, IndexEntry, IndexMember } from "../types.ts";
-import { keepManifest } from "./assemble.ts";
+import { storeManifest } from "./assemble.ts";
 import { type Descriptor, gcLabels, readBytes } from "./content.ts";
 import { type ManifestDescriptor, mediaTypes, parseConfig, parseIndex, parseManifest } from "./manifest.ts";
 import type { Records, StoredImage } from "./records.ts";
@@ -29,11 +29,11 @@ export async function writeIndex(
     })),
     ...(Object.keys(annotations).length > 0 && { annotations }),
   };
-  return await keepIndex(containerd, Buffer.from(JSON.stringify(document, null, 2)), lease);
+  return await storeIndex(containerd, Buffer.from(JSON.stringify(document, null, 2)), lease);
 }
 
 /** An index as it is, byte for byte. */
-export async function keepIndex(containerd: Containerd, bytes: Uint8Array, lease: Lease): Promise<Descriptor> {
+export async function storeIndex(containerd: Containerd, bytes: Uint8Array, lease: Lease): Promise<Descriptor> {
   const { manifests, mediaType = mediaTypes.ociIndex } = parseIndex(bytes);
   const labels = gcLabels.index(manifests.map(({ digest }) => digest));
   const { digest } = await writeBytes(containerd, bytes, { lease, labels });
@@ -76,7 +76,7 @@ export async function imageFor(
       const diffIds = parseConfig(config).rootfs.diff_ids ?? [];
       await unpack(containerd, manifest.layers, lease, { diffIds });
       const parts = { config, configDigest: id, layers: manifest.layers, diffIds };
-      const target = await keepManifest(containerd, parts, lease, { bytes, mediaType: best.mediaType });
+      const target = await storeManifest(containerd, parts, lease, { bytes, mediaType: best.mediaType });
       await records.pointPart(id, target, index, lease);
     });
   }

@@ -1,5 +1,5 @@
 /** `docker pull`: manifest, configuration and layers from a registry, each checked against its digest. */
-import type { Slots } from "../../base/async.ts";
+import type { Semaphore } from "../../base/async.ts";
 import { invalid, messageOf, notFound } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import { formatPlatform, hostPlatform, normalPlatform, parsePlatform } from "../../base/platform.ts";
@@ -8,7 +8,7 @@ import { ifFound } from "../containerd/errors.ts";
 import { type FetchedManifest, RegistryClient } from "../registry/client.ts";
 import type { RegistryRules } from "../registry/registry-config.ts";
 import type { BlobSource, Progress, RegistryAuth } from "../types.ts";
-import { keepImage } from "./assemble.ts";
+import { storeImage } from "./assemble.ts";
 import { hasChain } from "./chains.ts";
 import { readBytes } from "./content.ts";
 import { choose } from "./remote-content.ts";
@@ -30,7 +30,7 @@ export interface PullOptions {
   /** The image gets no name. */
   readonly unnamed?: boolean;
   /** For downloads of layers, of all pulls together. */
-  readonly slots?: Slots;
+  readonly slots?: Semaphore;
   readonly attempts?: number;
 }
 
@@ -131,7 +131,7 @@ export async function takeImage(
       },
     }).finally(() => over.abort());
     const parts = { config, configDigest: manifest.config.digest, layers: manifest.layers, diffIds };
-    return await keepImage(containerd, records, parts, names, lease, fetched);
+    return await storeImage(containerd, records, parts, names, lease, fetched);
   });
 }
 

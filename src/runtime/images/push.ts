@@ -1,7 +1,7 @@
 /** `docker push`: layers that the repository lacks, then configuration and manifest. */
 
 import { Readable } from "node:stream";
-import { inParallel, type Slots } from "../../base/async.ts";
+import { inParallel, type Semaphore } from "../../base/async.ts";
 import { notFound, SkeinError } from "../../base/errors.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { RegistryClient } from "../registry/client.ts";
@@ -10,7 +10,7 @@ import { hasBlob, mountBlob, putBlob, putManifest, putUnknown } from "../registr
 import type { Progress, PushedTag, RegistryAuth } from "../types.ts";
 import { type Descriptor, readBlob, readBytes, sha256 } from "./content.ts";
 import { type Manifest, type ManifestDescriptor, mediaTypes, parseManifest } from "./manifest.ts";
-import { isPacked, knownPacked, Packing, withOthers } from "./compressed-layers.ts";
+import { isCompressed, knownCompressed, LayerCompression, withOthers } from "./compressed-layers.ts";
 import type { Records, StoredImage } from "./records.ts";
 import { parseReference, type Reference, repositoryOf } from "./reference.ts";
 import { membersOf } from "./multi-platform.ts";
@@ -32,7 +32,7 @@ export interface PushOptions {
   /** All that are here: they tell which other repositories have a layer. */
   readonly images: readonly StoredImage[];
   /** For uploads of layers, of all pushes together. */
-  readonly slots: Slots;
+  readonly slots: Semaphore;
   /** How many they are at a time. */
   readonly atOnce: number;
 }
@@ -72,8 +72,8 @@ export async function pushImage(
   // An attestation names a manifest by its digest, and so its layers as they are.
   const isAttested = index?.members.some(({ platform }) => !platform || platform.os === "unknown");
   const push = async ({ layer, id }: (typeof layers)[number]) => {
-    const packs = !isAttested && !isPacked(layer);
-    const known = packs ? await knownPacked(containerd, layer) : layer;
+    const packs = !isAttested && !isCompressed(layer);
+    const known = packs ? await knownCompressed(containerd, layer) : layer;
     const status = known && (await withoutUpload(client, known.digest, othersWith(layer, options.images, reference)));
     if (known && status) {
       if (packs) packed.set(layer.digest, known);
@@ -89,7 +89,7 @@ export async function pushImage(
         say({ status: "Pushing", progressDetail: { current, total: layer.size }, id });
       });
     if (packs) {
-      const packing = new Packing(layer, open);
+      const packing = new LayerCompression(layer, open);
       await putUnknown(
         client,
         layer.digest,

@@ -51,7 +51,7 @@ export class RecordSet<T extends Named> {
 
 const byName = (a: Named, b: Named): number => (a.name < b.name ? -1 : 1);
 
-export class RecordMirror<T extends Named> {
+export class ImageRecordCache<T extends Named> {
   readonly #read: () => Promise<RecordSet<T>>;
   readonly #clock: Pick<Clock, "steady">;
   readonly #writes = new KeyedMutex();

@@ -10,9 +10,9 @@ import { SNAPSHOTTER } from "../containerd/client.ts";
 import { ifFound, isAlreadyExists } from "../containerd/errors.ts";
 import type { Image, ImageConfig } from "../types.ts";
 import { type Descriptor, readBytes } from "./content.ts";
-import { Holds } from "./lazy-leases.ts";
+import { LazyLeases } from "./lazy-leases.ts";
 import { type ConfigDocument, chainIds, type Manifest, parseConfig, parseManifest } from "./manifest.ts";
-import { RecordMirror, RecordSet } from "./record-cache.ts";
+import { ImageRecordCache, RecordSet } from "./record-cache.ts";
 
 const ID_LABEL = "skein.image.id";
 /** The index that a name stands for, where that has more than this image. */
@@ -59,16 +59,16 @@ export class Records {
   readonly #containerd: Containerd;
   readonly #tops = new Map<string, string>();
   readonly #details = new Map<string, Promise<Details | undefined>>();
-  readonly #mirror = new RecordMirror(() => this.#readRecords(), systemClock);
+  readonly #mirror = new ImageRecordCache(() => this.#readRecords(), systemClock);
   readonly #listed = new WeakMap<readonly ImageRecord[], Listed>();
   readonly #images = new WeakMap<object, readonly StoredImage[]>();
-  readonly holds: Holds;
+  readonly holds: LazyLeases;
   /** Held, by an image's id, by who writes or removes its records: one with a name and without that of its id would not run. */
   readonly changing = new KeyedMutex();
 
   constructor(containerd: Containerd) {
     this.#containerd = containerd;
-    this.holds = new Holds(containerd);
+    this.holds = new LazyLeases(containerd);
   }
 
   /** At least those of `id`. A containerd that is not ours has other writers. */

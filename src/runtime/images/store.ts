@@ -1,10 +1,10 @@
 /** The image store of the runtime: Docker's images on containerd's content, snapshot and image services. */
 import type { Readable, Writable } from "node:stream";
-import { Mutex, Slots } from "../../base/async.ts";
+import { Mutex, Semaphore } from "../../base/async.ts";
 import { invalid, messageOf, notFound, notImplemented } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Platform } from "../../base/platform.ts";
-import { type Containerd, collectGarbage, endLostLeases, type Lease, withLease } from "../containerd/client.ts";
+import { type Containerd, collectGarbage, releaseOrphanedLeases, type Lease, withLease } from "../containerd/client.ts";
 import { login } from "../registry/login.ts";
 import { noRules, type RegistryRules } from "../registry/registry-config.ts";
 import type {
@@ -27,7 +27,7 @@ import type {
   RuntimeOptions,
   Transfers,
 } from "../types.ts";
-import { imageOfLayer, keepImage } from "./assemble.ts";
+import { imageOfLayer, storeImage } from "./assemble.ts";
 import { commitContainer } from "./commit.ts";
 import { inspectDistribution } from "./distribution.ts";
 import { registrySink, registrySource } from "./remote-content.ts";
@@ -42,7 +42,7 @@ import { Records, type StoredImage } from "./records.ts";
 import { familiar, normalise, parseReference } from "./reference.ts";
 import { LayerUsers, planRemoval, removalList } from "./remove.ts";
 import { saveArchive } from "./save.ts";
-import { imageFor, keepIndex, membersOf, othersOf } from "./multi-platform.ts";
+import { imageFor, storeIndex, membersOf, othersOf } from "./multi-platform.ts";
 import { type Compression, sniff } from "./sniff.ts";
 import { writeBlob } from "./write.ts";
 
@@ -64,8 +64,8 @@ export class ContainerdImages implements ImageStore {
 
   readonly #rules: RegistryRules;
   readonly #transfers: Transfers;
-  readonly #downloads = new Slots(() => this.#transfers.downloads);
-  readonly #uploads = new Slots(() => this.#transfers.uploads);
+  readonly #downloads = new Semaphore(() => this.#transfers.downloads);
+  readonly #uploads = new Semaphore(() => this.#transfers.uploads);
   readonly #layersOf: (containerId: string) => Promise<string[]>;
 
   /** `layersOf`: the directories of a container, its own first. */
@@ -166,7 +166,7 @@ export class ContainerdImages implements ImageStore {
         },
         lease,
       );
-      return await keepImage(this.#containerd, this.#records, parts, name ? [name] : [], lease);
+      return await storeImage(this.#containerd, this.#records, parts, name ? [name] : [], lease);
     });
   }
 
@@ -205,7 +205,7 @@ export class ContainerdImages implements ImageStore {
         const first = await this.#imageFor(one, platform);
         if (!lease || index === undefined) return { name, image: first };
         const part = indexFor((await membersOf(this.#containerd, index)).bytes, platforms);
-        return { name, image: first, index: (await keepIndex(this.#containerd, part, lease)).digest };
+        return { name, image: first, index: (await storeIndex(this.#containerd, part, lease)).digest };
       }),
     );
     const renamed = names?.map(normalise);
@@ -264,7 +264,7 @@ export class ContainerdImages implements ImageStore {
         const { layers: deletedLayers, bytes } = users.without(image);
         pruned.push({ image, bytes, parts: removalList(image.id, { untag, deleteImage: true, deletedLayers }) });
       }
-      if ((await endLostLeases(this.#containerd)) || pruned.length > 0) await collectGarbage(this.#containerd);
+      if ((await releaseOrphanedLeases(this.#containerd)) || pruned.length > 0) await collectGarbage(this.#containerd);
       return pruned;
     });
   }

@@ -46,11 +46,11 @@ export function scopeAssignments(resources: Resources, cgroup2: boolean): string
     return `${name}=${value === INFINITY ? "infinity" : value}`;
   });
   const lifted = (resources.cpuQuota ?? 0) < 0 ? ["CPUQuota="] : [];
-  return [...all, ...lifted, ...scopeProcessors(resources, cgroup2)];
+  return [...all, ...lifted, ...scopeCpus(resources, cgroup2)];
 }
 
 /** What annotations cannot say: the processors and memory nodes that a container may use. */
-export function scopeProcessors({ cpusetCpus, cpusetMems }: Resources, cgroup2: boolean): string[] {
+export function scopeCpus({ cpusetCpus, cpusetMems }: Resources, cgroup2: boolean): string[] {
   if (!cgroup2) return [];
   return [
     ...(cpusetCpus ? [`AllowedCPUs=${cpusetCpus}`] : []),

@@ -17,12 +17,12 @@ import { grpcMessageOf } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { cgroupTrees, oomKills } from "../../kernel/process/cgroup.ts";
-import { withQuickMoves } from "../../kernel/process/cgroup-migration-warmup.ts";
+import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
 import type { AppArmor } from "../apparmor.ts";
-import { type CgroupPlace, cgroupOf, cgroupsPath } from "../cgroups.ts";
+import { type CgroupLocation, cgroupOf, cgroupsPath } from "../cgroups.ts";
 import { CompiledSeccomp } from "../compiled-seccomp.ts";
 import type { Containerd } from "../containerd/client.ts";
-import { ifFound, ignoreNotFound, isUnanswered, translate, translateStart } from "../containerd/errors.ts";
+import { ifFound, ignoreNotFound, isTimeout, translate, translateStart } from "../containerd/errors.ts";
 import { type OciRuntime, runtimeNamed } from "../oci.ts";
 import type { SnapshotMount } from "../rootfs.ts";
 import { ociSpec } from "../spec/generate.ts";
@@ -33,7 +33,7 @@ import { runcOptions } from "./encode.ts";
 import { Execs } from "./execs.ts";
 import { type Exits, exitStatus, isoOf } from "./exits.ts";
 import type { EarlyShim, EarlyShims } from "./shim-prestart.ts";
-import { Pace } from "./shim-limiter.ts";
+import { ShimLimiter } from "./shim-limiter.ts";
 import { type Shim, shimAt, shims } from "./shims.ts";
 import { SharedMemory } from "./shm.ts";
 import { BEGIN_MS, makeFifos, type Stdio, taskIo } from "./stdio.ts";
@@ -41,7 +41,7 @@ import { allowExisting, type StoredContainers } from "./stored.ts";
 
 export interface ContainersOptions {
   readonly run: string;
-  readonly cgroups: CgroupPlace;
+  readonly cgroups: CgroupLocation;
   readonly ociRuntimes: () => readonly OciRuntime[];
   readonly initPath: string | undefined;
   readonly appArmor: AppArmor;
@@ -104,7 +104,7 @@ export class TaskContainers {
   readonly #kept = new Set<Stdio>();
   readonly #shm: SharedMemory;
   readonly #execs: Execs;
-  readonly #deletions = new Pace();
+  readonly #deletions = new ShimLimiter();
   readonly #seccomp = new CompiledSeccomp();
 
   constructor(containerd: Containerd, stored: StoredContainers, exits: Exits, options: ContainersOptions, log: Logger) {
@@ -158,7 +158,7 @@ export class TaskContainers {
       const shim = before ? undefined : this.#options.early?.start(id);
       try {
         const mounts = await this.#stored.create(spec);
-        return await withQuickMoves(() => this.#start(spec, mounts, shim));
+        return await withCgroupWarmup(() => this.#start(spec, mounts, shim));
       } catch (error) {
         shim?.end();
         throw error;
@@ -203,11 +203,11 @@ export class TaskContainers {
       if (isCrun) this.#seccomp.learn(record, this.#crunState(id));
       return this.#track(id, pid, io, exit, record.linux.cgroupsPath);
     } catch (error) {
-      if (created || isUnanswered(error)) shim?.leave();
+      if (created || isTimeout(error)) shim?.leave();
       this.#exits.forget(id);
-      await this.#undoStart(id, created, isUnanswered(error));
+      await this.#undoStart(id, created, isTimeout(error));
       this.#shm.close(id);
-      if (isUnanswered(error)) this.#letGoLater(io);
+      if (isTimeout(error)) this.#letGoLater(io);
       else {
         io.destroy();
         removeTree(this.#fifoDir(id));

@@ -3,19 +3,19 @@
  * daemon: by it the next one finds what still runs (`crash-cleanup.ts`).
  */
 import { writeFileSync } from "node:fs";
-import { KeyedSlots } from "../../base/async.ts";
+import { KeyedSemaphore } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
-import { withQuickMoves } from "../../kernel/process/cgroup-migration-warmup.ts";
+import { withCgroupWarmup } from "../../kernel/process/cgroup-migration-warmup.ts";
 import type { Containerd } from "../containerd/client.ts";
-import { isUnanswered, translateStart } from "../containerd/errors.ts";
+import { isTimeout, translateStart } from "../containerd/errors.ts";
 import { execProcess } from "../spec/generate.ts";
 import type { ExecSpec, StartedProcess } from "../types.ts";
 import { processAny } from "./encode.ts";
 import { ExecRoutes } from "./exec-calls.ts";
 import { type Exits, exitStatus } from "./exits.ts";
 import { LeftExecs } from "./crash-cleanup.ts";
-import { takeNullBack } from "./null-device.ts";
+import { restoreNullDevice } from "./null-device.ts";
 import { DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
 
@@ -52,7 +52,7 @@ export class Execs implements Disposable {
   readonly #routes: ExecRoutes;
   /** Our ends of what runs, or is not read to its end, by container. */
   readonly #open = new Map<Stdio, string>();
-  readonly #turns = new KeyedSlots(AT_ONCE);
+  readonly #turns = new KeyedSemaphore(AT_ONCE);
 
   constructor(options: ExecsOptions) {
     this.#options = options;
@@ -61,12 +61,12 @@ export class Execs implements Disposable {
     this.#left = new LeftExecs({ containerd, exits, log, open });
     this.#routes = new ExecRoutes(containerd, options.shimOf);
     // An earlier daemon may have ended in the middle of a start.
-    takeNullBack();
+    restoreNullDevice();
   }
 
   /** @throws as containerd refuses it; where it says nothing, the command may run all the same and is read to its end. */
   start(id: string, spec: ExecSpec): Promise<StartedProcess> {
-    return this.#turns.run(id, () => withQuickMoves(() => this.#start(id, spec)));
+    return this.#turns.run(id, () => withCgroupWarmup(() => this.#start(id, spec)));
   }
 
   /** Runs `job` while no command of the container begins. */
@@ -89,7 +89,7 @@ export class Execs implements Disposable {
     const discard = () => calls.discard(command).catch(() => {});
     try {
       await calls.add({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) });
-      const { pid } = await calls.start(command).finally(takeNullBack);
+      const { pid } = await calls.start(command).finally(restoreNullDevice);
       exits.started(id, execId, pid);
       adjustOomScore(pid, process.oomScoreAdj);
       this.#open.set(io, id);
@@ -103,7 +103,7 @@ export class Execs implements Disposable {
       return { pid, io, exit: raw.then((end) => exitStatus(end, false)) };
     } catch (error) {
       exits.forget(id, execId);
-      if (isUnanswered(error)) {
+      if (isTimeout(error)) {
         void this.#left.follow(id, execId, dir, io);
         throw translateStart(error, process.args[0] ?? "");
       }

@@ -7,7 +7,7 @@ import { chmodSync, chownSync, statSync } from "node:fs";
 const PATH = "/dev/null";
 
 /** Never throws: where root cannot change it, crun could not either. */
-export function takeNullBack(): void {
+export function restoreNullDevice(): void {
   try {
     const { uid, gid } = statSync(PATH);
     if (uid === 0 && gid === 0) return;

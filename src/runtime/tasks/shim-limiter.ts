@@ -3,18 +3,18 @@
  * want a processor, and it also answers names and sends heartbeats. A few at a time take no longer.
  */
 import { availableParallelism } from "node:os";
-import { orAbort, Slots } from "../../base/async.ts";
+import { orAbort, Semaphore } from "../../base/async.ts";
 import { type Clock, systemClock, timeLimit } from "../../base/time/clock.ts";
 
 /** A call that takes longer waits for something else than a processor, perhaps for good: it goes on, and the next one begins. */
 const PATIENCE_MS = 100;
 
-export class Pace {
-  readonly #slots: Slots;
+export class ShimLimiter {
+  readonly #slots: Semaphore;
   readonly #clock: Clock;
 
   constructor(atOnce = 2 * availableParallelism(), clock: Clock = systemClock) {
-    this.#slots = new Slots(() => atOnce);
+    this.#slots = new Semaphore(() => atOnce);
     this.#clock = clock;
   }
 

@@ -22,7 +22,7 @@ import type { Logger } from "../../base/log.ts";
 import { parentOf } from "../../base/process/process.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { unixListener } from "../../kernel/sockets/socket.ts";
-import { spawnQuickly } from "../../kernel/process/spawn.ts";
+import { posixSpawn } from "../../kernel/process/spawn.ts";
 import { type OwnPaths, SHIM_OOM_SCORE, shimEnvironment } from "../containerd/config.ts";
 import { READY, SHIM } from "../containerd/shim-starter.ts";
 import { findProgram } from "../oci.ts";
@@ -119,7 +119,7 @@ export class EarlyShims {
       writeFileSync(`${cwd}/address`, `unix://${address}`);
       writeFileSync(`${cwd}/log`, "", { mode: 0o600 });
       const args = ["-namespace", this.#namespace, "-id", id, "-address", this.#paths.socket];
-      const pid = spawnQuickly(program, args, { cwd, descriptor, environment: this.#environment });
+      const pid = posixSpawn(program, args, { cwd, descriptor, environment: this.#environment });
       if (this.#answersAddress) writeFileSync(`${cwd}/${READY}`, `unix://${address}\n${pid}\n`);
       try {
         writeFileSync(`/proc/${pid}/oom_score_adj`, String(SHIM_OOM_SCORE));

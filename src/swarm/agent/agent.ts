@@ -16,7 +16,7 @@ import type { Executor } from "../types.ts";
 import { Attachments } from "./attachments.ts";
 import { HostUpdates } from "./host-updates.ts";
 import { AttachmentClient } from "./network-attach.ts";
-import { BAD_EXPERIENCE, GOOD_EXPERIENCE, type ManagerPeer, type Remotes } from "./remotes.ts";
+import { FAILURE_WEIGHT, SUCCESS_WEIGHT, type ManagerPeer, type Remotes } from "./remotes.ts";
 import { Reporter } from "./reporter.ts";
 import { type Connection, type RegisteredSession, runSession } from "./session.ts";
 import type { TaskDb } from "./task-db.ts";
@@ -251,7 +251,7 @@ export class Agent implements AsyncDisposable {
         },
         onRegistered: (session) => {
           registered = true;
-          remotes.observeKnown(peer, GOOD_EXPERIENCE);
+          remotes.observeKnown(peer, SUCCESS_WEIGHT);
           this.#onRegistered(session, peer, description);
         },
       });
@@ -259,7 +259,7 @@ export class Agent implements AsyncDisposable {
       if (!signal.aborted) {
         this.#lastError = error;
         if (registered && connection && grpcCodeOf(error) === status.ABORTED) this.#kept = { peer, connection };
-        else remotes.observeKnown(peer, BAD_EXPERIENCE);
+        else remotes.observeKnown(peer, FAILURE_WEIGHT);
         log.warn("the session with a manager ended", { manager: peer.addr, registered, error });
         this.#endIfRemoved(error);
         this.#endIfDuplicate(error);

@@ -10,7 +10,7 @@ interface Turn<T> {
   readonly tried: Deferred<void>;
 }
 
-export class Latest<T> {
+export class CoalescingRunner<T> {
   #job: (value: T) => Promise<void>;
   #what: string;
   #clock: Clock;

@@ -14,7 +14,7 @@ import { Emitter } from "../../base/async.ts";
 import { type Clock, sleepWhile } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Executor } from "../types.ts";
-import { Latest } from "./coalescing-runner.ts";
+import { CoalescingRunner } from "./coalescing-runner.ts";
 import type { Remotes } from "./remotes.ts";
 
 /** A new node may be registered before it has its address on ingress, and in a swarm without that network none comes. */
@@ -25,9 +25,9 @@ export class HostUpdates {
   #nodeChanged = new Emitter<void>();
   #executor: Pick<Executor, "setManagers">;
   #remotes: Remotes;
-  #configure: Latest<Node>;
-  #keys: Latest<EncryptionKey[]>;
-  #wireguard: Latest<{ hosts: WireguardHosts | undefined }>;
+  #configure: CoalescingRunner<Node>;
+  #keys: CoalescingRunner<EncryptionKey[]>;
+  #wireguard: CoalescingRunner<{ hosts: WireguardHosts | undefined }>;
   #wireguardTold: { readonly hosts: WireguardHosts | undefined } | undefined;
   #node: Node | undefined;
   #lamportTimes = new Set<bigint>();
@@ -38,10 +38,15 @@ export class HostUpdates {
     this.#clock = clock;
     this.#executor = executor;
     this.#remotes = remotes;
-    this.#configure = new Latest("configuring this host for its node", (n) => executor.configure(n), clock, log);
+    this.#configure = new CoalescingRunner(
+      "configuring this host for its node",
+      (n) => executor.configure(n),
+      clock,
+      log,
+    );
     const setHosts = async ({ hosts }: { hosts: WireguardHosts | undefined }) => executor.setWireguardHosts?.(hosts);
-    this.#wireguard = new Latest("setting the hosts' keys for WireGuard", setHosts, clock, log);
-    this.#keys = new Latest("setting the network keys", (k) => executor.setNetworkKeys(k), clock, log);
+    this.#wireguard = new CoalescingRunner("setting the hosts' keys for WireGuard", setHosts, clock, log);
+    this.#keys = new CoalescingRunner("setting the network keys", (k) => executor.setNetworkKeys(k), clock, log);
   }
 
   /** The node object of the last message. */

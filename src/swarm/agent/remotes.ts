@@ -9,8 +9,8 @@ export interface ManagerPeer {
 }
 
 /** A good experience with a manager adds this to what is remembered of it, a bad one takes it away. */
-export const GOOD_EXPERIENCE = 10;
-export const BAD_EXPERIENCE = -10;
+export const SUCCESS_WEIGHT = 10;
+export const FAILURE_WEIGHT = -10;
 
 /** Observations are averaged with what is remembered: half of each. */
 const SMOOTHING = 0.5;
@@ -25,7 +25,7 @@ export class Remotes {
   #weights = new Map<string, { peer: ManagerPeer; weight: number }>();
 
   constructor(peers: readonly ManagerPeer[] = []) {
-    for (const peer of peers) this.observe(peer, GOOD_EXPERIENCE);
+    for (const peer of peers) this.observe(peer, SUCCESS_WEIGHT);
   }
 
   peers(): ManagerPeer[] {

@@ -6,7 +6,7 @@ import type { Logger } from "../../base/log.ts";
 import { joinCall } from "../grpc-tunnel.ts";
 import type { Executor } from "../types.ts";
 
-export interface AnsweringOptions {
+export interface ReverseTunnelOptions {
   readonly hosts: GrpcClient<typeof Hosts>;
   readonly answer: Executor["answer"];
   readonly log: Logger;
@@ -14,7 +14,7 @@ export interface AnsweringOptions {
 }
 
 /** Rejects when the stream of rings breaks. Managers that know no such thing never ring. */
-export async function answerManagers({ hosts, answer, log, signal }: AnsweringOptions): Promise<never> {
+export async function serveReverseTunnels({ hosts, answer, log, signal }: ReverseTunnelOptions): Promise<never> {
   try {
     if (answer) {
       for await (const { id } of hosts.listen({}, { signal })) {

@@ -19,7 +19,7 @@ import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/
 import type { Logger } from "../../base/log.ts";
 import { responsiveLimit } from "../../base/time/responsive-time.ts";
 import type { Executor } from "../types.ts";
-import { answerManagers } from "./reverse-tunnel.ts";
+import { serveReverseTunnels } from "./reverse-tunnel.ts";
 import { follows } from "./assignments.ts";
 import { serveLogSubscriptions } from "./log-publisher.ts";
 import type { StatusUpdate } from "./reporter.ts";
@@ -106,7 +106,7 @@ export async function runSession(options: SessionOptions): Promise<never> {
       heartbeats(dispatcher, id, options, signal),
       watchAssignments(dispatcher, id, worker, log, signal),
       serveLogSubscriptions({ broker: connection.client(LogBroker), worker, nodeId, log, signal }),
-      answerManagers({ hosts: connection.client(Hosts), answer: options.answer, log, signal }),
+      serveReverseTunnels({ hosts: connection.client(Hosts), answer: options.answer, log, signal }),
       aborted(signal),
     ];
     for (const part of parts) part.catch(() => {});

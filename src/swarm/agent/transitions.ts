@@ -64,7 +64,7 @@ export function isTerminal(state: TaskState): boolean {
 }
 
 /** On the way to RUNNING, with nothing to complain of: the next state follows by itself. */
-export function isPassing({ state, err }: TaskStatus, desired: TaskState): boolean {
+export function isTransitional({ state, err }: TaskStatus, desired: TaskState): boolean {
   return state < TaskState.RUNNING && err === "" && nextStep(state, desired).kind !== "rest";
 }
 

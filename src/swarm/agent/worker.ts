@@ -7,7 +7,7 @@ import type { AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
 import { deferred, Emitter, Mutex } from "../../base/async.ts";
-import { breather } from "../../base/yield.ts";
+import { createYielder } from "../../base/yield.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -18,7 +18,7 @@ import { DependencyStore } from "./dependencies.ts";
 import { conflictWith } from "./exclusion.ts";
 import type { TaskDb } from "./task-db.ts";
 import { TaskRunner } from "./task-runner.ts";
-import { ended, isPassing, isTerminal, rejected } from "./transitions.ts";
+import { ended, isTransitional, isTerminal, rejected } from "./transitions.ts";
 
 /** What a task left on this host is tried again to remove after this long, doubling. */
 const removeRetryMs = { first: 1_000, max: 60_000 };
@@ -97,7 +97,7 @@ export class Worker {
       const listed = new Set(tasks.put.map((task) => task.id));
       const gone = complete ? [...this.#entries.keys()].filter((id) => !listed.has(id)) : tasks.remove;
       // Hundreds may come or go at once, each with a file.
-      const breath = breather();
+      const breath = createYielder();
       for (const id of gone) {
         await breath();
         this.#remove(id, { volumes: true });
@@ -255,7 +255,7 @@ export class Worker {
         // A last word of a task that is being removed must not bring its record back.
         if (this.#entries.get(changed.id) !== entry) return;
         const { status } = changed;
-        const passing = status !== undefined && isPassing(status, changed.desiredState);
+        const passing = status !== undefined && isTransitional(status, changed.desiredState);
         // Up to its start a task may be taken up from its beginning: it finds what was prepared.
         if (!passing || status.state >= TaskState.STARTING) this.#keep(changed);
         if (status) report(changed.id, status, passing);

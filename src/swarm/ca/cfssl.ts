@@ -2,11 +2,11 @@
  * What is said to an external certificate authority, and what it answers: the `sign` call of cfssl's API, as SwarmKit's
  * managers say it. (SwarmKit: ca/external.go; cfssl: doc/api/endpoint_sign.txt) Pure: `external.ts` carries it.
  */
-import { type Shape, struct } from "../../base/go-json.ts";
+import { type Decoder, struct } from "../../base/go-json.ts";
 import { MANAGER_OU, type NodeOu, ROOT_CN, splitPem } from "./certificates.ts";
 
 /** No answer with a chain of certificates is longer; the limit is SwarmKit's. Bytes. */
-export const MAX_ANSWER = 256 << 10;
+export const MAX_RESPONSE_BYTES = 256 << 10;
 /** More certificates than this no chain of a node has. */
 const MAX_CHAIN = 5;
 /** So much of what an authority says of its refusal is passed on. */
@@ -57,7 +57,7 @@ export function crossSignRequest(csrPem: string, cn: string, basicConstraints: U
   });
 }
 
-const anything: Shape<unknown> = (value) => value;
+const anything: Decoder<unknown> = (value) => value;
 const answer = struct({ success: anything, result: anything, errors: anything });
 const result = struct({ certificate: anything });
 const fault = struct({ code: anything, message: anything });
@@ -92,7 +92,7 @@ export function certificatesOf(status: number, body: string): string {
   return chain.join("");
 }
 
-function decode<T>(shape: Shape<T>, json: unknown): T {
+function decode<T>(shape: Decoder<T>, json: unknown): T {
   try {
     return shape(json, "");
   } catch {

@@ -25,17 +25,17 @@ function newNonce(): Buffer {
 }
 
 /** `context` is bound to the ciphertext: it cannot be put in another's place. */
-export function seal(key: CipherKey, plain: Uint8Array, context: string): Uint8Array {
+export function encryptAtRest(key: CipherKey, plain: Uint8Array, context: string): Uint8Array {
   const nonce = newNonce();
   const cipher = createCipheriv("aes-256-gcm", key, nonce).setAAD(Buffer.from(context));
   return Buffer.concat([Buffer.of(SEALED), nonce, cipher.update(plain), cipher.final(), cipher.getAuthTag()]);
 }
 
-export const isSealed = (bytes: Uint8Array): boolean => bytes[0] === SEALED;
+export const isEncrypted = (bytes: Uint8Array): boolean => bytes[0] === SEALED;
 
 /** Throws when the key is another one, or the bytes were changed or moved. */
-export function unseal(key: CipherKey, sealed: Uint8Array, context: string): Uint8Array {
-  if (!isSealed(sealed) || sealed.length < 1 + NONCE_BYTES + TAG_BYTES) throw new Error("this is not encrypted");
+export function decryptAtRest(key: CipherKey, sealed: Uint8Array, context: string): Uint8Array {
+  if (!isEncrypted(sealed) || sealed.length < 1 + NONCE_BYTES + TAG_BYTES) throw new Error("this is not encrypted");
   const end = sealed.length - TAG_BYTES;
   const decipher = createDecipheriv("aes-256-gcm", key, sealed.subarray(1, 1 + NONCE_BYTES));
   decipher.setAAD(Buffer.from(context)).setAuthTag(sealed.subarray(end));
@@ -51,20 +51,24 @@ export function keyId(key: Uint8Array): string {
     .slice(0, 2 * ID_BYTES);
 }
 
-/** `seal` with the key's name in front. */
-export function sealAs(id: string, key: CipherKey, plain: Uint8Array, context: string): Uint8Array {
-  return Buffer.concat([Buffer.of(SEALED_BY_NAME), Buffer.from(id, "hex"), seal(key, plain, context).subarray(1)]);
+/** `encryptAtRest` with the key's name in front. */
+export function encryptWithKeyId(id: string, key: CipherKey, plain: Uint8Array, context: string): Uint8Array {
+  return Buffer.concat([
+    Buffer.of(SEALED_BY_NAME),
+    Buffer.from(id, "hex"),
+    encryptAtRest(key, plain, context).subarray(1),
+  ]);
 }
 
 /** The name of the key that opens this; undefined when it carries none (sealed without a name, or in the clear). */
-export function sealedAs(bytes: Uint8Array): string | undefined {
+export function keyIdOf(bytes: Uint8Array): string | undefined {
   if (bytes[0] !== SEALED_BY_NAME || bytes.length <= ID_BYTES) return undefined;
   return Buffer.from(bytes.subarray(1, 1 + ID_BYTES)).toString("hex");
 }
 
-/** Opens what `sealAs` made. */
-export function unsealNamed(key: CipherKey, sealed: Uint8Array, context: string): Uint8Array {
-  return unseal(key, Buffer.concat([Buffer.of(SEALED), sealed.subarray(1 + ID_BYTES)]), context);
+/** Opens what `encryptWithKeyId` made. */
+export function decryptWithKeyId(key: CipherKey, sealed: Uint8Array, context: string): Uint8Array {
+  return decryptAtRest(key, Buffer.concat([Buffer.of(SEALED), sealed.subarray(1 + ID_BYTES)]), context);
 }
 
 const UNLOCK_PREFIX = "SWMKEY-1-";

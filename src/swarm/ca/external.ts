@@ -8,7 +8,7 @@ import { request } from "node:http";
 import { isIP } from "node:net";
 import { connect, type TLSSocket } from "node:tls";
 import { chainOf, SERVER_AUTH, verifyChain } from "./certificates.ts";
-import { certificatesOf, MAX_ANSWER, NotSigned } from "./cfssl.ts";
+import { certificatesOf, MAX_RESPONSE_BYTES, NotSigned } from "./cfssl.ts";
 
 /** One call, from the first packet to the last byte of the answer. Milliseconds; SwarmKit's. */
 const CALL_MS = 5_000;
@@ -82,7 +82,7 @@ export async function checkReachable(address: string, caller: SigningCaller): Pr
 }
 
 /** Has a request signed; gives the chain, PEM, as it came: nothing of it is checked but its form. Throws `NotSigned`. */
-export async function callAuthority(
+export async function callExternalCa(
   address: string,
   body: string,
   caller: SigningCaller,
@@ -116,8 +116,8 @@ function post(
       answer.on("data", (part: Buffer) => {
         size += part.length;
         parts.push(part);
-        if (size <= MAX_ANSWER) return;
-        reject(new NotSigned(`the answer is longer than ${MAX_ANSWER} bytes`));
+        if (size <= MAX_RESPONSE_BYTES) return;
+        reject(new NotSigned(`the answer is longer than ${MAX_RESPONSE_BYTES} bytes`));
         socket.destroy();
       });
       answer.once("end", () =>

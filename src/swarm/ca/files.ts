@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { unavailable } from "../../base/errors.ts";
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import { type Identity, identityOf, keyMatches } from "./certificates.ts";
-import { seal, unseal } from "./encryption-at-rest.ts";
+import { encryptAtRest, decryptAtRest } from "./encryption-at-rest.ts";
 
 /** Paths of the certificate files below the swarm's state directory. */
 export function certificatePaths(stateDir: string): { root: string; rootKey: string; cert: string; key: string } {
@@ -68,7 +68,7 @@ function readKeys(stateDir: string, unlockKey = held.get(stateDir)): Keys | unde
   const locked = text && lockedPattern.exec(text)?.[1];
   if (text === undefined || !locked) return text === undefined ? undefined : parseKeys(text);
   if (!unlockKey) throw new Locked("the swarm's keys are locked");
-  return parseKeys(Buffer.from(unseal(unlockKey, Buffer.from(locked, "base64"), CONTEXT)).toString("utf8"));
+  return parseKeys(Buffer.from(decryptAtRest(unlockKey, Buffer.from(locked, "base64"), CONTEXT)).toString("utf8"));
 }
 
 function parseKeys(text: string): Keys {
@@ -83,7 +83,7 @@ function writeKeys(stateDir: string, { dataKeys, keyPem }: Keys, unlockKey: Uint
     return block(generation === 0 ? "SKEIN DATA KEY" : `SKEIN DATA KEY ${generation}`, key);
   });
   const plain = keyPem + blocks.join("");
-  const text = unlockKey ? block("SKEIN LOCKED KEYS", seal(unlockKey, Buffer.from(plain), CONTEXT)) : plain;
+  const text = unlockKey ? block("SKEIN LOCKED KEYS", encryptAtRest(unlockKey, Buffer.from(plain), CONTEXT)) : plain;
   writeFileAtomic(certificatePaths(stateDir).key, text, 0o600);
 }
 

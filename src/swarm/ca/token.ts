@@ -36,7 +36,7 @@ export function rootDigest(rootPem: string | Uint8Array): string {
 }
 
 /** A token for this root with a fresh secret (or the given 16 bytes). */
-export function makeToken(rootPem: string | Uint8Array, secret: Uint8Array = randomBytes(SECRET_BYTES)): string {
+export function createToken(rootPem: string | Uint8Array, secret: Uint8Array = randomBytes(SECRET_BYTES)): string {
   const digest = createHash("sha256").update(rootPem).digest();
   return `SWMTKN-1-${toBase36(digest, DIGEST_CHARS)}-${toBase36(secret, SECRET_CHARS)}`;
 }

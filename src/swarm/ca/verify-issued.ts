@@ -35,7 +35,7 @@ export interface IssueRequest {
 }
 
 /** Why the chain is not what was asked for, or undefined. */
-export async function whyNotIssued(chain: string, asked: IssueRequest): Promise<string | undefined> {
+export async function checkIssuedCertificate(chain: string, asked: IssueRequest): Promise<string | undefined> {
   const { cn, crossing, csrPem, now, o, ou, rootPem } = asked;
   const certificates = splitPem(chain);
   let leaf: X509Certificate;
@@ -69,7 +69,12 @@ export async function whyNotIssued(chain: string, asked: IssueRequest): Promise<
 }
 
 /** Why this is not the old root's word for the new root, or undefined. */
-export function whyNotCrossed(crossed: string, next: string, oldRootPem: string, now: number): string | undefined {
+export function checkCrossSignedRoot(
+  crossed: string,
+  next: string,
+  oldRootPem: string,
+  now: number,
+): string | undefined {
   try {
     const [given, wanted] = [issuerOf(crossed), issuerOf(next)];
     if (Buffer.compare(given.publicKey, wanted.publicKey) !== 0) return "it is for another key";

@@ -24,7 +24,7 @@ import { swarmId } from "../../base/id.ts";
 import { createCsr, createRootCa, MANAGER_OU, signCsr } from "../ca/certificates.ts";
 import { type NodeCredentials, readRootKey, writeCredentials } from "../ca/files.ts";
 import { KEY_BYTES } from "../ca/encryption-at-rest.ts";
-import { makeToken } from "../ca/token.ts";
+import { createToken } from "../ca/token.ts";
 import type { ObjectStore } from "../store/store.ts";
 import { unlockKeysFor } from "./keys/autolock.ts";
 import { firstKeys } from "./keys/network-keys.ts";
@@ -117,7 +117,7 @@ export async function createFirstObjects(
       caKey: bytes(keyPem),
       caCert: bytes(node.rootPem),
       caCertHash: `sha256:${createHash("sha256").update(node.rootPem).digest("hex")}`,
-      joinTokens: { worker: makeToken(node.rootPem), manager: makeToken(node.rootPem) },
+      joinTokens: { worker: createToken(node.rootPem), manager: createToken(node.rootPem) },
     },
     networkBootstrapKeys: ring.keys,
     encryptionKeyLamportClock: ring.clock,

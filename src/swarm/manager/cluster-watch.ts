@@ -17,7 +17,7 @@ export interface Steps {
 const none = Buffer.of();
 
 /** The result ends it. */
-export function keepInStep(store: ObjectStore, steps: Steps): () => void {
+export function watchCluster(store: ObjectStore, steps: Steps): () => void {
   return store.onCommit((changes) => {
     if (changes.some(({ kind }) => kind === "node")) steps.managers();
     for (const { action, kind, object } of changes) {
@@ -32,7 +32,7 @@ export function keepInStep(store: ObjectStore, steps: Steps): () => void {
 }
 
 /** Keeps the keys on disk as locked as the cluster says. */
-export function lockAsWanted(stateDir: string, cluster: Cluster | undefined, log: Logger): void {
+export function applyAutolock(stateDir: string, cluster: Cluster | undefined, log: Logger): void {
   const wanted = unlockKeyOf(cluster);
   const held = heldUnlockKey(stateDir);
   if (Buffer.compare(wanted ?? none, held ?? none) === 0) return;

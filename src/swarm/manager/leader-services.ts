@@ -18,16 +18,16 @@ import type { DataKeys } from "../store/data-keys.ts";
 import type { ObjectStore } from "../store/store.ts";
 import type { ControlApi } from "../types.ts";
 import { Allocator } from "./allocator/allocator.ts";
-import { type Authority, guarded, managersOnly, anyNode } from "./server/auth.ts";
-import { ExternalAuthorities } from "./ca/external-cas.ts";
+import { type Authorizer, guarded, managersOnly, anyNode } from "./server/auth.ts";
+import { ExternalCas } from "./ca/external-cas.ts";
 import { CaServer } from "./ca/ca-server.ts";
 import { createControl } from "./control/control.ts";
 import { Dispatcher } from "./dispatcher/dispatcher.ts";
-import { knock } from "./dispatcher/tcp-probe.ts";
+import { probeTcp } from "./dispatcher/tcp-probe.ts";
 import { KeyManager } from "./keys/network-keys.ts";
 import { noLeaderNow } from "./leadership/errors.ts";
-import type { FreshKeys } from "./leadership/data-key-rotation.ts";
-import { MembershipKeeper } from "./leadership/membership.ts";
+import type { DataKeyRotation } from "./leadership/data-key-rotation.ts";
+import { MembershipReconciler } from "./leadership/membership.ts";
 import type { Members } from "./leadership/members.ts";
 import type { ProbeLink } from "./leadership/probes.ts";
 import { performWrite } from "./leadership/writes.ts";
@@ -40,7 +40,7 @@ import { RootRotator } from "./ca/root-rotation.ts";
 import { Scheduler } from "./scheduler/scheduler.ts";
 import { splitAddress } from "./server/server.ts";
 import { Signing } from "./ca/signing.ts";
-import { Switchboard } from "./server/node-tunnels.ts";
+import { NodeTunnelBroker } from "./server/node-tunnels.ts";
 import { lostBy } from "./tasks.ts";
 
 /** The services that the leader answers. */
@@ -57,18 +57,18 @@ export const services = {
   nodes: Nodes,
 } as const;
 
-export type ReignHandlers = { readonly [K in keyof typeof services]: Handlers<(typeof services)[K]> };
+export type LeaderHandlers = { readonly [K in keyof typeof services]: Handlers<(typeof services)[K]> };
 
-export interface ReignOptions {
+export interface LeaderServicesOptions {
   readonly store: ObjectStore;
   readonly nodeId: string;
   readonly clusterId: string;
   /** "ip:port" told to others. */
   readonly addr: string;
-  readonly authority: Authority;
+  readonly authority: Authorizer;
   readonly members: Members;
   readonly dataKeys: DataKeys;
-  readonly freshKeys: () => FreshKeys;
+  readonly freshKeys: () => DataKeyRotation;
   /** This manager's own certificate and key, as they are now. */
   readonly credentials: () => { certPem: string; keyPem: string };
   readonly probe: (addr: string, service: string) => ProbeLink;
@@ -79,33 +79,33 @@ export interface ReignOptions {
   readonly log: Logger;
 }
 
-export interface Reign {
-  readonly handlers: ReignHandlers;
+export interface LeaderServices {
+  readonly handlers: LeaderHandlers;
   readonly control: ControlApi;
   /** Nodes are told to look for another manager. */
   close(): void;
 }
 
-export function startReign(options: ReignOptions): Reign {
+export function startLeaderServices(options: LeaderServicesOptions): LeaderServices {
   const { addr, authority, clock, clusterId, log, members, nodeId, store } = options;
   const ca = new CaServer(store, clusterId, authority, clock, log);
-  const authorities = new ExternalAuthorities(options.credentials, clock, log);
+  const authorities = new ExternalCas(options.credentials, clock, log);
   const dispatcher = new Dispatcher({
     ...{ store, clusterId, authority, clock, log },
     managerId: nodeId,
     managerHost: splitAddress(addr).host,
     isSilent: options.isSilent,
-    knock,
+    knock: probeTcp,
   });
   const broker = new LogBroker(store, authority, clock);
-  const switchboard = new Switchboard(authority, clock);
+  const switchboard = new NodeTunnelBroker(authority, clock);
   const stopWatching = store.onCommit((changes) => {
     for (const lost of changes.map(lostBy)) if (lost !== undefined) switchboard.hangUp(lost);
   });
   // In the order of a task's way: what is due at once is done in this order.
   const orchestrator = new Orchestrator(store, clusterId, clock, log);
   const allocator = new Allocator(store, clusterId, clock, log);
-  const keeper = new MembershipKeeper({ store, members, nodeId, addr, probe: options.probe, clock, log });
+  const keeper = new MembershipReconciler({ store, members, nodeId, addr, probe: options.probe, clock, log });
   const freshKeys = options.freshKeys();
   const loops = [
     orchestrator,
@@ -159,9 +159,9 @@ export function startReign(options: ReignOptions): Reign {
 }
 
 function managerHandlers(
-  { authority, confirmLead, dataKeys, store }: ReignOptions,
+  { authority, confirmLead, dataKeys, store }: LeaderServicesOptions,
   dispatcher: Dispatcher,
-  keeper: MembershipKeeper,
+  keeper: MembershipReconciler,
   control: ControlApi,
 ): Handlers<typeof Managers> {
   return {
@@ -198,7 +198,7 @@ function managerHandlers(
 }
 
 /** Docker's managers replicate a store of their own by Raft: they cannot be managers here. */
-function raftRefusal(authority: Authority, store: ObjectStore): Handlers<typeof RaftMembership> {
+function raftRefusal(authority: Authorizer, store: ObjectStore): Handlers<typeof RaftMembership> {
   return {
     join: async (_request, context) => {
       const { cn } = authority.require(context, managersOnly);

@@ -20,29 +20,29 @@ import { supportedVersionOf } from "../store/etcd/version.ts";
 import type { ObjectStore } from "../store/store.ts";
 import type { ControlApi } from "../types.ts";
 import { createFirstObjects } from "./bootstrap.ts";
-import { keepInStep, lockAsWanted } from "./cluster-watch.ts";
-import { askForKey, bringKey, receivedKeys } from "./keys/key-exchange.ts";
+import { watchCluster, applyAutolock } from "./cluster-watch.ts";
+import { requestKey, pushKey, receivedKeys } from "./keys/key-exchange.ts";
 import { KeyPurge } from "./keys/key-purge.ts";
 import { AddressBook } from "./leadership/address-book.ts";
-import { createAnyControl } from "./leadership/control-proxy.ts";
+import { createControlProxy } from "./leadership/control-proxy.ts";
 import { noLeader, noLeaderNow } from "./leadership/errors.ts";
 import { forgetOtherManagers } from "./leadership/force-new.ts";
-import { FreshKeys } from "./leadership/data-key-rotation.ts";
-import { askToJoin } from "./leadership/join.ts";
-import { Lead } from "./leadership/leadership.ts";
+import { DataKeyRotation } from "./leadership/data-key-rotation.ts";
+import { requestJoin } from "./leadership/join.ts";
+import { Leadership } from "./leadership/leadership.ts";
 import { LeaderLink, leaderAddr } from "./leadership/leader-link.ts";
-import { LeadershipLooks } from "./leadership/leader-poll.ts";
+import { LeaderPoll } from "./leadership/leader-poll.ts";
 import { Members } from "./leadership/members.ts";
 import type { ProbeLink } from "./leadership/probes.ts";
-import type { StandingWatch } from "./leadership/leader-watch.ts";
+import type { LeaderWatch } from "./leadership/leader-watch.ts";
 import { healthProbe, PeerFaults, STORE_SERVICE } from "./leadership/store-health.ts";
 import { MemberRebuild } from "./rebuild.ts";
 import { openPort, type Port } from "./server/grpc-services.ts";
-import { type Resignation, resign } from "./leadership/leave.ts";
-import { type Reign, startReign } from "./leader-services.ts";
+import { type LeaveOptions, leaveManagers } from "./leadership/leave.ts";
+import { type LeaderServices, startLeaderServices } from "./leader-services.ts";
 import { joinAddress, splitAddress } from "./server/server.ts";
 import { StoreMember } from "./store-member.ts";
-import { StoreUpkeep } from "./store-maintenance.ts";
+import { StoreMaintenance } from "./store-maintenance.ts";
 import type { Manager, ManagerOptions } from "./types.ts";
 
 /** Time for the last messages to nodes to leave this host. */
@@ -88,7 +88,7 @@ const outdated = () =>
 interface Open {
   readonly backend: EtcdBackend;
   readonly store: ObjectStore;
-  readonly standing: StandingWatch;
+  readonly standing: LeaderWatch;
   readonly control: ControlApi;
 }
 
@@ -107,9 +107,9 @@ class HostManager implements Manager {
   readonly #closing = new AbortController();
   readonly #changes = new Emitter<void>();
   readonly #failed = deferred<never>();
-  readonly #looks: LeadershipLooks;
+  readonly #looks: LeaderPoll;
   readonly #link: LeaderLink;
-  readonly #lead: Lead;
+  readonly #lead: Leadership;
   readonly #rebuild: MemberRebuild;
   readonly #peerFaults: PeerFaults;
   #port: Port | undefined;
@@ -142,12 +142,12 @@ class HostManager implements Manager {
     });
     this.#failed.promise.catch(() => {});
     const closing = this.#closing.signal;
-    this.#looks = new LeadershipLooks(options.clock, closing);
+    this.#looks = new LeaderPoll(options.clock, closing);
     this.#link = new LeaderLink(
       () => this.#open && leaderAddr(this.#open.standing.current, this.#open.store.view),
       (addr) => nodeConnection(addr, this.#credentials),
     );
-    this.#lead = new Lead({
+    this.#lead = new Leadership({
       ...{ nodeId: this.nodeId, members: this.#members, closing, clock: options.clock, log: options.log },
       addr: () => this.#addr,
       prepare: (store) => this.#prepare(store),
@@ -284,14 +284,14 @@ class HostManager implements Manager {
     if (list.filter(({ learner }) => !learner).length < 2) return;
     const { signal } = this.#closing;
     const leader = () => (this.#open?.standing.leading ? undefined : this.#link.get());
-    const resignation: Resignation = {
+    const resignation: LeaveOptions = {
       clock: this.#options.clock,
       handOver: () => this.#lead.handOver(),
       ask: (timeoutMs) => leader()?.channel.client(Managers).leave({}, { signal, timeoutMs }),
       isRemoved: () => this.#removed,
       pause: () => this.#looks.next(),
     };
-    await resign(resignation, timeoutMs);
+    await leaveManagers(resignation, timeoutMs);
   }
 
   reloadCertificate(): void {
@@ -397,7 +397,7 @@ class HostManager implements Manager {
       throw unavailable(`the swarm store holds no cluster ${this.clusterId}`);
     }
     const upkeep = this.#keepRoom();
-    const control = createAnyControl({
+    const control = createControlProxy({
       upkeep,
       backend,
       standing,
@@ -408,7 +408,7 @@ class HostManager implements Manager {
     });
     this.#open = { backend, store, standing, control };
     this.#undo.defer(
-      keepInStep(store, {
+      watchCluster(store, {
         managers: () => this.#followManagers(store),
         // Whichever manager a removed node is connected to; what it was told last still leaves.
         removed: (nodeId) => clock.after(REMOVED_MS, () => this.#port?.server.disconnect(nodeId)),
@@ -438,11 +438,11 @@ class HostManager implements Manager {
 
   #askToJoin(remotes: () => readonly string[], signal: AbortSignal) {
     const connect = (addr: string) => nodeConnection(addr, this.#credentials);
-    return askToJoin({ addr: this.#addr, remotes, connect, clock: this.#options.clock, log: this.#log, signal });
+    return requestJoin({ addr: this.#addr, remotes, connect, clock: this.#options.clock, log: this.#log, signal });
   }
 
   #followLock(store: ObjectStore): void {
-    lockAsWanted(this.#options.stateDir, store.view.get("cluster", this.clusterId), this.#log);
+    applyAutolock(this.#options.stateDir, store.view.get("cluster", this.clusterId), this.#log);
   }
 
   #purgeOldKeys(): void {
@@ -454,8 +454,8 @@ class HostManager implements Manager {
     this.#undo.defer(() => purge.close());
   }
 
-  #keepRoom(): StoreUpkeep {
-    const upkeep = new StoreUpkeep({
+  #keepRoom(): StoreMaintenance {
+    const upkeep = new StoreMaintenance({
       client: () => this.#storeClient(),
       turn: () => this.#turn,
       ...{ clock: this.#options.clock, log: this.#log },
@@ -471,7 +471,7 @@ class HostManager implements Manager {
 
   #askForKey(id: string, signal: AbortSignal) {
     const { bootstrap, clock } = this.#options;
-    return askForKey(
+    return requestKey(
       {
         others: () => this.#book.nodes.flatMap((node) => (node === this.nodeId ? [] : (this.#book.addrOf(node) ?? []))),
         alone: () => this.#alone || bootstrap !== undefined,
@@ -483,13 +483,13 @@ class HostManager implements Manager {
     );
   }
 
-  #freshKeys(store: ObjectStore, backend: EtcdBackend): FreshKeys {
-    return new FreshKeys({
+  #freshKeys(store: ObjectStore, backend: EtcdBackend): DataKeyRotation {
+    return new DataKeyRotation({
       ...{ keys: this.#dataKeys, backend, members: this.#members, nodeId: this.nodeId },
       client: () => this.#storeClient(),
       bring: (node, key) => {
         const addr = store.view.get("node", node)?.managerStatus?.addr ?? this.#book.addrOf(node) ?? "";
-        return bringKey((to) => nodeConnection(to, this.#credentials), addr, key, this.#log);
+        return pushKey((to) => nodeConnection(to, this.#credentials), addr, key, this.#log);
       },
       ...{ clock: this.#options.clock, log: this.#log },
     });
@@ -515,12 +515,12 @@ class HostManager implements Manager {
     if (bootstrap?.forceNewCluster) await forgetOtherManagers(store, this.nodeId);
   }
 
-  #beginReign(store: ObjectStore): Reign {
+  #beginReign(store: ObjectStore): LeaderServices {
     const backend = this.#open?.backend;
     if (!this.#port || !backend) throw unavailable("the manager's port is not open");
     const { authority } = this.#port;
     this.#bootstrap = undefined;
-    return startReign({
+    return startLeaderServices({
       store,
       nodeId: this.nodeId,
       clusterId: this.clusterId,

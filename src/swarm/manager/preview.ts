@@ -18,7 +18,7 @@ import type { ManagerCount, Preview, PreviewStep } from "../types.ts";
 import { pinsAfterUpdate } from "./control/stay.ts";
 import { Actions } from "./orchestrator/actions.ts";
 import { planJob } from "./orchestrator/jobs.ts";
-import { planTasks, type SwarmWorld } from "./orchestrator/plan.ts";
+import { planTasks, type OrchestratorInputs } from "./orchestrator/plan.ts";
 import { RestartHistory } from "./orchestrator/restarts.ts";
 import { newTask } from "./orchestrator/task.ts";
 import { slotsToUpdate } from "./orchestrator/updater.ts";
@@ -27,7 +27,7 @@ import { moveWarning } from "./scheduler/moves.ts";
 import { NodeSet } from "./scheduler/nodes.ts";
 import { PinnedPlacer } from "./scheduler/pins.ts";
 import { book, type Placed } from "./scheduler/place.ts";
-import { isGlobal, isOver, isWanted, slotOf } from "./tasks.ts";
+import { isGlobal, isOver, isDesiredRunning, slotOf } from "./tasks.ts";
 
 /** One task that is to be, and what it replaces. */
 interface Wish {
@@ -65,7 +65,9 @@ export function previewService(service: Service, view: Reader, clusterId: string
 
 export function previewNode(node: Node, view: Reader, clusterId: string, clock: Clock): Preview {
   const after = withNode(view, node);
-  const own = view.tasksOfNode(node.id).filter((task) => task.serviceId !== "" && isWanted(task) && !isOver(task));
+  const own = view
+    .tasksOfNode(node.id)
+    .filter((task) => task.serviceId !== "" && isDesiredRunning(task) && !isOver(task));
   const concerned = new Set(own.map(({ serviceId }) => serviceId));
   for (const service of view.all("service")) if (isGlobal(service)) concerned.add(service.id);
   const nodes = NodeSet.of(after);
@@ -114,14 +116,16 @@ interface Plan {
   readonly stay: number;
 }
 
-function planOf(service: Service, view: Reader, world: SwarmWorld): Plan {
+function planOf(service: Service, view: Reader, world: OrchestratorInputs): Plan {
   const actions = new Actions();
   const tasks = view.tasksOfService(service.id);
   const mode = service.spec?.mode.case;
   const isJob = mode === "replicatedJob" || mode === "globalJob";
   const stable = isJob ? [] : planTasks(service, tasks, world, actions);
   if (isJob) planJob(service, tasks, world, actions);
-  const leaving = tasks.filter((task) => isWanted(task) && (actions.desired.get(task.id) ?? 0) > TaskState.COMPLETE);
+  const leaving = tasks.filter(
+    (task) => isDesiredRunning(task) && (actions.desired.get(task.id) ?? 0) > TaskState.COMPLETE,
+  );
   const wishes = actions.created.map((fresh): Wish => {
     const old = leaving.find((task) => slotOf(task) === slotOf(fresh));
     return { fresh, old, what: old ? "moves" : "starts" };
@@ -142,7 +146,7 @@ function planOf(service: Service, view: Reader, world: SwarmWorld): Plan {
   return {
     wishes,
     gone,
-    stay: tasks.filter((task) => isWanted(task) && !isOver(task) && !touched.has(task.id)).length,
+    stay: tasks.filter((task) => isDesiredRunning(task) && !isOver(task) && !touched.has(task.id)).length,
   };
 }
 
@@ -214,7 +218,7 @@ function withPorts(task: Task): Task {
   return endpoint && ports.length > 0 ? { ...task, endpoint: { ...endpoint, ports } } : task;
 }
 
-function worldOf(service: Service, view: Reader, clusterId: string, clock: Clock): SwarmWorld {
+function worldOf(service: Service, view: Reader, clusterId: string, clock: Clock): OrchestratorInputs {
   const [now, wall] = [clock.steady(), clock.now()];
   const history = new RestartHistory();
   history.recall(service, view.tasksOfService(service.id), wall - now);

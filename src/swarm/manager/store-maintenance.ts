@@ -18,7 +18,7 @@ const LOOK_MS = 60_000;
 const APART_MS = 5_000;
 const CALL_MS = 120_000;
 
-export interface StoreUpkeepOptions {
+export interface StoreMaintenanceOptions {
   readonly client: () => EtcdClient;
   /** This manager's place among all. */
   readonly turn: () => number;
@@ -39,8 +39,8 @@ export function stepsFor({ dbSize, dbSizeInUse }: Use, limit: number, alarm: boo
 
 const gib = (bytes: number): string => `${(bytes / 2 ** 30).toFixed(1)} GiB`;
 
-export class StoreUpkeep {
-  readonly #options: StoreUpkeepOptions;
+export class StoreMaintenance {
+  readonly #options: StoreMaintenanceOptions;
   readonly #loop: ReconcileLoop;
   readonly #closing = new AbortController();
   readonly #limit: number;
@@ -48,7 +48,7 @@ export class StoreUpkeep {
   /** What the database measured when it was last written anew. */
   #least = 0;
 
-  constructor(options: StoreUpkeepOptions) {
+  constructor(options: StoreMaintenanceOptions) {
     this.#options = options;
     this.#limit = (options.quotaBytes ?? QUOTA_BYTES) / 2;
     const { clock, log } = options;

@@ -19,7 +19,7 @@ import { connectEtcd, type EtcdClient } from "../store/etcd/client.ts";
 import { EtcdSupervisor, hasEtcdData } from "../store/etcd/supervisor.ts";
 import { EtcdWatchdog } from "../store/etcd/watchdog.ts";
 import { ObjectStore } from "../store/store.ts";
-import { ALONE_MS, StandingWatch } from "./leadership/leader-watch.ts";
+import { ALONE_MS, LeaderWatch } from "./leadership/leader-watch.ts";
 
 /** Between two managers that start their etcd again; longer than one takes to be back: the others keep the quorum meanwhile. */
 const ROOTS_APART_MS = 5_000;
@@ -61,7 +61,7 @@ export interface StoreMemberOptions {
 
 export interface OpenStore {
   readonly backend: EtcdBackend;
-  readonly standing: StandingWatch;
+  readonly standing: LeaderWatch;
   readonly store: ObjectStore;
 }
 
@@ -73,7 +73,7 @@ export class StoreMember {
   /** With what the client proves itself. */
   #clientAs: NodeCredentials | undefined;
   #clientAddress = "";
-  #standing: StandingWatch | undefined;
+  #standing: LeaderWatch | undefined;
   /** The etcd processes that last responded and last timed out. A new one serves nothing until it has found a quorum. */
   #respondedPid: number | undefined;
   #timedOutPid: number | undefined;
@@ -105,7 +105,7 @@ export class StoreMember {
     });
     this.#undo.defer(() => watchdog.close());
     const status = (given: AbortSignal) => this.#status(etcd, watchdog, given);
-    const standing = new StandingWatch({ status, alone, clock, onChange: onStanding });
+    const standing = new LeaderWatch({ status, alone, clock, onChange: onStanding });
     this.#undo.defer(() => standing.close());
     this.#standing = standing;
     while (standing.current.leader === 0n || standing.current.learner) {

@@ -7,7 +7,7 @@ import type { StoreChange } from "../store/store.ts";
 export const stateOf = (task: Task): TaskState => task.status?.state ?? TaskState.NEW;
 
 /** Is to run (or, for a job, to finish), as far as its owner is concerned. */
-export const isWanted = (task: Task): boolean => task.desiredState <= TaskState.COMPLETE;
+export const isDesiredRunning = (task: Task): boolean => task.desiredState <= TaskState.COMPLETE;
 
 /** Ended, one way or another. */
 export const isOver = (task: Task): boolean => stateOf(task) > TaskState.RUNNING;

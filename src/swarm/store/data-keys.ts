@@ -5,8 +5,16 @@
 import { createSecretKey, type KeyObject } from "node:crypto";
 import { unavailable } from "../../base/errors.ts";
 import type { DataKey } from "../ca/files.ts";
-import { isSealed, keyId, seal, sealAs, sealedAs, unseal, unsealNamed } from "../ca/encryption-at-rest.ts";
-import { bounded, isNeeded, type Ring } from "./keyring.ts";
+import {
+  isEncrypted,
+  keyId,
+  encryptAtRest,
+  encryptWithKeyId,
+  keyIdOf,
+  decryptAtRest,
+  decryptWithKeyId,
+} from "../ca/encryption-at-rest.ts";
+import { bounded, isNeeded, type DataKeyring } from "./keyring.ts";
 
 interface Known {
   readonly key: DataKey;
@@ -27,7 +35,7 @@ export class DataKeys {
   readonly #options: DataKeysOptions;
   #known = new Map<string, Known>();
   #saved: string;
-  #ring: Ring | undefined;
+  #ring: DataKeyring | undefined;
   #revision = 0n;
   #listeners = new Set<() => void>();
 
@@ -38,7 +46,7 @@ export class DataKeys {
   }
 
   /** As the store says; undefined while there was only one key ever, or none. */
-  get ring(): Ring | undefined {
+  get ring(): DataKeyring | undefined {
     return this.#ring;
   }
 
@@ -75,7 +83,7 @@ export class DataKeys {
   }
 
   /** Takes over what the store says; what is older than what is known already is not looked at. */
-  follow(ring: Ring, revision: bigint): void {
+  follow(ring: DataKeyring, revision: bigint): void {
     if (revision <= this.#revision) return;
     this.#ring = ring;
     this.#revision = revision;
@@ -103,34 +111,34 @@ export class DataKeys {
 
   /** The name of the key without which this value cannot be read. */
   lacks(value: Uint8Array): string | undefined {
-    const id = sealedAs(value);
+    const id = keyIdOf(value);
     return id === undefined || this.#known.has(id) ? undefined : id;
   }
 
   seal(plain: Uint8Array, context: string): Uint8Array {
     if (this.#ring) {
       const { current } = this.#ring;
-      return sealAs(current, this.#cipher(current), plain, context);
+      return encryptWithKeyId(current, this.#cipher(current), plain, context);
     }
     const first = this.#first();
-    return first ? seal(first.cipher, plain, context) : plain;
+    return first ? encryptAtRest(first.cipher, plain, context) : plain;
   }
 
   /** Reads a value, whenever it is called: the key may be forgotten by then. */
   opener(value: Uint8Array, context: string): () => Uint8Array {
-    const id = sealedAs(value);
+    const id = keyIdOf(value);
     if (id !== undefined) {
       const known = this.#known.get(id);
       return () => {
         if (!known) throw unavailable("the swarm store is encrypted, and its data key is not here");
-        return unsealNamed(known.cipher, value, context);
+        return decryptWithKeyId(known.cipher, value, context);
       };
     }
-    if (!isSealed(value)) return () => value;
+    if (!isEncrypted(value)) return () => value;
     const first = this.#first();
     return () => {
       if (!first) throw unavailable("the swarm store is encrypted, and its data key is not here");
-      return unseal(first.cipher, value, context);
+      return decryptAtRest(first.cipher, value, context);
     };
   }
 

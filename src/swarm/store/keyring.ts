@@ -10,7 +10,7 @@
 import * as z from "zod";
 import { SkeinError } from "../../base/errors.ts";
 import type { DataKey } from "../ca/files.ts";
-import { keyId, sealedAs } from "../ca/encryption-at-rest.ts";
+import { keyId, keyIdOf } from "../ca/encryption-at-rest.ts";
 
 const schema = z.object({
   generation: z.number().int().nonnegative(),
@@ -19,10 +19,10 @@ const schema = z.object({
   /** Values may still be encrypted under a former key, or under none. */
   changing: z.boolean(),
 });
-export type Ring = z.infer<typeof schema>;
+export type DataKeyring = z.infer<typeof schema>;
 
 /** Throws UNAVAILABLE for what a later version wrote otherwise. */
-export function parseRing(bytes: Uint8Array): Ring {
+export function parseRing(bytes: Uint8Array): DataKeyring {
   try {
     return schema.parse(JSON.parse(new TextDecoder().decode(bytes)));
   } catch (cause) {
@@ -30,24 +30,24 @@ export function parseRing(bytes: Uint8Array): Ring {
   }
 }
 
-export const formatRing = (ring: Ring): Uint8Array => new TextEncoder().encode(JSON.stringify(ring));
+export const formatRing = (ring: DataKeyring): Uint8Array => new TextEncoder().encode(JSON.stringify(ring));
 
 /** The generation of the next data key. A store without a ring has its first key, or none. */
-export const nextGeneration = (ring: Ring | undefined): number => (ring?.generation ?? 0) + 1;
+export const nextGeneration = (ring: DataKeyring | undefined): number => (ring?.generation ?? 0) + 1;
 
 /** The ring once this key is on the disks of a quorum. */
-export function changedTo({ generation, key }: DataKey): Ring {
+export function changedTo({ generation, key }: DataKey): DataKeyring {
   return { generation, current: keyId(key), changing: true };
 }
 
 /** Once every value is encrypted under the current key. */
-export const settled = (ring: Ring): Ring => ({ ...ring, changing: false });
+export const settled = (ring: DataKeyring): DataKeyring => ({ ...ring, changing: false });
 
 /**
  * Whether a manager may need this key. One of a later generation was brought by a leader that is about to change the ring;
  * as generations only grow, one that the ring passed over never comes into it.
  */
-export function isNeeded({ generation, key }: DataKey, ring: Ring | undefined): boolean {
+export function isNeeded({ generation, key }: DataKey, ring: DataKeyring | undefined): boolean {
   return !ring || ring.changing || generation > ring.generation || keyId(key) === ring.current;
 }
 
@@ -55,20 +55,20 @@ export function isNeeded({ generation, key }: DataKey, ring: Ring | undefined): 
 const MAX_FUTURE = 16;
 
 /** The keys without the oldest of those brought too often. In the order in which they came. */
-export function bounded(keys: readonly DataKey[], ring: Ring | undefined): DataKey[] {
+export function bounded(keys: readonly DataKey[], ring: DataKeyring | undefined): DataKey[] {
   const generation = ring?.generation ?? 0;
   let surplus = keys.filter((key) => key.generation > generation).length - MAX_FUTURE;
   return keys.filter((key) => key.generation <= generation || surplus-- <= 0);
 }
 
 /** Whether this value is to be encrypted anew. */
-export const isStale = (value: Uint8Array, ring: Ring): boolean => sealedAs(value) !== ring.current;
+export const isStale = (value: Uint8Array, ring: DataKeyring): boolean => keyIdOf(value) !== ring.current;
 
 /** What a manager said when it was to keep a new key. */
-export type RingAnswer = "kept" | "away" | "older";
+export type KeyringResponse = "kept" | "away" | "older";
 
 /** True when a key is on enough disks for the ring to name it. `answers`: of the voting members but the leader. */
-export function isSafe(answers: readonly RingAnswer[]): boolean {
+export function isSafe(answers: readonly KeyringResponse[]): boolean {
   const kept = 1 + answers.filter((answer) => answer === "kept").length;
   return kept > (answers.length + 1) / 2;
 }

@@ -5,10 +5,10 @@
 import assert from "node:assert/strict";
 import { rmSync } from "node:fs";
 import { hasFeature } from "../../../src/kernel/feature.ts";
-import { patience } from "../../../src/lab/host.ts";
+import { TIMEOUT_SCALE } from "../../../src/lab/host.ts";
 import { down, up } from "../../../src/lab/lab.ts";
 import type { EngineKind } from "../../../src/lab/state.ts";
-import { makeImages } from "../../../src/lab/demo.ts";
+import { provisionImages } from "../../../src/lab/demo.ts";
 import { inconsistencies } from "../../support/consistency.ts";
 import { ensureDaemon, killDaemon } from "../../support/faults.ts";
 import { eventually as soon, TestLab } from "../../support/lab.ts";
@@ -44,7 +44,7 @@ export class MixedLab extends TestLab {
     const lab = new MixedLab(await up({ name, subnet, names: HOSTS, dockerd }), managedBy);
     try {
       lab.#names = await serveNoNames(lab);
-      await makeImages(lab.lab, "basic");
+      await provisionImages(lab.lab, "basic");
       // One of the two kinds of swarm has nothing that is usual.
       const unusual = ["--data-path-port", "7789", "--default-addr-pool", "10.40.0.0/16"];
       const options = managedBy === "dockerd" ? unusual : [];
@@ -104,7 +104,7 @@ export class MixedLab extends TestLab {
     const to = this.host("manager").address;
     await this.ok(host, "swarm", "join", "--token", token, "--advertise-addr", address, to).catch(async (error) => {
       // Engines wait twenty seconds, which an emulated machine takes longer for.
-      if (patience === 1 || !/will continue in the background/.test(error.message)) throw error;
+      if (TIMEOUT_SCALE === 1 || !/will continue in the background/.test(error.message)) throw error;
       const state = () => this.ok(host, "info", "--format", "{{.Swarm.LocalNodeState}}");
       await eventually(`${host} has joined`, async () => (await state()) === "active");
     });

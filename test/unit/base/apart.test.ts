@@ -8,7 +8,7 @@ import { PassThrough, Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { after, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { runApart } from "../../../src/base/process/subprocess-job.ts";
+import { runInSubprocess } from "../../../src/base/process/subprocess-job.ts";
 import { conflict } from "../../../src/base/errors.ts";
 import { isAlive, processRef } from "../../../src/base/process/process.ts";
 
@@ -35,10 +35,10 @@ serveApart((job) => jobs[job.kind](job));`,
 
 test("a job gets its input, and gives its value and all of its output", async () => {
   const input = Readable.from([Buffer.alloc(3_000_000)]);
-  assert.equal(await runApart(program, { kind: "count" }, { input }), 3_000_000);
+  assert.equal(await runInSubprocess(program, { kind: "count" }, { input }), 3_000_000);
   const output = new PassThrough();
   const said = buffer(output);
-  await runApart(program, { kind: "say", bytes: 3_000_000 }, { output });
+  await runInSubprocess(program, { kind: "say", bytes: 3_000_000 }, { output });
   output.end();
   assert.equal((await said).length, 3_000_000);
 });
@@ -46,20 +46,23 @@ test("a job gets its input, and gives its value and all of its output", async ()
 test("its refusal keeps status and words, also while input still comes; its death is named", async () => {
   const input = new PassThrough();
   input.write(Buffer.alloc(3_000_000));
-  await assert.rejects(runApart(program, { kind: "refuse" }, { input }), { status: 404, message: "no such thing" });
+  await assert.rejects(runInSubprocess(program, { kind: "refuse" }, { input }), {
+    status: 404,
+    message: "no such thing",
+  });
   assert.ok(input.destroyed);
-  await assert.rejects(runApart(program, { kind: "die" }), /ended by SIGKILL/);
+  await assert.rejects(runInSubprocess(program, { kind: "die" }), /ended by SIGKILL/);
 });
 
 test("input that breaks off is no success, and a reader that leaves ends the job", async () => {
   const input = new PassThrough();
   input.write("half");
-  const counted = runApart(program, { kind: "count" }, { input });
+  const counted = runInSubprocess(program, { kind: "count" }, { input });
   setTimeout(() => input.destroy(conflict("cut")), 100);
   await assert.rejects(counted, { status: 409, message: "cut" });
   const output = new PassThrough();
   output.once("readable", () => output.destroy());
-  await assert.rejects(runApart(program, { kind: "flood" }, { output }), /Premature close/);
+  await assert.rejects(runInSubprocess(program, { kind: "flood" }, { output }), /Premature close/);
 });
 
 test("a job ends with a caller that is killed", async (t) => {

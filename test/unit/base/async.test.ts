@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { AsyncQueue, Emitter, inBatches, KeyedMutex, Mutex } from "../../../src/base/async.ts";
+import { AsyncQueue, Emitter, coalesce, KeyedMutex, Mutex } from "../../../src/base/async.ts";
 
 test("a mutex runs jobs one after another, past failures", async () => {
   const mutex = new Mutex();
@@ -62,7 +62,7 @@ test("a queue that nobody reads fails at its limit instead of growing", async ()
 test("what comes while a batch is at work is the next one, and hears only of that", async () => {
   const batches: number[][] = [];
   const first = Promise.withResolvers<void>();
-  const add = inBatches<number>(async (items) => {
+  const add = coalesce<number>(async (items) => {
     if (batches.push([...items]) === 1) await first.promise;
   });
   const failed = assert.rejects(add([1]), /no/);

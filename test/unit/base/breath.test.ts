@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inParallel } from "../../../src/base/async.ts";
-import { breather, turnstile } from "../../../src/base/yield.ts";
+import { createYielder, createTickQueue } from "../../../src/base/yield.ts";
 
 test("several who work side by side leave others their turn together, not one after the other", async () => {
-  const breathe = breather();
+  const breathe = createYielder();
   let turns = 0;
   const timer = setInterval(() => turns++, 1);
   await inParallel(Array.from({ length: 400 }), 8, async () => {
@@ -18,14 +18,14 @@ test("several who work side by side leave others their turn together, not one af
 
 test("a signal ends the work of all", async () => {
   const given = new AbortController();
-  const breathe = breather(given.signal);
+  const breathe = createYielder(given.signal);
   given.abort(new Error("enough"));
   const work = inParallel(Array.from({ length: 1_000_000 }), 8, async () => await breathe());
   await assert.rejects(work, /enough/);
 });
 
 test("jobs that come at once go through a turnstile one by one, and timers are heard in between", async () => {
-  const turn = turnstile();
+  const turn = createTickQueue();
   const heard: string[] = [];
   await Promise.all(
     [1, 2, 3].map(async (n) => {

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { ChildDaemon, type ChildDaemonOptions } from "../../../src/base/process/process-supervisor.ts";
+import { ProcessSupervisor, type ProcessSupervisorOptions } from "../../../src/base/process/process-supervisor.ts";
 import { sleep, systemClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { isAlive, type ProcessRef, processRef, signal, startDetached } from "../../../src/base/process/process.ts";
@@ -22,9 +22,9 @@ const until = async (what: string, is: () => boolean) => {
 };
 
 /** Keeps a command running; `started` lists every process that it began. */
-function keep(command: readonly string[], more: Partial<ChildDaemonOptions> = {}) {
+function keep(command: readonly string[], more: Partial<ProcessSupervisorOptions> = {}) {
   const started: ProcessRef[] = [];
-  const daemon: ChildDaemon = new ChildDaemon({
+  const daemon: ProcessSupervisor = new ProcessSupervisor({
     ...{ name: "it", stopTimeoutMs: 300, clock: systemClock, log: nullLogger },
     start: () => void daemon.launch(command, { logFile }, (process) => started.push(process)),
     ...more,
@@ -82,7 +82,7 @@ test("a start that fails leaves nothing running, and says why", async () => {
     throw new Error("it does not answer");
   };
   let process: ProcessRef | undefined;
-  await using one: { daemon: ChildDaemon } & AsyncDisposable = keep([], {
+  await using one: { daemon: ProcessSupervisor } & AsyncDisposable = keep([], {
     start: () => {
       const { pid } = one.daemon.launch(["sleep", "100"], { logFile }, () => {});
       process = processRef(pid ?? 0);
@@ -92,7 +92,7 @@ test("a start that fails leaves nothing running, and says why", async () => {
   await assert.rejects(one.daemon.start(), /it does not answer/);
   assert.ok(process && !isAlive(process));
 
-  await using lost: { daemon: ChildDaemon } & AsyncDisposable = keep([], {
+  await using lost: { daemon: ProcessSupervisor } & AsyncDisposable = keep([], {
     start: () => void lost.daemon.launch(["sleep", "100"], { logFile }, refuse),
   });
   await assert.rejects(lost.daemon.start(), /it does not answer/);

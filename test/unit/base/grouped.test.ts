@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Grouped } from "../../../src/base/collections/incremental-index.ts";
+import { IncrementalIndex } from "../../../src/base/collections/incremental-index.ts";
 import { changesBetween, sameList } from "../../../src/base/collections/list.ts";
-import { lastPer, oncePerList } from "../../../src/base/collections/memo.ts";
+import { memoizeLast, memoizeList } from "../../../src/base/collections/memo.ts";
 import { random } from "../../support/random.ts";
 
 interface Entry {
@@ -13,7 +13,7 @@ const KEYS = ["a", "b", "c", "d", "e", "f"];
 test("however a list changes, its groups are as if made anew, and those that stay are the same objects", () => {
   for (let seed = 1; seed <= 50; seed++) {
     const below = random(seed);
-    const grouped = new Grouped<Entry>(({ keys }) => keys);
+    const grouped = new IncrementalIndex<Entry>(({ keys }) => keys);
     let list: Entry[] = [];
     for (let turn = 0; turn < 60; turn++) {
       const before = list;
@@ -38,7 +38,7 @@ test("however a list changes, its groups are as if made anew, and those that sta
 
 test("of entries that stay where they are no key is asked for", () => {
   const asked: number[] = [];
-  const grouped = new Grouped<number>((n) => [String(asked.push(n) && n % 10)]);
+  const grouped = new IncrementalIndex<number>((n) => [String(asked.push(n) && n % 10)]);
   const list = Array.from({ length: 1_000 }, (_, n) => n);
   grouped.follow(list);
   asked.length = 0;
@@ -49,11 +49,11 @@ test("of entries that stay where they are no key is asked for", () => {
 
 test("a kept result is given again for the same arguments, or the same entries, and for no others", () => {
   const [a, b] = [{}, {}];
-  const ofOne = lastPer((_: object, n: number) => [n]);
+  const ofOne = memoizeLast((_: object, n: number) => [n]);
   assert.equal(ofOne(a, 1), ofOne(a, 1));
   assert.notEqual(ofOne(a, 1), ofOne(b, 1));
   assert.deepEqual(ofOne(a, 2), [2]);
-  const ofList = oncePerList((list: readonly object[]) => [list.length]);
+  const ofList = memoizeList((list: readonly object[]) => [list.length]);
   assert.equal(ofList([a, b]), ofList([a, b]));
   assert.deepEqual([ofList([a]), ofList([])], [[1], [0]]);
 });

@@ -7,7 +7,15 @@ import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { LogBroker } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { Channel, credentials, GrpcError, grpcCodeOf, grpcMessageOf, status, writeTo } from "../../../src/base/grpc/grpc.ts";
+import {
+  Channel,
+  credentials,
+  GrpcError,
+  grpcCodeOf,
+  grpcMessageOf,
+  status,
+  writeTo,
+} from "../../../src/base/grpc/grpc.ts";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
 
 const server = new Server();

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { linearPattern } from "../../../src/base/safe-regexp.ts";
+import { safeRegExp } from "../../../src/base/safe-regexp.ts";
 import { pattern } from "../../../src/engine/filters.ts";
 import { matchesReference } from "../../../src/engine/images/images.ts";
 
@@ -13,7 +13,7 @@ const worst: readonly (readonly [source: string, text: string])[] = [
 ];
 
 test("a pattern takes time by its own length and the text's, no more", () => {
-  for (const [source, text] of worst) assert.equal(linearPattern(source).test(text), false, source);
+  for (const [source, text] of worst) assert.equal(safeRegExp(source).test(text), false, source);
   assert.equal(pattern(new Map([["name", worst.map(([source]) => source)]]), "name", worst[0]?.[1] ?? ""), false);
   assert.equal(matchesReference(`${"a".repeat(200)}:latest`, `${"*a".repeat(60)}b`), false);
 });
@@ -25,10 +25,10 @@ test("what users write works; what Go would not take is no pattern", () => {
     ["^[a-c]{2,3}\\b", "abc d", true],
     ["a.c", "abd", false],
   ] as const) {
-    assert.equal(linearPattern(source).test(text), matches, source);
+    assert.equal(safeRegExp(source).test(text), matches, source);
   }
   for (const source of ["x(?=y)", "(a)\\1", "(", "[b-a]"]) {
-    assert.throws(() => linearPattern(source), SyntaxError, source);
+    assert.throws(() => safeRegExp(source), SyntaxError, source);
     assert.equal(pattern(new Map([["name", [source]]]), "name", "xy"), false);
   }
   assert.equal(pattern(new Map([["name", ["("]]]), "name", "("), true, "plain equality stays");

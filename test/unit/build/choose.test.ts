@@ -1,7 +1,7 @@
 /** Which records of the build cache go. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { choose, unasked } from "../../../src/build/cache/eviction.ts";
+import { choose, defaultEviction } from "../../../src/build/cache/eviction.ts";
 import type { CacheRecord, PruneOptions } from "../../../src/build/types.ts";
 
 const HOUR = 3_600_000;
@@ -46,7 +46,7 @@ test("filters hold together; one that nobody knows is refused", () => {
 });
 
 test("unasked, a small cache on a large disk stays", () => {
-  assert.equal(chosen(unasked(10_000), 9000), "");
+  assert.equal(chosen(defaultEviction(10_000), 9000), "");
   // A disk that is nearly full: a tenth of it stays all the same.
-  assert.equal(chosen(unasked(2000), 10), "12");
+  assert.equal(chosen(defaultEviction(2000), 10), "12");
 });

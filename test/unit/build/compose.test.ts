@@ -13,7 +13,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { Composer } from "../../../src/build/files/layer-writer.ts";
+import { LayerFileWriter } from "../../../src/build/files/layer-writer.ts";
 import { digestOf } from "../../../src/build/files/digest.ts";
 import { Patterns } from "../../../src/build/files/patterns.ts";
 import { select } from "../../../src/build/files/select.ts";
@@ -29,7 +29,7 @@ let layers = 0;
 async function copied(from: string, dest: string, lower: readonly string[]): Promise<string> {
   const upper = join(scratch, `layer-${++layers}`);
   mkdirSync(upper);
-  const composer = new Composer({ key: upper, parent: "", upper, lower });
+  const composer = new LayerFileWriter({ key: upper, parent: "", upper, lower });
   const tree = new Tree([from], false);
   const options = { owner: undefined, mode: undefined, exclude: new Patterns([]), signal: AbortSignal.timeout(60_000) };
   await composer.put(tree, select(tree, ["/"], { parents: false, exclude: [] }), dest, options);
@@ -87,7 +87,7 @@ test("with --parents, copy and digest leave out the same files, by the paths tha
     const upper = mkdtempSync(join(scratch, "layer-"));
     const selected = select(tree, [source], { parents: true, exclude });
     const options = { exclude: new Patterns(exclude), signal: new AbortController().signal };
-    const composer = new Composer({ key: upper, parent: "", upper, lower: [] });
+    const composer = new LayerFileWriter({ key: upper, parent: "", upper, lower: [] });
     await composer.put(tree, selected, "/", { ...options, owner: undefined, mode: undefined });
     const there = readdirSync(upper, { recursive: true, encoding: "utf8" });
     const read: string[] = [];

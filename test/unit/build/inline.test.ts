@@ -1,7 +1,7 @@
 /** Steps that an image says it was made by, for builds that are told to take their cache from it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { cacheNote, type DoneStep, lentBy } from "../../../src/build/cache/inline.ts";
+import { cacheNote, type DoneStep, inlineCacheRecords } from "../../../src/build/cache/inline.ts";
 import { chainIds } from "../../../src/runtime/images/manifest.ts";
 
 const key = (digit: string) => digit.repeat(64);
@@ -25,7 +25,7 @@ const steps: DoneStep[] = [
 ];
 
 test("what one build writes into an image another one finds there, by each key", () => {
-  const lent = lentBy(imageOf({ os: "linux", ...cacheNote(steps) }));
+  const lent = inlineCacheRecords(imageOf({ os: "linux", ...cacheNote(steps) }));
   assert.equal(lent.size, 4);
   assert.deepEqual(lent.get(key("2")), {
     ...{ id: key("1"), keys: [key("2")], chain: chains[1], parent: chains[0], createdAt: 5, layer: layers[1] },
@@ -37,6 +37,6 @@ test("what one build writes into an image another one finds there, by each key",
 test("an image without them, or with nonsense, lends nothing", () => {
   const step = { keys: [key("1")], layers: 9, wrote: true, description: "", at: 1 };
   for (const note of [undefined, 5, [{ keys: "x" }], [step], [{ ...step, layers: 0 }], [{ ...step, keys: [] }]]) {
-    assert.equal(lentBy(imageOf({ "skein.cache.v1": note })).size, 0, JSON.stringify(note));
+    assert.equal(inlineCacheRecords(imageOf({ "skein.cache.v1": note })).size, 0, JSON.stringify(note));
   }
 });

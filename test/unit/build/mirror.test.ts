@@ -5,10 +5,10 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { Mirror } from "../../../src/build/buildkit/sync/context-copy.ts";
-import type { Told } from "../../../src/build/buildkit/sync/transfer.ts";
+import { ContextCopy } from "../../../src/build/buildkit/sync/context-copy.ts";
+import type { FileStat } from "../../../src/build/buildkit/sync/transfer.ts";
 
-const file = (path: string, size: number): Told => ({
+const file = (path: string, size: number): FileStat => ({
   ...{ path, kind: "file", mode: 0o644, size, modified: 1_000_000_000n, link: "" },
   ...{ device: { major: 0, minor: 0 }, attributes: {} },
 });
@@ -20,7 +20,7 @@ function scratch(): Disposable & { readonly dir: string } {
 
 test("files of all sizes that come mixed are whole, in buffers that their giver uses again", async () => {
   using made = scratch();
-  const mirror = new Mirror(made.dir, () => {});
+  const mirror = new ContextCopy(made.dir, () => {});
   const contents = [0, 1, 70_000, 2 ** 20, 2 ** 20 + 1, 3_500_000].map((size, id) => {
     const bytes = Buffer.alloc(size);
     for (let at = 0; at < size; at++) bytes[at] = (at * 31 + id) % 251;
@@ -47,17 +47,17 @@ test("files of all sizes that come mixed are whole, in buffers that their giver 
 });
 
 for (const [what, end] of [
-  ["a client that leaves", (mirror: Mirror) => mirror.abandon()],
+  ["a client that leaves", (mirror: ContextCopy) => mirror.abandon()],
   ["a daemon that is killed", async () => {}],
 ] as const) {
   test(`${what} in the middle of a file is no obstacle to the next transfer`, async () => {
     using made = scratch();
     const large = Buffer.alloc(5_000_000, "x");
-    const first = new Mirror(made.dir, () => {});
+    const first = new ContextCopy(made.dir, () => {});
     first.told(file("large", large.length), 0);
     await first.data(0, large);
     await end(first);
-    const next = new Mirror(made.dir, () => {});
+    const next = new ContextCopy(made.dir, () => {});
     next.told(file("large", large.length), 0);
     await next.data(0, large);
     await next.end(0);
@@ -68,11 +68,11 @@ for (const [what, end] of [
 
 test("names that are no UTF-8 come, and go when the client has them no more", () => {
   using made = scratch();
-  const first = new Mirror(made.dir, () => {});
+  const first = new ContextCopy(made.dir, () => {});
   first.told({ ...file("\xe9", 0), kind: "directory", mode: 0o755 }, 0);
   first.told({ ...file("\xff", 0), kind: "fifo" }, 1);
   first.finish();
   assert.deepEqual(readdirSync(first.files, "latin1").sort(), ["\xe9", "\xff"]);
-  new Mirror(made.dir, () => {}).finish();
+  new ContextCopy(made.dir, () => {}).finish();
   assert.deepEqual(readdirSync(first.files), []);
 });

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { answerTo } from "../../../src/build/buildkit/subrequests.ts";
+import { handleSubrequest } from "../../../src/build/buildkit/subrequests.ts";
 import type { BuildRequest } from "../../../src/build/types.ts";
 import { fakeBuilder } from "../engine/fakes.ts";
 
@@ -32,7 +32,7 @@ const data = Buffer.from(text).toString("base64");
 
 // Fields and columns as Docker 28.5 has them.
 test("answers about a Dockerfile have BuildKit's documents and tables", async () => {
-  const lint = await answerTo("frontend.lint")(question);
+  const lint = await handleSubrequest("frontend.lint")(question);
   const description =
     "JSON arguments recommended for ENTRYPOINT/CMD to prevent unintended behavior related to OS signals";
   const url = "https://docs.docker.com/go/dockerfile/rule/json-args-recommended/";
@@ -42,7 +42,7 @@ test("answers about a Dockerfile have BuildKit's documents and tables", async ()
     buildError: { message: "no such stage", location: {} },
   });
   assert.equal(lint["result.statuscode"], "1");
-  const outline = await answerTo("frontend.outline")(question);
+  const outline = await handleSubrequest("frontend.outline")(question);
   assert.deepEqual(JSON.parse(outline["result.json"] ?? ""), {
     name: "app",
     args: [{ name: "A", value: "1", description: "is a", location: at(2) }],
@@ -53,7 +53,7 @@ test("answers about a Dockerfile have BuildKit's documents and tables", async ()
     outline["result.txt"],
     "TARGET: app\n\nBUILD ARG   VALUE   DESCRIPTION\nA           1       is a\n\nSSH       REQUIRED\ndefault   true\n",
   );
-  const targets = await answerTo("frontend.targets")(question);
+  const targets = await handleSubrequest("frontend.targets")(question);
   assert.deepEqual(JSON.parse(targets["result.json"] ?? ""), {
     targets: [
       { name: "app", description: "it", base: "alpine", location: at(1) },
@@ -62,6 +62,9 @@ test("answers about a Dockerfile have BuildKit's documents and tables", async ()
     sources: [data],
   });
   assert.equal(targets["result.txt"], "TARGET    DESCRIPTION\napp       it\n(default) \n");
-  assert.match((await answerTo("frontend.subrequests.describe")(question))["result.txt"] ?? "", /^outline +1\.0\.0 /m);
-  assert.throws(() => answerTo("frontend.other"), /unsupported request frontend\.other/);
+  assert.match(
+    (await handleSubrequest("frontend.subrequests.describe")(question))["result.txt"] ?? "",
+    /^outline +1\.0\.0 /m,
+  );
+  assert.throws(() => handleSubrequest("frontend.other"), /unsupported request frontend\.other/);
 });

@@ -11,9 +11,9 @@ import { listenTls } from "../../../src/api/http/tls.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { ago, fields, table } from "../../../src/cli/show/table.ts";
 import { networkText, onePortText, serviceText, statusText } from "../../../src/cli/show/text.ts";
-import { ask, targetOf } from "../../../src/console/client.ts";
+import { engineRequest, targetOf } from "../../../src/console/client.ts";
 import type { StatusView } from "../../../src/engine/inspect/types.ts";
-import type { NetworkLook } from "../../../src/network/inspect/types.ts";
+import type { NetworkInfo } from "../../../src/network/inspect/types.ts";
 import { writeCertificates } from "../../support/certificates.ts";
 
 test("the engine is found as docker finds it", () => {
@@ -45,13 +45,13 @@ test("an engine that is not ours, a word of refusal, and nobody at all", async (
   const port = typeof address === "object" && address ? address.port : 0;
   const target = targetOf(`tcp://127.0.0.1:${port}`, {});
   try {
-    assert.deepEqual(await ask(target, "/ours/well"), { a: 1 });
-    await assert.rejects(ask(target, "/ours/x"), /^SkeinError: network nix not found$/);
-    await assert.rejects(ask(target, "/x"), /is not Skein/);
+    assert.deepEqual(await engineRequest(target, "/ours/well"), { a: 1 });
+    await assert.rejects(engineRequest(target, "/ours/x"), /^SkeinError: network nix not found$/);
+    await assert.rejects(engineRequest(target, "/x"), /is not Skein/);
   } finally {
     server.close();
   }
-  await assert.rejects(ask(target, "/ours/well"), /no engine answers at tcp:/);
+  await assert.rejects(engineRequest(target, "/ours/well"), /no engine answers at tcp:/);
 });
 
 test("an engine on TCP is asked with the client's certificate, and only one of our CA is believed", async () => {
@@ -72,12 +72,12 @@ test("an engine on TCP is asked with the client's certificate, and only one of o
   const target = (name: string) =>
     targetOf(`tcp://127.0.0.1:${front.port}`, { DOCKER_TLS_VERIFY: "1", DOCKER_CERT_PATH: join(dir, name) });
   try {
-    assert.deepEqual(await ask(target("ours"), "/skein/v1/status"), { well: true });
+    assert.deepEqual(await engineRequest(target("ours"), "/skein/v1/status"), { well: true });
     await assert.rejects(
-      ask(target("others"), "/skein/v1/status"),
+      engineRequest(target("others"), "/skein/v1/status"),
       /no engine answers at tcp:.*: .*(certificate|signature)/i,
     );
-    await assert.rejects(ask(target("none"), "/skein/v1/status"), /ENOENT.*ca\.pem/);
+    await assert.rejects(engineRequest(target("none"), "/skein/v1/status"), /ENOENT.*ca\.pem/);
   } finally {
     await front[Symbol.asyncDispose]();
     server.close();
@@ -166,7 +166,7 @@ warnings
   );
 });
 
-const network: NetworkLook = {
+const network: NetworkInfo = {
   id: "n1",
   name: "net1",
   driver: "overlay",

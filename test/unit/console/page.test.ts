@@ -1,7 +1,7 @@
 /** What the page works out by itself: filters, words. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { inWords, layoutFor } from "../../../console/task-layout.ts";
+import { describeTasks, layoutFor } from "../../../console/task-layout.ts";
 import { editsBetween } from "../../../console/edits.ts";
 import { matches, parseFilter } from "../../../console/filter.ts";
 import { fields, specFrom } from "../../../console/form.ts";
@@ -9,7 +9,7 @@ import { planSentence } from "../../../console/plan.ts";
 import { folded } from "../../../console/event-format.ts";
 import { add } from "../../../console/log-buffer.ts";
 import { ago, byName, bytes, count, list, number, rate } from "../../../console/format.ts";
-import type { Happening } from "../../../src/engine/inspect/types.ts";
+import type { StoredEvent } from "../../../src/engine/inspect/types.ts";
 
 test("one grammar for every list", () => {
   const rows = [
@@ -108,7 +108,7 @@ test("lines of several hosts in one order, the last ones kept", () => {
 });
 
 test("a task that crashes again and again is one entry among the events", () => {
-  const event = (type: string, name: string, at: number): Happening => {
+  const event = (type: string, name: string, at: number): StoredEvent => {
     return { at, type, action: "update", id: `${at}`, attributes: { name } };
   };
   const id = "a".repeat(25);
@@ -141,8 +141,8 @@ test("tiles have names while there is room, and a place for each task however ma
 
 test("what runs on a node in a few words", () => {
   const nameOf = (service: number) => ["web", "api", "db", "cache", "mail", "jobs", "cron"][service] ?? "";
-  assert.equal(inWords([], nameOf), "");
-  assert.equal(inWords([1], nameOf), "api");
-  assert.equal(inWords([0, 1, 1, 1], nameOf), "3 api and web");
-  assert.equal(inWords([0, 1, 2, 3, 4, 5, 6], nameOf), "web, api, db, cache, mail and 2 others");
+  assert.equal(describeTasks([], nameOf), "");
+  assert.equal(describeTasks([1], nameOf), "api");
+  assert.equal(describeTasks([0, 1, 1, 1], nameOf), "3 api and web");
+  assert.equal(describeTasks([0, 1, 2, 3, 4, 5, 6], nameOf), "web, api, db, cache, mail and 2 others");
 });

@@ -11,7 +11,7 @@ import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { withoutValues } from "../../../src/console/engine.ts";
-import { Keys } from "../../../src/console/session-tokens.ts";
+import { SessionTokens } from "../../../src/console/session-tokens.ts";
 import { json, route } from "../../../src/console/routes.ts";
 import { type Console, startConsole } from "../../../src/console/single-user.ts";
 
@@ -200,7 +200,7 @@ test("a link's key opens one session, once, within five minutes, and is taken fr
   }
 
   const clock = new VirtualClock();
-  const keys = new Keys(clock);
+  const keys = new SessionTokens(clock);
   const [early, late] = [keys.link(), keys.link()];
   clock.advance(5 * 60_000);
   assert.ok(keys.isSession(keys.open(early, "by") ?? ""));

@@ -9,7 +9,7 @@ import { after, before, test } from "node:test";
 import { WebSocket } from "ws";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { roles } from "../../../src/console/roles.ts";
-import { roleForSpec, wordsFor } from "../../../src/console/permissions.ts";
+import { roleForSpec, describeChange } from "../../../src/console/permissions.ts";
 import { identityOf } from "../../../src/console/team/oidc.ts";
 import { hashPassword, PasswordCheck, parseHash } from "../../../src/console/team/passwords.ts";
 import { startTeamConsole, type TeamConsole } from "../../../src/console/team/team.ts";
@@ -223,7 +223,7 @@ test("what a change takes, and what is told of it", () => {
   );
   const env = { path: ["TaskTemplate", "ContainerSpec", "Env"], from: ["A=secret"], to: ["A=other"] };
   assert.equal(
-    wordsFor([env, { path: ["Role"], from: "worker", to: "manager" }]),
+    describeChange([env, { path: ["Role"], from: "worker", to: "manager" }]),
     "TaskTemplate.ContainerSpec.Env, Role worker → manager",
   );
 });

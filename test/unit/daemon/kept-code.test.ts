@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
-import { loadKept } from "../../../src/daemon/code-cache.ts";
+import { loadWithCodeCache } from "../../../src/daemon/code-cache.ts";
 
 /** A module as the bundle has it. */
 const code = (word: string) =>
@@ -18,7 +18,7 @@ function place(t: TestContext) {
   const start = (word: string) => {
     writeFileSync(file, code(word));
     let hasFlags = false;
-    const { exports, keep } = loadKept<{ say(): string }>(file, dir, () => {
+    const { exports, keep } = loadWithCodeCache<{ say(): string }>(file, dir, () => {
       hasFlags = true;
     });
     assert.equal(exports.say(), `${word} daemon.js`);

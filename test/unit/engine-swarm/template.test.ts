@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeDescriptionSchema } from "#proto/docker/swarmkit/types_pb.js";
-import { payloadFiles } from "../../../src/engine/swarm/secret-files.ts";
+import { secretFiles } from "../../../src/engine/swarm/secret-files.ts";
 import { expandContainerSpec, taskContainerName, templateContext } from "../../../src/swarm/templates.ts";
 
 const task = create(TaskSchema, {
@@ -88,7 +88,7 @@ test("secrets and configs become files", () => {
           } as never)
         : undefined,
   };
-  const files = payloadFiles(task, spec, dependencies, context).map((file) => ({
+  const files = secretFiles(task, spec, dependencies, context).map((file) => ({
     ...file,
     data: Buffer.from(file.data).toString(),
   }));
@@ -100,14 +100,14 @@ test("secrets and configs become files", () => {
     ...dependencies,
     config: (id: string) => ({ id, spec: { data: Buffer.from("{{.Nope}}"), templating: { name: "golang" } } }) as never,
   };
-  assert.throws(() => payloadFiles(task, spec, broken, context), {
+  assert.throws(() => secretFiles(task, spec, broken, context), {
     message:
       "unable to get config from config store: failed to expand templated config b: template: expansion:1:2: " +
       `executing "expansion" at <.Nope>: can't evaluate field Nope in type *template.PayloadContext`,
   });
   const none = { secret: () => undefined, config: () => undefined };
   assert.throws(
-    () => payloadFiles(task, spec, none, context),
+    () => secretFiles(task, spec, none, context),
     /unable to get secret from secret store: secret a not found/,
   );
 });

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { claim } from "../../../src/daemon/directory-locks.ts";
-import { configOf, runtimePlaces } from "../../../src/daemon/previous-runtime.ts";
+import { configOf, runtimeDirectories } from "../../../src/daemon/previous-runtime.ts";
 import { containerdConfig, ownPaths } from "../../../src/runtime/containerd/config.ts";
 
 function places() {
@@ -65,7 +65,7 @@ test("a lock dies with its process, and its children do not inherit it", { timeo
 test("what outlived a daemon is found again by its own directories only", { timeout: 20_000 }, async () => {
   using at = places();
   const { dataRoot, runDir, other } = at;
-  const paths = ownPaths(runtimePlaces({ dataRoot, runDir }));
+  const paths = ownPaths(runtimeDirectories({ dataRoot, runDir }));
   for (const dir of [paths.root, `${runDir}/containerd/containerd`]) mkdirSync(dir, { recursive: true });
   writeFileSync(paths.config, containerdConfig(paths));
   const args = ["-e", "setInterval(() => {}, 1000); console.log(1)", "--", "--config", paths.config];

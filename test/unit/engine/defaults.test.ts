@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { deferred, Slots } from "../../../src/base/async.ts";
+import { deferred, Semaphore } from "../../../src/base/async.ts";
 import { containerDefaults, logWithDefaults, networkWithDefaults } from "../../../src/engine/defaults.ts";
 import { networkCreate } from "../../../src/engine/request-schemas.ts";
 
@@ -30,7 +30,7 @@ test("options of new networks, and the two that say which families they have", (
 
 test("slots: so many at a time, in their order, and a new limit counts from the next end on", async () => {
   let limit = 2;
-  const slots = new Slots(() => limit);
+  const slots = new Semaphore(() => limit);
   const ends = Array.from({ length: 5 }, () => deferred<void>());
   const begun: number[] = [];
   const jobs = ends.map(({ promise }, index) =>

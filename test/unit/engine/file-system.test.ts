@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fileSystemOf, withAddress, withoutPasswords } from "../../../src/engine/volumes/file-system.ts";
-import { hasFileServers, hasFileServersIn } from "../../../src/kernel/mounts/network-fs.ts";
+import { hasNetworkFs, hasNetworkFsIn } from "../../../src/kernel/mounts/network-fs.ts";
 
 test("a file server that is named gets its address", async () => {
   const find = async (name: string) => (name === "nas" ? "192.0.2.7" : assert.fail(`asked for ${name}`));
@@ -30,11 +30,11 @@ test("whether a host has file servers is seen in its mounts", () => {
   const line = (at: string, type: string) => `36 25 0:31 / ${at} rw,relatime shared:14 - ${type} nfs rw\n`;
   const usual =
     line("/", "ext4") + line("/proc/sys/fs/binfmt_misc", "autofs") + line("/sys/fs/fuse/connections", "fusectl");
-  assert.equal(hasFileServers(usual), false);
+  assert.equal(hasNetworkFs(usual), false);
   for (const type of ["nfs", "nfs4", "cifs", "ceph", "fuse.glusterfs", "autofs"]) {
-    assert.equal(hasFileServers(usual + line("/mnt/a\\040b", type)), true, type);
+    assert.equal(hasNetworkFs(usual + line("/mnt/a\\040b", type)), true, type);
   }
   const table = usual + line("/mnt/a\\040b/far", "nfs") + line("/mnt/a/near", "ext4");
-  const served = ["/mnt", "/mnt/a", "/mnt/a b", "/mnt/a b/far"].filter((dir) => hasFileServersIn(dir, table));
+  const served = ["/mnt", "/mnt/a", "/mnt/a b", "/mnt/a b/far"].filter((dir) => hasNetworkFsIn(dir, table));
   assert.deepEqual(served, ["/mnt", "/mnt/a b", "/mnt/a b/far"]);
 });

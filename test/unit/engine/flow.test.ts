@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Backlog, Flow } from "../../../src/engine/containers/io/backpressure.ts";
+import { Backlog, Backpressure } from "../../../src/engine/containers/io/backpressure.ts";
 
 function io() {
   const calls: string[] = [];
@@ -18,7 +18,7 @@ function io() {
 
 test("a process is held up by its slowest reader and goes on when none is behind", () => {
   const process = io();
-  const flow = new Flow(process);
+  const flow = new Backpressure(process);
   const [a, b] = [new Backlog(() => flow, 100), new Backlog(() => flow, 100)];
   a.add(100);
   assert.deepEqual(process.calls, []);
@@ -35,7 +35,7 @@ test("a process is held up by its slowest reader and goes on when none is behind
 
 test("after its end nothing holds the rest of the output back", () => {
   const process = io();
-  const flow = new Flow(process);
+  const flow = new Backpressure(process);
   const reader = new Backlog(() => flow, 1);
   reader.add(5);
   flow.open();

@@ -13,12 +13,12 @@ import { gunzipSync, inflateSync } from "node:zlib";
 import { decode, type ExtData, encode } from "@msgpack/msgpack";
 import { systemClock } from "../../../src/base/time/clock.ts";
 import { createLogger, nullLogger } from "../../../src/base/log.ts";
-import { Leftovers } from "../../../src/engine/deferred-cleanup.ts";
+import { DeferredCleanup } from "../../../src/engine/deferred-cleanup.ts";
 import { logFacts } from "../../../src/engine/logs/attributes.ts";
 import { forwardingDriver } from "../../../src/engine/logs/drivers.ts";
 import { Forwarding } from "../../../src/engine/logs/forward/forwarding.ts";
 import { fieldName } from "../../../src/engine/logs/forward/journald.ts";
-import { Pieces } from "../../../src/engine/logs/forward/partial-lines.ts";
+import { PartialLines } from "../../../src/engine/logs/forward/partial-lines.ts";
 import type { LogLine } from "../../../src/engine/logs/forward/types.ts";
 import { ContainerLog } from "../../../src/engine/logs/log.ts";
 import { verifyLog } from "../../../src/engine/logs/validate.ts";
@@ -92,7 +92,7 @@ test("GELF: fields, compression, chunks, TCP", () => {
 });
 
 test("Fluentd: entries, exact times, pieces, confirmation", () => {
-  const pieces = new Pieces();
+  const pieces = new PartialLines();
   const entry = (text: string) => pieces.line({ stream: "stdout", line: Buffer.from(text), time });
   const lines = [entry("whole\n"), entry("be"), entry("gun\n")];
   const config = { "fluentd-sub-second-precision": "true", "fluentd-request-ack": "true", tag: "t", env: "A" };
@@ -178,7 +178,12 @@ async function setup() {
   const words: string[] = [];
   const log = createLogger((text) => void words.push(text));
   const make = () => {
-    const forwarding = new Forwarding(join(root, "unsent"), systemClock, log, new Leftovers(systemClock, nullLogger));
+    const forwarding = new Forwarding(
+      join(root, "unsent"),
+      systemClock,
+      log,
+      new DeferredCleanup(systemClock, nullLogger),
+    );
     forwarding.load();
     return forwarding;
   };

@@ -7,7 +7,7 @@ import { after, test } from "node:test";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { createEvents } from "../../../src/engine/events.ts";
-import { History } from "../../../src/engine/event-store.ts";
+import { EventStore } from "../../../src/engine/event-store.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-history-"));
 after(() => rmSync(dir, { recursive: true }));
@@ -19,7 +19,7 @@ test("kept over a restart, found by words, in pages; old ones go", async () => {
   const clock = new VirtualClock(1_800_000_000_000);
   const events = createEvents(clock);
   const place = join(dir, "events");
-  const first = new History(place, events, clock, nullLogger);
+  const first = new EventStore(place, events, clock, nullLogger);
   const task = (id: string, state: string) =>
     events.emit({ type: "task", action: "update", id, attributes: { service: "web", "state.new": state } });
   events.emit({ type: "service", action: "create", id: "s1", attributes: { name: "web" } });
@@ -34,7 +34,7 @@ test("kept over a restart, found by words, in pages; old ones go", async () => {
   const [file = ""] = readdirSync(place);
   appendFileSync(join(place, file), '{"at":17');
 
-  const second = new History(place, events, clock, nullLogger);
+  const second = new EventStore(place, events, clock, nullLogger);
   const states = (await second.read(all)).map(({ action, attributes }) => attributes["state.new"] ?? action);
   assert.deepEqual(states, ["failed", "running", "create"], "newest first, without what is not worth a line");
   assert.equal((await second.read({ ...all, about: "web FAILED" })).length, 1);
@@ -46,11 +46,11 @@ test("kept over a restart, found by words, in pages; old ones go", async () => {
     events.emit({ type: "node", action: "update", id: "n", attributes: { name: `day${day}` } });
     await second.flush();
     await second[Symbol.asyncDispose]();
-    await using next = new History(place, events, clock, nullLogger);
+    await using next = new EventStore(place, events, clock, nullLogger);
     events.emit({ type: "node", action: "update", id: "n", attributes: { name: `day${day}b` } });
     await next.flush();
   }
-  await using last = new History(place, events, clock, nullLogger);
+  await using last = new EventStore(place, events, clock, nullLogger);
   const kept = await last.read(all);
   assert.ok(kept.every(({ at }) => at > clock.now() - 9 * DAY));
   assert.ok(kept.some(({ attributes }) => attributes.name === "day9b"));

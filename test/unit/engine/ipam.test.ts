@@ -1,15 +1,15 @@
 /** What `network create` for the swarm may not ask, in Docker's words. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type AskedPool, checkIpam } from "../../../src/engine/networks/ipam.ts";
+import { type RequestedPool, checkIpam } from "../../../src/engine/networks/ipam.ts";
 
-const pool = (Subnet: string, more: Partial<AskedPool> = {}): AskedPool => ({
+const pool = (Subnet: string, more: Partial<RequestedPool> = {}): RequestedPool => ({
   Subnet,
   IPRange: "",
   Gateway: "",
   ...more,
 });
-const refused = (pools: AskedPool[], text: string, ipv6 = false) =>
+const refused = (pools: RequestedPool[], text: string, ipv6 = false) =>
   assert.throws(() => checkIpam(pools, ipv6), { message: `invalid network config:\n${text}`, code: "invalid" });
 
 test("what is right passes: host bits, ranges, gateways, auxiliary addresses, both families", () => {

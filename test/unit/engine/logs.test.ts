@@ -15,8 +15,8 @@ import { dirname, join } from "node:path";
 import { test } from "node:test";
 import { gunzipSync } from "node:zlib";
 import { nullLogger } from "../../../src/base/log.ts";
-import { Flow } from "../../../src/engine/containers/io/backpressure.ts";
-import { LogIntake } from "../../../src/engine/logs/write-buffer.ts";
+import { Backpressure } from "../../../src/engine/containers/io/backpressure.ts";
+import { LogWriteBuffer } from "../../../src/engine/logs/write-buffer.ts";
 import { LineCutter, MAX_LINE } from "../../../src/engine/logs/lines.ts";
 import { ContainerLog } from "../../../src/engine/logs/log.ts";
 import { rotationOf } from "../../../src/engine/logs/rotation.ts";
@@ -223,6 +223,6 @@ test("a long line is cut between characters", async () => {
 
 test("non-blocking drops nothing while nothing waits, however small its buffer", async () => {
   using it = withLog({ mode: "non-blocking", "max-buffer-size": "4k" });
-  new LogIntake(it.log, new Flow(new FakeProcess().io)).take(chunk("line\n".repeat(1000)));
+  new LogWriteBuffer(it.log, new Backpressure(new FakeProcess().io)).take(chunk("line\n".repeat(1000)));
   assert.equal((await read(it.log)).length, 1000);
 });

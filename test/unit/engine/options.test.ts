@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
-import { discardUnsupported, verifyLimits } from "../../../src/engine/containers/config/limits.ts";
+import { discardUnsupported, validateLimits } from "../../../src/engine/containers/config/limits.ts";
 import { parseLink } from "../../../src/engine/containers/network/links.ts";
 import { detailsText, logAttributes, verifyLogAttributes } from "../../../src/engine/logs/attributes.ts";
 import { type HostConfig, hostConfig } from "../../../src/engine/request-schemas.ts";
@@ -17,7 +17,7 @@ import { request, settle, testHost } from "./fakes.ts";
 const host = (fields: object) => hostConfig(fields, "");
 
 test("limits are refused in Docker's words", () => {
-  const refuses = (fields: object, words: RegExp) => assert.throws(() => verifyLimits(host(fields)), words);
+  const refuses = (fields: object, words: RegExp) => assert.throws(() => validateLimits(host(fields)), words);
   refuses({ Memory: 5 }, /Minimum memory limit allowed is 6MB/);
   refuses({ MemoryReservation: 5 }, /Minimum memory reservation allowed is 6MB/);
   refuses({ MemorySwappiness: 101 }, /valid memory swappiness range is 0-100/);
@@ -28,7 +28,7 @@ test("limits are refused in Docker's words", () => {
   refuses({ CpusetCpus: "0,99998" }, /Requested CPUs are not available - requested 0,99998, available: /);
   refuses({ BlkioWeight: 5 }, /Range of blkio weight/);
   refuses({ BlkioDeviceReadBps: [{ Path: "/dev/null", Rate: -1 }] }, /invalid device rate for BlkioDeviceReadBps/);
-  verifyLimits(host({ CpusetCpus: "0", NanoCpus: 1e7, MemorySwappiness: -1, OomScoreAdj: -1000 }));
+  validateLimits(host({ CpusetCpus: "0", NanoCpus: 1e7, MemorySwappiness: -1, OomScoreAdj: -1000 }));
 });
 
 test("ports published in the host's network are discarded with a warning", () => {

@@ -12,7 +12,7 @@ import {
 } from "#proto/docker/swarmkit/objects_pb.js";
 import { ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { serviceMark } from "../../../src/engine/watch/findings.ts";
+import { serviceFinding } from "../../../src/engine/watch/findings.ts";
 import { serviceRow } from "../../../src/engine/watch/rows.ts";
 import { WatchTable } from "../../../src/engine/watch/table.ts";
 import type { PlacementRow, ServiceRow, Summary, WatchLine } from "../../../src/engine/watch/types.ts";
@@ -284,12 +284,12 @@ test("a service that lacks tasks is marked with the reason that the managers hav
   const failures = ["a", "b", "c"].map((id) => task(id, TaskState.FAILED, "task: non-zero exit (1)"));
   const lacking = serviceRow(service(), [task("t1", TaskState.RUNNING), waits, ...failures], world);
   assert.equal(lacking.failures, 3);
-  const mark = serviceMark(lacking);
+  const mark = serviceFinding(lacking);
   assert.equal(mark?.level, "bad");
   assert.match(mark?.what ?? "", /^1 of 2 tasks run, failed 3 times/);
   assert.match(mark?.why ?? "", /^no suitable node/, "what hinders the one that waits goes before what ended others");
   const well = serviceRow(service(), [task("t1", TaskState.RUNNING), task("t3", TaskState.RUNNING)], world);
-  assert.equal(serviceMark(well), undefined);
+  assert.equal(serviceFinding(well), undefined);
 });
 
 test("a table that is opened again while others are open is not what it was", async () => {

@@ -2,7 +2,7 @@
 import { keyRing } from "../../../src/gossip/keys.ts";
 import { Keyring } from "../../../src/gossip/memberlist/crypto.ts";
 import { encodeMessage } from "../../../src/gossip/memberlist/messages.ts";
-import { sealPacket } from "../../../src/gossip/memberlist/packet.ts";
+import { encodePacket } from "../../../src/gossip/memberlist/packet.ts";
 import { type DbMessage, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import type { TableMessage } from "../../../src/gossip/networkdb/wire.ts";
 import { Cluster, testKeys } from "./harness.ts";
@@ -17,7 +17,7 @@ export async function setUp(seed: number) {
   const node = await cluster.start(1);
   await cluster.run(node.gossip.joinNetwork("n"));
   const transport = cluster.network.open("10.0.0.9");
-  const send = (message: Uint8Array) => transport.send("10.0.0.1", 7946, sealPacket(ring, message, false));
+  const send = (message: Uint8Array) => transport.send("10.0.0.1", 7946, encodePacket(ring, message, false));
   const user = (message: DbMessage) => send(Buffer.concat([Buffer.from([8]), encodeDb(message)]));
   const alive = (incarnation = 1) =>
     send(

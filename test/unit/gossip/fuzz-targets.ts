@@ -7,14 +7,14 @@ import assert from "node:assert/strict";
 import { Keyring } from "../../../src/gossip/memberlist/crypto.ts";
 import { lzwDecode, lzwEncode } from "../../../src/gossip/memberlist/lzw.ts";
 import { decodeMessage, encodeMessage } from "../../../src/gossip/memberlist/messages.ts";
-import { encodeCompounds, encodeCompress, openPacket } from "../../../src/gossip/memberlist/packet.ts";
+import { encodeCompounds, encodeCompress, decodePacket } from "../../../src/gossip/memberlist/packet.ts";
 import {
   decodePushPull,
   decodeUserStream,
   encodePushPull,
   encodeUserStream,
 } from "../../../src/gossip/memberlist/pushpull.ts";
-import { openStream, StreamError } from "../../../src/gossip/memberlist/stream-codec.ts";
+import { decodeStream, StreamError } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { type DbMessage, decodeDb, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import { decodeEntryNode } from "../../../src/network/discovery/mesh-record.ts";
 import { decodeEndpoint, decodePeer } from "../../../src/network/discovery/records.ts";
@@ -160,7 +160,7 @@ export const targets: Record<string, Target> = {
         assert.ok(++accepted <= 4_096, "too many messages of one packet");
         seen.push(part[0] === 8 ? walkDb(part.subarray(1)) : message(part));
       };
-      openPacket(openRing, bytes, accept, (why) => seen.push(why));
+      decodePacket(openRing, bytes, accept, (why) => seen.push(why));
       return shape(seen);
     },
   },
@@ -175,7 +175,7 @@ export const targets: Record<string, Target> = {
       ...messageSeeds.slice(0, 3),
     ],
     run(bytes) {
-      const plain = openStream(openRing, Buffer.alloc(5), bytes);
+      const plain = decodeStream(openRing, Buffer.alloc(5), bytes);
       if (plain[0] === 8) return `user(${safely(decodeUserStream(plain), 0)})`;
       if (plain[0] !== 6) return message(plain);
       const state = decodePushPull(plain);

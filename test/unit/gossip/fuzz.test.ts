@@ -10,9 +10,9 @@ import { keyRing } from "../../../src/gossip/keys.ts";
 import { Keyring } from "../../../src/gossip/memberlist/crypto.ts";
 import { lzwDecode, lzwEncode } from "../../../src/gossip/memberlist/lzw.ts";
 import { encodeMessage } from "../../../src/gossip/memberlist/messages.ts";
-import { encodeCompounds, encodeCompress, openPacket, sealPacket } from "../../../src/gossip/memberlist/packet.ts";
+import { encodeCompounds, encodeCompress, decodePacket, encodePacket } from "../../../src/gossip/memberlist/packet.ts";
 import { decodePushPull, encodePushPull, encodeUserStream } from "../../../src/gossip/memberlist/pushpull.ts";
-import { sealStream } from "../../../src/gossip/memberlist/stream-codec.ts";
+import { encodeStream } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import type { GossipStream, Transport } from "../../../src/gossip/types.ts";
 import { Cluster, seeded, testKeys } from "./harness.ts";
@@ -125,9 +125,9 @@ test("damaged messages, sealed with the right key, are survived by a whole node"
   for (; rounds < ROUNDS || Date.now() < end; rounds++) {
     const whole = seeds[Math.floor(random() * seeds.length)] ?? Buffer.alloc(0);
     const bytes = random() < 0.1 ? whole : damage(whole, random);
-    packet(sealPacket(ring, bytes, random() < 0.5));
-    packet(damage(sealPacket(ring, whole, true), random));
-    stream(streamOf(random() < 0.8 ? sealStream(ring, bytes) : damage(sealStream(ring, whole), random)));
+    packet(encodePacket(ring, bytes, random() < 0.5));
+    packet(damage(encodePacket(ring, whole, true), random));
+    stream(streamOf(random() < 0.8 ? encodeStream(ring, bytes) : damage(encodeStream(ring, whole), random)));
     if (rounds % 50 === 0) await cluster.pass(random());
   }
   await cluster.pass(1);
@@ -160,7 +160,7 @@ test("an LZW bomb is refused before it is large", () => {
   assert.ok(bomb.length < 1 << 15);
   assert.throws(() => lzwDecode(bomb, 1 << 20), /too large/);
   let dropped = "";
-  openPacket(ring, ring.seal(encodeCompress(Buffer.alloc(10 << 20))), nothing, (reason) => {
+  decodePacket(ring, ring.seal(encodeCompress(Buffer.alloc(10 << 20))), nothing, (reason) => {
     dropped = reason;
   });
   assert.equal(dropped, "malformed");
@@ -170,7 +170,7 @@ test("messages nested too deep are refused", () => {
   let bytes: Buffer = Buffer.from([8, 1]);
   for (let i = 0; i < 6; i++) bytes = encodeCompounds([bytes])[0] ?? bytes;
   const drops: string[] = [];
-  openPacket(ring, ring.seal(bytes), nothing, (reason) => drops.push(reason));
+  decodePacket(ring, ring.seal(bytes), nothing, (reason) => drops.push(reason));
   assert.deepEqual(drops, ["malformed"]);
 });
 

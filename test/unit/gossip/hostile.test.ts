@@ -3,10 +3,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Keyring } from "../../../src/gossip/memberlist/crypto.ts";
 import { encodeMessage } from "../../../src/gossip/memberlist/messages.ts";
-import { encodeCompounds, encodeCompress, sealPacket } from "../../../src/gossip/memberlist/packet.ts";
+import { encodeCompounds, encodeCompress, encodePacket } from "../../../src/gossip/memberlist/packet.ts";
 import { encodeUserStream } from "../../../src/gossip/memberlist/pushpull.ts";
 import { MemberState } from "../../../src/gossip/memberlist/state.ts";
-import { sealStream } from "../../../src/gossip/memberlist/stream-codec.ts";
+import { encodeStream } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import { Peers } from "../../../src/gossip/networkdb/peers.ts";
 import { GossipTables } from "../../../src/gossip/networkdb/tables.ts";
@@ -74,11 +74,11 @@ test("a replay of what was deleted and forgotten is set right by whose it was", 
 test("without the key: packets and streams are dropped before anything is read", async () => {
   const { cluster, packet, stream, stats } = await setUp(3);
   await using _ = cluster;
-  packet(sealPacket(wrong, ping, true));
+  packet(encodePacket(wrong, ping, true));
   packet(ping);
   packet(Buffer.alloc(0));
   packet(Buffer.alloc(65_507, 1));
-  await stream(sealStream(wrong, ping));
+  await stream(encodeStream(wrong, ping));
   await stream(Buffer.concat([ping, Buffer.alloc(10)]));
   await cluster.pass(1);
   assert.equal(stats("dropped.undecryptable"), 4);
@@ -88,7 +88,7 @@ test("without the key: packets and streams are dropped before anything is read",
 test("one byte less, anywhere at the end: nothing that is cut opens", async () => {
   const { cluster, packet, stats } = await setUp(4);
   await using _ = cluster;
-  const whole = sealPacket(ring, ping, true);
+  const whole = encodePacket(ring, ping, true);
   for (let length = 0; length < whole.length; length++) packet(whole.subarray(0, length));
   await cluster.pass(1);
   assert.equal(stats("dropped.undecryptable"), whole.length);
@@ -124,7 +124,7 @@ test("streams that claim too much, alone and together, and too many of them", as
   await cluster.pass(0.1);
   assert.equal(stats("dropped.streamLimit"), 5);
   await cluster.pass(12);
-  await stream(sealStream(ring, encodeUserStream(Buffer.from("x"))));
+  await stream(encodeStream(ring, encodeUserStream(Buffer.from("x"))));
   await cluster.pass(0.1);
   assert.equal(stats("streams"), 1, "who says nothing is cut off, and others have their place");
 });
@@ -152,7 +152,7 @@ test("a compound of rubbish is given up", async () => {
   const { cluster, stream, stats } = await setUp(7);
   await using _ = cluster;
   const messages = Array.from({ length: 5_000 }, () => Buffer.from([0xff, 0xff]));
-  await stream(sealStream(ring, encodeUserStream(encodeDb({ kind: "compound", messages }))));
+  await stream(encodeStream(ring, encodeUserStream(encodeDb({ kind: "compound", messages }))));
   await cluster.pass(0.1);
   assert.equal(stats("dropped.dbMalformed"), 1_000);
 });
@@ -197,7 +197,7 @@ test("others say that we left, or that we deleted what we have: we say it anew, 
   cluster.network.partition((_, to) => to === "10.0.0.1");
   const thief = cluster.network.open("10.0.0.9");
   const tell = (message: Parameters<typeof encodeDb>[0]) =>
-    thief.send("10.0.0.2", 7946, sealPacket(ring, Buffer.concat([Buffer.from([8]), encodeDb(message)]), false));
+    thief.send("10.0.0.2", 7946, encodePacket(ring, Buffer.concat([Buffer.from([8]), encodeDb(message)]), false));
   tell(deleted);
   tell({ kind: "network", type: "leave", ltime: 500n, node: name, networkId: "n" });
   await cluster.pass(0.1);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { systemClock } from "../../../src/base/time/clock.ts";
-import { afterReading } from "../../../src/gossip/memberlist/late-timer.ts";
+import { afterPendingInput } from "../../../src/gossip/memberlist/late-timer.ts";
 import { hand, setUp } from "./fake-peer.ts";
 
 test("a table event before its owner's network event, before the owner itself", async () => {
@@ -124,7 +124,7 @@ test("a stalled process reads before it judges", async () => {
   let now = 0;
   // A clock whose timer fires two seconds late, as after a long garbage collection.
   const late = { ...systemClock, now: () => now, after: (ms: number, fn: () => void) => cluster.clock.after(ms, fn) };
-  afterReading(late, 500, 300, () => verdicts.push(now));
+  afterPendingInput(late, 500, 300, () => verdicts.push(now));
   now = 2500;
   await cluster.pass(0.6);
   assert.deepEqual(verdicts, []);

@@ -18,7 +18,7 @@ import {
   encodeCompounds,
   encodeCompress,
   encodeCrc,
-  openPacket,
+  decodePacket,
 } from "../../../src/gossip/memberlist/packet.ts";
 import {
   decodePushPull,
@@ -26,7 +26,7 @@ import {
   encodePushPull,
   encodeUserStream,
 } from "../../../src/gossip/memberlist/pushpull.ts";
-import { openStream } from "../../../src/gossip/memberlist/stream-codec.ts";
+import { decodeStream } from "../../../src/gossip/memberlist/stream-codec.ts";
 import { type DbMessage, decodeDb, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import type { TableMessage } from "../../../src/gossip/networkdb/wire.ts";
 import { seeded } from "./harness.ts";
@@ -129,13 +129,13 @@ test("sealed packet and stream", () => {
   const ring = new Keyring([Buffer.from("fedcba9876543210"), Buffer.from("0123456789abcdef")]);
   const packet = hex("0154d80a5cb46426f6c20dd093e6d5f4b8b61bf848a47927c4b132ffce35dfc2d0");
   const seen: string[] = [];
-  openPacket(ring, packet, (message) => seen.push(toHex(message)), assert.fail);
+  decodePacket(ring, packet, (message) => seen.push(toHex(message)), assert.fail);
   assert.deepEqual(seen, ["08010203"]);
   const stream = hex("0a000000210161c37b463c88c521cab22493b43e8dd04ed2a73ff107e2b01857553eb0fb5ecb");
-  assert.equal(toHex(openStream(ring, stream.subarray(0, 5), stream.subarray(5))), "08010203");
+  assert.equal(toHex(decodeStream(ring, stream.subarray(0, 5), stream.subarray(5))), "08010203");
   const primary = new Keyring([Buffer.from("0123456789abcdef")]);
   assert.equal(toHex(primary.seal(hex("08010203"), undefined, packet.subarray(1, 13))), toHex(packet));
-  assert.throws(() => openStream(primary, hex("0a00000022"), stream.subarray(5)), /streamUndecryptable/);
+  assert.throws(() => decodeStream(primary, hex("0a00000022"), stream.subarray(5)), /streamUndecryptable/);
 });
 
 const peerRecord = "0a0b31302e302e312e332f3234121130323a34323a30613a30303a30313a30331a0c3139322e3136382e312e3130";

@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
 import { after, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { ownProcs, withQuickMoves } from "../../../src/kernel/process/cgroup-migration-warmup.ts";
+import { ownProcs, withCgroupWarmup } from "../../../src/kernel/process/cgroup-migration-warmup.ts";
 
 const home = ownProcs() ?? "";
 const away = `${dirname(home)}/skein-moves-${process.pid}`;
@@ -21,7 +21,7 @@ test("the file that names this process is found", () => {
 
 test("who is moved by somebody else meanwhile is not moved back; a job's result and error are its own", async () => {
   mkdirSync(away);
-  const result = await withQuickMoves(async () => {
+  const result = await withCgroupWarmup(async () => {
     await delay(30);
     // At the very moment of a move of its own it may be taken back; not again and again.
     for (let tries = 0; tries < 20 && !isIn(`${away}/cgroup.procs`); tries++) {
@@ -32,7 +32,7 @@ test("who is moved by somebody else meanwhile is not moved back; a job's result 
   });
   assert.deepEqual([result, isIn(home), isIn(`${away}/cgroup.procs`)], ["done", false, true]);
   await assert.rejects(
-    withQuickMoves(() => Promise.reject(new Error("no"))),
+    withCgroupWarmup(() => Promise.reject(new Error("no"))),
     /no/,
   );
 });

@@ -5,8 +5,8 @@ import {
   closeRule,
   type ForwardPolicy,
   forwardPolicies,
-  passageChanges,
-  passageRule,
+  forwardRuleChanges,
+  forwardAcceptRule,
 } from "../../../src/kernel/netfilter/forward-policy.ts";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
 import { openNft } from "../../../src/kernel/netfilter/nft.ts";
@@ -18,9 +18,9 @@ test("a policy that drops is passed by two rules per device, behind the operator
   using ns = scratchNetNs();
   using nft = openNft(ns);
   const bring = (...devices: string[]) => {
-    const { add, remove } = passageChanges(forwardPolicies(nft, "ours"), devices);
+    const { add, remove } = forwardRuleChanges(forwardPolicies(nft, "ours"), devices);
     for (const one of remove) nft.run(closeRule(one));
-    for (const one of add) nft.run(passageRule(one, "ours"));
+    for (const one of add) nft.run(forwardAcceptRule(one, "ours"));
     return add.length + remove.length;
   };
   const rules = () =>
@@ -47,7 +47,7 @@ test("a policy that drops is passed by two rules per device, behind the operator
   ]);
   assert.equal(bring("b0", "br-0123456789ab"), 0, "as it should be");
   assert.equal(bring("b0"), 2, "a device went");
-  nft.run(passageRule({ family: "ip", direction: "iifname", device: "b0" }, "ours"));
+  nft.run(forwardAcceptRule({ family: "ip", direction: "iifname", device: "b0" }, "ours"));
   assert.equal(bring("b0"), 1, "one that is there twice");
   assert.deepEqual(rules(), [...before, of("iifname", "b0"), of("oifname", "b0")]);
   nft.run("flush chain ip filter FORWARD");
@@ -62,7 +62,7 @@ test("each family for itself", () => {
     { family: "ip", drops: false, passages: [] },
     { family: "ip6", drops: true, passages: [{ family: "ip6", direction: "oifname", device: "b0", handle: 7 }] },
   ];
-  assert.deepEqual(passageChanges(policies, ["b0"]), {
+  assert.deepEqual(forwardRuleChanges(policies, ["b0"]), {
     add: [{ family: "ip6", direction: "iifname", device: "b0" }],
     remove: [],
   });

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { spawnQuickly } from "../../../src/kernel/process/spawn.ts";
+import { posixSpawn } from "../../../src/kernel/process/spawn.ts";
 
 test("a child gets its directory, environment and descriptor, no signals of ours, and is reaped", async (t) => {
   const cwd = mkdtempSync(join(tmpdir(), "spawn-"));
@@ -12,7 +12,7 @@ test("a child gets its directory, environment and descriptor, no signals of ours
   const descriptor = openSync(join(cwd, "told"), "w");
   const script = 'echo "$PWD $WORD"; ls /proc/self/fd | wc -l; grep -E "Sig(Ign|Blk)" /proc/self/status';
   const environment = ["WORD=two words", `PATH=${process.env.PATH}`];
-  const pid = spawnQuickly("/bin/sh", ["-c", `{ ${script}; } >&3`], { cwd, environment, descriptor });
+  const pid = posixSpawn("/bin/sh", ["-c", `{ ${script}; } >&3`], { cwd, environment, descriptor });
   closeSync(descriptor);
   for (let wait = 0; existsSync(`/proc/${pid}`); wait++) {
     assert.ok(wait < 500, "it is reaped");
@@ -30,6 +30,6 @@ test("a child gets its directory, environment and descriptor, no signals of ours
 
 test("a program that is not there is told at once", () => {
   const descriptor = openSync("/dev/null", "r");
-  assert.throws(() => spawnQuickly("/no/such", [], { cwd: "/", environment: [], descriptor }), { code: "ENOENT" });
+  assert.throws(() => posixSpawn("/no/such", [], { cwd: "/", environment: [], descriptor }), { code: "ENOENT" });
   closeSync(descriptor);
 });

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { addressValue, taskKey } from "../../../src/network/balancer/vip-bpf.ts";
-import { AtConnect } from "../../../src/network/datapath/vip-bpf-maps.ts";
+import { VipBpfMaps } from "../../../src/network/datapath/vip-bpf-maps.ts";
 import type { NetNs } from "../../../src/kernel/types.ts";
 import { random } from "../../support/random.ts";
 
@@ -40,7 +40,7 @@ for (const room of [1000, 6]) {
     };
     const warned: string[] = [];
     const log = { ...nullLogger, warn: (text: string) => warned.push(text) };
-    const atConnect = new AtConnect(log, { callers, tasks, [Symbol.dispose]() {} });
+    const atConnect = new VipBpfMaps(log, { callers, tasks, [Symbol.dispose]() {} });
     const services = () =>
       vips
         .filter(() => below(4) > 0)

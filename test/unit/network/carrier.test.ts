@@ -9,10 +9,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { createLogger } from "../../../src/base/log.ts";
 import { close } from "../../../src/kernel/sockets/epoll.ts";
 import { hostSocket } from "../../../src/kernel/sockets/socket.ts";
-import { Carrier } from "../../../src/network/userland-proxy/proxy.ts";
+import { UserlandProxy } from "../../../src/network/userland-proxy/proxy.ts";
 import type { FixedRoute } from "../../../src/network/userland-proxy/types.ts";
 
-const carrier = new Carrier();
+const carrier = new UserlandProxy();
 const lines: string[] = [];
 const log = createLogger((line) => lines.push(line));
 

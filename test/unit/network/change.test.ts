@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { planHost } from "../../../src/network/plan/host.ts";
 import { planIpsec } from "../../../src/network/plan/ipsec.ts";
-import { stepBetween } from "../../../src/network/plan/nft-diff.ts";
+import { diffNftTables } from "../../../src/network/plan/nft-diff.ts";
 import { type PlannedTable, tableId } from "../../../src/network/plan/nft-table.ts";
 import { planChange } from "../../../src/network/reconcile/incremental.ts";
 import { type Actual, describe, diff } from "../../../src/network/reconcile/diff.ts";
@@ -31,7 +31,7 @@ const firewall = (plan: ReturnType<typeof host>): PlannedTable => {
   return table;
 };
 const script = (from: ReturnType<typeof host>, to: ReturnType<typeof host>) =>
-  String(stepBetween(firewall(from), firewall(to)));
+  String(diffNftTables(firewall(from), firewall(to)));
 
 test("a new network is one device, its address and switches, and four lines of nftables", () => {
   const before = host(thousand);

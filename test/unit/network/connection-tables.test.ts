@@ -2,22 +2,22 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { createLogger } from "../../../src/base/log.ts";
-import { type ConnectionTable, ConnectionTables } from "../../../src/network/maintenance/conntrack-usage.ts";
+import { type ConntrackTable, ConntrackUsage } from "../../../src/network/maintenance/conntrack-usage.ts";
 
 test("a full connection table is told once, and once that it has room again", async () => {
   const clock = new VirtualClock();
   const lines: string[] = [];
   const log = createLogger((line) => lines.push(line));
-  let tables: ConnectionTable[] = [];
+  let tables: ConntrackTable[] = [];
   let refused = 7;
-  const use = (owner: string, count: number): ConnectionTable => ({
+  const use = (owner: string, count: number): ConntrackTable => ({
     owner,
     count,
     max: 1000,
     losses: () => ({ refused, displaced: 0 }),
   });
-  using watched = new ConnectionTables({ clock, log, read: () => tables });
-  const at = async (...now: ConnectionTable[]) => {
+  using watched = new ConntrackUsage({ clock, log, read: () => tables });
+  const at = async (...now: ConntrackTable[]) => {
     tables = now;
     await clock.advance(5_000);
     return watched

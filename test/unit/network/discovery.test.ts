@@ -13,7 +13,7 @@ import {
   PEER_TABLE,
 } from "../../../src/network/discovery/records.ts";
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
-import { ServiceNames, type ServicePort } from "../../../src/network/dns/records.ts";
+import { DnsRecords, type ServicePort } from "../../../src/network/dns/records.ts";
 import { verboseOf } from "../../../src/network/inspect/verbose.ts";
 import { endpoint } from "./fixtures.ts";
 
@@ -33,7 +33,7 @@ const participant = (n: number, partial: Partial<Participant> = {}): Participant
 });
 const net = { name: "net1", ingress: false };
 const namesOf = (network: typeof net, participants: Participant[], portsOf?: (id: string) => ServicePort[]) =>
-  new ServiceNames(network, portsOf).follow(participants);
+  new DnsRecords(network, portsOf).follow(participants);
 
 test("records are those of the wire", () => {
   const peer = encodePeer(endpoint({ networkId: "n", ipv4: "10.0.1.3/24", mac: "02:42:0a:00:01:03" }), "192.168.1.10");

@@ -17,7 +17,7 @@ import { Namespaces } from "../../../src/network/reconcile/namespaces.ts";
 import { Reconciler } from "../../../src/network/reconcile/reconciler.ts";
 import type { Depth } from "../../../src/network/reconcile/snapshot.ts";
 import { Repairs } from "../../../src/network/maintenance/repairs.ts";
-import { Upkeep } from "../../../src/network/maintenance/resync.ts";
+import { PeriodicResync } from "../../../src/network/maintenance/resync.ts";
 import { random } from "../../support/random.ts";
 import { ipam, network, world } from "./fixtures.ts";
 
@@ -149,7 +149,14 @@ test("passes list the entries of a small switch each time, of a large one each t
       return new Map();
     },
   } as unknown as Core;
-  const upkeep = new Upkeep({ core, repairs: new Repairs(), before: nothing, repin: () => [], look() {}, after() {} });
+  const upkeep = new PeriodicResync({
+    core,
+    repairs: new Repairs(),
+    before: nothing,
+    repin: () => [],
+    look() {},
+    after() {},
+  });
   t.after(() => upkeep.close());
   const listingsOfForty = async () => {
     await calm();

@@ -1,6 +1,6 @@
 /** States for tests: small, named, complete. */
-import { NetworkTable } from "../../../src/network/networks/network-index.ts";
-import { nothingDiscovered, type NetworkWorld } from "../../../src/network/plan/inputs.ts";
+import { NetworkIndex } from "../../../src/network/networks/network-index.ts";
+import { nothingDiscovered, type PlanInputs } from "../../../src/network/plan/inputs.ts";
 import type { EndpointState, NetworkState, SandboxState } from "../../../src/network/state.ts";
 import type { IpamPool, NetworkSpec } from "../../../src/network/types.ts";
 
@@ -67,11 +67,11 @@ export function sandbox(id: string, endpoints: EndpointState[], partial: Partial
   };
 }
 
-export function world(networks: NetworkState[], sandboxes: SandboxState[], cluster = true): NetworkWorld {
+export function world(networks: NetworkState[], sandboxes: SandboxState[], cluster = true): PlanInputs {
   return {
     discovered: nothingDiscovered,
     pathMtu: 1500,
-    networks: NetworkTable.of(networks),
+    networks: NetworkIndex.of(networks),
     sandboxes: new Map(sandboxes.map((s) => [s.id, s])),
     cluster: cluster
       ? { bindAddress: "192.0.2.1", advertiseAddress: "192.0.2.1", dataPathAddress: "192.0.2.1", dataPathPort: 4789 }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { systemClock } from "../../../src/base/time/clock.ts";
-import { GoneTasks } from "../../../src/network/datapath/stale-connections.ts";
+import { StaleConnectionReaper } from "../../../src/network/datapath/stale-connections.ts";
 import { Propagation } from "../../../src/network/propagation.ts";
 import { endpoint, network, sandbox, world } from "./fixtures.ts";
 
@@ -27,7 +27,7 @@ test("tables go on changing while containers are swept, but lead to a gone addre
     isFinal: () => true,
     participants: () => [],
   };
-  const gone = new GoneTasks(core as never, cluster as never);
+  const gone = new StaleConnectionReaper(core as never, cluster as never);
   t.after(() => gone.close());
   const nothing = () => [];
   const datapath = { gone, prepare: nothing, changed: nothing, show: core.settle };

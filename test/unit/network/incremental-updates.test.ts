@@ -9,8 +9,8 @@ import { VipTables } from "../../../src/network/datapath/vips.ts";
 import { participantsOf } from "../../../src/network/discovery/participants.ts";
 import { ENDPOINT_TABLE, encodeEndpoint, encodePeer, PEER_TABLE } from "../../../src/network/discovery/records.ts";
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
-import { ServiceNames } from "../../../src/network/dns/records.ts";
-import { type RemotePeer, wayToOthers } from "../../../src/network/plan/fdb.ts";
+import { DnsRecords } from "../../../src/network/dns/records.ts";
+import { type RemotePeer, routeToPeers } from "../../../src/network/plan/fdb.ts";
 import { random } from "../../support/random.ts";
 import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 
@@ -78,7 +78,7 @@ function counting(peers: readonly RemotePeer[]): RemotePeer[] {
 
 test("after any changes, names, balancers and the switch are as the records of now alone would make them", () => {
   const asked = ["own", "t1", "t2", "s0", "s1", "s3", "alias0", "alias1", "tasks.s0", "tasks.s3", "tasks.alias1"];
-  const answers = (names: ServiceNames) => [
+  const answers = (names: DnsRecords) => [
     ...asked.map((name) => names.lookup(name)),
     ...["10.0.0.1", "10.0.0.2", "fd00::3"].map((address) => names.reverse(address)),
     names.srv("_http._tcp.s1"),
@@ -86,7 +86,7 @@ test("after any changes, names, balancers and the switch are as the records of n
   for (let seed = 1; seed <= 30; seed++) {
     const below = random(seed);
     const { spec, box, own, tables, suspended, ours, tell, participants } = host();
-    const names = new ServiceNames(spec, () => [port]);
+    const names = new DnsRecords(spec, () => [port]);
     const flip = (set: Set<string>, one: string) => set.delete(one) || set.add(one);
     for (let turn = 0; turn < 80; turn++) {
       for (let n = 1 + below(4); n > 0; n--) {
@@ -112,7 +112,7 @@ test("after any changes, names, balancers and the switch are as the records of n
         what,
       );
       const anew = structuredClone(now);
-      assert.deepEqual(answers(names.follow(now)), answers(new ServiceNames(spec, () => [port]).follow(anew)), what);
+      assert.deepEqual(answers(names.follow(now)), answers(new DnsRecords(spec, () => [port]).follow(anew)), what);
       for (const family of [4, 6] as const) {
         const body = (list: typeof now) => vipTable(vipsOf("n1", list, family), family).body;
         assert.equal(body(now), body(anew), what);
@@ -121,7 +121,7 @@ test("after any changes, names, balancers and the switch are as the records of n
 
       const peers = tables.peers();
       assert.deepEqual(tables.hosts().toSorted(), [...new Set(peers.map(({ vtep }) => vtep))].sort(), what);
-      const { fdb, neighs } = wayToOthers(spec, peers, way);
+      const { fdb, neighs } = routeToPeers(spec, peers, way);
       assert.deepEqual(
         [
           ...fdb.map(({ mac, dst }) => `${mac} ${dst}`),
@@ -145,12 +145,12 @@ const nth = (n: number): Task => ({ id: n, address: n + 2, mac: n, host: 2, serv
 test("one task of a thousand that is replaced leaves all that is made of the others as it is", () => {
   const { spec, tables, both, participants } = host();
   for (let n = 0; n < 1_000; n++) both("create", nth(n));
-  const names = new ServiceNames(spec);
+  const names = new DnsRecords(spec);
   const made = () => ({
     participants: participants(),
     records: Array.from({ length: 104 }, (_, n) => names.follow(participants()).lookup(`tasks.s${n}`)),
     services: vipsOf("n1", participants()),
-    ...wayToOthers(spec, tables.peers(), way),
+    ...routeToPeers(spec, tables.peers(), way),
   });
   const before = made();
   both("delete", nth(7));

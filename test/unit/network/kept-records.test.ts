@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { type HeardRecord, KeptRecords } from "../../../src/network/discovery/record-cache.ts";
-import type { KeptRecord } from "../../../src/network/store.ts";
+import { type ReceivedRecord, RecordCache } from "../../../src/network/discovery/record-cache.ts";
+import type { CachedRecord } from "../../../src/network/store.ts";
 
-const record = (key: string): HeardRecord => ({
+const record = (key: string): ReceivedRecord => ({
   table: "endpoint_table",
   key,
   value: Buffer.from([1, 2, 255]),
@@ -15,10 +15,10 @@ const record = (key: string): HeardRecord => ({
 
 function setUp() {
   const clock = new VirtualClock();
-  const files = new Map<string, readonly KeptRecord[]>();
-  const heard = new Map<string, HeardRecord[]>([["net", [record("one")]]]);
+  const files = new Map<string, readonly CachedRecord[]>();
+  const heard = new Map<string, ReceivedRecord[]>([["net", [record("one")]]]);
   let writes = 0;
-  const kept = new KeptRecords({
+  const kept = new RecordCache({
     clock,
     log: nullLogger,
     heard: (networkId) => heard.get(networkId) ?? [],

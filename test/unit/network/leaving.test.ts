@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
-import { LeavingLinks } from "../../../src/network/reconcile/veth-cleanup.ts";
+import { VethCleanup } from "../../../src/network/reconcile/veth-cleanup.ts";
 
 test("the kernel has half a second for each link, however many came before it", () => {
   const clock = new VirtualClock();
   const due: string[][] = [];
-  const leaving = new LeavingLinks(clock, (links) => due.push(links.map(({ name }) => name)));
+  const leaving = new VethCleanup(clock, (links) => due.push(links.map(({ name }) => name)));
   const add = (name: string) => leaving.add([{ key: "host", name }]);
   add("first");
   clock.advance(490);

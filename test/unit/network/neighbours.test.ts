@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
 import type { Neigh } from "../../../src/kernel/types.ts";
-import { NetworkTable } from "../../../src/network/networks/network-index.ts";
+import { NetworkIndex } from "../../../src/network/networks/network-index.ts";
 import { Neighbours, outdated } from "../../../src/network/sandboxes/neighbours.ts";
 
 const entry = (address: string, mac: string, rest: Partial<Neigh> = {}): Neigh => ({
@@ -40,7 +40,7 @@ test("sandboxes are looked into for an address that has another MAC; for a new o
     const neighbours = new Neighbours({
       clock,
       hasInherited,
-      world: { sandboxes: new Map([["c1", box]]), networks: new NetworkTable() },
+      world: { sandboxes: new Map([["c1", box]]), networks: new NetworkIndex() },
       planOf: () => ({ neighs }),
       namespaces: { find: () => void looks++ },
     } as never);

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { hasFeature } from "../../../src/kernel/feature.ts";
 import { openNetNs } from "../../../src/kernel/netns.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
-import type { GossipView, NetworkLook, Trace } from "../../../src/network/inspect/types.ts";
+import type { GossipView, NetworkInfo, Trace } from "../../../src/network/inspect/types.ts";
 import { ipam, spec } from "./fixtures.ts";
 import { eventually, type TestHost, testLab } from "./lab.ts";
 
@@ -103,7 +103,7 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
 
   await t.test("a look inside: what is broken is shown, then as mended; keys are not", async () => {
     const look = async (...broken: string[]) => {
-      const found = (await h1.call<NetworkLook[]>("look", ...broken)).find(({ id }) => id === net1.id);
+      const found = (await h1.call<NetworkInfo[]>("look", ...broken)).find(({ id }) => id === net1.id);
       assert.ok(found);
       return found;
     };

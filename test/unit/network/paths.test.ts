@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { AGAIN_MS, type Path, PathMtus } from "../../../src/network/maintenance/path-mtu-probe.ts";
+import { REPROBE_INTERVAL_MS, type Path, PathMtus } from "../../../src/network/maintenance/path-mtu-probe.ts";
 
 /** Hosts by the largest packet they answer; 0 for one that answers nothing. */
 function world(hosts: Record<string, number>) {
@@ -42,7 +42,7 @@ test("a path that takes all costs two echoes, and is tried again after a while",
   assert.deepEqual(told, [{ host: "10.0.0.2", mtu: 1500 }]);
   await follow("10.0.0.2");
   assert.equal(sent.length, 2);
-  clock.advance(AGAIN_MS);
+  clock.advance(REPROBE_INTERVAL_MS);
   await follow("10.0.0.2");
   assert.equal(sent.length, 4);
   assert.equal(told.length, 1, "nothing new");

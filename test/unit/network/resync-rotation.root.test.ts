@@ -14,7 +14,7 @@ import { emptyPlan, type NamespaceKey } from "../../../src/network/plan/types.ts
 import { Namespaces } from "../../../src/network/reconcile/namespaces.ts";
 import { Reconciler } from "../../../src/network/reconcile/reconciler.ts";
 import { Repairs } from "../../../src/network/maintenance/repairs.ts";
-import { Upkeep } from "../../../src/network/maintenance/resync.ts";
+import { PeriodicResync } from "../../../src/network/maintenance/resync.ts";
 
 const TTL = "net.ipv4.ip_default_ttl";
 
@@ -40,7 +40,14 @@ async function crowd(t: TestContext) {
       return new Map();
     },
   } as unknown as Core;
-  const upkeep = new Upkeep({ core, repairs: new Repairs(), before: nothing, repin: () => [], look() {}, after() {} });
+  const upkeep = new PeriodicResync({
+    core,
+    repairs: new Repairs(),
+    before: nothing,
+    repin: () => [],
+    look() {},
+    after() {},
+  });
   t.after(() => {
     upkeep.close();
     for (const [n, key] of keys.entries()) namespaces.destroy(key, String(n));

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { intact, lookIntoLarge } from "../../../src/network/reconcile/nft-verify.ts";
+import { intact, verifyLargeTables } from "../../../src/network/reconcile/nft-verify.ts";
 import { chain, tableOf } from "../../../src/network/plan/nft-table.ts";
 import type { LoadedTable } from "../../../src/network/reconcile/nft-checkpoint.ts";
 
@@ -18,7 +18,7 @@ function namespace(size: number) {
   const open = { loaded, nft: { list, textAsync: async () => list().join("") } };
   const check = () => intact(open, ID, state.stamp) === table.body;
   const pass = async () => {
-    await lookIntoLarge(open);
+    await verifyLargeTables(open);
     return check();
   };
   const touch = () => {

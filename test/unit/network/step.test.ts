@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
 import { apart } from "../../../src/network/datapath/vips.ts";
-import { stepBetween } from "../../../src/network/plan/nft-diff.ts";
+import { diffNftTables } from "../../../src/network/plan/nft-diff.ts";
 import {
   baseChain,
   chain,
@@ -22,14 +22,14 @@ test("tasks and services come and go as elements, and no rule is touched", () =>
   const after = [service("a", "10.0.1.3"), service("bb", "10.0.1.5"), service("ccc")];
   const from = vipTable(before);
   const to = vipTable(after);
-  const step = stepBetween(from, to);
+  const step = diffNftTables(from, to);
   const of = (set: string, change: object) => ({ family: 4, table: "skein-vips", set, gone: [], came: [], ...change });
   const led = (value: string) => [{ key: "10.0.1.2", value }];
   assert.deepEqual(step, [of("task-2", { gone: led("10.0.1.4") })]);
-  assert.equal(stepBetween(from, to), step, "worked out once for all containers that have these tables");
+  assert.equal(diffNftTables(from, to), step, "worked out once for all containers that have these tables");
   const idle = vipTable(after.with(1, service("bb")));
-  assert.deepEqual(stepBetween(to, idle), [of("task-1", { gone: led("10.0.1.5") })]);
-  assert.deepEqual(stepBetween(vipTable(after.toSpliced(1, 1)), to), [
+  assert.deepEqual(diffNftTables(to, idle), [of("task-1", { gone: led("10.0.1.5") })]);
+  assert.deepEqual(diffNftTables(vipTable(after.toSpliced(1, 1)), to), [
     of("services", { came: [{ key: "10.0.1.2", value: undefined }] }),
     of("task-1", { came: led("10.0.1.5") }),
   ]);
@@ -52,7 +52,7 @@ test("what something else leads to comes before it, and goes after it", () => {
     hook,
   );
   assert.equal(
-    stepBetween(before, after),
+    diffNftTables(before, after),
     `delete element inet skein-t m { 1 }
 table inet skein-t {
   chain d {
@@ -69,7 +69,7 @@ delete counter inet skein-t c
 delete chain inet skein-t b
 `,
   );
-  assert.equal(stepBetween(before, table(...before.parts)), "", "the same again");
+  assert.equal(diffNftTables(before, table(...before.parts)), "", "the same again");
 });
 
 test("a set of another type and a hook elsewhere take the whole table", () => {
@@ -80,7 +80,7 @@ test("a set of another type and a hook elsewhere take the whole table", () => {
     table(namedSet("s", "mark", []), baseChain("c", "filter", "input", 1, [])),
     table(namedSet("s", "mark", []), chain("c", [])),
   ];
-  for (const [index, to] of others.entries()) assert.equal(stepBetween(from, to), undefined, String(index));
+  for (const [index, to] of others.entries()) assert.equal(diffNftTables(from, to), undefined, String(index));
 });
 
 test("a service that gets another address keeps the former one for those who still use it", () => {

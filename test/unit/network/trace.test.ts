@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type TraceInputs, trace } from "../../../src/network/inspect/trace.ts";
-import type { BackendView, NetworkLook, RemoteEndpoint, ServiceLook } from "../../../src/network/inspect/types.ts";
+import type { BackendView, NetworkInfo, RemoteEndpoint, ServiceInfo } from "../../../src/network/inspect/types.ts";
 import { endpoint, sandbox } from "./fixtures.ts";
 
 const far: RemoteEndpoint = {
@@ -19,7 +19,7 @@ const far: RemoteEndpoint = {
   neighbour: "ok",
   fdb: "ok",
 };
-const net: NetworkLook = {
+const net: NetworkInfo = {
   id: "net",
   name: "net",
   driver: "overlay",
@@ -77,7 +77,7 @@ const backend = (address: string, state: BackendView["state"], share: number): B
   state,
   share,
 });
-const service = (backends: BackendView[]): ServiceLook => ({
+const service = (backends: BackendView[]): ServiceInfo => ({
   id: "svc",
   name: "web",
   networks: [{ network: "net", networkId: "net", ingress: false, vip: "10.0.1.2", vip6: "fd00::2", backends }],

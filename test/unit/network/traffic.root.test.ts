@@ -5,7 +5,7 @@ import { test } from "node:test";
 import type { NetNs } from "../../../src/kernel/types.ts";
 import { renderVips } from "../../../src/network/balancer/vip.ts";
 import { replaceScript } from "../../../src/network/plan/nft-table.ts";
-import { trackingTable } from "../../../src/network/plan/conntrack-pin.ts";
+import { conntrackPinTable } from "../../../src/network/plan/conntrack-pin.ts";
 import { countedIn, TRAFFIC_TABLE, trafficTable } from "../../../src/network/traffic/table.ts";
 import type { PeerTraffic } from "../../../src/network/types.ts";
 import { openNft } from "../../../src/kernel/netfilter/nft.ts";
@@ -31,7 +31,7 @@ test("each connection once, by the address that was asked for; both sides agree 
   await lab.serve(task, 80, "a");
   await lab.serve(task, 80, "a", "fd00:1::4");
   for (const ns of [caller, task]) {
-    lab.nft(ns, replaceScript(trackingTable));
+    lab.nft(ns, replaceScript(conntrackPinTable));
     lab.nft(ns, replaceScript(trafficTable(subnets)));
   }
   lab.nft(caller, renderVips([{ id: "web", vip: "10.0.1.2", backends: ["10.0.1.4"] }]));

@@ -4,7 +4,7 @@ import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Core } from "../../../src/network/core.ts";
 import { Repairs } from "../../../src/network/maintenance/repairs.ts";
-import { Upkeep } from "../../../src/network/maintenance/resync.ts";
+import { PeriodicResync } from "../../../src/network/maintenance/resync.ts";
 
 /** A host of twenty namespaces, each of which holds the thread for 5 ms. */
 function host() {
@@ -20,7 +20,7 @@ function host() {
     },
   } as unknown as Core;
   const parts = { core, repairs: new Repairs(), before: nothing, repin: () => [], look: () => {}, after: () => {} };
-  return { compared, upkeep: new Upkeep(parts) };
+  return { compared, upkeep: new PeriodicResync(parts) };
 }
 
 test("others get their turn during a pass, however many namespaces there are", async () => {

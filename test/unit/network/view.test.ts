@@ -6,8 +6,8 @@ import { NetworkTables } from "../../../src/network/discovery/tables.ts";
 import { planOverlay } from "../../../src/network/plan/overlay.ts";
 import type { Actual } from "../../../src/network/reconcile/diff.ts";
 import { gossipView } from "../../../src/network/inspect/gossip.ts";
-import { compareAddresses, linkLooks, localEndpoints, remoteEndpoints } from "../../../src/network/inspect/overlay.ts";
-import { containerPortLooks, meshLooks, serviceLooks } from "../../../src/network/inspect/services.ts";
+import { compareAddresses, linkInfos, localEndpoints, remoteEndpoints } from "../../../src/network/inspect/overlay.ts";
+import { containerPortInfos, meshInfos, serviceInfos } from "../../../src/network/inspect/services.ts";
 import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 
 const overlay = network({
@@ -124,7 +124,7 @@ test("where the namespace was not looked at nothing is said of the kernel", () =
 });
 
 test("links: what is planned and how it stands, and what nobody planned", () => {
-  const looks = linkLooks(planOverlay(w, overlay, []), kernel);
+  const looks = linkInfos(planOverlay(w, overlay, []), kernel);
   assert.deepEqual(
     looks.map(({ name, kind, state }) => [name, kind, state]),
     [
@@ -175,7 +175,7 @@ const participant = (n: number, fields: { draining?: boolean; local?: boolean; p
 });
 
 test("a service: its VIP, its backends, and each one's part of new connections", () => {
-  const [service, ...others] = serviceLooks([
+  const [service, ...others] = serviceInfos([
     {
       networkId: overlay.spec.id,
       name: "net1",
@@ -217,7 +217,7 @@ test("a port of the mesh: who answers, and who is told the client's address", ()
     },
   ];
   // A task of this host alone is asked where the policy is "local": what is planned counts.
-  const [local] = meshLooks(
+  const [local] = meshInfos(
     [
       {
         protocol: "tcp",
@@ -236,7 +236,7 @@ test("a port of the mesh: who answers, and who is told the client's address", ()
     [0, 1],
   );
   assert.deepEqual(local.addresses, ["192.0.2.0/24"]);
-  const [none] = meshLooks([], ingress, undefined, undefined);
+  const [none] = meshInfos([], ingress, undefined, undefined);
   assert.ok(
     none?.kind === "mesh" && none.backends.every(({ share }) => share === 0),
     "published, but not answered here",
@@ -245,12 +245,12 @@ test("a port of the mesh: who answers, and who is told the client's address", ()
   const byLeg = [{ protocol: "tcp" as const, publishedPort: 8080, tasks: ["10.0.1.4"] }];
   assert.deepEqual(
     [byLeg, []].map((ports) => {
-      const [look] = meshLooks(mesh, ingress, undefined, { ...leg, ports });
+      const [look] = meshInfos(mesh, ingress, undefined, { ...leg, ports });
       return look?.kind === "mesh" && look.door.leg;
     }),
     ["veth-ingress", ""],
   );
-  const [port] = meshLooks(mesh, ingress, undefined, undefined);
+  const [port] = meshInfos(mesh, ingress, undefined, undefined);
   assert.ok(port?.kind === "mesh");
   assert.deepEqual([port.port, port.services, port.target], [8080, ["web"], [80]]);
   assert.deepEqual(
@@ -271,7 +271,7 @@ test("a container's port: both families are one, routed ports are none", () => {
       { ...published, hostIp: "", hostPort: 0 },
     ],
   });
-  const looks = containerPortLooks(world([], [one]), () => ({ ipv4: "172.17.0.2", ipv6: "" }));
+  const looks = containerPortInfos(world([], [one]), () => ({ ipv4: "172.17.0.2", ipv6: "" }));
   assert.deepEqual(looks, [
     {
       kind: "container",

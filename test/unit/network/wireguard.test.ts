@@ -4,13 +4,13 @@ import { test } from "node:test";
 import type { WireguardPeer } from "../../../src/kernel/types.ts";
 import { parseOverlay } from "../../../src/network/drivers/overlay.ts";
 import { planOf } from "../../../src/network/plan/plan.ts";
-import { sealedTable } from "../../../src/network/plan/drop-plaintext.ts";
+import { dropPlaintextTable } from "../../../src/network/plan/drop-plaintext.ts";
 import {
   type HostEndpoint,
   insideAddress,
   nextEndpoint,
   WIREGUARD_KEY,
-  type WireguardWorld,
+  type WireguardInputs,
 } from "../../../src/network/plan/wireguard.ts";
 import { planWireguard } from "../../../src/network/plan/wireguard-netns.ts";
 import { nothingDiscovered } from "../../../src/network/plan/inputs.ts";
@@ -25,7 +25,7 @@ const host = (n: number, seen = `192.0.2.${n}`) => ({
   seen,
 });
 const hosts = [host(1), host(2), host(3)];
-const wireguard: WireguardWorld = {
+const wireguard: WireguardInputs = {
   key: { private: Buffer.alloc(32, 99), public: keyOf(1) },
   hosts,
   endpoints: new Map(),
@@ -139,10 +139,10 @@ test("a host that does not answer is looked for at its next address, and stays w
 });
 
 test("what comes to the host's own tunnels with these networks' numbers is refused and counted", () => {
-  const { body } = sealedTable(4789, [4098], [4097]);
+  const { body } = dropPlaintextTable(4789, [4098], [4097]);
   assert.match(body, /\{ 4097 \} counter name refused jump refuse/);
   assert.match(body, /\{ 4097 \} counter name blocked drop/);
   assert.doesNotMatch(body, /\{ 4097 \} ipsec/);
   // Kernels without IPsec have WireGuard, too.
-  assert.doesNotMatch(sealedTable(4789, [], [4097]).body, /ipsec/);
+  assert.doesNotMatch(dropPlaintextTable(4789, [], [4097]).body, /ipsec/);
 });

@@ -1,7 +1,7 @@
 /** Containers' cgroups as OCI runtimes are told them, and the directories that come of it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { cgroupOf, cgroupPlace, cgroupsPath } from "../../../src/runtime/cgroups.ts";
+import { cgroupOf, cgroupLocation, cgroupsPath } from "../../../src/runtime/cgroups.ts";
 
 const places = [
   [{}, "", "/skein/id", "/skein/id"],
@@ -20,7 +20,7 @@ const places = [
 
 for (const [asked, own, path, directory] of places) {
   test(`${JSON.stringify(asked)}, --cgroup-parent ${own || "not given"}: ${path}`, () => {
-    const told = cgroupsPath(cgroupPlace(asked), "id", own);
+    const told = cgroupsPath(cgroupLocation(asked), "id", own);
     assert.equal(told, path);
     assert.equal(cgroupOf(told), directory);
   });
@@ -28,6 +28,6 @@ for (const [asked, own, path, directory] of places) {
 
 test("systemd takes slices alone", () => {
   for (const parent of ["/own", "own", ".slice", "own.scope"]) {
-    assert.throws(() => cgroupsPath(cgroupPlace({ cgroupDriver: "systemd" }), "id", parent), /xxx\.slice/);
+    assert.throws(() => cgroupsPath(cgroupLocation({ cgroupDriver: "systemd" }), "id", parent), /xxx\.slice/);
   }
 });

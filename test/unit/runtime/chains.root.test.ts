@@ -4,10 +4,10 @@ import { readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { PassThrough, Readable } from "node:stream";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
-import { type Containerd, connectContainerd, endLease, openLease } from "../../../src/runtime/containerd/client.ts";
+import { type Containerd, connectContainerd, releaseLease, openLease } from "../../../src/runtime/containerd/client.ts";
 import { ownPaths } from "../../../src/runtime/containerd/config.ts";
-import { hasChain, holdChain } from "../../../src/runtime/images/chains.ts";
-import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { hasChain, leaseChain } from "../../../src/runtime/images/chains.ts";
+import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { ContainerdImages } from "../../../src/runtime/images/store.ts";
 import type { LayerWork } from "../../../src/runtime/types.ts";
 import { bench, busyboxTar } from "./support.ts";
@@ -15,7 +15,7 @@ import { bench, busyboxTar } from "./support.ts";
 test("layers that are collected between the look and the hold are made anew", async (t) => {
   await using b = await bench();
   const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
-  const containerd = connectContainerd(paths.socket, "skein", roomAt(b.dir), paths);
+  const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(b.dir), paths);
   t.after(() => containerd.close());
   let beforeHold: (() => Promise<void>) | undefined;
   const addResource: Containerd["leases"]["addResource"] = async (request, call) => {
@@ -27,10 +27,10 @@ test("layers that are collected between the look and the hold are made anew", as
   /** Keeps a chain until somebody else is about to hold it. */
   const doom = async (chain: string) => {
     const lease = await openLease(containerd);
-    await holdChain(containerd, chain, lease);
+    await leaseChain(containerd, chain, lease);
     beforeHold = async () => {
       beforeHold = undefined;
-      await endLease(containerd, lease, true);
+      await releaseLease(containerd, lease, true);
       assert.equal(await hasChain(containerd, chain), false, "collected");
     };
   };

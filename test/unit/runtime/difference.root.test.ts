@@ -8,7 +8,7 @@ import { changesOf } from "../../../src/runtime/container-diff.ts";
 import { connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
 import { ownPaths } from "../../../src/runtime/containerd/config.ts";
 import { archiveLayer } from "../../../src/runtime/images/layer-diff.ts";
-import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { layerTar } from "../../../src/runtime/images/layer-tar.ts";
 import { chainIds } from "../../../src/runtime/images/manifest.ts";
 import { unpack } from "../../../src/runtime/images/unpack.ts";
@@ -20,7 +20,7 @@ import { bench } from "./support.ts";
 const b = await bench();
 const { dir } = b;
 const paths = ownPaths({ root: `${dir}/root`, run: `${dir}/run` });
-const containerd = connectContainerd(paths.socket, "skein", roomAt(dir), paths);
+const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(dir), paths);
 after(async () => {
   containerd.close();
   await b[Symbol.asyncDispose]();

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { connectContainerd } from "../../../src/runtime/containerd/client.ts";
 import { ownPaths } from "../../../src/runtime/containerd/config.ts";
-import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import { processAny, readRecord } from "../../../src/runtime/tasks/encode.ts";
 import { ExecRoutes } from "../../../src/runtime/tasks/exec-calls.ts";
@@ -60,7 +60,7 @@ test("a daemon dies in the middle of its call: the next one adopts the container
   const { pid } = await b.runtime.start(b.spec("c", ["sleep", "100"]));
   const address = ownPaths(dirsOf(b)).socket;
   const dir = `${b.dir}/run/io/c-exec/cut`;
-  const containerd = connectContainerd(address, "skein", roomAt(b.dir));
+  const containerd = connectContainerd(address, "skein", diskSpaceAt(b.dir));
   const record = readRecord((await containerd.containers.get({ id: "c" }, containerd.call())).container?.spec);
   containerd.close();
   assert.ok(record);

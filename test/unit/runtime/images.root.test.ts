@@ -13,7 +13,7 @@ import { type Pack, pack } from "tar-stream";
 import { orAbort } from "../../../src/base/async.ts";
 import { sleep, systemClock } from "../../../src/base/time/clock.ts";
 import { connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
-import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { Records } from "../../../src/runtime/images/records.ts";
 import { writeBlob } from "../../../src/runtime/images/write.ts";
 import type { Progress } from "../../../src/runtime/types.ts";
@@ -146,7 +146,7 @@ describe("images", () => {
     const make = (reference: string) => b.runtime.images.importTar(busyboxTar({ who: reference }), { reference });
     const [id] = [await make("one:1"), await make("other:1")];
     await b.runtime.images.tag("one:1", "one:2");
-    const shared = connectContainerd(`${b.dir}/run/containerd/containerd.sock`, "skein", roomAt(b.dir));
+    const shared = connectContainerd(`${b.dir}/run/containerd/containerd.sock`, "skein", diskSpaceAt(b.dir));
     const list = mock.method(shared.images, "list");
     try {
       assert.deepEqual(await new Records(shared).namesOf(id), ["docker.io/library/one:1", "docker.io/library/one:2"]);
@@ -187,7 +187,7 @@ describe("images", () => {
 
   test("a prune frees what a killed daemon was working on, and leaves what is being worked on", async () => {
     const socket = `${b.dir}/run/containerd/containerd.sock`;
-    const containerd = connectContainerd(socket, "skein", roomAt(b.dir));
+    const containerd = connectContainerd(socket, "skein", diskSpaceAt(b.dir));
     const lost = { id: `skein-${"0".repeat(24)}` };
     await containerd.leases.create(lost, containerd.call());
     const left = await writeBlob(containerd, [Buffer.from("half a pull")], { lease: lost });

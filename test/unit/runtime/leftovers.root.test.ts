@@ -8,7 +8,7 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { bindMount, mountPointsIn } from "../../../src/kernel/mounts/mount.ts";
 import { connectContainerd } from "../../../src/runtime/containerd/client.ts";
-import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import { processAny, readRecord } from "../../../src/runtime/tasks/encode.ts";
 import { unmountRootfs } from "../../../src/runtime/tasks/crash-cleanup.ts";
@@ -43,7 +43,7 @@ test("a daemon dies while a command is being started: its shim waits for a reade
   const dir = `${b.dir}/run/io/busy-exec/cut`;
   {
     // The dead daemon's part: nobody has the other end of these open.
-    const containerd = connectContainerd(`${b.dir}/run/containerd/containerd.sock`, "skein", roomAt(b.dir));
+    const containerd = connectContainerd(`${b.dir}/run/containerd/containerd.sock`, "skein", diskSpaceAt(b.dir));
     const { containers, tasks } = containerd;
     const record = readRecord((await containers.get({ id: "busy" }, containerd.call())).container?.spec);
     assert.ok(record);

@@ -3,12 +3,12 @@ import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { deferred } from "../../../src/base/async.ts";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
-import { RecordMirror, RecordSet } from "../../../src/runtime/images/record-cache.ts";
+import { ImageRecordCache, RecordSet } from "../../../src/runtime/images/record-cache.ts";
 
 function mirrored(...first: string[]) {
   const there = { names: new Set(first), reads: 0, answer: Promise.resolve() };
   const clock = new VirtualClock();
-  const mirror = new RecordMirror(async () => {
+  const mirror = new ImageRecordCache(async () => {
     there.reads++;
     const records = new RecordSet([...there.names].map((name) => ({ name, id: "x" })));
     await there.answer;

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { inRuncWords } from "../../../src/runtime/crun-errors.ts";
+import { toRuncError } from "../../../src/runtime/crun-errors.ts";
 
 const start = "unable to start container process: ";
 
@@ -56,8 +56,8 @@ const said: readonly (readonly [string, string, string])[] = [
 test("what crun says of a start that failed is told in runc's words", () => {
   for (const [crun, command, runc] of said) {
     for (const before of ["failed to create shim task: OCI runtime create failed: ", "OCI runtime exec failed: "]) {
-      assert.equal(inRuncWords(`${before}${crun}: unknown`, command), `${before}${runc}: unknown`);
-      assert.equal(inRuncWords(before + crun, command), before + runc);
+      assert.equal(toRuncError(`${before}${crun}: unknown`, command), `${before}${runc}: unknown`);
+      assert.equal(toRuncError(before + crun, command), before + runc);
     }
   }
 });
@@ -69,6 +69,6 @@ test("runc's own words, and others', stay", () => {
     "chdir `/gone`: No such file or directory",
     "",
   ]) {
-    assert.equal(inRuncWords(message, "x"), message);
+    assert.equal(toRuncError(message, "x"), message);
   }
 });

@@ -2,11 +2,11 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
-import { Pace } from "../../../src/runtime/tasks/shim-limiter.ts";
+import { ShimLimiter } from "../../../src/runtime/tasks/shim-limiter.ts";
 
 test("calls begin a few at a time, and one that hangs keeps no other from beginning", async () => {
   const clock = new VirtualClock();
-  const pace = new Pace(2, clock);
+  const pace = new ShimLimiter(2, clock);
   const begun: PromiseWithResolvers<string>[] = [];
   const call = () => begun[begun.push(Promise.withResolvers()) - 1]?.promise ?? assert.fail();
   const [hanging, failing] = Array.from({ length: 6 }, () => pace.run(call));

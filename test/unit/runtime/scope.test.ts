@@ -1,7 +1,7 @@
 /** Limits as systemd is told them, when a scope begins and later. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { scopeAnnotations, scopeAssignments, scopeProcessors } from "../../../src/runtime/spec/systemd-scope.ts";
+import { scopeAnnotations, scopeAssignments, scopeCpus } from "../../../src/runtime/spec/systemd-scope.ts";
 import type { Resources } from "../../../src/runtime/types.ts";
 
 const MB = 2 ** 20;
@@ -41,6 +41,6 @@ for (const [resources, properties, assignments] of cases) {
 
 test("processors are told by their lists; version 1 of cgroups has other names, and fewer", () => {
   const resources: Resources = { cpusetCpus: "0-1,3", cpusetMems: "0", memory: 64 * MB };
-  assert.deepEqual(scopeProcessors(resources, true), ["AllowedCPUs=0-1,3", "AllowedMemoryNodes=0"]);
+  assert.deepEqual(scopeCpus(resources, true), ["AllowedCPUs=0-1,3", "AllowedMemoryNodes=0"]);
   assert.deepEqual(scopeAssignments(resources, false), ["TasksMax=infinity", "MemoryLimit=67108864"]);
 });

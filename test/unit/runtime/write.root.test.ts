@@ -9,7 +9,7 @@ import { pack } from "tar-stream";
 import { type Containerd, connectContainerd, withLease } from "../../../src/runtime/containerd/client.ts";
 import { ownPaths } from "../../../src/runtime/containerd/config.ts";
 import { readBlob, readBytes, sha256 } from "../../../src/runtime/images/content.ts";
-import { roomAt } from "../../../src/runtime/images/disk-space.ts";
+import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { writeBlob } from "../../../src/runtime/images/write.ts";
 import { bench, busyboxTar } from "./support.ts";
 
@@ -24,7 +24,7 @@ test("a blob is handed over; where it cannot be, it passes by containerd's API",
   });
   /** Counts the bytes that pass by the API. */
   const connect = (files = paths) => {
-    const containerd = connectContainerd(paths.socket, "skein", roomAt(b.dir), files);
+    const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(b.dir), files);
     connected.push(containerd);
     const passed = { bytes: 0 };
     const writeContent: Containerd["writeContent"] = (options) => {
@@ -105,7 +105,7 @@ test("a blob is handed over; where it cannot be, it passes by containerd's API",
 test("a layer that is here is not read from an archive, and is known for what it is", async (t) => {
   await using b = await bench();
   const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
-  const containerd = connectContainerd(paths.socket, "skein", roomAt(b.dir), paths);
+  const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(b.dir), paths);
   t.after(() => containerd.close());
   const plain = Buffer.concat(await Array.fromAsync(busyboxTar()));
   const layer = gzipSync(plain);

@@ -14,7 +14,7 @@ import { addService, Server, ServerCredentials } from "../../../src/base/grpc/gr
 import { nullLogger } from "../../../src/base/log.ts";
 import { rpcErrorText } from "../../../src/base/grpc/rpc-error.ts";
 import { createCsr, createRootCa, MANAGER_OU, signCsr, WORKER_OU } from "../../../src/swarm/ca/certificates.ts";
-import { makeToken } from "../../../src/swarm/ca/token.ts";
+import { createToken } from "../../../src/swarm/ca/token.ts";
 import { createSwarmNode } from "../../../src/swarm/node/node.ts";
 import { FakeExecutor } from "../swarm-agent/support.ts";
 
@@ -34,7 +34,7 @@ interface Faults {
 
 async function startManager(faults: Faults = {}) {
   const root = await createRootCa();
-  const token = makeToken(root.certPem);
+  const token = createToken(root.certPem);
   const own = await createCsr();
   const certPem = await signCsr({ root, csrPem: own.csrPem, cn: "m1", ou: MANAGER_OU, o: cluster });
   const server = new Server();
@@ -210,7 +210,7 @@ describe("joining", () => {
     const manager = await startManager();
     closers.push(manager.close);
     const { joinAt, node } = startNode();
-    const other = makeToken((await createRootCa()).certPem);
+    const other = createToken((await createRootCa()).certPem);
     await assert.rejects(joinAt(manager.addr, other), /remote CA does not match fingerprint/);
     assert.equal(node.local().state, "inactive");
   });

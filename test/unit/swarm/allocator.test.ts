@@ -5,7 +5,7 @@ import { NetworkSchema, ServiceSchema, TaskSchema } from "#proto/docker/swarmkit
 import { EndpointSpec_ResolutionMode, NetworkSpecSchema, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { formatSubnet, overlaps, parseIpv4, parseIpv4Subnet } from "../../../src/base/net/address.ts";
-import { askedProblem } from "../../../src/swarm/manager/allocator/static-addresses.ts";
+import { staticAddressProblem } from "../../../src/swarm/manager/allocator/static-addresses.ts";
 import { ipv6Twin } from "../../../src/swarm/manager/allocator/ipv6.ts";
 import { type DefaultPools, planNetwork } from "../../../src/swarm/manager/allocator/plan.ts";
 import { SubnetPool } from "../../../src/swarm/manager/allocator/pool.ts";
@@ -177,7 +177,7 @@ test("dual stack: a subnet of the swarm's own, twins for tasks, what is reserved
   assert.deepEqual([asked.next(), asked.next()], ["10.9.0.1/24", "10.9.0.6/24"], "2 to 5 are taken");
   assert.deepEqual(ipv6Twin(asked.network, "10.9.0.6/24"), ["fd00:1::6/64"]);
   assert.deepEqual(ipv6Twin(made({}).network, "10.0.0.6/24"), [], "IPv4 only");
-  const refusal = (...addresses: string[]) => askedProblem(asked.network, addresses)?.message;
+  const refusal = (...addresses: string[]) => staticAddressProblem(asked.network, addresses)?.message;
   assert.equal(refusal("10.9.0.50", "fd00:1::32"), undefined);
   assert.equal(refusal("fd00:1::50"), undefined);
   assert.match(refusal("10.9.0.50", "fd00:1::50") ?? "", /same host part, so 10\.9\.0\.50 goes with fd00:1::32$/);

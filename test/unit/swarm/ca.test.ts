@@ -24,18 +24,18 @@ import {
   verifyChain,
 } from "../../../src/swarm/ca/certificates.ts";
 import { isSameSecret } from "../../../src/base/constant-time.ts";
-import { makeToken, parseToken, rootDigest } from "../../../src/swarm/ca/token.ts";
+import { createToken, parseToken, rootDigest } from "../../../src/swarm/ca/token.ts";
 import { rootAfter } from "../../../src/swarm/manager/ca/desired-root-ca.ts";
 
 const VECTOR = "SWMTKN-1-27gwpqy8zrr16lkorbxjgux3bumowvt4v6hdq9lyyb887iohs3-0054v5h7phl5wc4e458l6ckxr";
 
 test("a token is the known vector and reads back to the digest of the root", () => {
   const secret = Buffer.from("00112233445566778899aabbccddeeff", "hex");
-  assert.equal(makeToken("hello\n", secret), VECTOR);
+  assert.equal(createToken("hello\n", secret), VECTOR);
   assert.equal(parseToken(VECTOR).digest, rootDigest("hello\n"));
   assert.equal(parseToken(VECTOR).version, 1);
   assert.ok(isSameSecret(VECTOR, VECTOR));
-  assert.ok(!isSameSecret(VECTOR, makeToken("hello\n")));
+  assert.ok(!isSameSecret(VECTOR, createToken("hello\n")));
 });
 
 test("what is no token is refused", () => {

@@ -10,7 +10,7 @@ import { type TestContext, test } from "node:test";
 import { sleep, systemClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { certificatePaths } from "../../../src/swarm/ca/files.ts";
-import { leadAlone } from "../../../src/swarm/store/etcd/campaign.ts";
+import { forceElection } from "../../../src/swarm/store/etcd/campaign.ts";
 import { connectEtcd } from "../../../src/swarm/store/etcd/client.ts";
 import { EtcdSupervisor } from "../../../src/swarm/store/etcd/supervisor.ts";
 import { eventually } from "../../support/lab.ts";
@@ -35,7 +35,7 @@ async function told(t: TestContext, members: number): Promise<string[]> {
   // The port is opened while it is being looked for.
   const opening = sleep(systemClock, 50).then(() => server.listen(port, "127.0.0.1"));
   const { signal } = new AbortController();
-  await leadAlone({ port, tls: certificatePaths(stateDir), clock: systemClock, signal });
+  await forceElection({ port, tls: certificatePaths(stateDir), clock: systemClock, signal });
   await opening;
   server.close();
   server.closeAllConnections();

@@ -11,13 +11,13 @@ import { deferred } from "../../../src/base/async.ts";
 import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { DataKey } from "../../../src/swarm/ca/files.ts";
-import { keyId, sealAs, sealedAs, unsealNamed } from "../../../src/swarm/ca/encryption-at-rest.ts";
+import { keyId, encryptWithKeyId, keyIdOf, decryptWithKeyId } from "../../../src/swarm/ca/encryption-at-rest.ts";
 import { KeyPurge } from "../../../src/swarm/manager/keys/key-purge.ts";
-import { FreshKeys } from "../../../src/swarm/manager/leadership/data-key-rotation.ts";
+import { DataKeyRotation } from "../../../src/swarm/manager/leadership/data-key-rotation.ts";
 import { DataKeys } from "../../../src/swarm/store/data-keys.ts";
 import { EtcdBackend } from "../../../src/swarm/store/etcd/backend.ts";
 import {
-  type RingAnswer,
+  type KeyringResponse,
   bounded,
   changedTo,
   formatRing,
@@ -34,13 +34,13 @@ const newKey = (generation: number): DataKey => ({ generation, key: randomBytes(
 
 test("a value carries its key's name, and opens with that key in its own place only", () => {
   const { key } = newKey(1);
-  const sealed = sealAs(keyId(key), key, Buffer.from("secret"), "secret/1");
-  assert.equal(sealedAs(sealed), keyId(key));
-  assert.equal(Buffer.from(unsealNamed(key, sealed, "secret/1")).toString(), "secret");
-  assert.throws(() => unsealNamed(key, sealed, "secret/2"));
-  assert.throws(() => unsealNamed(randomBytes(32), sealed, "secret/1"));
+  const sealed = encryptWithKeyId(keyId(key), key, Buffer.from("secret"), "secret/1");
+  assert.equal(keyIdOf(sealed), keyId(key));
+  assert.equal(Buffer.from(decryptWithKeyId(key, sealed, "secret/1")).toString(), "secret");
+  assert.throws(() => decryptWithKeyId(key, sealed, "secret/2"));
+  assert.throws(() => decryptWithKeyId(randomBytes(32), sealed, "secret/1"));
   for (const other of [Buffer.from([2, 1]), Buffer.from([1, 2, 3]), Buffer.of()])
-    assert.equal(sealedAs(other), undefined);
+    assert.equal(keyIdOf(other), undefined);
 });
 
 test("the ring: which keys are needed, and when it may name a new one", () => {
@@ -57,7 +57,7 @@ test("the ring: which keys are needed, and when it may name a new one", () => {
   assert.deepEqual(needed(done), [second, third]);
   const many = [first, ...Array.from({ length: 20 }, () => newKey(1))];
   assert.deepEqual(bounded(many, undefined), [first, ...many.slice(-16)]);
-  const safe = (...answers: RingAnswer[]) => isSafe(answers);
+  const safe = (...answers: KeyringResponse[]) => isSafe(answers);
   assert.ok(safe() && safe("kept", "away") && safe("kept", "kept", "away", "away"));
   assert.ok(!safe("away") && !safe("away", "away") && !safe("kept", "away", "away", "away"));
 });
@@ -117,9 +117,9 @@ class World {
       fence = (await backend.takeLead(id, header?.raftTerm ?? 0n, 1000)) ?? 0n;
       await store.reached(fence);
       const list = ids.map((nodeId, at) => ({ id: BigInt(at), nodeId, learner: false }));
-      return new FreshKeys({
+      return new DataKeyRotation({
         ...{ keys, backend, client: () => client, members: { list: async () => list }, nodeId: id },
-        bring: async (nodeId, key): Promise<RingAnswer> => {
+        bring: async (nodeId, key): Promise<KeyringResponse> => {
           step();
           if (this.away.has(nodeId)) return "away";
           disks.set(nodeId, [...(disks.get(nodeId) ?? []), key]);
@@ -214,9 +214,7 @@ async function checkAll(world: World): Promise<void> {
   const { current } = parseRing(value);
   for (const list of world.disks.values())
     assert.ok(!list.includes(world.old) && list.some(({ key }) => keyId(key) === current));
-  const names = world.etcd.file
-    .filter(({ key }) => Buffer.from(key).includes("secret"))
-    .map((kv) => sealedAs(kv.value));
+  const names = world.etcd.file.filter(({ key }) => Buffer.from(key).includes("secret")).map((kv) => keyIdOf(kv.value));
   assert.deepEqual([...new Set(names)], [current]);
 }
 
@@ -240,7 +238,7 @@ test("killed at any step of a change of the data key: the next leader ends it, a
         await Promise.all([use, writer()]);
         assert.ok(mortal.keys.ring);
         const locked = world.etcd.values("/skein/secret/locked")[0];
-        assert.equal(sealedAs(locked?.value ?? Buffer.of()), mortal.keys.ring.current);
+        assert.equal(keyIdOf(locked?.value ?? Buffer.of()), mortal.keys.ring.current);
         await sleep(world.clock, 200);
         const purge = mortal.purge();
         await sleep(world.clock, 200);
@@ -279,7 +277,7 @@ function heldUp(world: World, name: string) {
 
 test("overtaken on the way: a commit by a new key, a value encrypted anew by its change, and by the next leader", async () => {
   const world = await withSecrets();
-  const sealed = (name: string) => sealedAs(world.etcd.values(`/skein/secret/${name}`)[0]?.value ?? Buffer.of());
+  const sealed = (name: string) => keyIdOf(world.etcd.values(`/skein/secret/${name}`)[0]?.value ?? Buffer.of());
   const a = await world.start("a");
   const fresh = await a.lead();
   let held = heldUp(world, "s1");

@@ -16,10 +16,10 @@ import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { GrpcError, grpcCodeOf, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments.ts";
-import { ToldBalancers } from "../../../src/swarm/manager/dispatcher/lb-attachments.ts";
+import { SentLbAttachments } from "../../../src/swarm/manager/dispatcher/lb-attachments.ts";
 import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
 import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts";
-import { knock } from "../../../src/swarm/manager/dispatcher/tcp-probe.ts";
+import { probeTcp } from "../../../src/swarm/manager/dispatcher/tcp-probe.ts";
 import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys/network-keys.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
 import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
@@ -114,7 +114,7 @@ test("assignments: only our own nodes are told of IPv6 on overlays", async () =>
 });
 
 test("a node of Docker's is given a task half a second after its balancer's address on the task's networks", () => {
-  const told = new ToldBalancers();
+  const told = new SentLbAttachments();
   const network = (id: string, name = "overlay") => ({ network: { id, spec: { driverConfig: { name } } } });
   const node = (...ids: string[]) => create(NodeSchema, { id: "n", attachments: ids.map((id) => network(id)) });
   const task = (id: string, ...networks: ReturnType<typeof network>[]) => create(TaskSchema, { id, networks });
@@ -267,7 +267,7 @@ test("a probe that was answered while this process stalled is not a timeout", as
   const { port } = server.address() as { port: number };
   // Stalls in the check phase, which is followed by the timers and only then by I/O.
   await new Promise(setImmediate);
-  const result = knock("127.0.0.1", port);
+  const result = probeTcp("127.0.0.1", port);
   await new Promise(process.nextTick);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 400);
   assert.equal(await result, "accepted");
@@ -358,10 +358,10 @@ test("a host's kernel tells whether its engine still listens", async () => {
   await once(server, "listening");
   const address = server.address();
   const port = typeof address === "object" && address ? address.port : 0;
-  assert.equal(await knock("127.0.0.1", port), "accepted");
+  assert.equal(await probeTcp("127.0.0.1", port), "accepted");
   server.close();
   await once(server, "close");
-  assert.equal(await knock("127.0.0.1", port), "refused");
+  assert.equal(await probeTcp("127.0.0.1", port), "refused");
 });
 
 test("liveness: three silent periods, six after a manager's start, three registrations in eight seconds", () => {

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { type Clock, VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { Lead, type LeadOptions } from "../../../src/swarm/manager/leadership/leadership.ts";
+import { Leadership, type LeadershipOptions } from "../../../src/swarm/manager/leadership/leadership.ts";
 import { EtcdWatchdog, type EtcdWatchdogOptions } from "../../../src/swarm/store/etcd/watchdog.ts";
 
 /** Seconds from a failed request to the first restart; undefined if there is none within ten minutes. */
@@ -57,7 +57,7 @@ test("a manager whose member is the Raft leader but that cannot start leading tr
   };
   const options = { nodeId: "a", members, alone: () => false, closing: closing.signal, clock, log: nullLogger };
   const managerStatus = { reachability: RaftMemberStatus_Reachability.REACHABLE };
-  void new Lead(options as unknown as LeadOptions).open({
+  void new Leadership(options as unknown as LeadershipOptions).open({
     backend: { takeLead: async () => 5n },
     standing: { leading: true, current: { term: 1n } },
     store: {

@@ -23,9 +23,9 @@ import {
   verifyChain,
 } from "../../../src/swarm/ca/certificates.ts";
 import { certificatesOf, crossSignRequest, nodeRequest } from "../../../src/swarm/ca/cfssl.ts";
-import { type SigningCaller, callAuthority, checkReachable, Unreachable } from "../../../src/swarm/ca/external.ts";
-import { whyNotCrossed, whyNotIssued } from "../../../src/swarm/ca/verify-issued.ts";
-import { addressesFor, ExternalAuthorities } from "../../../src/swarm/manager/ca/external-cas.ts";
+import { type SigningCaller, callExternalCa, checkReachable, Unreachable } from "../../../src/swarm/ca/external.ts";
+import { checkCrossSignedRoot, checkIssuedCertificate } from "../../../src/swarm/ca/verify-issued.ts";
+import { addressesFor, ExternalCas } from "../../../src/swarm/manager/ca/external-cas.ts";
 import { rootAfter } from "../../../src/swarm/manager/ca/desired-root-ca.ts";
 import { Signing } from "../../../src/swarm/manager/ca/signing.ts";
 import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
@@ -154,15 +154,15 @@ test("the call: the manager shows itself, the authority shows a certificate of t
     shown = { subject: socket.getPeerCertificate().subject, body: await bodyOf(request), path: request.url };
     give(response, root.certPem);
   };
-  assert.equal(await callAuthority(authority.url, "{}", caller()), root.certPem);
+  assert.equal(await callExternalCa(authority.url, "{}", caller()), root.certPem);
   const subject = { O: CLUSTER, OU: "swarm-manager", CN: "manager1" };
   assert.deepEqual(JSON.parse(JSON.stringify(shown)), { subject, body: "{}", path: "/api/v1/cfssl/sign" });
   const { calls } = authority;
   const foreign = { ...caller(), rootPem: (await createRootCa()).certPem };
   await assert.rejects(checkReachable(authority.url, foreign), /unknown authority/);
-  await assert.rejects(callAuthority(authority.url, "{}", foreign), Unreachable);
+  await assert.rejects(callExternalCa(authority.url, "{}", foreign), Unreachable);
   const byAddress = authority.url.replace("localhost", "127.0.0.1");
-  await assert.rejects(callAuthority(byAddress, "{}", caller()), /not valid for 127\.0\.0\.1/);
+  await assert.rejects(callExternalCa(byAddress, "{}", caller()), /not valid for 127\.0\.0\.1/);
   await assert.rejects(checkReachable(authority.url.replace("https", "http"), caller()), /invalid HTTP scheme/);
   await assert.rejects(checkReachable("nonsense", caller()), /invalid URL/);
   await assert.rejects(checkReachable("https://localhost:1/", caller()), /ECONNREFUSED/);
@@ -189,7 +189,7 @@ test("hostile answers end in bounded time and memory", async () => {
   ];
   for (const [answer, words] of hostile) {
     authority.answer = answer;
-    await assert.rejects(callAuthority(authority.url, "{}", caller()), words);
+    await assert.rejects(callExternalCa(authority.url, "{}", caller()), words);
   }
   const slow: RequestListener[] = [
     () => {},
@@ -200,7 +200,7 @@ test("hostile answers end in bounded time and memory", async () => {
   ];
   for (const answer of slow) {
     authority.answer = answer;
-    await assert.rejects(callAuthority(authority.url, "{}", caller(), 200), /no answer in time/);
+    await assert.rejects(callExternalCa(authority.url, "{}", caller(), 200), /no answer in time/);
   }
 });
 
@@ -211,26 +211,35 @@ test("a certificate is believed only when it is what was asked for", async () =>
   const asked = { csrPem, cn: "n1", ou: "swarm-manager", o: CLUSTER, rootPem: root.certPem, now } as const;
   const sign = (change: Partial<Parameters<typeof signCsr>[0]> = {}) =>
     signCsr({ root, csrPem, cn: "n1", ou: "swarm-manager", o: CLUSTER, ...change });
-  assert.equal(await whyNotIssued(await sign(), asked), undefined);
-  assert.match((await whyNotIssued(await sign({ cn: "n2" }), asked)) ?? "", /for node "n2"/);
-  assert.match((await whyNotIssued(await sign({ ou: "swarm-worker" }), asked)) ?? "", /for role "swarm-worker"/);
-  assert.match((await whyNotIssued(await sign(), { ...asked, ou: "swarm-worker" })) ?? "", /for role "swarm-manager"/);
-  assert.match((await whyNotIssued(await sign({ o: "c2" }), asked)) ?? "", /for cluster "c2"/);
+  assert.equal(await checkIssuedCertificate(await sign(), asked), undefined);
+  assert.match((await checkIssuedCertificate(await sign({ cn: "n2" }), asked)) ?? "", /for node "n2"/);
+  assert.match(
+    (await checkIssuedCertificate(await sign({ ou: "swarm-worker" }), asked)) ?? "",
+    /for role "swarm-worker"/,
+  );
+  assert.match(
+    (await checkIssuedCertificate(await sign(), { ...asked, ou: "swarm-worker" })) ?? "",
+    /for role "swarm-manager"/,
+  );
+  assert.match((await checkIssuedCertificate(await sign({ o: "c2" }), asked)) ?? "", /for cluster "c2"/);
   const otherKey = await sign({ csrPem: (await createCsr()).csrPem });
-  assert.match((await whyNotIssued(otherKey, asked)) ?? "", /another key/);
+  assert.match((await checkIssuedCertificate(otherKey, asked)) ?? "", /another key/);
   const other = await createRootCa();
-  assert.match((await whyNotIssued(await sign({ root: other }), asked)) ?? "", /unknown authority/);
-  assert.match((await whyNotIssued(await sign({ now: now - 91 * day }), asked)) ?? "", /has expired/);
-  assert.match((await whyNotIssued(await sign({ now: now - 90 * day + 60_000 }), asked)) ?? "", /within five minutes/);
-  assert.match((await whyNotIssued(await sign({ now: now + day }), asked)) ?? "", /not valid yet/);
-  assert.match((await whyNotIssued(root.certPem, asked)) ?? "", /another key/);
+  assert.match((await checkIssuedCertificate(await sign({ root: other }), asked)) ?? "", /unknown authority/);
+  assert.match((await checkIssuedCertificate(await sign({ now: now - 91 * day }), asked)) ?? "", /has expired/);
+  assert.match(
+    (await checkIssuedCertificate(await sign({ now: now - 90 * day + 60_000 }), asked)) ?? "",
+    /within five minutes/,
+  );
+  assert.match((await checkIssuedCertificate(await sign({ now: now + day }), asked)) ?? "", /not valid yet/);
+  assert.match((await checkIssuedCertificate(root.certPem, asked)) ?? "", /another key/);
   const nonsense = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-  assert.equal(await whyNotIssued(nonsense, asked), "not a certificate");
+  assert.equal(await checkIssuedCertificate(nonsense, asked), "not a certificate");
   // While the root changes: by the new one itself, which the old one vouches for.
   const crossing = { intermediatesPem: await crossSign(other.certPem, root), oldRootPem: root.certPem };
   const changing = { ...asked, rootPem: other.certPem, crossing };
-  assert.equal(await whyNotIssued(await sign({ root: other }), changing), undefined);
-  assert.match((await whyNotIssued(await sign(), changing)) ?? "", /unknown authority/);
+  assert.equal(await checkIssuedCertificate(await sign({ root: other }), changing), undefined);
+  assert.match((await checkIssuedCertificate(await sign(), changing)) ?? "", /unknown authority/);
 });
 
 test("a node's certificate is for its uses, under the names by which managers are called", async () => {
@@ -258,7 +267,7 @@ test("a node's certificate is for its uses, under the names by which managers ar
     ou: "swarm-manager" | "swarm-worker",
     ...given: [string[], x509.ExtendedKeyUsageType[], boolean?]
   ) =>
-    whyNotIssued(await issue(ou, ...given), {
+    checkIssuedCertificate(await issue(ou, ...given), {
       ...{ csrPem, cn: "n1", ou, o: CLUSTER, rootPem: root.certPem, now: Date.now() },
     });
   const both = [serverAuth, clientAuth];
@@ -274,13 +283,13 @@ test("a node's certificate is for its uses, under the names by which managers ar
 test("a cross-signed root is believed only when it is the next one", async () => {
   const [next, other] = [await createRootCa(), await createRootCa()];
   const now = Date.now();
-  assert.equal(whyNotCrossed(await crossSign(next.certPem, root), next.certPem, root.certPem, now), undefined);
+  assert.equal(checkCrossSignedRoot(await crossSign(next.certPem, root), next.certPem, root.certPem, now), undefined);
   assert.match(
-    whyNotCrossed(await crossSign(other.certPem, root), next.certPem, root.certPem, now) ?? "",
+    checkCrossSignedRoot(await crossSign(other.certPem, root), next.certPem, root.certPem, now) ?? "",
     /another key/,
   );
   const byOther = await crossSign(next.certPem, other);
-  assert.match(whyNotCrossed(byOther, next.certPem, root.certPem, now) ?? "", /unknown authority/);
+  assert.match(checkCrossSignedRoot(byOther, next.certPem, root.certPem, now) ?? "", /unknown authority/);
 });
 
 test("an authority without a certificate of its own signs under the present root", async () => {
@@ -353,7 +362,7 @@ async function signingWorld(urls: string[]) {
   await store.update((tx) =>
     tx.create("cluster", create(ClusterSchema, { id: CLUSTER, spec, rootCa: { caCert: encode(root.certPem) } })),
   );
-  const authorities = new ExternalAuthorities(() => manager, clock, nullLogger);
+  const authorities = new ExternalCas(() => manager, clock, nullLogger);
   const signing = new Signing(store, CLUSTER, authorities, clock, nullLogger);
   const join = async (id: string) => {
     const csr = encode((await createCsr()).csrPem);

@@ -7,14 +7,14 @@ import {
   LogMessageSchema,
   LogSubscriptionOptionsSchema,
 } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { FollowedLogs } from "../../../src/swarm/manager/logs/log-dedup.ts";
+import { LogDeduplicator } from "../../../src/swarm/manager/logs/log-dedup.ts";
 import { seeded } from "../../support/faults.ts";
 
 const line = (ms: number, text: string, taskId = "old") =>
   create(LogMessageSchema, { context: { taskId }, timestamp: timestampFromMs(ms), data: Buffer.from(text) });
 const texts = (lines: LogMessage[]) => lines.map(({ data }) => String(data)).join("");
 const following = (tail = 0n) =>
-  new FollowedLogs(create(LogSubscriptionOptionsSchema, { follow: true, tail }), [{ id: "old" }], 100);
+  new LogDeduplicator(create(LogSubscriptionOptionsSchema, { follow: true, tail }), [{ id: "old" }], 100);
 
 test("wherever tellings break off, each line comes once: also equal ones of one time", () => {
   const random = seeded(3);

@@ -25,14 +25,24 @@ import {
   readCredentials,
   unlockKeys,
 } from "../../../src/swarm/ca/files.ts";
-import { formatUnlockKey, isSealed, parseUnlockKey, seal, unseal } from "../../../src/swarm/ca/encryption-at-rest.ts";
-import { createAuthority } from "../../../src/swarm/manager/server/auth.ts";
+import {
+  formatUnlockKey,
+  isEncrypted,
+  parseUnlockKey,
+  encryptAtRest,
+  decryptAtRest,
+} from "../../../src/swarm/ca/encryption-at-rest.ts";
+import { createAuthorizer } from "../../../src/swarm/manager/server/auth.ts";
 import { bootstrapCluster } from "../../../src/swarm/manager/bootstrap.ts";
 import { checkDemotable, checkPromotable, managerPlugin } from "../../../src/swarm/manager/control/roles.ts";
-import { type AnyControlOptions, createAnyControl } from "../../../src/swarm/manager/leadership/control-proxy.ts";
-import { Callers, forwardingMetadata, refuseSecondHop } from "../../../src/swarm/manager/leadership/forwarded-identity.ts";
+import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/leadership/control-proxy.ts";
+import {
+  Callers,
+  forwardingMetadata,
+  refuseSecondHop,
+} from "../../../src/swarm/manager/leadership/forwarded-identity.ts";
 import { type EtcdMember, planMembership } from "../../../src/swarm/manager/leadership/plan.ts";
-import { StandingWatch } from "../../../src/swarm/manager/leadership/leader-watch.ts";
+import { LeaderWatch } from "../../../src/swarm/manager/leadership/leader-watch.ts";
 import { forwardedWrites, performWrite, writeError } from "../../../src/swarm/manager/leadership/writes.ts";
 import { nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/etcd/tunnel.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
@@ -144,7 +154,7 @@ test("a call passed on by a manager is its first caller's; by anybody else it is
   ]);
   const direct = (context: CallContext) => people.get(context.peer);
   const callers = new Callers(direct);
-  const authority = createAuthority(direct, "swarm", { blacklisted: (id) => id === "gone", demoted: () => false });
+  const authority = createAuthorizer(direct, "swarm", { blacklisted: (id) => id === "gone", demoted: () => false });
   const worker = { cn: "w7", ou: "swarm-worker", o: "swarm" };
   const metadata = forwardingMetadata(worker, "10.0.0.7:99");
   const inner = callers.unwrap(call(metadata), authority);
@@ -195,7 +205,7 @@ test("who leads is what the local store says; silence is no leader", async () =>
     header: { memberId: 1n },
   });
   let changes = 0;
-  const watch = new StandingWatch({
+  const watch = new LeaderWatch({
     status: async () => {
       if (!answer) throw new GrpcError(status.UNAVAILABLE, "gone");
       return answer;
@@ -226,7 +236,7 @@ test("a single manager asks who leads every five seconds, and within one when it
     asked++;
     return create(StatusResponseSchema, { leader: 1n, raftTerm: 2n, header: { memberId: 1n } });
   };
-  const watch = new StandingWatch({ status: ask, alone: () => isAlone, clock, onChange: () => {} });
+  const watch = new LeaderWatch({ status: ask, alone: () => isAlone, clock, onChange: () => {} });
   await clock.advanceAsync(10_500);
   assert.equal(asked, 3);
   isAlone = false;
@@ -244,7 +254,7 @@ test("a write goes to the manager that leads now, though its frozen forerunner l
     await world.run(0);
   };
   const status = () => answers[answers.push(Promise.withResolvers()) - 1]?.promise ?? Promise.reject();
-  const standing = new StandingWatch({ status, alone: () => false, clock: world.clock, onChange: () => {} });
+  const standing = new LeaderWatch({ status, alone: () => false, clock: world.clock, onChange: () => {} });
   await answer(0, 2n);
   // The next regular look is under way, and its answer is overtaken.
   await world.run(300);
@@ -253,7 +263,7 @@ test("a write goes to the manager that leads now, though its frozen forerunner l
   const leader = { channel: { client: () => ({ write }) } };
   const link = { get: () => leader, answering: async () => leader };
   const parts = { store: world.store, clock: world.clock, lead: {}, upkeep: {}, link, standing };
-  const removed = createAnyControl(parts as unknown as AnyControlOptions).removeService("s");
+  const removed = createControlProxy(parts as unknown as ControlProxyOptions).removeService("s");
   await answer(2, 3n);
   await removed;
   await answer(1, 2n);
@@ -269,7 +279,7 @@ test("a write through a manager that hears no more of the others is answered: it
     const link = { get: () => leader, answering: async () => leader };
     const parts = { store: world.store, clock: world.clock, lead: {}, upkeep: {}, link, standing: { look() {} } };
     let answer = "";
-    createAnyControl(parts as unknown as AnyControlOptions)
+    createControlProxy(parts as unknown as ControlProxyOptions)
       .removeService("s")
       .catch((error) => {
         answer = `${error.status} ${error.message}`;
@@ -311,17 +321,19 @@ test("members reach each other's sockets however long the path of the data root 
 test("sealed values: another key, another place, a changed byte are refused", () => {
   const key = randomBytes(32);
   const plain = Buffer.from("secret");
-  const sealed = seal(key, plain, "secret/1");
-  assert.equal(isSealed(sealed), true);
+  const sealed = encryptAtRest(key, plain, "secret/1");
+  assert.equal(isEncrypted(sealed), true);
   assert.equal(Buffer.from(sealed).includes("secret"), false);
-  assert.deepEqual(Buffer.from(unseal(key, sealed, "secret/1")), plain);
-  assert.throws(() => unseal(randomBytes(32), sealed, "secret/1"));
-  assert.throws(() => unseal(key, sealed, "secret/2"));
-  const nonces = Array.from({ length: 1000 }, () => Buffer.from(seal(key, plain, "secret/1")).toString("hex", 1, 13));
+  assert.deepEqual(Buffer.from(decryptAtRest(key, sealed, "secret/1")), plain);
+  assert.throws(() => decryptAtRest(randomBytes(32), sealed, "secret/1"));
+  assert.throws(() => decryptAtRest(key, sealed, "secret/2"));
+  const nonces = Array.from({ length: 1000 }, () =>
+    Buffer.from(encryptAtRest(key, plain, "secret/1")).toString("hex", 1, 13),
+  );
   assert.equal(new Set(nonces).size, 1000);
   const changed = Uint8Array.from(sealed);
   changed[changed.length - 1] = (changed.at(-1) ?? 0) ^ 1;
-  assert.throws(() => unseal(key, changed, "secret/1"));
+  assert.throws(() => decryptAtRest(key, changed, "secret/1"));
   assert.deepEqual(Buffer.from(parseUnlockKey(formatUnlockKey(key))), key);
   for (const text of ["", "SWMKEY-1-", "SWMKEY-1-AAAA", formatUnlockKey(key).slice(1)]) {
     assert.throws(() => parseUnlockKey(text), /invalid key provided/);

@@ -14,7 +14,7 @@ import {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
-import { isOnNode, isOver, isWanted, stateOf } from "../../../src/swarm/manager/tasks.ts";
+import { isOnNode, isOver, isDesiredRunning, stateOf } from "../../../src/swarm/manager/tasks.ts";
 import { versionOf } from "../../../src/swarm/store/objects.ts";
 import { random } from "../../support/random.ts";
 import { createWorld, service, type World } from "./support/world.ts";
@@ -92,7 +92,7 @@ function assertAsWanted(world: World, { id, spec, endpoint, updateStatus, jobSta
   assert.doesNotMatch(updateStatus?.message ?? "", /paused|progress|started|rolled back/);
   const wanted = spec?.mode.case === "replicated" ? Number(spec.mode.value.replicas) : nodes.length;
   // What was ended before it had a node stays as it was.
-  const isPast = (task: Task) => !isWanted(task) && stateOf(task) < TaskState.ASSIGNED;
+  const isPast = (task: Task) => !isDesiredRunning(task) && stateOf(task) < TaskState.ASSIGNED;
   const running = world.store.view.tasksOfService(id).filter((task) => !isOver(task) && !isPast(task));
   assert.deepEqual(
     running.map((task) => `${TaskState[stateOf(task)]} ${task.status?.err ?? ""}`),

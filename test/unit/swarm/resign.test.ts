@@ -1,14 +1,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
-import { resign } from "../../../src/swarm/manager/leadership/leave.ts";
+import { leaveManagers } from "../../../src/swarm/manager/leadership/leave.ts";
 
 /** Each step of `handOvers` and `answers` is taken once; the last one stays. */
 function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "nobody" | "removed")[]) {
   const clock = new VirtualClock();
   const next = <T>(steps: T[]) => (steps.length > 1 ? steps.shift() : steps[0]);
   let removed = false;
-  const done = resign(
+  const done = leaveManagers(
     {
       clock,
       handOver: async () => {

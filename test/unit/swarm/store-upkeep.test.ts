@@ -7,8 +7,8 @@ import { ConfigSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { sleep, systemClock } from "../../../src/base/time/clock.ts";
 import { unavailable } from "../../../src/base/errors.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { type AnyControlOptions, createAnyControl } from "../../../src/swarm/manager/leadership/control-proxy.ts";
-import { StoreUpkeep, stepsFor } from "../../../src/swarm/manager/store-maintenance.ts";
+import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/leadership/control-proxy.ts";
+import { StoreMaintenance, stepsFor } from "../../../src/swarm/manager/store-maintenance.ts";
 import { EtcdBackend } from "../../../src/swarm/store/etcd/backend.ts";
 import { connectEtcd } from "../../../src/swarm/store/etcd/client.ts";
 import { EtcdSupervisor } from "../../../src/swarm/store/etcd/supervisor.ts";
@@ -46,7 +46,7 @@ test("a full store is told of, takes nothing new, and is left by removing; also 
   parts.defer(() => backend.close());
   const store = await ObjectStore.open(backend, systemClock, nullLogger);
   parts.defer(() => store.close());
-  const upkeep = new StoreUpkeep({
+  const upkeep = new StoreMaintenance({
     ...{ client: () => client, turn: () => 0, quotaBytes, clock: systemClock, log: nullLogger },
   });
   parts.defer(() => upkeep.close());
@@ -98,7 +98,7 @@ test("what users create is refused while the store is full; what is there can be
   const upkeep = { refusal: full, warning: "WARNING: full" };
   const lead = { reign: { control: world.control }, confirm: async () => true };
   const parts = { store: world.store, clusterId: CLUSTER, clock: world.clock, refusal: () => undefined, lead, upkeep };
-  const control = createAnyControl({ ...parts, faults: () => [] } as unknown as AnyControlOptions);
+  const control = createControlProxy({ ...parts, faults: () => [] } as unknown as ControlProxyOptions);
   assert.deepEqual(control.warnings(), ["WARNING: full"]);
   await assert.rejects(control.createService(service(1)), full);
   const known = control.service(id);

@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { createLogger } from "../../../src/base/log.ts";
-import { BoundedWarning, Crowd } from "../../../src/swarm/manager/server/unauthenticated-limits.ts";
+import { RateLimitedWarning, ConnectionLimiter } from "../../../src/swarm/manager/server/unauthenticated-limits.ts";
 
 test("a crowd is small: in all, and from one address; who makes it large has to go, the first first", () => {
-  const crowd = new Crowd(6, 4);
+  const crowd = new ConnectionLimiter(6, 4);
   const gone: string[] = [];
   const enter = (address: string, name: string) => crowd.enter(address, () => gone.push(name));
   const leave = ["a1", "a2", "a3", "a4"].map((name) => enter("10.0.0.1", name));
@@ -28,7 +28,7 @@ test("a crowd is small: in all, and from one address; who makes it large has to 
 });
 
 test("a flood from many addresses leaves a newcomer his time", () => {
-  const crowd = new Crowd(512, 256);
+  const crowd = new ConnectionLimiter(512, 256);
   let served = true;
   for (let i = 0; i < 512; i++) crowd.enter(`10.1.${i % 4}.0`, () => {});
   crowd.enter("10.9.9.9", () => {
@@ -42,7 +42,7 @@ test("a flood from many addresses leaves a newcomer his time", () => {
 test("a flood of refusals is a line in ten seconds, with their number", async () => {
   const lines: string[] = [];
   const clock = new VirtualClock(0);
-  const warning = new BoundedWarning(
+  const warning = new RateLimitedWarning(
     createLogger((line) => lines.push(line), "warn"),
     clock,
     "refused",

@@ -10,16 +10,16 @@ import { connectionPair } from "../../../src/base/net/connection-pair.ts";
 import { Channel, credentials } from "../../../src/base/grpc/grpc.ts";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { answerManagers } from "../../../src/swarm/agent/reverse-tunnel.ts";
-import type { Authority } from "../../../src/swarm/manager/server/auth.ts";
-import { Switchboard } from "../../../src/swarm/manager/server/node-tunnels.ts";
+import { serveReverseTunnels } from "../../../src/swarm/agent/reverse-tunnel.ts";
+import type { Authorizer } from "../../../src/swarm/manager/server/auth.ts";
+import { NodeTunnelBroker } from "../../../src/swarm/manager/server/node-tunnels.ts";
 
-const authority: Authority = {
+const authority: Authorizer = {
   caller: () => undefined,
   require: ({ metadata }) => ({ cn: String(metadata.get("node")[0] ?? "n1"), ou: "swarm-worker", o: "" }),
   isDemoted: () => false,
 };
-const board = new Switchboard(authority, systemClock);
+const board = new NodeTunnelBroker(authority, systemClock);
 const server = new Server();
 const stop = new AbortController();
 let channel: Channel;
@@ -54,7 +54,7 @@ async function listened(): Promise<Duplex> {
 test("bytes go both ways, in any amount, and each end sees the other's", async () => {
   await assert.rejects(board.call("n1"), /cannot be asked/);
   const answer = (connection: Duplex) => void connection.pipe(connection);
-  answerManagers({ hosts: channel.client(Hosts), answer, log: nullLogger, signal: stop.signal }).catch(() => {});
+  serveReverseTunnels({ hosts: channel.client(Hosts), answer, log: nullLogger, signal: stop.signal }).catch(() => {});
   const connection = await listened();
   const sent = "a line of text\n".repeat(100_000);
   connection.end(sent);
@@ -87,7 +87,7 @@ test("who has said all and reads late gets all", async () => {
 test("a connection ends when its host breaks it off, and when that host listens anew", async () => {
   const stale = text(await listened());
   const answer = (connection: Duplex) => void connection.once("data", () => connection.destroy());
-  answerManagers({ hosts: channel.client(Hosts), answer, log: nullLogger, signal: stop.signal }).catch(() => {});
+  serveReverseTunnels({ hosts: channel.client(Hosts), answer, log: nullLogger, signal: stop.signal }).catch(() => {});
   await assert.rejects(stale, { code: "ERR_STREAM_PREMATURE_CLOSE" });
   const connection = await listened();
   connection.write("?");
@@ -112,7 +112,7 @@ test("who reads in the middle of what is written gets what comes after", async (
 
 test("a host that was rung and does not come is given up, and its late answer refused", async () => {
   const clock = new VirtualClock(0);
-  const patient = new Switchboard(authority, clock);
+  const patient = new NodeTunnelBroker(authority, clock);
   const { listen } = patient.handlers();
   const context = { metadata: { get: () => ["n1"] }, signal: stop.signal } as never;
   const rings = listen({ $typeName: "skein.swarm.v1.ListenRequest" }, context)[Symbol.asyncIterator]();

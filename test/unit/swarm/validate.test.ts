@@ -18,7 +18,7 @@ import {
 import { messageOf } from "../../../src/base/errors.ts";
 import { AllocatorState } from "../../../src/swarm/manager/allocator/state.ts";
 import { checkNetwork, checkService } from "../../../src/swarm/manager/control/validate.ts";
-import { canEncrypt, passedOver } from "../../../src/swarm/manager/overlay/encryption.ts";
+import { canEncrypt, skippedNodes } from "../../../src/swarm/manager/overlay/encryption.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 import { service } from "./support/world.ts";
 
@@ -221,9 +221,15 @@ test("encrypted networks are refused where no node can encrypt, by either way", 
   );
   assert.ok(docker("20.10.24", 4789) && docker("20.10.24", 0));
   const network = (options: Record<string, string>) => create(NetworkSchema, { spec: { driverConfig: { options } } });
-  assert.match(passedOver([network({ encrypted: "" })], nodes) ?? "", /nodes without ESP with AES-GCM: plain, other$/);
-  assert.match(passedOver([network({ encrypted: "wireguard" })], nodes) ?? "", /nodes without WireGuard: plain, able$/);
-  assert.equal(passedOver([network({})], nodes), undefined);
+  assert.match(
+    skippedNodes([network({ encrypted: "" })], nodes) ?? "",
+    /nodes without ESP with AES-GCM: plain, other$/,
+  );
+  assert.match(
+    skippedNodes([network({ encrypted: "wireguard" })], nodes) ?? "",
+    /nodes without WireGuard: plain, able$/,
+  );
+  assert.equal(skippedNodes([network({})], nodes), undefined);
 });
 
 test("a long name with a dot is refused at once", () => {

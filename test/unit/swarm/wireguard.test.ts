@@ -5,7 +5,12 @@ import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { NetworkSchema, type Node, NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import { concernsWireguard, keyOf, wireguardHosts, wireguardPlugin } from "../../../src/swarm/manager/overlay/wireguard.ts";
+import {
+  concernsWireguard,
+  keyOf,
+  wireguardHosts,
+  wireguardPlugin,
+} from "../../../src/swarm/manager/overlay/wireguard.ts";
 import { ObjectTables } from "../../../src/swarm/store/memory.ts";
 import type { StoreChange } from "../../../src/swarm/store/store.ts";
 import { random } from "../../support/random.ts";

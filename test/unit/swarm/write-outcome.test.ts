@@ -9,7 +9,7 @@ import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { messageOf } from "../../../src/base/errors.ts";
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { type AnyControlOptions, createAnyControl } from "../../../src/swarm/manager/leadership/control-proxy.ts";
+import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/leadership/control-proxy.ts";
 import { noLeader, noLeaderNow } from "../../../src/swarm/manager/leadership/errors.ts";
 import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { EtcdBackend } from "../../../src/swarm/store/etcd/backend.ts";
@@ -125,7 +125,7 @@ test("a forwarded write is refused only if the leader refused it", async () => {
     const target = { channel: { client: () => ({ write }) }, gone: new AbortController().signal };
     const link = { get: () => target, answering: async () => target };
     const parts = { store, clock, lead: {}, upkeep: {}, link, standing: { look() {} } };
-    return createAnyControl(parts as unknown as AnyControlOptions).createNetwork(create(NetworkSpecSchema));
+    return createControlProxy(parts as unknown as ControlProxyOptions).createNetwork(create(NetworkSpecSchema));
   };
   for (const code of [status.UNAVAILABLE, status.CANCELLED, status.DEADLINE_EXCEEDED, status.INTERNAL]) {
     const lost = forward(() => Promise.reject(new GrpcError(code, "Connection dropped")));

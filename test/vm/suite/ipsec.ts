@@ -13,8 +13,8 @@ import { scratchNetNs } from "../../../src/kernel/netns.ts";
 import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
 import type { NetNs } from "../../../src/kernel/types.ts";
-import { type IpsecKey, planIpsec, sealedSources } from "../../../src/network/plan/ipsec.ts";
-import { sealedTable } from "../../../src/network/plan/drop-plaintext.ts";
+import { type IpsecKey, planIpsec, encryptedSources } from "../../../src/network/plan/ipsec.ts";
+import { dropPlaintextTable } from "../../../src/network/plan/drop-plaintext.ts";
 import { replaceScript } from "../../../src/network/plan/nft-table.ts";
 import { describeIpsec, diffIpsec, HostIpsec, performAll } from "../../../src/network/reconcile/ipsec.ts";
 import { dropped } from "../../../src/network/inspect/encryption.ts";
@@ -47,7 +47,7 @@ class Host {
   constructor(address: string, inner: string) {
     this.address = address;
     this.inner = inner;
-    this.nft.run(replaceScript(sealedTable(port, [vni])));
+    this.nft.run(replaceScript(dropPlaintextTable(port, [vni])));
   }
 
   /** Brings the kernel to what these keys and hosts ask for; gives the steps. */
@@ -70,7 +70,7 @@ class Host {
     const macOf = (host: Host) => `02:42:00:00:00:0${host.inner.at(-1)}`;
     const { index } = rtnl.addLink({
       ...{ kind: "vxlan", name: "vxlan0", vni, port, local: this.address, learning: false, proxy: false },
-      ...{ mtu: six ? 1404 : 1424, mac: macOf(this), sources: sealedSources, up: true },
+      ...{ mtu: six ? 1404 : 1424, mac: macOf(this), sources: encryptedSources, up: true },
     });
     rtnl.addAddr(index, this.inner, 24);
     rtnl.setFdb(index, macOf(other), other.address);
@@ -147,7 +147,7 @@ for (const [what, { happens, reaches }] of Object.entries(faults)) {
     assert.equal((await one.ping(two)).code === 0, reaches);
     await two.ping(one);
     await both(four, last);
-    one.nft.run(replaceScript(sealedTable(port, [vni])));
+    one.nft.run(replaceScript(dropPlaintextTable(port, [vni])));
     const { code, out } = await one.ping(two);
     assert.equal(code, 0, out);
     closed(what, await capture.count());

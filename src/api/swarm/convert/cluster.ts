@@ -4,7 +4,7 @@ import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ClusterSpec, ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { type ExternalCA, ExternalCA_CAProtocol, ExternalCASchema } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { bool, dict, int, list, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
 import { issuerOf } from "../../../swarm/ca/certificates.ts";
 import {
   annotationFields,
@@ -21,7 +21,7 @@ import { bytesToJson, durationFromJson, durationOrZero, nz, ptr } from "./render
 const externalCa = struct({ Protocol: str, URL: str, Options: dict(str), CACert: str });
 
 /** cfssl is the only protocol that SwarmKit knows; a null among them is passed over. */
-function externalCas(given: readonly (ShapeOf<typeof externalCa> | undefined)[]): ExternalCA[] {
+function externalCas(given: readonly (Decoded<typeof externalCa> | undefined)[]): ExternalCA[] {
   return given.flatMap((ca) => {
     if (!ca) return [];
     if (ca.Protocol.toUpperCase() !== "CFSSL") throw invalid(`invalid protocol: ${JSON.stringify(ca.Protocol)}`);
@@ -63,7 +63,7 @@ export const swarmSpec = struct({
   TaskDefaults: struct({ LogDriver: driver }),
   EncryptionConfig: struct({ AutoLockManagers: bool }),
 });
-export type SwarmSpecJson = ShapeOf<typeof swarmSpec>;
+export type SwarmSpecJson = Decoded<typeof swarmSpec>;
 
 export const initRequest = struct({
   ListenAddr: str,

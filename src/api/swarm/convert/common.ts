@@ -3,7 +3,7 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { Meta } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Annotations, AnnotationsSchema, Driver } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { dict, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { dict, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
 import { nz, timeToJson } from "./render.ts";
 
 /** Annotations are embedded: their two fields stand among those of the spec. */
@@ -11,7 +11,7 @@ export const annotationFields = { Name: str, Labels: dict(str) };
 
 const driverShape = struct({ Name: str, Options: dict(str) });
 export const driver = optional(driverShape);
-export type DriverJson = ShapeOf<typeof driverShape>;
+export type DriverJson = Decoded<typeof driverShape>;
 
 export function annotationsToProto(spec: {
   Name: string;

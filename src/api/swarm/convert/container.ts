@@ -7,7 +7,7 @@ import {
 } from "#proto/docker/swarmkit/specs_pb.js";
 import type { HealthConfig } from "#proto/docker/swarmkit/types_pb.js";
 import { notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, strOrList, struct } from "../../../base/go-json.ts";
+import { bool, dict, int, list, optional, type Decoded, str, strOrList, struct } from "../../../base/go-json.ts";
 import { mountShape, mountToJson, mountToProto } from "./mount.ts";
 import { privileges, privilegesToJson, privilegesToProto } from "./privileges.ts";
 import {
@@ -54,7 +54,7 @@ export const containerSpec = struct({
   Ulimits: list(struct({ Name: str, Hard: int, Soft: int })),
   OomScoreAdj: int,
 });
-export type ContainerSpecJson = ShapeOf<typeof containerSpec>;
+export type ContainerSpecJson = Decoded<typeof containerSpec>;
 
 /** `pids` comes from Resources.Limits, where Docker's API has it. */
 export function containerSpecToProto(

@@ -13,14 +13,14 @@ import {
   type PortConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { int, list, type Decoded, str, struct } from "../../../base/go-json.ts";
 import { uint32 } from "./common.ts";
 import { enumValue, nz, ptr, wordOf } from "./render.ts";
 
 const portShape = struct({ Name: str, Protocol: str, TargetPort: int, PublishedPort: int, PublishMode: str });
 export const endpointSpec = struct({ Mode: str, Ports: list(portShape) });
 
-function portToProto(json: ShapeOf<typeof portShape>): MessageInitShape<typeof PortConfigSchema> {
+function portToProto(json: Decoded<typeof portShape>): MessageInitShape<typeof PortConfigSchema> {
   const protocol = json.Protocol === "" ? PortConfig_Protocol.TCP : enumValue(PortConfig_Protocol, json.Protocol);
   if (protocol === undefined) throw invalid(`invalid protocol: ${JSON.stringify(json.Protocol)}`);
   const mode =
@@ -38,7 +38,7 @@ function portToProto(json: ShapeOf<typeof portShape>): MessageInitShape<typeof P
   };
 }
 
-export function endpointSpecToProto(json: ShapeOf<typeof endpointSpec>): MessageInitShape<typeof EndpointSpecSchema> {
+export function endpointSpecToProto(json: Decoded<typeof endpointSpec>): MessageInitShape<typeof EndpointSpecSchema> {
   // Docker compares this word as it is, and those of ports in any case.
   const known = json.Mode === json.Mode.toLowerCase();
   const mode = json.Mode === "" ? EndpointSpec_ResolutionMode.VIP : enumValue(EndpointSpec_ResolutionMode, json.Mode);

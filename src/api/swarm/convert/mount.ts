@@ -7,7 +7,7 @@ import {
   type MountSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { bool, dict, int, list, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
 import { decodeTmpfsOptions, encodeTmpfsOptions } from "../../../swarm/tmpfs-options.ts";
 import { driver, driverToJson, driverToProto, uint32 } from "./common.ts";
 import { enumValue, nz, ptr, wordOf } from "./render.ts";
@@ -34,7 +34,7 @@ export const mountShape = struct({
   /** Has no fields in Docker: the type `cluster` is what selects a cluster volume. */
   ClusterOptions: struct({}),
 });
-export type MountJson = ShapeOf<typeof mountShape>;
+export type MountJson = Decoded<typeof mountShape>;
 
 export function mountToProto(json: MountJson): MessageInitShape<typeof MountSchema> {
   if (json.Type.toLowerCase() === "image") throw notImplemented("image mounts");

@@ -16,7 +16,7 @@ import {
   RaftMemberStatus_Reachability,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { type Decoded, str, struct } from "../../../base/go-json.ts";
 import { annotationFields, annotationsToJson, annotationsToProto, metaToJson } from "./common.ts";
 import { bytesToJson, enumValue, nz, ptr, wordOf } from "./render.ts";
 import { genericToJson } from "./resources.ts";
@@ -30,7 +30,7 @@ export function availabilityOf(word: string): NodeSpec_Availability {
   return value;
 }
 
-export function nodeSpecToProto(json: ShapeOf<typeof nodeSpec>): NodeSpec {
+export function nodeSpecToProto(json: Decoded<typeof nodeSpec>): NodeSpec {
   const desiredRole = enumValue(NodeRole, json.Role);
   if (desiredRole === undefined) throw invalid(`invalid Role: ${JSON.stringify(json.Role)}`);
   const availability = enumValue(NodeSpec_Availability, json.Availability);

@@ -6,7 +6,7 @@ import {
   type PrivilegesSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { bool, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { bool, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
 import { bytesToJson, enumValue, ptr, wordOf } from "./render.ts";
 import { base64, refused } from "./shapes.ts";
 
@@ -18,7 +18,7 @@ const privilegesShape = struct({
   NoNewPrivileges: bool,
 });
 export const privileges = optional(privilegesShape);
-export type PrivilegesJson = ShapeOf<typeof privilegesShape>;
+export type PrivilegesJson = Decoded<typeof privilegesShape>;
 
 export function privilegesToProto(json: PrivilegesJson): MessageInitShape<typeof PrivilegesSchema> {
   return {

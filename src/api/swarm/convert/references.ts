@@ -8,7 +8,7 @@ import type {
   SecretReferenceSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { int, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
 import { uint32 } from "./common.ts";
 import { marker } from "./shapes.ts";
 
@@ -21,7 +21,7 @@ export const configReference = struct({
   ConfigName: str,
 });
 
-const fileToProto = (file: ShapeOf<typeof fileTarget>) => ({
+const fileToProto = (file: Decoded<typeof fileTarget>) => ({
   name: file.Name,
   uid: file.UID,
   gid: file.GID,
@@ -31,7 +31,7 @@ const fileToProto = (file: ShapeOf<typeof fileTarget>) => ({
 const fileToJson = (file: FileTarget) => ({ Name: file.name, UID: file.uid, GID: file.gid, Mode: file.mode });
 
 export function secretReferenceToProto(
-  json: ShapeOf<typeof secretReference>,
+  json: Decoded<typeof secretReference>,
 ): MessageInitShape<typeof SecretReferenceSchema> {
   if (!json.File) throw invalid("malformed secret reference: a target file must be given");
   return {
@@ -42,7 +42,7 @@ export function secretReferenceToProto(
 }
 
 export function configReferenceToProto(
-  json: ShapeOf<typeof configReference>,
+  json: Decoded<typeof configReference>,
 ): MessageInitShape<typeof ConfigReferenceSchema> {
   if (!json.File && !json.Runtime) throw invalid("invalid Config: either File or Runtime should be set");
   if (json.File && json.Runtime) throw invalid("invalid Config: cannot specify both File and Runtime");

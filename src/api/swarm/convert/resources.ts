@@ -7,7 +7,7 @@ import type {
   ResourceRequirementsSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { int, list, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
 import { nz, ptr } from "./render.ts";
 
 const genericResource = struct({
@@ -23,7 +23,7 @@ const resourcesShape = struct({
 });
 export const resources = optional(resourcesShape);
 
-function genericToProto(json: ShapeOf<typeof genericResource>): MessageInitShape<typeof GenericResourceSchema> {
+function genericToProto(json: Decoded<typeof genericResource>): MessageInitShape<typeof GenericResourceSchema> {
   const { DiscreteResourceSpec: discrete, NamedResourceSpec: named } = json;
   if (discrete) {
     const value = { kind: discrete.Kind, value: BigInt(discrete.Value) };
@@ -34,7 +34,7 @@ function genericToProto(json: ShapeOf<typeof genericResource>): MessageInitShape
 }
 
 export function resourcesToProto(
-  json: ShapeOf<typeof resourcesShape>,
+  json: Decoded<typeof resourcesShape>,
 ): MessageInitShape<typeof ResourceRequirementsSchema> {
   return {
     limits: ptr(json.Limits, (l) => ({ nanoCpus: BigInt(l.NanoCPUs), memoryBytes: BigInt(l.MemoryBytes) })),

@@ -7,7 +7,7 @@ import {
   type SecretSpec,
   SecretSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
-import { type ShapeOf, struct } from "../../../base/go-json.ts";
+import { type Decoded, struct } from "../../../base/go-json.ts";
 import {
   annotationFields,
   annotationsToJson,
@@ -28,7 +28,7 @@ export const secretSpec = struct({
 });
 export const configSpec = struct({ ...annotationFields, Data: base64, Templating: driver });
 
-export function secretSpecToProto(json: ShapeOf<typeof secretSpec>): SecretSpec {
+export function secretSpecToProto(json: Decoded<typeof secretSpec>): SecretSpec {
   return create(SecretSpecSchema, {
     annotations: annotationsToProto(json),
     data: json.Data,
@@ -36,7 +36,7 @@ export function secretSpecToProto(json: ShapeOf<typeof secretSpec>): SecretSpec 
   });
 }
 
-export function configSpecToProto(json: ShapeOf<typeof configSpec>): ConfigSpec {
+export function configSpecToProto(json: Decoded<typeof configSpec>): ConfigSpec {
   return create(ConfigSpecSchema, {
     annotations: annotationsToProto(json),
     data: json.Data,

@@ -11,7 +11,7 @@ import {
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, num, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { int, list, num, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
 import type { ServiceStatus } from "../../../swarm/service-status.ts";
 import {
   annotationFields,
@@ -56,7 +56,7 @@ export const serviceSpec = struct({
   Networks: list(networkAttachmentConfig),
   EndpointSpec: optional(endpointSpec),
 });
-export type ServiceSpecJson = ShapeOf<typeof serviceSpec>;
+export type ServiceSpecJson = Decoded<typeof serviceSpec>;
 
 const failureActions: Record<string, UpdateConfig_FailureAction> = {
   "": UpdateConfig_FailureAction.PAUSE,
@@ -70,7 +70,7 @@ const updateOrders: Record<string, UpdateConfig_UpdateOrder> = {
   "start-first": UpdateConfig_UpdateOrder.START_FIRST,
 };
 
-function updateConfigToProto(json: ShapeOf<typeof updateConfigShape>): MessageInitShape<typeof UpdateConfigSchema> {
+function updateConfigToProto(json: Decoded<typeof updateConfigShape>): MessageInitShape<typeof UpdateConfigSchema> {
   const failureAction = failureActions[json.FailureAction];
   if (failureAction === undefined) throw invalid(`unrecognized update failure action ${json.FailureAction}`);
   const order = updateOrders[json.Order];

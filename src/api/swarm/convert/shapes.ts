@@ -1,6 +1,6 @@
 /** Decoders that swarm specs need beyond those of `base/go-json.ts`. */
 import { notImplemented } from "../../../base/errors.ts";
-import { type Shape, struct } from "../../../base/go-json.ts";
+import { type Decoder, struct } from "../../../base/go-json.ts";
 
 function isZero(value: unknown): boolean {
   if (Array.isArray(value)) return value.length === 0;
@@ -11,7 +11,7 @@ function isZero(value: unknown): boolean {
  * A field that Docker knows and Skein does not implement: a 501 that names it, unless it is empty. `shape` lists what Docker
  * reads of it, so unknown fields inside are ignored as they are everywhere else.
  */
-export function refused(what: string, shape: Shape<unknown>): Shape<undefined> {
+export function refused(what: string, shape: Decoder<unknown>): Decoder<undefined> {
   return (value, path) => {
     if (!isZero(shape(value, path))) throw notImplemented(what);
     return undefined;
@@ -19,10 +19,10 @@ export function refused(what: string, shape: Shape<unknown>): Shape<undefined> {
 }
 
 /** A pointer to an empty Go struct: true where it is there. */
-export const marker: Shape<boolean> = (value) => value !== undefined && value !== null;
+export const marker: Decoder<boolean> = (value) => value !== undefined && value !== null;
 
 /** `[]byte`: base64 in JSON. */
-export const base64: Shape<Uint8Array> = (value, path) => {
+export const base64: Decoder<Uint8Array> = (value, path) => {
   if (value === undefined || value === null) return new Uint8Array();
   if (typeof value !== "string") struct({})(value, path);
   return Buffer.from(String(value), "base64");

@@ -13,7 +13,7 @@ import {
   TaskState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type ShapeOf, str, struct } from "../../../base/go-json.ts";
+import { bool, dict, int, list, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
 import { taskError } from "../../../swarm/service-status.ts";
 import { annotationsToJson, driver, driverToJson, driverToProto, metaToJson, uint64, versionToJson } from "./common.ts";
 import { containerSpec, containerSpecToJson, containerSpecToProto } from "./container.ts";
@@ -24,7 +24,7 @@ import { genericToJson, resources, resourcesToJson, resourcesToProto } from "./r
 import { refused } from "./shapes.ts";
 
 export const networkAttachmentConfig = struct({ Target: str, Aliases: list(str), DriverOpts: dict(str) });
-export type NetworkAttachmentConfigJson = ShapeOf<typeof networkAttachmentConfig>;
+export type NetworkAttachmentConfigJson = Decoded<typeof networkAttachmentConfig>;
 
 const placementShape = struct({
   Constraints: list(str),
@@ -63,7 +63,7 @@ export const taskSpec = struct({
   ForceUpdate: int,
   Runtime: str,
 });
-export type TaskSpecJson = ShapeOf<typeof taskSpec>;
+export type TaskSpecJson = Decoded<typeof taskSpec>;
 
 export const attachmentConfigToProto = (
   json: NetworkAttachmentConfigJson,
@@ -86,7 +86,7 @@ const restartWords: Record<string, RestartPolicy_RestartCondition> = {
   "": RestartPolicy_RestartCondition.ANY,
 };
 
-function restartToProto(json: ShapeOf<typeof restartShape>): MessageInitShape<typeof RestartPolicySchema> {
+function restartToProto(json: Decoded<typeof restartShape>): MessageInitShape<typeof RestartPolicySchema> {
   const condition = restartWords[json.Condition];
   if (condition === undefined) throw invalid(`invalid RestartCondition: ${JSON.stringify(json.Condition)}`);
   return {
@@ -106,7 +106,7 @@ function restartToJson(proto: RestartPolicy) {
   };
 }
 
-function placementToProto(json: ShapeOf<typeof placementShape>): MessageInitShape<typeof PlacementSchema> {
+function placementToProto(json: Decoded<typeof placementShape>): MessageInitShape<typeof PlacementSchema> {
   return {
     constraints: json.Constraints,
     preferences: json.Preferences.flatMap(({ Spread }) =>

@@ -24,11 +24,11 @@ import {
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { errnoOf, invalid } from "../../../base/errors.ts";
-import { readFileIfAny, writeFileWhole } from "../../../base/storage/file.ts";
+import { readFileIfAny, writeFileAtomicNoSync } from "../../../base/storage/file.ts";
 import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { makeNode, setExtendedAttribute } from "../../../runtime/libc.ts";
 import { place, type Raw } from "../../files/byte-paths.ts";
-import type { Receiver, Told } from "./transfer.ts";
+import type { Receiver, FileStat } from "./transfer.ts";
 
 /** A mirror of another version is discarded. Those of version 1 may contain mount points that their index does not list. */
 const VERSION = 2;
@@ -48,7 +48,7 @@ interface Entry {
 }
 
 interface Incoming {
-  readonly file: Told;
+  readonly file: FileStat;
   readonly entry: Entry;
   readonly hash: Hash;
   /** What is not written yet: the first `waiting` bytes. */
@@ -59,7 +59,7 @@ interface Incoming {
 
 const boot = (): string => readFileIfAny("/proc/sys/kernel/random/boot_id")?.trim() ?? "";
 
-export class Mirror implements Receiver {
+export class ContextCopy implements Receiver {
   /** Where the files are. */
   readonly files: string;
   readonly #index: string;
@@ -67,8 +67,8 @@ export class Mirror implements Receiver {
   readonly #before: Map<Raw, Entry>;
   readonly #now = new Map<Raw, Entry>();
   readonly #incoming = new Map<number, Incoming>();
-  readonly #directories: Told[] = [];
-  readonly #links: Told[] = [];
+  readonly #directories: FileStat[] = [];
+  readonly #links: FileStat[] = [];
   /** Used again for one file after the other: each new buffer of this size would bring a garbage collection. */
   readonly #rooms: Buffer[] = [];
   /** The piece that is being written while the next one comes. */
@@ -114,7 +114,7 @@ export class Mirror implements Receiver {
     return this.#now.get(path)?.digest;
   }
 
-  told(file: Told, id: number): boolean {
+  told(file: FileStat, id: number): boolean {
     const { path, kind } = file;
     const old = this.#before.get(path);
     const entry: Entry = { told: summaryOf(file), directory: kind === "directory" };
@@ -242,7 +242,7 @@ export class Mirror implements Receiver {
     const lines = [...this.#now].map(([path, { told, directory, digest }]) =>
       JSON.stringify([path, told, directory, ...(digest ? [digest] : [])]),
     );
-    writeFileWhole(this.#index, [`${VERSION} ${boot()}`, ...lines].join("\n"));
+    writeFileAtomicNoSync(this.#index, [`${VERSION} ${boot()}`, ...lines].join("\n"));
   }
 
   /** After a failure: nothing stays open. What was there is whole or gone, and all is asked for anew. */
@@ -279,9 +279,9 @@ const formats = {
   "block-device": 0o060000,
 } as const;
 
-const secondsOf = ({ modified }: Told): number => Number(modified) / 1e9;
+const secondsOf = ({ modified }: FileStat): number => Number(modified) / 1e9;
 
-function summaryOf({ kind, mode, size, modified, link, device, attributes }: Told): string {
+function summaryOf({ kind, mode, size, modified, link, device, attributes }: FileStat): string {
   const extra = Object.entries(attributes).map(([name, value]) => [name, Buffer.from(value).toString("base64")]);
   // The time of a directory changes with each file in it, and nobody asks for it.
   const time = kind === "directory" ? "" : String(modified);

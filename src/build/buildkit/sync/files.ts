@@ -3,10 +3,10 @@ import { posix } from "node:path";
 import { invalid } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
 import { type Raw, rawOf } from "../../files/byte-paths.ts";
-import type { ContextMirrors, Files, FileTree } from "../../types.ts";
+import type { ContextCopies, Files, FileTree } from "../../types.ts";
 import type { BuildSession } from "../sessions.ts";
-import { Mirror } from "./context-copy.ts";
-import { receive, type Told } from "./transfer.ts";
+import { ContextCopy } from "./context-copy.ts";
+import { receive, type FileStat } from "./transfer.ts";
 
 const METHOD = "/moby.filesync.v1.FileSync/DiffCopy";
 const MAX_LINKS = 40;
@@ -17,7 +17,7 @@ interface Wanted {
 }
 
 /** `name`: "context", "dockerfile" or what the client calls another one. */
-export function sessionFiles(session: BuildSession, name: string, mirrors: ContextMirrors): Files {
+export function sessionFiles(session: BuildSession, name: string, mirrors: ContextCopies): Files {
   const ask = ({ follow, exclude }: Wanted, signal: AbortSignal): DuplexCall => {
     if (!session.supports(METHOD)) throw invalid("no local sources enabled");
     const metadata = {
@@ -35,7 +35,7 @@ export function sessionFiles(session: BuildSession, name: string, mirrors: Conte
       const same = JSON.stringify([session.id, name, only, exclude]);
       return await mirrors.share(same, async () => {
         const place = mirrors.take(JSON.stringify([session.sharedKey, name]));
-        const mirror = new Mirror(place.dir, onProgress);
+        const mirror = new ContextCopy(place.dir, onProgress);
         try {
           await receive(ask({ follow: only, exclude }, signal), mirror);
           mirror.finish();
@@ -62,7 +62,7 @@ function listed(key: string, values: readonly string[]): Record<string, readonly
 
 /** One file without a place on the disk; the client tells what lies on the way to it as well. */
 async function readOne(call: DuplexCall, path: string, limit: number): Promise<Buffer | undefined> {
-  const files = new Map<Raw, { file: Told; id: number }>();
+  const files = new Map<Raw, { file: FileStat; id: number }>();
   const pieces: Uint8Array[] = [];
   let found = false;
   await receive(call, {
@@ -87,7 +87,7 @@ async function readOne(call: DuplexCall, path: string, limit: number): Promise<B
   return found ? Buffer.concat(pieces) : undefined;
 }
 
-function follow<T extends { file: Told }>(files: ReadonlyMap<Raw, T>, path: Raw): T | undefined {
+function follow<T extends { file: FileStat }>(files: ReadonlyMap<Raw, T>, path: Raw): T | undefined {
   let rest = path.split("/");
   let at = "";
   for (let links = 0; links <= MAX_LINKS; ) {

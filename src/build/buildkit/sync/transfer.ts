@@ -9,7 +9,7 @@ import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
 import type { Raw } from "../../files/byte-paths.ts";
 
 /** A file as its client tells it. */
-export interface Told {
+export interface FileStat {
   readonly path: Raw;
   readonly kind: "file" | "directory" | "symlink" | "fifo" | "character-device" | "block-device";
   /** Permissions, with set-id and sticky bits. */
@@ -25,7 +25,7 @@ export interface Told {
 
 export interface Receiver {
   /** True: its content is wanted. */
-  told(file: Told, id: number): boolean;
+  told(file: FileStat, id: number): boolean;
   /** The bytes are its own until it returns, or until what it returns is resolved. */
   data(id: number, bytes: Uint8Array): Promise<void> | undefined;
   /** The content is whole. */
@@ -90,7 +90,7 @@ export async function receive(call: DuplexCall, receiver: Receiver): Promise<voi
 }
 
 /** Bits of Go's os.FileMode. */
-const kinds: readonly (readonly [bit: number, kind: Told["kind"]])[] = [
+const kinds: readonly (readonly [bit: number, kind: FileStat["kind"]])[] = [
   [31, "directory"],
   [27, "symlink"],
   [25, "fifo"],
@@ -104,7 +104,7 @@ const extraBits: readonly (readonly [bit: number, mode: number])[] = [
 ];
 const has = (mode: number, bit: number): boolean => ((mode >>> bit) & 1) === 1;
 
-function told(stat: NonNullable<Packet["stat"]>): Told {
+function told(stat: NonNullable<Packet["stat"]>): FileStat {
   const { mode } = stat;
   return {
     path: Buffer.from(stat.path).toString("latin1"),
@@ -123,7 +123,7 @@ class Order {
   /** The directories that we are in, with the last name told in each. */
   readonly #open: { readonly dir: Raw; last: Raw }[] = [{ dir: "", last: "" }];
 
-  check({ path, kind }: Told): void {
+  check({ path, kind }: FileStat): void {
     const parts = path.split("/");
     const name = parts.pop() ?? "";
     const dir = parts.join("/");

@@ -64,7 +64,7 @@ function knowsNoWeights(path: string, sys: string): boolean {
   return schedulers !== undefined && !/\[[bc]fq\]/.test(schedulers);
 }
 
-export function verifyLimits(host: HostConfig): void {
+export function validateLimits(host: HostConfig): void {
   verifyMemory(host);
   verifyCpu(host);
   verifyBlockIo(host);

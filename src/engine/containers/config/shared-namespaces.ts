@@ -2,7 +2,7 @@
 import { conflict, type SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import type { Container } from "../container.ts";
-import { END_TOLD_MS, hasEnded } from "../lifecycle/exit-race.ts";
+import { EXIT_EVENT_WAIT_MS, hasExited } from "../lifecycle/exit-race.ts";
 import { ownerIfAny, shares } from "../network/network-owner.ts";
 import { joined } from "./spec.ts";
 
@@ -29,7 +29,11 @@ export function ipcOf(ctx: EngineContext, ref: string): { containerPid: number; 
 }
 
 /** Starts a container's process. Of a donor that ends meanwhile the runtime says many things, but not that. */
-export async function withDonors<T>(ctx: EngineContext, container: Container, start: () => Promise<T>): Promise<T> {
+export async function withSharedNamespaces<T>(
+  ctx: EngineContext,
+  container: Container,
+  start: () => Promise<T>,
+): Promise<T> {
   const { PidMode, IpcMode } = container.record.hostConfig;
   const named = (ref: string | undefined) => (ref === undefined ? undefined : ctx.registry.find(ref));
   const all: [Namespace, Container | undefined][] = [
@@ -41,7 +45,7 @@ export async function withDonors<T>(ctx: EngineContext, container: Container, st
   try {
     return await start();
   } catch (error) {
-    const ended = await Promise.all(donors.map(({ run }) => !run || hasEnded(ctx, run, END_TOLD_MS)));
+    const ended = await Promise.all(donors.map(({ run }) => !run || hasExited(ctx, run, EXIT_EVENT_WAIT_MS)));
     const gone = donors[ended.indexOf(true)];
     throw gone ? notRunning(gone.what, gone.donor) : error;
   }

@@ -9,7 +9,7 @@ import { securityOptions } from "./validate.ts";
 export type HostNames = Pick<ContainerRecord["config"], "Hostname" | "Domainname">;
 
 /** What was decided for this run. */
-export interface RunPlace {
+export interface RunPaths {
   /** Absent: its own. */
   readonly names?: HostNames;
   /** Undefined: the host's network namespace. */
@@ -63,7 +63,7 @@ export function resourcesOf(host: ContainerRecord["hostConfig"]): Resources {
 
 const rateOf = ({ Path, Rate }: { Path: string; Rate: number }) => ({ path: Path, value: Rate });
 
-function mountOf(mount: MountPoint, place: RunPlace): Mount {
+function mountOf(mount: MountPoint, place: RunPaths): Mount {
   const whole = mount.subpath === "" && mount.type !== "image";
   return {
     type: mount.type === "image" ? "bind" : mount.type,
@@ -79,13 +79,13 @@ function mountOf(mount: MountPoint, place: RunPlace): Mount {
 export const joined = (mode: string): string | undefined =>
   mode.startsWith("container:") ? mode.slice("container:".length) : undefined;
 
-function pidMode(mode: string, place: RunPlace): ContainerSpec["pidMode"] {
+function pidMode(mode: string, place: RunPaths): ContainerSpec["pidMode"] {
   const other = joined(mode);
   if (other !== undefined) return { containerPid: place.pidOf(other) };
   return mode === "host" ? "host" : "private";
 }
 
-function ipcMode(mode: string, place: RunPlace): ContainerSpec["ipcMode"] {
+function ipcMode(mode: string, place: RunPaths): ContainerSpec["ipcMode"] {
   const other = joined(mode);
   if (other !== undefined) return place.ipcOf(other);
   return mode === "host" || mode === "none" || mode === "shareable" ? mode : "private";
@@ -101,7 +101,7 @@ export const rootfsSpec = ({
   mountedImages: [...new Set(mounts.flatMap(({ image }) => image || []))],
 });
 
-export function runtimeSpec(record: ContainerRecord, place: RunPlace): ContainerSpec {
+export function runtimeSpec(record: ContainerRecord, place: RunPaths): ContainerSpec {
   const { config, hostConfig: host } = record;
   const { defaults, names = config } = place;
   const security = securityOptions([

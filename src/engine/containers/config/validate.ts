@@ -6,12 +6,12 @@ import { invalid, notImplemented } from "../../../base/errors.ts";
 import { verifyLog } from "../../logs/validate.ts";
 import type { ContainerConfig, HostConfig } from "../../request-schemas.ts";
 import { parseBool } from "../../values.ts";
-import { verifyLimits } from "./limits.ts";
+import { validateLimits } from "./limits.ts";
 import { portBindings } from "../network/ports.ts";
 import { checkRestartPolicy } from "../lifecycle/restart-policy.ts";
 import { parseSignal } from "../lifecycle/signals.ts";
 
-export function verifyConfig(config: ContainerConfig, host: HostConfig): void {
+export function validateConfig(config: ContainerConfig, host: HostConfig): void {
   if (config.WorkingDir && !config.WorkingDir.startsWith("/")) {
     throw invalid(`the working directory '${config.WorkingDir}' is invalid, it needs to be an absolute path`);
   }
@@ -40,7 +40,7 @@ function verifyHost(config: ContainerConfig, host: HostConfig): void {
   if (host.AutoRemove && !["", "no"].includes(host.RestartPolicy.Name)) {
     throw invalid("can't create 'AutoRemove' container with restart policy");
   }
-  verifyLimits(host);
+  validateLimits(host);
   if (host.ShmSize < 0) throw invalid("SHM size can not be less than 0");
   for (const { Name, Hard, Soft } of host.Ulimits) {
     if (Hard !== -1 && Soft > Hard)

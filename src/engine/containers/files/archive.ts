@@ -7,7 +7,7 @@ import type { Containers } from "../../types.ts";
 import { emitContainer } from "../event-attributes.ts";
 import type { Container } from "../container.ts";
 import { readFiles, writeFiles } from "./files.ts";
-import { givingWay } from "./stalled-upload.ts";
+import { abortWhenStalled } from "./stalled-upload.ts";
 import { openInRoot } from "./rootpath.ts";
 import { filled, pack } from "./tar.ts";
 
@@ -119,7 +119,9 @@ export function archives(
         await requireWritable(container, dir, inRoot);
         await inRoot(
           { kind: "extract", dir, shown: shown(container, path), options: how },
-          { input: givingWay(ctx.clock, tar, () => container.awaitsWrites || ctx.locks.isAwaited(container.id)) },
+          {
+            input: abortWhenStalled(ctx.clock, tar, () => container.awaitsWrites || ctx.locks.isAwaited(container.id)),
+          },
         );
       });
       emitContainer(ctx, container, "extract-to-dir");

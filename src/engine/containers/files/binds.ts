@@ -1,7 +1,7 @@
 /** Files of the host that containers mount, and that have gone or were made anew since. */
 import { resolve } from "node:path";
 import { messageOf } from "../../../base/errors.ts";
-import { mountAnew } from "../../../kernel/mounts/mount-process.ts";
+import { remount } from "../../../kernel/mounts/mount-process.ts";
 import type { EngineContext } from "../../context.ts";
 import { provideSource } from "./mounts.ts";
 import type { ContainerRecord, MountPoint } from "../record.ts";
@@ -29,7 +29,7 @@ export async function renewSocket(ctx: EngineContext, path: string): Promise<voi
       // Behind a start that is under way, which may have found the old one.
       ctx.locks.run(container.id, async () => {
         if (!container.up) return;
-        await mountAnew(path, container.record.state.pid).catch((error) =>
+        await remount(path, container.record.state.pid).catch((error) =>
           ctx.log.warn(
             "a container may have the socket of an earlier daemon: it gets this one's when it is restarted",
             {

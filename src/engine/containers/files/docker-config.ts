@@ -4,7 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { writeFileWhole } from "../../../base/storage/file.ts";
+import { writeFileAtomicNoSync } from "../../../base/storage/file.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { ContainerRecord } from "../record.ts";
 
@@ -25,7 +25,7 @@ export function writeDockerConfig(dir: string, record: ContainerRecord, logPath:
     Config: { Hostname, Image, Labels },
   };
   try {
-    writeFileWhole(join(dir, FILE), JSON.stringify(document));
+    writeFileAtomicNoSync(join(dir, FILE), JSON.stringify(document));
   } catch (error) {
     log.warn(`failed to write ${FILE}; log collectors may lack the container's name`, { container: record.id, error });
   }

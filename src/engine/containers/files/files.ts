@@ -8,16 +8,16 @@ import { lstatSync, mkdirSync, realpathSync, statSync } from "node:fs";
 import { posix } from "node:path";
 import { deferred } from "../../../base/async.ts";
 import { errnoOf, notFound, SkeinError } from "../../../base/errors.ts";
-import { hasFileServersIn, maySeeFileServers } from "../../../kernel/mounts/network-fs.ts";
+import { hasNetworkFsIn, maySeeNetworkFs } from "../../../kernel/mounts/network-fs.ts";
 import { bindMount, makeReadOnly, touch, unmount } from "../../../kernel/mounts/mount.ts";
 import type { EngineContext } from "../../context.ts";
 import { type InRoot, jobsIn } from "../../file-copy-process.ts";
-import { borrowVolumes, mountsAnswer } from "../../volumes/mounting.ts";
+import { borrowVolumes, mountsRespond } from "../../volumes/mounting.ts";
 import { openParts } from "../../volumes/subpath.ts";
 import type { Container } from "../container.ts";
 import { resolveInRoot } from "./copyup.ts";
 import { etcFiles } from "../network/etc-files.ts";
-import { askProcess, reach } from "../lifecycle/exit-race.ts";
+import { queryProcess, reach } from "../lifecycle/exit-race.ts";
 import type { MountPoint } from "../record.ts";
 import { openInRoot } from "./rootpath.ts";
 
@@ -63,16 +63,16 @@ async function withFiles<T>(
   const path = posix.resolve("/", wanted).replace(/\/$/, "");
   for (;;) {
     // A process that has ended counts as running until its exit has been dealt with.
-    const live = await askProcess(ctx, container, async () => {
+    const live = await queryProcess(ctx, container, async () => {
       const pid = container.run?.process.pid;
       const running = pid !== undefined;
       const open = (use: Use<T>) =>
-        ctx.runtime.withRootfs(id, (root) => use(jobsIn(root, !running || maySeeFileServers(pid))), { running });
+        ctx.runtime.withRootfs(id, (root) => use(jobsIn(root, !running || maySeeNetworkFs(pid))), { running });
       return container.up && (await reach(opened(open, use)));
     });
     if (live) return await live.done;
     // Before the lock is taken.
-    await mountsAnswer(
+    await mountsRespond(
       ctx,
       record.mounts.filter(({ target }) => overlap(path, target)),
     );
@@ -126,7 +126,7 @@ async function inPlace<T>(
         putInPlace(root, mount, whole ? mount.source : parts.partOf(mount), places);
       }
     }
-    return await use(jobsIn(root, hasFileServersIn(realpathSync(root))));
+    return await use(jobsIn(root, hasNetworkFsIn(realpathSync(root))));
   })) as T;
 }
 

@@ -13,7 +13,7 @@ import { namedAs, pack } from "./tar.ts";
  * Each about a directory, or its entry `name`. `shown`: the path in messages. `follow`: the entry must be a directory, or a
  * link that stands for one.
  */
-export type RootJob = { readonly dir: string; readonly shown: string } & (
+export type RootfsOperation = { readonly dir: string; readonly shown: string } & (
   | { readonly kind: "stat" | "pack"; readonly name: string; readonly follow: boolean }
   | { readonly kind: "resolve" }
   | { readonly kind: "extract"; readonly options: ExtractOptions }
@@ -23,7 +23,7 @@ export type RootJob = { readonly dir: string; readonly shown: string } & (
 const withoutKernelFiles = ["--anchored", "--exclude=./proc/*", "--exclude=./sys/*"];
 
 /** `stat` gives its document, `resolve` the `path` without links. */
-export async function doInRoot(root: string, job: RootJob, { input, output }: JobStreams): Promise<Json> {
+export async function runInRootfs(root: string, job: RootfsOperation, { input, output }: JobStreams): Promise<Json> {
   const { dir, shown } = job;
   if (job.kind === "extract") {
     if (!input) throw new Error("there is no archive to unpack");

@@ -6,7 +6,7 @@ import { conflict } from "../../../base/errors.ts";
 const STALL_MS = 5_000;
 
 /** The same bytes. Fails when none have come for a while and `awaited` says that somebody waits. */
-export function givingWay(clock: Clock, source: Readable, awaited: () => boolean): Readable {
+export function abortWhenStalled(clock: Clock, source: Readable, awaited: () => boolean): Readable {
   let heard = false;
   const out = new PassThrough({
     transform(chunk, _, done) {

@@ -4,7 +4,7 @@
  */
 import type { ProcessIo } from "../../../runtime/types.ts";
 
-export class Flow {
+export class Backpressure {
   readonly #io: ProcessIo;
   readonly #holders = new Set<object>();
   #open = false;
@@ -37,11 +37,11 @@ export const CLIENT_HIGH = 1024 * 1024;
 
 /** One reader's backlog in bytes: holds above the high mark, releases below the low one. */
 export class Backlog {
-  readonly #flow: () => Flow | undefined;
+  readonly #flow: () => Backpressure | undefined;
   readonly #high: number;
   #bytes = 0;
 
-  constructor(flow: () => Flow | undefined, high: number) {
+  constructor(flow: () => Backpressure | undefined, high: number) {
     this.#flow = flow;
     this.#high = high;
   }

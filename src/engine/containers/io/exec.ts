@@ -9,10 +9,10 @@ import type { AttachIo, AttachSession, Json } from "../../types.ts";
 import { emitContainer } from "../event-attributes.ts";
 import type { Container, Exec } from "../container.ts";
 import { parseDetachKeys } from "./detach.ts";
-import { Backlog, CLIENT_HIGH, Flow } from "./backpressure.ts";
-import { END_TOLD_MS, hasEnded } from "../lifecycle/exit-race.ts";
+import { Backlog, CLIENT_HIGH, Backpressure } from "./backpressure.ts";
+import { EXIT_EVENT_WAIT_MS, hasExited } from "../lifecycle/exit-race.ts";
 import { processEnv } from "../config/merge-config.ts";
-import { handOverNetwork, hostNames } from "../network/network-owner.ts";
+import { delegateNetwork, hostNames } from "../network/network-owner.ts";
 import { runSession } from "./session.ts";
 
 /** How many ended execs a container remembers for `exec inspect`. */
@@ -68,7 +68,7 @@ export async function launch(ctx: EngineContext, container: Container, exec: Exe
   const own = container.record.config;
   emitContainer(ctx, container, `exec_start: ${config.Cmd.join(" ")}`, { execID: exec.id });
   try {
-    if (config.Privileged) handOverNetwork(ctx, container);
+    if (config.Privileged) delegateNetwork(ctx, container);
     const process = await ctx.runtime.exec(container.id, {
       execId: exec.id,
       args: config.Cmd,
@@ -94,7 +94,7 @@ export async function launch(ctx: EngineContext, container: Container, exec: Exe
     exec.exitCode = startExitCode(messageOf(error));
     const isOfRuntime = error instanceof SkeinError && ["internal", "unavailable", "notFound"].includes(error.code);
     // Of a container that has just ended the runtime says many things, but not that.
-    if (isOfRuntime && (!run || (await hasEnded(ctx, run, END_TOLD_MS)))) {
+    if (isOfRuntime && (!run || (await hasExited(ctx, run, EXIT_EVENT_WAIT_MS)))) {
       throw conflict(`container ${container.id} is not running`);
     }
     throw error;
@@ -145,7 +145,7 @@ export function execSession(
 async function converse(exec: Exec, process: StartedProcess, io: AttachIo, keys: Buffer): Promise<void> {
   const { config } = exec;
   const output = new AsyncQueue<OutputChunk>();
-  const flow = new Flow(process.io);
+  const flow = new Backpressure(process.io);
   const backlog = new Backlog(() => flow, CLIENT_HIGH);
   const stop = process.io.onOutput((chunk) => {
     if (!(chunk.stream === "stdout" ? config.AttachStdout || config.Tty : config.AttachStderr)) return;

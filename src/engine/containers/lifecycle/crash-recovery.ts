@@ -6,7 +6,7 @@ import type { EngineContext } from "../../context.ts";
 import type { Container } from "../container.ts";
 
 /** `frozen`: whether the kernel holds its processes still. */
-export async function mend(ctx: EngineContext, container: Container, frozen: boolean): Promise<void> {
+export async function recoverAfterCrash(ctx: EngineContext, container: Container, frozen: boolean): Promise<void> {
   await mendPause(ctx, container, frozen);
   await mendNetworks(ctx, container);
 }

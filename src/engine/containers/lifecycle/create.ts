@@ -4,7 +4,7 @@
  */
 import { isIP } from "node:net";
 import { deferred } from "../../../base/async.ts";
-import { turnstile } from "../../../base/yield.ts";
+import { createTickQueue } from "../../../base/yield.ts";
 import { cpuPlatform } from "../../../base/cpu-level.ts";
 import { conflict, invalid, messageOf, notFound } from "../../../base/errors.ts";
 import { hexId, shortId } from "../../../base/id.ts";
@@ -36,7 +36,7 @@ import type { ContainerRecord, NetworkUse } from "../record.ts";
 import { removeVolumes } from "./remove.ts";
 import { rootfsSpec } from "../config/spec.ts";
 import { storeTask } from "../files/task-files.ts";
-import { refuseConflicts, verifyConfig } from "../config/validate.ts";
+import { refuseConflicts, validateConfig } from "../config/validate.ts";
 
 /** "alpine" is asked for as "alpine:latest"; digests and ids stay. */
 function withTag(reference: string): string {
@@ -44,7 +44,7 @@ function withTag(reference: string): string {
 }
 
 /** Hundreds may be asked for at once, each a millisecond of work and a file. */
-const turn = turnstile();
+const turn = createTickQueue();
 
 export async function createContainer(
   ctx: EngineContext,
@@ -123,7 +123,7 @@ async function build(
   const wanted = withDefaults(request.hostConfig, ctx.defaults);
   const config = mergeConfig(request.config, image.config);
   refuseConflicts(request.config, wanted);
-  verifyConfig(config, wanted);
+  validateConfig(config, wanted);
   checkParent(ctx.runtime.cgroupDriver, wanted.CgroupParent);
   wanted.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
   runtimeNamed(ctx.runtime.ociRuntimes, wanted.Runtime);

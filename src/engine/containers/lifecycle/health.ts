@@ -38,7 +38,7 @@ export function probeCommand(
 }
 
 /** The health after a probe. Failures within the start period do not count unless a probe has succeeded before. */
-export function judge(health: Health, result: ProbeResult, retries: number, inStartPeriod: boolean): Health {
+export function applyProbeResult(health: Health, result: ProbeResult, retries: number, inStartPeriod: boolean): Health {
   const log = [...health.log, result].slice(-KEPT_RESULTS);
   if (result.ExitCode === 0) return { status: "healthy", failingStreak: 0, log };
   if (health.status === "starting" && inStartPeriod) return { ...health, log };
@@ -143,7 +143,7 @@ export class HealthMonitor {
       Output: output,
     };
     const before = this.#health.status;
-    this.#health = judge(this.#health, result, check.Retries || defaults.retries, inStartPeriod);
+    this.#health = applyProbeResult(this.#health, result, check.Retries || defaults.retries, inStartPeriod);
     if (this.#health.status !== before) this.#options.onChange(this.#health.status);
     this.#schedule();
   }

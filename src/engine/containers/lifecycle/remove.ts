@@ -1,5 +1,5 @@
 /** `docker rm` and the end of --rm containers. */
-import { breather } from "../../../base/yield.ts";
+import { createYielder } from "../../../base/yield.ts";
 import { sleep } from "../../../base/time/clock.ts";
 import { conflict, messageOf } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
@@ -102,7 +102,7 @@ async function removeBehind(ctx: EngineContext, id: string): Promise<void> {
 
 /** Removes volumes of a container that is gone, or never came to be; those that others have come to use stay. */
 export async function removeVolumes(ctx: EngineContext, own: readonly string[]): Promise<void> {
-  const breath = breather();
+  const breath = createYielder();
   for (const name of own) {
     await breath();
     if (volumeUsers(ctx, name).length > 0) continue;

@@ -72,6 +72,6 @@ export function startsAtBoot(policy: RestartPolicy, wasStarted: boolean, manuall
  * What is left of the pause before the next start, ms, where the daemon ended in the middle of it. The clock may have been
  * set meanwhile.
  */
-export function restOfDelay(delay: number, finishedAt: number, now: number): number {
+export function remainingDelay(delay: number, finishedAt: number, now: number): number {
   return Math.min(Math.max(finishedAt + delay - now, 0), delay);
 }

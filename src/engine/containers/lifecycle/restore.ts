@@ -10,10 +10,10 @@ import { placeVolumes, unmountVolumes } from "../../volumes/mounting.ts";
 import { emitContainer } from "../event-attributes.ts";
 import type { Container } from "../container.ts";
 import { adoptEtc } from "../network/etc-files.ts";
-import { mend } from "./crash-recovery.ts";
-import { administers, handOverNetwork } from "../network/network-owner.ts";
+import { recoverAfterCrash } from "./crash-recovery.ts";
+import { administers, delegateNetwork } from "../network/network-owner.ts";
 import { removeNow } from "./remove.ts";
-import { restartDelay, restOfDelay, startsAtBoot } from "./restart-policy.ts";
+import { restartDelay, remainingDelay, startsAtBoot } from "./restart-policy.ts";
 import { rootfsSpec } from "../config/spec.ts";
 import { scheduleRestart, watch } from "./run.ts";
 import { next } from "./states.ts";
@@ -109,7 +109,7 @@ function boot(ctx: EngineContext, container: Container): void {
   record.manuallyStopped = false;
   if (state.status === "restarting") {
     const now = ctx.clock.now();
-    scheduleRestart(ctx, container, restOfDelay(record.restartDelay, parseRfc3339(state.finishedAt) ?? now, now));
+    scheduleRestart(ctx, container, remainingDelay(record.restartDelay, parseRfc3339(state.finishedAt) ?? now, now));
     return;
   }
   state.status = next(state.status, "boot");
@@ -130,7 +130,7 @@ async function restoreOne(ctx: EngineContext, container: Container, found: Liste
     if (process) {
       state.pid = process.pid;
       if (found?.running) {
-        await mend(ctx, container, found.paused).catch((error) =>
+        await recoverAfterCrash(ctx, container, found.paused).catch((error) =>
           ctx.log.error("what an interrupted command left of a container could not be undone", {
             container: container.id,
             error: messageOf(error),
@@ -138,7 +138,7 @@ async function restoreOne(ctx: EngineContext, container: Container, found: Liste
         );
       }
       adoptEtc(ctx, container);
-      if (administers(container)) handOverNetwork(ctx, container);
+      if (administers(container)) delegateNetwork(ctx, container);
       watch(ctx, container, process);
       return;
     }

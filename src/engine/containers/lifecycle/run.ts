@@ -11,20 +11,20 @@ import { deferred } from "../../../base/async.ts";
 import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
 import type { ExitStatus, StartedProcess } from "../../../runtime/types.ts";
 import type { EngineContext } from "../../context.ts";
-import { LogIntake } from "../../logs/write-buffer.ts";
+import { LogWriteBuffer } from "../../logs/write-buffer.ts";
 import { parseRfc3339, rfc3339Nano } from "../../time.ts";
-import { mountVolumes, tellVolumes, unmountVolumes } from "../../volumes/mounting.ts";
+import { mountVolumes, emitVolumeEvents, unmountVolumes } from "../../volumes/mounting.ts";
 import { openParts } from "../../volumes/subpath.ts";
 import { emitContainer } from "../event-attributes.ts";
 import { provideSources } from "../files/binds.ts";
 import type { Container, ContainerRun } from "../container.ts";
-import { ipcOf, pidOf, withDonors } from "../config/shared-namespaces.ts";
+import { ipcOf, pidOf, withSharedNamespaces } from "../config/shared-namespaces.ts";
 import { updateEtc } from "../network/etc-files.ts";
 import { startExitCode } from "../io/exec.ts";
-import { Flow } from "../io/backpressure.ts";
+import { Backpressure } from "../io/backpressure.ts";
 import { HealthMonitor, probeCommand } from "./health.ts";
 import { linkEnv, linkersOf } from "../network/links.ts";
-import { administers, handOverNetwork, hostNames } from "../network/network-owner.ts";
+import { administers, delegateNetwork, hostNames } from "../network/network-owner.ts";
 import { joinNetworks, leaveNetworks } from "../network/networking.ts";
 import { runProbe } from "./probe.ts";
 import { checkPropagation } from "../files/propagation.ts";
@@ -66,11 +66,11 @@ export async function startNow(
     await mountVolumes(ctx, container);
     provideSources(record);
     checkPropagation(record.mounts);
-    tellVolumes(ctx, container, "mount");
+    emitVolumeEvents(ctx, container, "mount");
     mounted = true;
     const place = await joinNetworks(ctx, container);
     try {
-      if (administers(container)) handOverNetwork(ctx, container);
+      if (administers(container)) delegateNetwork(ctx, container);
       using parts = openParts(ctx.paths.run);
       await parts.openImages(record.mounts, (image, path) => ctx.runtime.mountImage(record.id, image, path));
       const spec = runtimeSpec(record, {
@@ -92,13 +92,13 @@ export async function startNow(
       });
       if (!wanted()) throw new GivenUp("it was stopped meanwhile");
       const activity = record.task || !place.own ? undefined : ctx.network.setActivity(record.id, "active");
-      [process] = await Promise.all([withDonors(ctx, container, () => ctx.runtime.start(spec)), activity]);
+      [process] = await Promise.all([withSharedNamespaces(ctx, container, () => ctx.runtime.start(spec)), activity]);
     } catch (error) {
       await leaveNetworks(ctx, container);
       throw error;
     }
   } catch (error) {
-    if (mounted) tellVolumes(ctx, container, "unmount");
+    if (mounted) emitVolumeEvents(ctx, container, "unmount");
     await failStart(ctx, container, error);
     throw startError(error);
   }
@@ -139,12 +139,12 @@ function startError(error: unknown): unknown {
 
 /** Connects a process, started or adopted, with its container. */
 export function watch(ctx: EngineContext, container: Container, process: StartedProcess): void {
-  const flow = new Flow(process.io);
+  const flow = new Backpressure(process.io);
   const run: ContainerRun = {
     process,
     over: deferred(),
     flow,
-    intake: new LogIntake(container.log, flow),
+    intake: new LogWriteBuffer(container.log, flow),
     logged: container.log.growth.run,
   };
   container.run = run;
@@ -225,7 +225,7 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
     exitCode: String(status.exitCode),
     execDuration: String(Math.max(0, Math.floor(ran / 1000))),
   });
-  tellVolumes(ctx, container, "unmount");
+  emitVolumeEvents(ctx, container, "unmount");
   const last = delay === undefined && container.restarts === 0;
   if (delay !== undefined) scheduleRestart(ctx, container, delay);
   if (last && record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });

@@ -8,7 +8,7 @@ import type { EngineContext } from "../../context.ts";
 import { rfc3339Nano } from "../../time.ts";
 import { emitContainer } from "../event-attributes.ts";
 import type { Container, ContainerRun } from "../container.ts";
-import { hasEnded, reach, withProcess } from "./exit-race.ts";
+import { hasExited, reach, withProcess } from "./exit-race.ts";
 import { parseSignal } from "./signals.ts";
 import { isMoving, next } from "./states.ts";
 
@@ -139,7 +139,7 @@ export async function kill(ctx: EngineContext, container: Container, signal = "S
     const moving = isMoving(state.status);
     const { run, failure } = await bringDown(ctx, container, number);
     if (!run && !moving) throw notRunning();
-    if (run && failure !== undefined && !(await hasEnded(ctx, run))) throw failure;
+    if (run && failure !== undefined && !(await hasExited(ctx, run))) throw failure;
     return;
   }
   await withProcess(ctx, container, async () => {

@@ -12,7 +12,7 @@ import { reach, withProcess } from "./exit-race.ts";
 import { checkName } from "../config/names.ts";
 import { checkRestartPolicy } from "./restart-policy.ts";
 import { joined, resourcesOf } from "../config/spec.ts";
-import { verifyConfig } from "../config/validate.ts";
+import { validateConfig } from "../config/validate.ts";
 
 const limits = [
   "BlkioWeight",
@@ -79,7 +79,7 @@ export async function update(
       }
       wanted.RestartPolicy = change.RestartPolicy;
     }
-    verifyConfig(record.config, wanted);
+    validateConfig(record.config, wanted);
     const { host, warnings } = discardUnsupported(wanted);
     if (container.up) {
       const resources = { ...resourcesOf(host), pidsLimit: host.PidsLimit || -1 };

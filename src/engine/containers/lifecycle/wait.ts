@@ -1,9 +1,9 @@
 /** `docker wait`: answers when a run ends, also one that the restart policy follows up, or when the container is gone. */
 import type { WaitCondition } from "../../types.ts";
-import type { Container, ContainerEnd } from "../container.ts";
+import type { Container, ContainerExit } from "../container.ts";
 import { isMoving } from "./states.ts";
 
-export function waitFor(container: Container, condition: WaitCondition, signal?: AbortSignal): Promise<ContainerEnd> {
+export function waitFor(container: Container, condition: WaitCondition, signal?: AbortSignal): Promise<ContainerExit> {
   const { state } = container.record;
   if (condition === "not-running" && !isMoving(state.status)) {
     return Promise.resolve({ what: "exit", exitCode: state.exitCode });

@@ -53,7 +53,7 @@ export function administers(container: Container): boolean {
 }
 
 /** Before a process begins that may do so. */
-export function handOverNetwork(ctx: EngineContext, container: Container): void {
+export function delegateNetwork(ctx: EngineContext, container: Container): void {
   const owner = ownerIfAny(ctx, container);
   if (owner) ctx.network.handOver(owner.id);
 }

@@ -6,7 +6,14 @@ import { parseDuration } from "../../../base/time/duration.ts";
 import { parseRfc3339 } from "../../time.ts";
 import { parseBool, parseSize } from "../../values.ts";
 import { hostAndPort, hostOr, parseAddress, unreadable } from "./address.ts";
-import { type LogConfig, type LogDriver, type LogFacts, type LogLine, type LogReceiver, patient } from "./types.ts";
+import {
+  type LogConfig,
+  type LogDriver,
+  type LogFacts,
+  type LogLine,
+  type LogReceiver,
+  defaultRetry,
+} from "./types.ts";
 
 const PORT = 24_224;
 const EVENT_TIME = 0;
@@ -109,7 +116,7 @@ export const fluentd: LogDriver = {
     }
     const exact = read.flag("fluentd-sub-second-precision");
     const withAck = read.flag("fluentd-request-ack");
-    const first = read.ms("fluentd-retry-wait", patient.first);
+    const first = read.ms("fluentd-retry-wait", defaultRetry.first);
     const writeMs = read.ms("fluentd-write-timeout", 0);
     const confirmMs = read.ms("fluentd-read-timeout", 0);
     if (confirmMs < 0)
@@ -118,8 +125,8 @@ export const fluentd: LogDriver = {
       target: () => target,
       retry: {
         first,
-        longest: Math.max(first, patient.longest),
-        most: read.count("fluentd-max-retries", patient.most),
+        longest: Math.max(first, defaultRetry.longest),
+        most: read.count("fluentd-max-retries", defaultRetry.most),
       },
       lines: Math.max(1, read.size("fluentd-buffer-limit", 2 ** 20)),
       ...(writeMs > 0 && { writeMs }),

@@ -12,11 +12,11 @@
 import { deferred, Emitter } from "../../../base/async.ts";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
-import { readFileIfAny, writeFileWhole } from "../../../base/storage/file.ts";
+import { readFileIfAny, writeFileAtomicNoSync } from "../../../base/storage/file.ts";
 import type { Logger } from "../../../base/log.ts";
-import type { Growth } from "../follow-notifier.ts";
+import type { FollowNotifier } from "../follow-notifier.ts";
 import { type ReceiverLink, openLink, withinMs } from "./connection.ts";
-import { Pieces } from "./partial-lines.ts";
+import { PartialLines } from "./partial-lines.ts";
 import { type LogPosition, type Spot, Tail } from "./tail.ts";
 import type { LogConfig, LogDriver, LogFacts, Sink } from "./types.ts";
 
@@ -29,7 +29,7 @@ const LINES = 10_000;
 export interface ForwarderOptions {
   /** The log's current file. */
   readonly path: string;
-  readonly growth: Growth;
+  readonly growth: FollowNotifier;
   readonly driver: LogDriver;
   readonly config: LogConfig;
   readonly facts: () => LogFacts;
@@ -50,7 +50,7 @@ export class LogForwarder implements Disposable {
   readonly #tail: Tail;
   readonly #stop = new AbortController();
   readonly #empty = deferred<void>();
-  #pieces = new Pieces();
+  #pieces = new PartialLines();
   #link: { readonly link: ReceiverLink; readonly since: number } | undefined;
   /** Sent, and perhaps not received. */
   #sent: Sent[] = [];
@@ -194,7 +194,7 @@ export class LogForwarder implements Disposable {
     const { retry } = this.#sink;
     this.#unlink();
     this.#sent = [];
-    this.#pieces = new Pieces();
+    this.#pieces = new PartialLines();
     if (this.#settled) this.#tail.seek(this.#settled);
     if (!this.#away) log.warn("a log receiver is away: lines wait in the log's files", { error: messageOf(error) });
     this.#away = true;
@@ -257,7 +257,7 @@ export class LogForwarder implements Disposable {
   #store({ file, at }: LogPosition): void {
     if (file === "") return;
     try {
-      writeFileWhole(markPath(this.#tail.path), JSON.stringify({ file, at }));
+      writeFileAtomicNoSync(markPath(this.#tail.path), JSON.stringify({ file, at }));
     } catch (error) {
       this.#options.log.debug("a log's mark could not be written: lines may be sent again", { error });
     }

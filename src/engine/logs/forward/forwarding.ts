@@ -6,15 +6,15 @@ import { mkdirSync, readdirSync, renameSync, statSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
-import { readFileIfAny, writeFileWhole } from "../../../base/storage/file.ts";
+import { readFileIfAny, writeFileAtomicNoSync } from "../../../base/storage/file.ts";
 import { parseDocument } from "../../../base/storage/storage-versions.ts";
 import { hexId } from "../../../base/id.ts";
 import type { Logger } from "../../../base/log.ts";
-import { dict, type ShapeOf, str, struct } from "../../../base/go-json.ts";
-import type { Leftovers } from "../../deferred-cleanup.ts";
+import { dict, type Decoded, str, struct } from "../../../base/go-json.ts";
+import type { DeferredCleanup } from "../../deferred-cleanup.ts";
 import type { HostConfig } from "../../request-schemas.ts";
 import { forwardingDriver } from "../drivers.ts";
-import { Growth } from "../follow-notifier.ts";
+import { FollowNotifier } from "../follow-notifier.ts";
 import { LogForwarder } from "./forwarder.ts";
 import type { LogFacts } from "./types.ts";
 
@@ -32,17 +32,17 @@ const remains = struct({
     extra: dict(str),
   }),
 });
-type Remains = ShapeOf<typeof remains>;
+type Remains = Decoded<typeof remains>;
 
 export class Forwarding implements Disposable {
   readonly #dir: string;
   readonly #clock: Clock;
   readonly #log: Logger;
-  readonly #leftovers: Leftovers;
+  readonly #leftovers: DeferredCleanup;
   readonly #all = new Set<LogForwarder>();
   readonly #stop = new AbortController();
 
-  constructor(dir: string, clock: Clock, log: Logger, leftovers: Leftovers) {
+  constructor(dir: string, clock: Clock, log: Logger, leftovers: DeferredCleanup) {
     this.#dir = dir;
     this.#clock = clock;
     this.#log = log;
@@ -51,7 +51,7 @@ export class Forwarding implements Disposable {
 
   /** Undefined for drivers that only keep lines. */
   start(
-    log: { readonly path: string; readonly growth: Growth },
+    log: { readonly path: string; readonly growth: FollowNotifier },
     { Type, Config }: HostConfig["LogConfig"],
     facts: () => LogFacts,
   ): LogForwarder | undefined {
@@ -82,7 +82,7 @@ export class Forwarding implements Disposable {
     const place = join(this.#dir, hexId());
     try {
       mkdirSync(place, { recursive: true, mode: 0o700 });
-      writeFileWhole(join(place, FILE), JSON.stringify({ driver, config, facts } satisfies Remains));
+      writeFileAtomicNoSync(join(place, FILE), JSON.stringify({ driver, config, facts } satisfies Remains));
       const name = basename(path);
       for (const file of readdirSync(dirname(path))) {
         if (file.startsWith(name)) renameSync(join(dirname(path), file), join(place, LOG + file.slice(name.length)));
@@ -112,7 +112,7 @@ export class Forwarding implements Disposable {
           continue;
         }
         const { driver, config, facts } = remains(parseDocument("unsent log", text), "");
-        const log = { path: join(place, LOG), growth: new Growth() };
+        const log = { path: join(place, LOG), growth: new FollowNotifier() };
         const forwarder = this.start(log, { Type: driver, Config: config }, () => facts);
         if (!forwarder) throw new Error(`there is no log driver ${driver}`);
         void this.#drain(forwarder, place);

@@ -5,7 +5,7 @@ import { deflateSync, gzipSync } from "node:zlib";
 import { invalid } from "../../../base/errors.ts";
 import { parseRfc3339 } from "../../time.ts";
 import { hostOr, parseAddress } from "./address.ts";
-import { type LogConfig, type LogDriver, type LogFacts, type LogLine, patient, type Retry } from "./types.ts";
+import { type LogConfig, type LogDriver, type LogFacts, type LogLine, defaultRetry, type Retry } from "./types.ts";
 
 const ERROR = 3;
 const INFO = 6;
@@ -44,9 +44,9 @@ function retryOf(config: LogConfig): Retry {
   };
   const delay = count("gelf-tcp-reconnect-delay", 0) * 1000;
   return {
-    first: delay || patient.first,
-    longest: delay || patient.longest,
-    most: count("gelf-tcp-max-reconnect", patient.most),
+    first: delay || defaultRetry.first,
+    longest: delay || defaultRetry.longest,
+    most: count("gelf-tcp-max-reconnect", defaultRetry.most),
   };
 }
 

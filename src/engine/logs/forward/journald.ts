@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { invalid } from "../../../base/errors.ts";
 import { shortId } from "../../../base/id.ts";
-import { type LogDriver, type LogFacts, type LogLine, patient } from "./types.ts";
+import { type LogDriver, type LogFacts, type LogLine, defaultRetry } from "./types.ts";
 
 const SOCKET = "/run/systemd/journal/socket";
 const ERROR = "3";
@@ -54,7 +54,7 @@ export const journald: LogDriver = {
       if (!existsSync(SOCKET)) throw invalid("journald is not enabled on this host");
       return { kind: "unix", path: SOCKET, types: ["datagram"] };
     },
-    retry: patient,
+    retry: defaultRetry,
     encode: (lines, facts) => ({ parts: lines.map((line) => entry(line, facts)) }),
   }),
 };

@@ -5,7 +5,7 @@ import type { LogLine, MessagePart } from "./types.ts";
 
 type Stream = LogEntry["stream"];
 
-export class Pieces {
+export class PartialLines {
   /** The line that goes on, of each stream. */
   readonly #open = new Map<Stream, MessagePart>();
 

@@ -9,7 +9,7 @@ import {
   type LogDriver,
   type LogFacts,
   type LogLine,
-  patient,
+  defaultRetry,
   type LogReceiver,
   type TlsOptions,
 } from "./types.ts";
@@ -133,7 +133,7 @@ export const syslog: LogDriver = {
     const withLength = address?.kind === "tcp" && address.tls !== undefined && name.startsWith("rfc5424");
     return {
       target: () => (address ? found(address) : localSyslog()),
-      retry: patient,
+      retry: defaultRetry,
       encode: (lines, facts) => ({
         parts: lines.map((line) => {
           const priority = facility * 8 + (line.stream === "stderr" ? ERROR : INFO);

@@ -6,7 +6,7 @@ import { closeSync, fstatSync, readSync } from "node:fs";
 import type { LogEntry } from "../../types.ts";
 import { openLogFile } from "../files.ts";
 import { decodeEntry } from "../format.ts";
-import type { Growth, LogPlace } from "../follow-notifier.ts";
+import type { FollowNotifier, LogLocation } from "../follow-notifier.ts";
 import { openPlain } from "../read.ts";
 
 const BLOCK = 128 * 1024;
@@ -20,18 +20,18 @@ export interface LogPosition {
   readonly at: number;
 }
 
-export interface Spot extends LogPosition, LogPlace {}
+export interface Spot extends LogPosition, LogLocation {}
 
 export class Tail {
   /** The log's files; they may be moved. */
   path: string;
   /** Files that were gone before they were come to. */
   missed = 0;
-  readonly #growth: Growth;
+  readonly #growth: FollowNotifier;
   #fd: number | undefined;
   #spot: Spot;
 
-  constructor(path: string, growth: Growth) {
+  constructor(path: string, growth: FollowNotifier) {
     this.path = path;
     this.#growth = growth;
     this.#spot = { turn: growth.turns, at: 0, file: "" };

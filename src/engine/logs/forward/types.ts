@@ -85,4 +85,4 @@ export interface LogDriver {
   open(config: LogConfig): Sink;
 }
 
-export const patient: Retry = { first: 250, longest: 10_000, most: Number.POSITIVE_INFINITY };
+export const defaultRetry: Retry = { first: 250, longest: 10_000, most: Number.POSITIVE_INFINITY };

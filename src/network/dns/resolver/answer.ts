@@ -1,6 +1,6 @@
 /** What to say to a question: pure, from the bytes of the question and what is known by name. */
 import { encode as encodePacket, type Packet, type Answer as PacketAnswer } from "dns-packet";
-import { oncePer } from "../../../base/collections/memo.ts";
+import { memoize } from "../../../base/collections/memo.ts";
 import { fromBytes, toBytes } from "../../../kernel/sockets/inet.ts";
 import { lookup, srvOf } from "./lookup.ts";
 import type { DnsAnswer, AnswerOptions, NameRecord, NameView } from "./types.ts";
@@ -10,7 +10,7 @@ const DEFAULT_TTL = 5;
 /** A TCP message's length has two bytes. */
 const LARGEST_TCP = 65535;
 
-export function answer(query: Buffer, view: NameView, options: AnswerOptions = {}): DnsAnswer {
+export function resolveQuery(query: Buffer, view: NameView, options: AnswerOptions = {}): DnsAnswer {
   const parsed = wire.parse(query);
   if (parsed.kind === "noise") return { kind: "drop" };
   if (parsed.kind === "bad") return { kind: "reply", message: wire.codeReply(query, parsed.rcode) };
@@ -45,7 +45,7 @@ interface Encoded {
 }
 
 /** Records never change, so their bytes are made once. */
-const encoded = oncePer(
+const encoded = memoize(
   (record: NameRecord): Encoded => ({
     a: record.ipv4.map((address) => wire.record(wire.A, toBytes(address))),
     aaaa: record.ipv6.map((address) => wire.record(wire.AAAA, toBytes(address))),

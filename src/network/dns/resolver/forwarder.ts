@@ -12,11 +12,16 @@ const MOST_PENDING = 1024;
 const DEMOTED_MS = 15_000;
 
 /** How one server is asked; injected for tests. */
-export type Ask = (upstream: Upstream, query: Buffer, transport: "udp" | "tcp", signal: AbortSignal) => Promise<Buffer>;
+export type QueryUpstream = (
+  upstream: Upstream,
+  query: Buffer,
+  transport: "udp" | "tcp",
+  signal: AbortSignal,
+) => Promise<Buffer>;
 
 export class DnsForwarder {
   #upstreams: readonly Upstream[] = [];
-  #ask: Ask;
+  #ask: QueryUpstream;
   #log: Logger;
   #clock: Clock;
   #closed = new AbortController();
@@ -26,7 +31,7 @@ export class DnsForwarder {
   forwarded = 0;
   failed = 0;
 
-  constructor(ask: Ask, log: Logger, clock: Clock = systemClock) {
+  constructor(ask: QueryUpstream, log: Logger, clock: Clock = systemClock) {
     this.#ask = ask;
     this.#log = log;
     this.#clock = clock;

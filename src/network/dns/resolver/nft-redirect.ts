@@ -8,14 +8,14 @@
  *
  * Kernels without that hook translate connections.
  */
-import { oncePer } from "../../../base/collections/memo.ts";
+import { memoize } from "../../../base/collections/memo.ts";
 import { baseChain, DSTNAT, FILTER, type PlannedTable, replaceScript, SRCNAT, tableOf } from "../../plan/nft-table.ts";
 import type { ResolverPorts } from "./types.ts";
 
 export const RESOLVER_ADDRESS = "127.0.0.11";
 const NAME = "skein-dns";
 
-export const resolverTable = oncePer(({ udp, tcp }: ResolverPorts): PlannedTable => {
+export const resolverTable = memoize(({ udp, tcp }: ResolverPorts): PlannedTable => {
   const ports = Object.entries({ udp, tcp });
   const arriving = baseChain("arriving", "filter", 'ingress device "lo"', FILTER, [
     ...ports.map(([word, port]) => `ip daddr ${RESOLVER_ADDRESS} ${word} dport 53 ${word} dport set ${port}`),

@@ -1,12 +1,12 @@
 /**
- * The embedded DNS of one sandbox: sockets around `answer` and the forwarder. It listens on 127.0.0.11 inside the
+ * The embedded DNS of one sandbox: sockets around `resolveQuery` and the forwarder. It listens on 127.0.0.11 inside the
  * sandbox, on ports that the kernel chooses; the table of `nft-redirect.ts` leads port 53 there.
  */
 import type dgram from "node:dgram";
 import type net from "node:net";
 import { errnoOf, messageOf } from "../../../base/errors.ts";
 import { tcpListenerIn, udpSocketIn } from "../../../kernel/sockets/socket.ts";
-import { answer } from "./answer.ts";
+import { resolveQuery } from "./answer.ts";
 import { DnsForwarder } from "./forwarder.ts";
 import { Framer, frame } from "./framing.ts";
 import { RESOLVER_ADDRESS } from "./nft-redirect.ts";
@@ -84,7 +84,7 @@ class Server implements Resolver {
 
   #onDatagram(query: Buffer, from: dgram.RemoteInfo): void {
     this.#queries++;
-    const result = answer(query, this.#options.view, this.#answering);
+    const result = resolveQuery(query, this.#options.view, this.#answering);
     if (result.kind === "reply") {
       this.#udp.send(result.message, from.port, from.address);
     } else if (result.kind === "forward") {
@@ -130,7 +130,7 @@ class Server implements Resolver {
 
   async #answerTcp(query: Buffer): Promise<Buffer | undefined> {
     this.#queries++;
-    const result = answer(query, this.#options.view, { ...this.#answering, transport: "tcp" });
+    const result = resolveQuery(query, this.#options.view, { ...this.#answering, transport: "tcp" });
     switch (result.kind) {
       case "reply":
         return result.message;

@@ -17,7 +17,7 @@ import { type DualStack, toIpv4, toIpv6 } from "../../../base/net/dual-stack.ts"
 import { dualStack } from "./ipv6.ts";
 
 /** What is wrong with addresses asked for on a network, in Docker's words; `taken`: they are the network's own. */
-export function askedProblem(
+export function staticAddressProblem(
   network: Network,
   addresses: readonly string[],
 ): { readonly taken: boolean; readonly message: string } | undefined {

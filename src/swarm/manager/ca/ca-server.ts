@@ -24,8 +24,8 @@ import { checkCsr, identityOf, MANAGER_OU, WORKER_OU } from "../../ca/certificat
 import { provesPossession } from "../../ca/possession.ts";
 import { isSameSecret } from "../../../base/constant-time.ts";
 import type { ObjectStore } from "../../store/store.ts";
-import { type Authority, managersOnly } from "../server/auth.ts";
-import { BoundedWarning } from "../server/unauthenticated-limits.ts";
+import { type Authorizer, managersOnly } from "../server/auth.ts";
+import { RateLimitedWarning } from "../server/unauthenticated-limits.ts";
 
 const { ISSUED, FAILED, ROTATE, PENDING, RENEW } = IssuanceStatus_State;
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
@@ -45,18 +45,22 @@ async function requireCsr(csr: Uint8Array): Promise<void> {
 export class CaServer {
   readonly #store: ObjectStore;
   readonly #clusterId: string;
-  readonly #authority: Authority;
+  readonly #authority: Authorizer;
   readonly #log: Logger;
   readonly #waiters = new Map<string, Set<() => void>>();
-  readonly #refused: BoundedWarning;
+  readonly #refused: RateLimitedWarning;
   readonly #stopWatching: () => void;
 
-  constructor(store: ObjectStore, clusterId: string, authority: Authority, clock: Clock, log: Logger) {
+  constructor(store: ObjectStore, clusterId: string, authority: Authorizer, clock: Clock, log: Logger) {
     this.#store = store;
     this.#clusterId = clusterId;
     this.#authority = authority;
     this.#log = log;
-    this.#refused = new BoundedWarning(log, clock, "refused to let a node join: its token is not one of this swarm");
+    this.#refused = new RateLimitedWarning(
+      log,
+      clock,
+      "refused to let a node join: its token is not one of this swarm",
+    );
     this.#stopWatching = store.onCommit((changes) => {
       for (const change of changes)
         if (change.kind === "node" && change.action !== "remove")

@@ -18,7 +18,7 @@ import {
   splitPem,
   validityOf,
 } from "../../ca/certificates.ts";
-import { type Authorities, addressesFor } from "./external-cas.ts";
+import { type ExternalCaSource, addressesFor } from "./external-cas.ts";
 import { rpcError } from "../control/errors.ts";
 
 /** A year. */
@@ -65,7 +65,7 @@ export async function rootAfter(
   cluster: Cluster,
   spec: ClusterSpec,
   now: number,
-  authorities: Authorities,
+  authorities: ExternalCaSource,
 ): Promise<RootCA> {
   const { rootCa } = cluster;
   if (!rootCa) throw rpcError("FailedPrecondition", "the cluster has no root CA");
@@ -111,7 +111,7 @@ async function vouch(
   { caCert, caKey }: RootCA,
   next: RootCa,
   present: readonly string[],
-  authorities: Authorities,
+  authorities: ExternalCaSource,
 ): Promise<string> {
   if (caKey.length > 0) return crossSign(next.certPem, { certPem: text(caCert), keyPem: text(caKey) });
   if (next.keyPem === "") {

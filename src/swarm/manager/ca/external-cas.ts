@@ -8,8 +8,8 @@ import { messageOf } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
 import { normalPem, type RootCa, rootCsr } from "../../ca/certificates.ts";
 import { crossSignRequest, NotSigned, nodeRequest } from "../../ca/cfssl.ts";
-import { type SigningCaller, callAuthority, checkReachable, Unreachable } from "../../ca/external.ts";
-import { type IssueRequest, whyNotCrossed, whyNotIssued } from "../../ca/verify-issued.ts";
+import { type SigningCaller, callExternalCa, checkReachable, Unreachable } from "../../ca/external.ts";
+import { type IssueRequest, checkCrossSignedRoot, checkIssuedCertificate } from "../../ca/verify-issued.ts";
 
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
 
@@ -22,14 +22,14 @@ export function addressesFor({ caConfig }: ClusterSpec, rootPem: string, present
 }
 
 /** What changing the root needs of them. */
-export interface Authorities {
+export interface ExternalCaSource {
   /** True when one of them answers and shows a certificate of this root. */
   reachable(addresses: readonly string[], rootPem: string): Promise<boolean>;
   /** The next root under the signature of the present one, PEM. */
   crossSign(addresses: readonly string[], next: RootCa, presentPem: string): Promise<string>;
 }
 
-export class ExternalAuthorities implements Authorities {
+export class ExternalCas implements ExternalCaSource {
   readonly #credentials: () => { readonly certPem: string; readonly keyPem: string };
   readonly #clock: Clock;
   readonly #log: Logger;
@@ -58,7 +58,7 @@ export class ExternalAuthorities implements Authorities {
     const { basicConstraints, cn, csrPem } = await rootCsr(next);
     const body = crossSignRequest(csrPem, cn, basicConstraints);
     return this.#first(addresses, body, presentPem, (given) =>
-      whyNotCrossed(given, next.certPem, presentPem, this.#clock.now()),
+      checkCrossSignedRoot(given, next.certPem, presentPem, this.#clock.now()),
     );
   }
 
@@ -67,7 +67,7 @@ export class ExternalAuthorities implements Authorities {
     // While the root changes, the authority may have its own certificate from the old one still.
     const roots = asked.rootPem + (asked.crossing?.oldRootPem ?? "");
     return this.#first(addresses, nodeRequest(asked), roots, (given) =>
-      whyNotIssued(given, { ...asked, now: this.#clock.now() }),
+      checkIssuedCertificate(given, { ...asked, now: this.#clock.now() }),
     );
   }
 
@@ -86,7 +86,7 @@ export class ExternalAuthorities implements Authorities {
     let answered = false;
     for (const address of addresses) {
       try {
-        const given = await callAuthority(address, body, this.#caller(rootPem));
+        const given = await callExternalCa(address, body, this.#caller(rootPem));
         answered = true;
         const reason = await why(given);
         if (reason === undefined) return given;

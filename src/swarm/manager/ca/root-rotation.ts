@@ -16,7 +16,7 @@ import {
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import { isIssuedBy, issuerOf } from "../../ca/certificates.ts";
-import { makeToken } from "../../ca/token.ts";
+import { createToken } from "../../ca/token.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import { ReconcileLoop } from "../loop.ts";
 
@@ -30,7 +30,7 @@ function finished(rootCa: RootCA): RootCA {
     caCert,
     caKey: rootCa.rootRotation?.caKey ?? rootCa.caKey,
     caCertHash: `sha256:${createHash("sha256").update(caCert).digest("hex")}`,
-    joinTokens: create(JoinTokensSchema, { worker: makeToken(caCert), manager: makeToken(caCert) }),
+    joinTokens: create(JoinTokensSchema, { worker: createToken(caCert), manager: createToken(caCert) }),
     rootRotation: undefined,
   };
 }

@@ -23,10 +23,10 @@ import { MANAGER_OU, normalPem, type RootCa, signCsr, WORKER_OU } from "../../ca
 import { NotSigned } from "../../ca/cfssl.ts";
 import { Unreachable } from "../../ca/external.ts";
 import type { ObjectStore } from "../../store/store.ts";
-import { addressesFor, type ExternalAuthorities } from "./external-cas.ts";
+import { addressesFor, type ExternalCas } from "./external-cas.ts";
 import { durationMs } from "../defaults.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { BoundedWarning } from "../server/unauthenticated-limits.ts";
+import { RateLimitedWarning } from "../server/unauthenticated-limits.ts";
 
 const { ISSUED, FAILED, PENDING, RENEW } = IssuanceStatus_State;
 /** Pauses after a failure, doubling. Milliseconds; SwarmKit's is always ten seconds. */
@@ -83,7 +83,7 @@ class Patience {
 export class Signing {
   readonly #store: ObjectStore;
   readonly #clusterId: string;
-  readonly #authorities: ExternalAuthorities;
+  readonly #authorities: ExternalCas;
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #unsigned = new Set<string>();
@@ -92,16 +92,16 @@ export class Signing {
   /** No authority answered. */
   #away: Patience | undefined;
   readonly #loop: ReconcileLoop;
-  readonly #warning: BoundedWarning;
+  readonly #warning: RateLimitedWarning;
   readonly #stopWatching: () => void;
 
-  constructor(store: ObjectStore, clusterId: string, authorities: ExternalAuthorities, clock: Clock, log: Logger) {
+  constructor(store: ObjectStore, clusterId: string, authorities: ExternalCas, clock: Clock, log: Logger) {
     this.#store = store;
     this.#clusterId = clusterId;
     this.#authorities = authorities;
     this.#clock = clock;
     this.#log = log;
-    this.#warning = new BoundedWarning(log, clock, "no external CA signed a certificate; it is asked again");
+    this.#warning = new RateLimitedWarning(log, clock, "no external CA signed a certificate; it is asked again");
     this.#loop = new ReconcileLoop({
       name: "certificate signing",
       clock,

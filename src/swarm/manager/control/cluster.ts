@@ -4,7 +4,7 @@ import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { JoinTokensSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { MIN_NODE_EXPIRY_MS } from "../../ca/certificates.ts";
-import { makeToken } from "../../ca/token.ts";
+import { createToken } from "../../ca/token.ts";
 import { unlockKeysFor } from "../keys/autolock.ts";
 import { durationMs } from "../defaults.ts";
 import { rpcError } from "./errors.ts";
@@ -30,8 +30,8 @@ export function updatedCluster(
   const unlockKeys = unlockKeysFor(spec, cluster.unlockKeys, rotation.unlockKey);
   if (!root || !tokens) return { ...cluster, spec, unlockKeys };
   const joinTokens = create(JoinTokensSchema, {
-    worker: rotation.worker ? makeToken(root.caCert) : tokens.worker,
-    manager: rotation.manager ? makeToken(root.caCert) : tokens.manager,
+    worker: rotation.worker ? createToken(root.caCert) : tokens.worker,
+    manager: rotation.manager ? createToken(root.caCert) : tokens.manager,
   });
   return { ...cluster, spec, unlockKeys, rootCa: { ...root, joinTokens } };
 }

@@ -33,8 +33,8 @@ import type { Transaction } from "../../store/transaction.ts";
 import type { ControlApi } from "../../types.ts";
 import { isIngress } from "../allocator/drivers.ts";
 import type { AllocatorState } from "../allocator/state.ts";
-import type { Authorities } from "../ca/external-cas.ts";
-import { makesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
+import type { ExternalCaSource } from "../ca/external-cas.ts";
+import { generatesUnlockKey, unlockKeyOf } from "../keys/autolock.ts";
 import { PREDEFINED_LABEL, withDefaults } from "../bootstrap.ts";
 import { rotationsDue } from "../keys/network-keys.ts";
 import type { LogBroker } from "../logs/log-broker.ts";
@@ -47,7 +47,7 @@ import { dependencyApi } from "./dependencies.ts";
 import { rpcError } from "./errors.ts";
 import { checkDemotable, checkPromotable } from "./roles.ts";
 import { pinsAfterUpdate, releaseSlot, writePins } from "./stay.ts";
-import { checkNetwork, checkService, obstacleTo, resolveNetworks, usersOfNetwork } from "./validate.ts";
+import { checkNetwork, checkService, rollbackProblem, resolveNetworks, usersOfNetwork } from "./validate.ts";
 import { atSpecVersion, atVersion, canonical, creating } from "./preconditions.ts";
 
 interface ControlOptions {
@@ -57,7 +57,7 @@ interface ControlOptions {
   readonly allocated: () => AllocatorState;
   readonly logs: LogBroker;
   readonly connect: (nodeId: string) => Promise<Duplex>;
-  readonly authorities: Authorities;
+  readonly authorities: ExternalCaSource;
   /** The managers, other than this node, whose etcd works right now. */
   readonly checkManagers?: (except: string) => Promise<ReadonlySet<string>>;
   /** Does this when everything is written under a data key that was on no disk before, and nothing is encrypted anew yet. */
@@ -95,7 +95,7 @@ export function createControl(options: ControlOptions): ControlApi {
           const updated = updatedCluster(cluster, spec, rotation);
           tx.update("cluster", { ...updated, rootCa: { ...rootCa, joinTokens: updated.rootCa?.joinTokens } });
         });
-      if (makesUnlockKey(spec, before, rotation.unlockKey)) {
+      if (generatesUnlockKey(spec, before, rotation.unlockKey)) {
         atVersion(store.view, "cluster", clusterId, version);
         // Whoever has the data key of today would find the unlock key in the store, and with that every data key to come.
         await options.underFreshKey(write);
@@ -285,7 +285,7 @@ function rolled(service: Service, tx: Reader, options: ControlOptions): Service 
   }
   if (!service.previousSpec)
     throw rpcError("FailedPrecondition", `service ${service.id} does not have a previous spec`);
-  const obstacle = obstacleTo(service.previousSpec, tx, service.id);
+  const obstacle = rollbackProblem(service.previousSpec, tx, service.id);
   if (obstacle) throw rpcError("FailedPrecondition", `service ${service.id} cannot be rolled back: ${obstacle}`);
   // A second rollback undoes the first; that of an update that failed cannot be undone.
   const { spec, specVersion } = service;

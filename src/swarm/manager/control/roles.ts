@@ -8,13 +8,13 @@ import { rpcError } from "./errors.ts";
 export const managerPlugin = { type: "Manager", name: "skein" } as const;
 
 /** Whether the node runs an engine of ours, going by what it told of itself. */
-export function isOurs(node: Node | undefined): boolean {
+export function isSkeinNode(node: Node | undefined): boolean {
   const { name, type } = managerPlugin;
   return node?.description?.engine?.plugins.some((plugin) => plugin.type === type && plugin.name === name) ?? false;
 }
 
 export function checkPromotable(node: Node): void {
-  if (isOurs(node)) return;
+  if (isSkeinNode(node)) return;
   throw rpcError(
     "FailedPrecondition",
     `node ${node.id} cannot be promoted: this swarm is managed by Skein, whose managers keep their state in etcd, and the node runs another engine`,

@@ -19,7 +19,7 @@ import {
   withinLimit,
   withPins,
 } from "../scheduler/pins.ts";
-import { isInvalid, isLost, isOnNode, isWanted, stateOf } from "../tasks.ts";
+import { isInvalid, isLost, isOnNode, isDesiredRunning, stateOf } from "../tasks.ts";
 import { rpcError } from "./errors.ts";
 
 export function writePins(tx: Transaction, pins: readonly VolumePin[]): void {
@@ -42,7 +42,7 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
   }
   if (stays(before)) return pins;
   for (const slot of Map.groupBy(view.tasksOfService(after.id), (task) => task.slot).values()) {
-    const current = slot.filter((task) => isWanted(task) && isOnNode(task));
+    const current = slot.filter((task) => isDesiredRunning(task) && isOnNode(task));
     const task = lastStarted(current) ?? lastStarted(slot) ?? current[0];
     const node = task && view.get("node", task.nodeId);
     if (node) pins = withPins(pins, name, task, node);
@@ -86,7 +86,7 @@ const isSameData = (a: VolumePin, b: VolumePin): boolean =>
 function usersOf(pin: VolumePin, view: Reader): Task[] {
   return view.tasksOfNode(pin.nodeId).filter((task) => {
     const service = view.get("service", task.serviceId);
-    if (!isWanted(task) || !isOnNode(task) || !service || !stays(service)) return false;
+    if (!isDesiredRunning(task) || !isOnNode(task) || !service || !stays(service)) return false;
     return pinnedSources(task).some((source) => isSameData(pin, { ...pin, source, serviceName: serviceName(service) }));
   });
 }

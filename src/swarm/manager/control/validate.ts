@@ -37,7 +37,7 @@ import { isIngressPort } from "../allocator/plan.ts";
 import type { AllocatorState } from "../allocator/state.ts";
 import { PREDEFINED_LABEL } from "../bootstrap.ts";
 import { durationMs } from "../defaults.ts";
-import { encryptionOf, nobodyCan, words } from "../overlay/encryption.ts";
+import { encryptionOf, noCapableNode, words } from "../overlay/encryption.ts";
 import { parseConstraints } from "../scheduler/constraints.ts";
 import { rpcError } from "./errors.ts";
 
@@ -275,7 +275,7 @@ function checkIngress(spec: ServiceSpec, store: Reader): void {
 }
 
 /** Why a service cannot go back to a former spec: what that named may be gone since. Undefined when it can. */
-export function obstacleTo(former: ServiceSpec, store: Reader, serviceId: string): string | undefined {
+export function rollbackProblem(former: ServiceSpec, store: Reader, serviceId: string): string | undefined {
   try {
     checkService(resolveNetworks(former, store), store, serviceId);
     return undefined;
@@ -325,7 +325,7 @@ export function checkNetwork(spec: NetworkSpec, store: Reader, state: AllocatorS
   }
   if (driver === "overlay") checkOverlayOptions(spec.driverConfig?.options ?? {}, state);
   const encryption = encryptionOf(spec);
-  if (encryption && nobodyCan(encryption, store)) {
+  if (encryption && noCapableNode(encryption, store)) {
     throw rpcError(
       "Unimplemented",
       `encrypted overlay networks (--opt encrypted${encryption === "esp" ? "" : `=${encryption}`}) need ${words[encryption]}, which no node of this swarm has`,

@@ -17,7 +17,7 @@ import type { TaskSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { ResourceType, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { versionOf } from "../../store/objects.ts";
-import { isOurs } from "../control/roles.ts";
+import { isSkeinNode } from "../control/roles.ts";
 
 const { UPDATE, REMOVE } = AssignmentChange_AssignmentAction;
 
@@ -175,7 +175,7 @@ export class AssignmentSet {
  * Docker's nodes carry no IPv6 on overlays and would give addresses of the network's IPv6 subnet to their own load
  * balancers, whoever has them already. Only ours are told of it.
  */
-const carriesIpv6 = isOurs;
+const carriesIpv6 = isSkeinNode;
 
 function withoutIpv6(task: Task): Task {
   if (!task.networks.some(({ network }) => network?.spec?.ipv6Enabled)) return task;

@@ -20,14 +20,14 @@ import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
-import { type Authority, anyNode } from "../server/auth.ts";
-import { isOurs } from "../control/roles.ts";
+import { type Authorizer, anyNode } from "../server/auth.ts";
+import { isSkeinNode } from "../control/roles.ts";
 import { durationMs, HEARTBEAT_PERIOD_MS } from "../defaults.ts";
 import { concernsWireguard, wireguardHosts } from "../overlay/wireguard.ts";
 import { AssignmentSet } from "./assignments.ts";
 import { claimantOf, SessionClaims } from "./claims.ts";
 import { Feeds } from "./feeds.ts";
-import type { KnockAnswer } from "./tcp-probe.ts";
+import type { TcpProbeResult } from "./tcp-probe.ts";
 import { Heartbeats, type AgentSession, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
 import { bounded, isKnown, StatusWriter } from "./status.ts";
@@ -48,11 +48,11 @@ export interface DispatcherOptions {
   readonly managerId: string;
   /** Where this manager's own node is, for others: its agent calls from this very host. */
   readonly managerHost: string;
-  readonly authority: Authority;
+  readonly authority: Authorizer;
   /** Gossip's opinion of a host: undefined where it has none. */
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
   /** Asks the kernel of a host whose engine is silent. */
-  readonly knock?: ((host: string) => Promise<KnockAnswer>) | undefined;
+  readonly knock?: ((host: string) => Promise<TcpProbeResult>) | undefined;
   readonly clock: Clock;
   readonly log: Logger;
 }
@@ -62,7 +62,7 @@ export class Dispatcher {
   readonly #clusterId: string;
   readonly #managerId: string;
   readonly #managerHost: string;
-  readonly #authority: Authority;
+  readonly #authority: Authorizer;
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #liveness: Heartbeats;
@@ -346,7 +346,7 @@ export class Dispatcher {
 
   /** Milliseconds until a node can be given a task. */
   #waitFor(task: Task, { balancers, nodeId }: AgentSession): number {
-    if (task.status?.state !== TaskState.ASSIGNED || isOurs(this.#store.view.get("node", nodeId))) return 0;
+    if (task.status?.state !== TaskState.ASSIGNED || isSkeinNode(this.#store.view.get("node", nodeId))) return 0;
     return balancers.waitFor(task, this.#clock.steady());
   }
 

@@ -2,8 +2,8 @@
 import type { Clock } from "../../../base/time/clock.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import { swarmId } from "../../../base/id.ts";
-import { ToldBalancers } from "./lb-attachments.ts";
-import type { KnockAnswer } from "./tcp-probe.ts";
+import { SentLbAttachments } from "./lb-attachments.ts";
+import type { TcpProbeResult } from "./tcp-probe.ts";
 import { type NodeEvidence, nodeTimeoutMs, shortestTimeoutMs } from "./node-timeout.ts";
 
 /** A node's next heartbeat is due within this many periods. */
@@ -27,7 +27,7 @@ export interface AgentSession {
   readonly id: string;
   /** Aborted when another session takes its place or the node is lost. */
   readonly ended: AbortController;
-  readonly balancers: ToldBalancers;
+  readonly balancers: SentLbAttachments;
 }
 
 export class Heartbeats {
@@ -35,7 +35,7 @@ export class Heartbeats {
   readonly #periodMs: () => number;
   readonly #onLost: (nodeId: string, message: string) => void;
   readonly #isSilent: (nodeId: string) => boolean | undefined;
-  readonly #knock: ((nodeId: string) => Promise<KnockAnswer>) | undefined;
+  readonly #knock: ((nodeId: string) => Promise<TcpProbeResult>) | undefined;
   readonly #ownId: string | undefined;
   /** When each of the other hosts' nodes was last heard. */
   readonly #heard = new Map<string, number>();
@@ -53,7 +53,7 @@ export class Heartbeats {
     periodMs: () => number,
     onLost: (nodeId: string, message: string) => void,
     isSilent: (nodeId: string) => boolean | undefined = () => undefined,
-    knock?: (nodeId: string) => Promise<KnockAnswer>,
+    knock?: (nodeId: string) => Promise<TcpProbeResult>,
     ownId?: string,
   ) {
     this.#clock = clock;
@@ -78,7 +78,7 @@ export class Heartbeats {
     }
     this.#registrations.set(nodeId, [...recent, now]);
     this.#sessions.get(nodeId)?.ended.abort(new GrpcError(status.INVALID_ARGUMENT, "session invalid"));
-    const session = { nodeId, id: swarmId(), ended: new AbortController(), balancers: new ToldBalancers() };
+    const session = { nodeId, id: swarmId(), ended: new AbortController(), balancers: new SentLbAttachments() };
     this.#sessions.set(nodeId, session);
     this.#arm(nodeId);
     return session;

@@ -16,7 +16,7 @@ const MARGIN_MS = 500;
 /** A network may have no address left for a balancer: then the node itself says so. */
 const PATIENCE_MS = 2_000;
 
-export class ToldBalancers {
+export class SentLbAttachments {
   /** When, by network. */
   readonly #told = new Map<string, number>();
   /** Since when a task waits. */

@@ -4,7 +4,7 @@
  * A node fails over faster than with Docker only when everything points at a dead host. Any sign of life, and any doubt about this
  * manager's own view, gives it Docker's timeout: a host that is starved of CPU or disk still runs its containers.
  */
-import type { KnockAnswer } from "./tcp-probe.ts";
+import type { TcpProbeResult } from "./tcp-probe.ts";
 
 /** Docker's default: three periods of 5 s. */
 const DOCKER_TIMEOUT_MS = 15_000;
@@ -18,7 +18,7 @@ export interface NodeEvidence {
   /** Whether gossip suspects the host; undefined if gossip does not know it. */
   readonly isSuspected: boolean | undefined;
   /** The result of the latest TCP probe of the host. */
-  readonly probe: KnockAnswer | undefined;
+  readonly probe: TcpProbeResult | undefined;
   /** Several of its recent heartbeats were late. */
   readonly isOverloaded: boolean;
   /** Since the last heartbeat, this manager has stalled or may have been cut off. */

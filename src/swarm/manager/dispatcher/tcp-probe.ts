@@ -11,13 +11,13 @@ const PATIENCE_MS = 300;
  * `refused`: the engine was killed or is restarted, and the containers run on. `accepted`: the engine stands still, for a slow disk
  * or for good. `nothing`: the host is off, or cut off.
  */
-export type KnockAnswer = "refused" | "accepted" | "nothing";
+export type TcpProbeResult = "refused" | "accepted" | "nothing";
 
-export function knock(host: string, port = GOSSIP_PORT): Promise<KnockAnswer> {
+export function probeTcp(host: string, port = GOSSIP_PORT): Promise<TcpProbeResult> {
   return new Promise((resolve) => {
     const socket = connect({ host, port });
     const cancel = afterResponsive(systemClock, PATIENCE_MS, () => finish("nothing"));
-    const finish = (answer: KnockAnswer) => {
+    const finish = (answer: TcpProbeResult) => {
       cancel();
       socket.destroy();
       resolve(answer);

@@ -17,7 +17,7 @@ export function unlockKeysFor(spec: ClusterSpec, present: readonly EncryptionKey
 }
 
 /** Whether `unlockKeysFor` makes a new one. */
-export function makesUnlockKey(spec: ClusterSpec, { unlockKeys }: Cluster, rotate: boolean): boolean {
+export function generatesUnlockKey(spec: ClusterSpec, { unlockKeys }: Cluster, rotate: boolean): boolean {
   if (!spec.encryptionConfig?.autoLockManagers) return false;
   return rotate || !unlockKeys.some(({ subsystem }) => subsystem === SUBSYSTEM);
 }

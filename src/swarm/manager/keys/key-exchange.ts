@@ -11,8 +11,8 @@ import type { Logger } from "../../../base/log.ts";
 import type { DataKey } from "../../ca/files.ts";
 import { KEY_BYTES, keyId } from "../../ca/encryption-at-rest.ts";
 import type { DataKeys } from "../../store/data-keys.ts";
-import type { RingAnswer } from "../../store/keyring.ts";
-import { type Authority, managersOnly } from "../server/auth.ts";
+import type { KeyringResponse } from "../../store/keyring.ts";
+import { type Authorizer, managersOnly } from "../server/auth.ts";
 
 const CALL_MS = 2_000;
 const ASK_AGAIN_MS = 500;
@@ -27,8 +27,8 @@ export function receivedKeys(keys: readonly Message[]): DataKey[] {
 }
 
 /** `open`: this manager has its store open, and with that knows which managers were removed. */
-export function keyHandlers(keys: DataKeys, authority: Authority, open: () => boolean): Handlers<typeof Service> {
-  const check = (context: Parameters<Authority["require"]>[0]) => {
+export function keyHandlers(keys: DataKeys, authority: Authorizer, open: () => boolean): Handlers<typeof Service> {
+  const check = (context: Parameters<Authorizer["require"]>[0]) => {
     authority.require(context, managersOnly);
     if (!open()) throw new GrpcError(status.UNAVAILABLE, "this manager's store is not open yet");
   };
@@ -49,7 +49,7 @@ export function keyHandlers(keys: DataKeys, authority: Authority, open: () => bo
 export type Connect = (addr: string) => Channel;
 
 /** Brings a manager a new key. */
-export async function bringKey(connect: Connect, addr: string, key: DataKey, log: Logger): Promise<RingAnswer> {
+export async function pushKey(connect: Connect, addr: string, key: DataKey, log: Logger): Promise<KeyringResponse> {
   const channel = connect(addr);
   try {
     await channel.client(Service).keep({ keys: [key] }, { timeoutMs: CALL_MS });
@@ -63,7 +63,7 @@ export async function bringKey(connect: Connect, addr: string, key: DataKey, log
   }
 }
 
-export interface AskOptions {
+export interface KeyRequestOptions {
   /** The other managers, "host:port". */
   readonly others: () => readonly string[];
   /** Nobody else will come: one round of questions is all there is. */
@@ -74,7 +74,7 @@ export interface AskOptions {
 }
 
 /** Asks one manager after the other until one tells the key with this name. */
-export async function askForKey(options: AskOptions, id: string, signal: AbortSignal): Promise<DataKey[]> {
+export async function requestKey(options: KeyRequestOptions, id: string, signal: AbortSignal): Promise<DataKey[]> {
   const { alone, clock, connect, log, others } = options;
   for (;;) {
     const why: string[] = [];

@@ -15,31 +15,31 @@ import { OutcomeUnknown } from "../../store/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { ControlApi } from "../../types.ts";
 import { createControl } from "../control/control.ts";
-import { FollowedLogs } from "../logs/log-dedup.ts";
+import { LogDeduplicator } from "../logs/log-dedup.ts";
 import { LogBroker, selectedTasks } from "../logs/log-broker.ts";
-import type { StoreUpkeep } from "../store-maintenance.ts";
-import { type CatchUpOptions, catchUp } from "./read-barrier.ts";
+import type { StoreMaintenance } from "../store-maintenance.ts";
+import { type ReadBarrierOptions, readBarrier } from "./read-barrier.ts";
 import { isNoLeader, noLeader, resultUnavailable } from "./errors.ts";
-import type { Lead } from "./leadership.ts";
+import type { Leadership } from "./leadership.ts";
 import type { LeaderLink } from "./leader-link.ts";
-import type { StandingWatch } from "./leader-watch.ts";
+import type { LeaderWatch } from "./leader-watch.ts";
 import { forwardedWrites, writeError } from "./writes.ts";
 
 const WRITE_MS = 20_000;
 
-export interface AnyControlOptions extends CatchUpOptions {
+export interface ControlProxyOptions extends ReadBarrierOptions {
   readonly store: ObjectStore;
   readonly clusterId: string;
-  readonly lead: Lead;
+  readonly lead: Leadership;
   readonly link: LeaderLink;
-  readonly standing: Pick<StandingWatch, "look">;
-  readonly upkeep: Pick<StoreUpkeep, "refusal" | "warning">;
+  readonly standing: Pick<LeaderWatch, "look">;
+  readonly upkeep: Pick<StoreMaintenance, "refusal" | "warning">;
   /** What is wrong with other managers. */
   readonly faults: () => string[];
   readonly clock: Clock;
 }
 
-export function createAnyControl(options: AnyControlOptions): ControlApi {
+export function createControlProxy(options: ControlProxyOptions): ControlApi {
   const read = createReads(options);
   const forwarded = forwardedWrites((request) => sendWrite(options, request), read);
   const writes = Object.fromEntries(
@@ -58,7 +58,7 @@ export function createAnyControl(options: AnyControlOptions): ControlApi {
   return {
     ...read,
     ...writes,
-    catchUp: (signal) => catchUp(options, signal),
+    catchUp: (signal) => readBarrier(options, signal),
     isLeader: () => options.lead.reign !== undefined,
     warnings: () => [options.upkeep.warning ?? [], options.faults().map((fault) => `WARNING: ${fault}`)].flat(),
     logs: (selector, wanted, signal) => logs(options, selector, wanted, signal),
@@ -66,7 +66,7 @@ export function createAnyControl(options: AnyControlOptions): ControlApi {
   };
 }
 
-function createReads({ clock, clusterId, store }: AnyControlOptions): ControlApi {
+function createReads({ clock, clusterId, store }: ControlProxyOptions): ControlApi {
   const nobody = { caller: () => undefined, require: () => ({ cn: "", ou: "", o: "" }), isDemoted: () => false };
   const unused = new LogBroker(store, nobody, clock);
   unused.close();
@@ -83,7 +83,7 @@ function createReads({ clock, clusterId, store }: AnyControlOptions): ControlApi
 }
 
 /** Waits for a leader to be there; throws Docker's words when there is none for too long. */
-async function awaitLeader({ lead, link, looks, refusal, standing }: AnyControlOptions): Promise<void> {
+async function awaitLeader({ lead, link, looks, refusal, standing }: ControlProxyOptions): Promise<void> {
   // One that is frozen or cut off keeps its connections: what is sent to it after its successor is known would be lost.
   if (!lead.reign) await standing.look();
   for (;;) {
@@ -95,7 +95,7 @@ async function awaitLeader({ lead, link, looks, refusal, standing }: AnyControlO
 }
 
 /** This manager's own control when a quorum says that it leads; undefined when another does. */
-async function whoWrites(options: AnyControlOptions): Promise<ControlApi | undefined> {
+async function whoWrites(options: ControlProxyOptions): Promise<ControlApi | undefined> {
   const { lead, looks } = options;
   for (;;) {
     await awaitLeader(options);
@@ -105,7 +105,7 @@ async function whoWrites(options: AnyControlOptions): Promise<ControlApi | undef
   }
 }
 
-async function sendWrite(options: AnyControlOptions, request: WriteRequest): Promise<string> {
+async function sendWrite(options: ControlProxyOptions, request: WriteRequest): Promise<string> {
   const leader = options.link.get();
   if (!leader) throw noLeader();
   const given = { signal: leader.gone, timeoutMs: WRITE_MS };
@@ -136,7 +136,7 @@ function isLeaderLost(error: unknown): boolean {
 }
 
 /** A manager that is demoted or cut off just then never hears of what the leader has done for it. */
-async function seen({ clock, store }: AnyControlOptions, revision: bigint): Promise<void> {
+async function seen({ clock, store }: ControlProxyOptions, revision: bigint): Promise<void> {
   using limit = timeLimit(clock, WRITE_MS);
   try {
     await orAbort(store.reached(revision), limit.signal);
@@ -148,12 +148,15 @@ async function seen({ clock, store }: AnyControlOptions, revision: bigint): Prom
 type LogsWish = Parameters<ControlApi["logs"]>;
 
 /** What is followed goes on with the next leader. */
-async function* logs(all: AnyControlOptions, ...[selector, options, signal]: LogsWish): ReturnType<ControlApi["logs"]> {
+async function* logs(
+  all: ControlProxyOptions,
+  ...[selector, options, signal]: LogsWish
+): ReturnType<ControlApi["logs"]> {
   if (!options.follow) {
     if (yield* logsOfLeader(all, selector, options, signal)) return;
     throw new GrpcError(status.UNKNOWN, "warning: incomplete log stream. the leading manager was lost");
   }
-  const followed = new FollowedLogs(options, selectedTasks(all.store.view, selector), all.clock.now());
+  const followed = new LogDeduplicator(options, selectedTasks(all.store.view, selector), all.clock.now());
   for (let isAgain = false; !signal.aborted; isAgain = true) {
     if (isAgain) await all.looks.next();
     const sieve = followed.sieve(isAgain);
@@ -166,7 +169,7 @@ async function* logs(all: AnyControlOptions, ...[selector, options, signal]: Log
 
 /** Ends with false where the way to the leader broke. */
 async function* logsOfLeader(
-  all: AnyControlOptions,
+  all: ControlProxyOptions,
   ...[selector, options, signal]: LogsWish
 ): AsyncGenerator<LogMessage[], boolean> {
   await awaitLeader(all);
@@ -190,7 +193,7 @@ async function* logsOfLeader(
 }
 
 /** Nodes listen to the manager that leads. */
-async function connect(all: AnyControlOptions, nodeId: string, signal: AbortSignal): Promise<Duplex> {
+async function connect(all: ControlProxyOptions, nodeId: string, signal: AbortSignal): Promise<Duplex> {
   await awaitLeader(all);
   const here = all.lead.reign?.control;
   if (here) return here.connect(nodeId, signal);

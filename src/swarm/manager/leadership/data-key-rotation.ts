@@ -15,33 +15,33 @@ import { KEY_BYTES } from "../../ca/encryption-at-rest.ts";
 import type { DataKeys } from "../../store/data-keys.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { EtcdClient } from "../../store/etcd/client.ts";
-import { resealValues } from "../../store/etcd/reencrypt.ts";
-import { type RingAnswer, changedTo, isSafe, nextGeneration, settled } from "../../store/keyring.ts";
+import { reencryptValues } from "../../store/etcd/reencrypt.ts";
+import { type KeyringResponse, changedTo, isSafe, nextGeneration, settled } from "../../store/keyring.ts";
 import { rpcError } from "../control/errors.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { noLeader } from "./errors.ts";
 import type { EtcdMember } from "./plan.ts";
 
-export interface FreshKeyOptions {
+export interface DataKeyRotationOptions {
   readonly keys: DataKeys;
   readonly backend: Pick<EtcdBackend, "guards" | "putRing">;
   readonly client: () => EtcdClient;
   readonly members: { list(): Promise<EtcdMember[]> };
   readonly nodeId: string;
   /** Brings a node's manager the key. */
-  readonly bring: (nodeId: string, key: DataKey) => Promise<RingAnswer>;
+  readonly bring: (nodeId: string, key: DataKey) => Promise<KeyringResponse>;
   readonly clock: Clock;
   readonly log: Logger;
 }
 
-export class FreshKeys {
-  readonly #options: FreshKeyOptions;
+export class DataKeyRotation {
+  readonly #options: DataKeyRotationOptions;
   readonly #loop: ReconcileLoop;
   readonly #closing = new AbortController();
   readonly #stopFollowing: () => void;
   readonly #changes = new Mutex();
 
-  constructor(options: FreshKeyOptions) {
+  constructor(options: DataKeyRotationOptions) {
     this.#options = options;
     const { clock, keys, log } = options;
     this.#loop = new ReconcileLoop({ name: "encrypting anew", clock, log, debounceMs: 50, work: () => this.#reseal() });
@@ -91,7 +91,7 @@ export class FreshKeys {
     const { revision, ring } = keys;
     if (!ring?.changing) return;
     const signal = this.#closing.signal;
-    const count = await resealValues({ backend, client, clock, keys, signal });
+    const count = await reencryptValues({ backend, client, clock, keys, signal });
     // The ring that was begun with: after another change everything is to be looked at again.
     if (keys.revision !== revision) return this.#loop.mark();
     if (!(await backend.putRing(settled(ring)))) throw noLeader();

@@ -14,7 +14,7 @@ import {
 } from "../../../base/grpc/grpc.ts";
 import {
   type AnyHandler,
-  addPassingService,
+  addRawService,
   answerOf,
   type CallContext,
   type Failure,
@@ -61,7 +61,7 @@ export function addRoutedService<S extends DescService>(
         }
       : async (input, context) => (await go(context))(input);
   };
-  addPassingService(server, service, handlerOf, onFailure);
+  addRawService(server, service, handlerOf, onFailure);
 }
 
 const streamsIn = ({ methodKind }: DescMethod) => methodKind === "client_streaming" || methodKind === "bidi_streaming";

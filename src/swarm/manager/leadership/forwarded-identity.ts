@@ -6,7 +6,7 @@
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext } from "../../../base/grpc/grpc-server.ts";
 import type { Identity } from "../../ca/certificates.ts";
-import { type Authority, managersOnly, anyNode } from "../server/auth.ts";
+import { type Authorizer, managersOnly, anyNode } from "../server/auth.ts";
 
 const key = {
   forwarded: "forwarded_cert",
@@ -60,7 +60,7 @@ export class Callers {
    * The call as its first caller made it. Throws PERMISSION_DENIED when it was passed on by anyone but a manager. One
    * that was just demoted may still speak for itself, to get a worker's certificate.
    */
-  unwrap(context: CallContext, authority: Authority): CallContext {
+  unwrap(context: CallContext, authority: Authorizer): CallContext {
     if (text(context, key.forwarded) !== "true") return context;
     const from = authority.require(context, anyNode);
     const demoted = authority.isDemoted(from);

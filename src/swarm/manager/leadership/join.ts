@@ -23,7 +23,7 @@ export interface JoinOptions {
  * Asks one manager after the other until this one is a member. Only one manager joins at a time, and a swarm may be
  * without a leader for a moment: those refusals pass.
  */
-export async function askToJoin(options: JoinOptions): Promise<JoinResponse> {
+export async function requestJoin(options: JoinOptions): Promise<JoinResponse> {
   const { addr, clock, connect, log, remotes, signal } = options;
   let wait = waitMs.first;
   for (let turn = 0; ; turn++) {

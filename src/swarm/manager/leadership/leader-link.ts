@@ -1,12 +1,12 @@
 /** The way to the manager that leads, while that is another one. */
 import { type Channel, GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { Reader } from "../../store/memory.ts";
-import type { Standing } from "./leader-watch.ts";
+import type { LeaderState } from "./leader-watch.ts";
 
 const CONNECT_MS = 500;
 
 /** "ip:port" of the manager that leads; undefined when that is this one, or nobody. */
-export function leaderAddr({ leader, self }: Standing, view: Reader): string | undefined {
+export function leaderAddr({ leader, self }: LeaderState, view: Reader): string | undefined {
   if (leader === 0n || leader === self) return undefined;
   return view.all("node").find(({ managerStatus }) => managerStatus?.raftId === leader)?.managerStatus?.addr;
 }

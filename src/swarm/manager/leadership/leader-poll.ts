@@ -3,7 +3,7 @@ import { type Clock, sleep } from "../../../base/time/clock.ts";
 
 const LOOK_MS = 50;
 
-export class LeadershipLooks {
+export class LeaderPoll {
   readonly #clock: Clock;
   readonly #closing: AbortSignal;
   #next: Promise<void> | undefined;

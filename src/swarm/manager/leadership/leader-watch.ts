@@ -6,7 +6,7 @@
 import type { StatusResponse } from "#proto/etcd/rpc_pb.js";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 
-export interface Standing {
+export interface LeaderState {
   /** This host's member; 0 = etcd did not answer yet. */
   readonly self: bigint;
   /** The leading member; 0 = none, as far as this host knows. */
@@ -25,7 +25,7 @@ const ALONE_TURNS = 5;
 /** How long a single manager waits for an etcd that is slow, as on a busy disk: nobody would do better in its place. */
 export const ALONE_MS = 30_000;
 
-export interface StandingOptions {
+export interface LeaderWatchOptions {
   /** The local member's own view. */
   readonly status: (signal: AbortSignal) => Promise<StatusResponse>;
   /** A single manager has nobody to lose the lead to. */
@@ -34,21 +34,21 @@ export interface StandingOptions {
   readonly onChange: () => void;
 }
 
-export class StandingWatch {
-  readonly #options: StandingOptions;
+export class LeaderWatch {
+  readonly #options: LeaderWatchOptions;
   readonly #closing = new AbortController();
-  #current: Standing = { self: 0n, leader: 0n, term: 0n, learner: false };
+  #current: LeaderState = { self: 0n, leader: 0n, term: 0n, learner: false };
   #leaderlessSince: number;
   #asked = 0;
   #answered = 0;
 
-  constructor(options: StandingOptions) {
+  constructor(options: LeaderWatchOptions) {
     this.#options = options;
     this.#leaderlessSince = options.clock.steady();
     void this.#run();
   }
 
-  get current(): Standing {
+  get current(): LeaderState {
     return this.#current;
   }
 
@@ -93,7 +93,7 @@ export class StandingWatch {
     }
   }
 
-  #set(next: Standing): void {
+  #set(next: LeaderState): void {
     const last = this.#current;
     if (this.#closing.signal.aborted) return;
     if (last.leader !== 0n && next.leader === 0n) this.#leaderlessSince = this.#options.clock.steady();

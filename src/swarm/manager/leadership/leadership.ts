@@ -9,23 +9,23 @@ import type { Logger } from "../../../base/log.ts";
 import { afterResponsive } from "../../../base/time/responsive-time.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
-import type { Reign } from "../leader-services.ts";
+import type { LeaderServices } from "../leader-services.ts";
 import { noLeader } from "./errors.ts";
 import type { Members } from "./members.ts";
-import { ALONE_MS, type StandingWatch } from "./leader-watch.ts";
+import { ALONE_MS, type LeaderWatch } from "./leader-watch.ts";
 
 const LEAD_MS = 3_000;
 /** While this manager's member is the Raft leader no other manager can lead, so one that fails to start leading steps aside. */
 const STEP_ASIDE_MS = 15_000;
 
-export interface LeadOptions {
+export interface LeadershipOptions {
   readonly nodeId: string;
   /** "ip:port" told to others. */
   readonly addr: () => string;
   readonly members: Members;
   /** Before a reign begins: what the store must hold. */
   readonly prepare: (store: ObjectStore) => Promise<void>;
-  readonly begin: (store: ObjectStore) => Reign;
+  readonly begin: (store: ObjectStore) => LeaderServices;
   /** Nobody can take the lead from a manager without others. */
   readonly alone: () => boolean;
   readonly onChange: () => void;
@@ -36,25 +36,25 @@ export interface LeadOptions {
 
 interface Open {
   readonly backend: EtcdBackend;
-  readonly standing: StandingWatch;
+  readonly standing: LeaderWatch;
   readonly store: ObjectStore;
 }
 
-export class Lead {
-  readonly #options: LeadOptions;
+export class Leadership {
+  readonly #options: LeadershipOptions;
   #open: Open | undefined;
-  #current: { readonly term: bigint; readonly reign: Reign; readonly over: AbortController } | undefined;
+  #current: { readonly term: bigint; readonly reign: LeaderServices; readonly over: AbortController } | undefined;
   #fence: bigint | undefined;
   #settling: Promise<void> | undefined;
   #settleAgain = false;
   #cancelStepAside = () => {};
 
-  constructor(options: LeadOptions) {
+  constructor(options: LeadershipOptions) {
     this.#options = options;
   }
 
   /** While this manager leads. */
-  get reign(): Reign | undefined {
+  get reign(): LeaderServices | undefined {
     return this.#current?.reign;
   }
 

@@ -2,7 +2,7 @@
 import type { Clock } from "../../../base/time/clock.ts";
 import { noLeader } from "./errors.ts";
 
-export interface Resignation {
+export interface LeaveOptions {
   readonly clock: Clock;
   /** Gives the lead away where this manager has it. */
   readonly handOver: () => Promise<void>;
@@ -14,8 +14,8 @@ export interface Resignation {
 }
 
 /** It has just changed the leader itself, so a step that fails is taken again as long as there is time. */
-export async function resign(
-  { clock, handOver, ask, isRemoved, pause }: Resignation,
+export async function leaveManagers(
+  { clock, handOver, ask, isRemoved, pause }: LeaveOptions,
   timeoutMs: number,
 ): Promise<void> {
   const deadline = clock.steady() + timeoutMs;

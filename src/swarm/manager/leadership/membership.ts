@@ -23,7 +23,7 @@ const BUSY_MS = 100;
 /** A member that does not vote after this long makes room for another one that wants to. */
 const LEARNER_PATIENCE_MS = 20_000;
 
-export interface KeeperOptions {
+export interface MembershipOptions {
   readonly store: ObjectStore;
   readonly members: Members;
   readonly nodeId: string;
@@ -35,8 +35,8 @@ export interface KeeperOptions {
   readonly log: Logger;
 }
 
-export class MembershipKeeper {
-  readonly #options: KeeperOptions;
+export class MembershipReconciler {
+  readonly #options: MembershipOptions;
   readonly #loop: ReconcileLoop;
   readonly #probes: Probes;
   readonly #learners = new Map<bigint, number>();
@@ -44,7 +44,7 @@ export class MembershipKeeper {
   #probing: Promise<void> | undefined;
   #closed = false;
 
-  constructor(options: KeeperOptions) {
+  constructor(options: MembershipOptions) {
     this.#options = options;
     const { clock, log, store } = options;
     this.#probes = new Probes((addr) => options.probe(addr, STORE_SERVICE));

@@ -7,15 +7,15 @@ import { orAbort } from "../../../base/async.ts";
 import type { SkeinError } from "../../../base/errors.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
-import type { LeadershipLooks } from "./leader-poll.ts";
+import type { LeaderPoll } from "./leader-poll.ts";
 
 /** Of one question; between two it is looked whether there is still a leader. */
 const ASK_MS = 2_000;
 
-export interface CatchUpOptions {
+export interface ReadBarrierOptions {
   readonly backend: Pick<EtcdBackend, "lastCommit">;
   readonly store: Pick<ObjectStore, "reached">;
-  readonly looks: LeadershipLooks;
+  readonly looks: LeaderPoll;
   /** Without other managers nobody else writes. */
   readonly alone: () => boolean;
   /** Why users are refused now. */
@@ -23,7 +23,7 @@ export interface CatchUpOptions {
 }
 
 /** Throws the refusal where the quorum is lost, and the signal's reason. */
-export async function catchUp(options: CatchUpOptions, signal: AbortSignal): Promise<void> {
+export async function readBarrier(options: ReadBarrierOptions, signal: AbortSignal): Promise<void> {
   const { alone, backend, looks, refusal, store } = options;
   while (!alone()) {
     const revision = await backend.lastCommit(ASK_MS, signal).catch(() => undefined);

@@ -29,8 +29,8 @@ import { swarmId } from "../../../base/id.ts";
 import { searchOf } from "../../log-search.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
-import { type Authority, managersOnly, anyNode } from "../server/auth.ts";
-import { FollowedLogs, type LogSieve } from "./log-dedup.ts";
+import { type Authorizer, managersOnly, anyNode } from "../server/auth.ts";
+import { LogDeduplicator, type LogFilter } from "./log-dedup.ts";
 import { isLost, lostBy } from "../tasks.ts";
 
 export interface Selector {
@@ -65,18 +65,18 @@ interface Subscription {
   /** How often each node was. */
   readonly asked: Map<string, number>;
   /** With `follow`. */
-  readonly followed: FollowedLogs | undefined;
+  readonly followed: LogDeduplicator | undefined;
 }
 
 export class LogBroker {
   readonly #store: ObjectStore;
-  readonly #authority: Authority;
+  readonly #authority: Authorizer;
   readonly #clock: Clock;
   readonly #subscriptions = new Map<string, Subscription>();
   readonly #listeners = new Map<string, AsyncQueue<SubscriptionMessage>>();
   readonly #stopWatching: () => void;
 
-  constructor(store: ObjectStore, authority: Authority, clock: Clock) {
+  constructor(store: ObjectStore, authority: Authorizer, clock: Clock) {
     this.#store = store;
     this.#authority = authority;
     this.#clock = clock;
@@ -111,7 +111,7 @@ export class LogBroker {
       troubles: new Map(),
       pending: new Set(),
       asked: new Map(),
-      followed: options.follow ? new FollowedLogs(options, tasks, this.#clock.now()) : undefined,
+      followed: options.follow ? new LogDeduplicator(options, tasks, this.#clock.now()) : undefined,
     };
     this.#subscriptions.set(subscription.id, subscription);
     const { queue, troubles, waiting } = subscription;
@@ -169,7 +169,7 @@ export class LogBroker {
 
   async #receive(requests: AsyncIterable<PublishLogsMessage>, nodeId: string, signal: AbortSignal): Promise<void> {
     let subscription: Subscription | undefined;
-    let sieve: LogSieve | undefined;
+    let sieve: LogFilter | undefined;
     let trouble: string | undefined;
     try {
       for await (const { subscriptionId, messages, close } of requests) {

@@ -19,9 +19,9 @@ interface Place {
 }
 
 /** Takes the lines of one telling in their order, and gives those that are new to the reader. */
-export type LogSieve = (messages: readonly LogMessage[]) => LogMessage[];
+export type LogFilter = (messages: readonly LogMessage[]) => LogMessage[];
 
-export class FollowedLogs {
+export class LogDeduplicator {
   /** What to ask for again. */
   readonly again: LogSubscriptionOptions;
   /** By task: the last line that the reader got. A telling whose own last place is this very object goes on from there. */
@@ -39,7 +39,7 @@ export class FollowedLogs {
   }
 
   /** `isAgain`: this telling was asked for by `again`. */
-  sieve(isAgain: boolean): LogSieve {
+  sieve(isAgain: boolean): LogFilter {
     const told = new Map<string, Place>();
     const isNew = ({ context, data, timestamp }: LogMessage): boolean => {
       if (!context || !timestamp) return true;

@@ -13,7 +13,7 @@ import { ReconcileLoop } from "../loop.ts";
 import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { HeldResources, stillHas } from "../scheduler/generic.ts";
 import { genericOf } from "../scheduler/nodes.ts";
-import { isLost, isOnNode, isWanted } from "../tasks.ts";
+import { isLost, isOnNode, isDesiredRunning } from "../tasks.ts";
 import { byAge } from "./task.ts";
 
 const DEBOUNCE_MS = 100;
@@ -31,7 +31,7 @@ export function misplaced(node: Node, tasks: readonly Task[], service: (id: stri
   const generic = new HeldResources();
   const result: Task[] = [];
   for (const task of [...tasks].sort(byAge)) {
-    if (!isOnNode(task) || !isWanted(task) || task.spec?.runtime.case === "attachment") continue;
+    if (!isOnNode(task) || !isDesiredRunning(task) || task.spec?.runtime.case === "attachment") continue;
     const wants = task.spec?.resources?.reservations;
     const fits =
       !has ||

@@ -4,7 +4,7 @@
  */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { lastPer } from "../../../base/collections/memo.ts";
+import { memoizeLast } from "../../../base/collections/memo.ts";
 import { serviceOptions } from "../../labels.ts";
 import { isStateful } from "../../storage.ts";
 import { durationMs, RESTART_DELAY_MS, timestampMs } from "../defaults.ts";
@@ -12,7 +12,7 @@ import { constraintsOf, meets } from "../scheduler/constraints.ts";
 import { isDrained, isGlobal, isInvalid, isLost, isOnNode } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 
-/** The part of `SwarmWorld` that is used here. */
+/** The part of `OrchestratorInputs` that is used here. */
 interface Nodes {
   readonly node: (id: string) => Node | undefined;
   readonly nodes: () => Node[];
@@ -23,7 +23,7 @@ interface Nodes {
 /** Docker marks a node as down after three heartbeat periods of 5 s. */
 const DOCKER_DOWN_MS = 15_000;
 
-const hasOtherNode = lastPer((world: Nodes, service: Service): boolean => {
+const hasOtherNode = memoizeLast((world: Nodes, service: Service): boolean => {
   const constraints = constraintsOf(service.spec?.task) ?? [];
   return !isGlobal(service) && world.nodes().some((node) => !isInvalid(node) && meets(node, constraints));
 });

@@ -11,14 +11,14 @@ import { type Constraint, parseConstraints } from "../scheduler/constraints.ts";
 import { isInvalid, isOver, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 import { awaitsNode } from "./failover.ts";
-import { isEligible, type SwarmWorld, stateSince } from "./plan.ts";
+import { isEligible, type OrchestratorInputs, stateSince } from "./plan.ts";
 import { restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, newTask } from "./task.ts";
 
 const iterationOf = (object: { jobIteration?: { index: bigint } | undefined } | undefined) =>
   object?.jobIteration?.index ?? 0n;
 
-export function planJob(service: Service, tasks: readonly Task[], world: SwarmWorld, actions: Actions): void {
+export function planJob(service: Service, tasks: readonly Task[], world: OrchestratorInputs, actions: Actions): void {
   const iteration = iterationOf(service.jobStatus);
   const [current, old] = [
     tasks.filter((task) => iterationOf(task) === iteration),
@@ -72,7 +72,7 @@ export function planJob(service: Service, tasks: readonly Task[], world: SwarmWo
 }
 
 /** What is past the history limit, which counts the present iteration; Docker keeps the tasks of all of them. */
-function surplus(service: Service, over: readonly Task[], { cluster }: SwarmWorld): Task[] {
+function surplus(service: Service, over: readonly Task[], { cluster }: OrchestratorInputs): Task[] {
   const limit = Number(cluster?.spec?.orchestration?.taskHistoryRetentionLimit ?? BigInt(TASK_HISTORY));
   if (limit < 0) return [];
   const replicated = service.spec?.mode.case === "replicatedJob";
@@ -86,7 +86,7 @@ function replace(
   before: readonly Task[],
   slot: bigint,
   nodeId: string,
-  world: SwarmWorld,
+  world: OrchestratorInputs,
   actions: Actions,
 ): void {
   const { now } = world;

@@ -10,12 +10,12 @@ import { messageOf } from "../../../base/errors.ts";
 import { minOf } from "../../../base/collections/list.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
-import { obstacleTo } from "../control/validate.ts";
+import { rollbackProblem } from "../control/validate.ts";
 import { ReconcileLoop } from "../loop.ts";
 import { isGlobal, isInvalid, isLost, isOver, stateOf } from "../tasks.ts";
 import { Actions } from "./actions.ts";
 import { planJob } from "./jobs.ts";
-import { planStarts, planTasks, type SwarmWorld } from "./plan.ts";
+import { planStarts, planTasks, type OrchestratorInputs } from "./plan.ts";
 import { RestartHistory } from "./restarts.ts";
 import { stepUpdate, type UpdateRun } from "./updater.ts";
 
@@ -33,7 +33,7 @@ export class Orchestrator {
   readonly #dirty = new Set<string>();
   /** When each service wants to be looked at again. */
   readonly #wakeAt = new Map<string, number>();
-  /** Of each service what `SwarmWorld.since` said in its last plan. */
+  /** Of each service what `OrchestratorInputs.since` said in its last plan. */
   readonly #since = new Map<string, ReadonlyMap<string, number>>();
   /** Of large plans what is still to be written, while nothing happens that would change them. */
   readonly #rest = new Map<string, { readonly service: Service | undefined; readonly actions: Actions }>();
@@ -148,12 +148,12 @@ export class Orchestrator {
       for (const task of tasks) actions.want(task, TaskState.REMOVE);
     } else {
       const wall = this.#clock.now();
-      const world: SwarmWorld = {
+      const world: OrchestratorInputs = {
         cluster: store.get("cluster", this.#clusterId),
         node: (nodeId) => store.get("node", nodeId),
         nodes: () => store.all("node"),
         history: this.#history,
-        rollbackObstacle: () => service.previousSpec && obstacleTo(service.previousSpec, store, id),
+        rollbackObstacle: () => service.previousSpec && rollbackProblem(service.previousSpec, store, id),
         now,
         wall,
         since: (what, stamp) => {

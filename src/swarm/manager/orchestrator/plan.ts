@@ -14,7 +14,7 @@ import { serviceOptions } from "../../labels.ts";
 import { isStateful } from "../../storage.ts";
 import { timestampMs } from "../defaults.ts";
 import { type Constraint, constraintsOf, meets } from "../scheduler/constraints.ts";
-import { isGlobal, isInvalid, isLost, isOnNode, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
+import { isGlobal, isInvalid, isLost, isOnNode, isOver, isDesiredRunning, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
 import { assumedRunningUntil, awaitsNode, neverRestarts } from "./failover.ts";
 import { type RestartHistory, restartDelayMs, shouldRestart } from "./restarts.ts";
@@ -23,7 +23,7 @@ import { byAge, createdAt, isDirty, newTask } from "./task.ts";
 /** A task that has waited this long for its predecessor says so. The default grace period is shorter. */
 const EXPLAIN_WAIT_MS = 15_000;
 
-export interface SwarmWorld {
+export interface OrchestratorInputs {
   readonly cluster: Cluster | undefined;
   readonly node: (id: string) => Node | undefined;
   readonly nodes: () => Node[];
@@ -39,7 +39,7 @@ export interface SwarmWorld {
 }
 
 /** When the managers heard of a task's present state, steady milliseconds. */
-export const stateSince = (task: Task, world: SwarmWorld): number =>
+export const stateSince = (task: Task, world: OrchestratorInputs): number =>
   world.since(`${task.id} ${stateOf(task)}`, timestampMs(task.status?.appliedAt ?? task.meta?.updatedAt));
 
 /** Tasks of a service by the place they fill, oldest first. */
@@ -50,14 +50,19 @@ export function slotsOf(tasks: readonly Task[]): Map<string, Task[]> {
 }
 
 /** Replaces tasks that ended or whose node is gone. Returns the tasks as they will be, with the new ones. */
-export function planRestarts(service: Service, tasks: readonly Task[], world: SwarmWorld, actions: Actions): Task[] {
+export function planRestarts(
+  service: Service,
+  tasks: readonly Task[],
+  world: OrchestratorInputs,
+  actions: Actions,
+): Task[] {
   const after: Task[] = [];
   for (const task of tasks) {
     const node = task.nodeId ? world.node(task.nodeId) : undefined;
     const misplaced = task.nodeId !== "" && isInvalid(node);
     // What failed while it waited for its turn waits on: its own replacement comes no sooner (`planStarts`).
     const waits = task.desiredState === TaskState.READY && !misplaced;
-    if (!isWanted(task) || waits || !(isOver(task) || misplaced) || awaitsNode(service, task, world, actions)) {
+    if (!isDesiredRunning(task) || waits || !(isOver(task) || misplaced) || awaitsNode(service, task, world, actions)) {
       after.push(task);
       continue;
     }
@@ -79,17 +84,17 @@ export function planRestarts(service: Service, tasks: readonly Task[], world: Sw
 }
 
 /** A slot counts as filled by a wanted task, or by one that ended and is not to be restarted. */
-export function isFilled(service: Service, slot: readonly Task[], world: SwarmWorld): boolean {
+export function isFilled(service: Service, slot: readonly Task[], world: OrchestratorInputs): boolean {
   const newest = slot.at(-1);
-  if (slot.some(isWanted)) return true;
+  if (slot.some(isDesiredRunning)) return true;
   if (!newest) return false;
   // Shut down with its node, under the restart condition "none". A global service starts again on a node that returns.
   if (neverRestarts(newest) && newest.desiredState === TaskState.SHUTDOWN && !isGlobal(service)) return true;
-  return isOverForGood(service, newest, world);
+  return isPermanentlyStopped(service, newest, world);
 }
 
 /** Ended by itself, and not to be restarted. */
-export function isOverForGood(service: Service, task: Task, world: SwarmWorld): boolean {
+export function isPermanentlyStopped(service: Service, task: Task, world: OrchestratorInputs): boolean {
   return (
     isOver(task) &&
     task.desiredState < TaskState.REMOVE &&
@@ -100,7 +105,12 @@ export function isOverForGood(service: Service, task: Task, world: SwarmWorld): 
 }
 
 /** Scales a replicated service. */
-export function planReplicas(service: Service, tasks: readonly Task[], world: SwarmWorld, actions: Actions): void {
+export function planReplicas(
+  service: Service,
+  tasks: readonly Task[],
+  world: OrchestratorInputs,
+  actions: Actions,
+): void {
   const mode = service.spec?.mode;
   if (mode?.case !== "replicated") return;
   const replicas = Number(mode.value.replicas);
@@ -132,10 +142,12 @@ export function planReplicas(service: Service, tasks: readonly Task[], world: Sw
 }
 
 /** Which slots to give up: those that do not run first, then from the fullest nodes, then the highest numbers. */
-function surplus(filled: [string, Task[]][], keep: number, world: SwarmWorld): Task[][] {
+function surplus(filled: [string, Task[]][], keep: number, world: OrchestratorInputs): Task[][] {
   const perNode = new Map<string, number>();
   const runner = (slot: Task[]) =>
-    slot.find((task) => isWanted(task) && stateOf(task) === TaskState.RUNNING && !isLost(world.node(task.nodeId)));
+    slot.find(
+      (task) => isDesiredRunning(task) && stateOf(task) === TaskState.RUNNING && !isLost(world.node(task.nodeId)),
+    );
   // The number of tasks that this one would share its node with if all lower slots were kept.
   const ranked = filled
     .map(([key, slot]) => ({ key: Number(key), slot, runner: runner(slot) }))
@@ -158,7 +170,12 @@ export function isEligible(node: Node, constraints: readonly Constraint[]): bool
 }
 
 /** One task of a global service on each eligible node. */
-export function planGlobal(service: Service, tasks: readonly Task[], world: SwarmWorld, actions: Actions): void {
+export function planGlobal(
+  service: Service,
+  tasks: readonly Task[],
+  world: OrchestratorInputs,
+  actions: Actions,
+): void {
   if (service.spec?.mode.case !== "global") return;
   const constraints = constraintsOf(service.spec.task);
   const byNode = Map.groupBy([...tasks].sort(byAge), (task) => task.nodeId);
@@ -174,13 +191,18 @@ export function planGlobal(service: Service, tasks: readonly Task[], world: Swar
   for (const [nodeId, list] of byNode) {
     if (eligible.has(nodeId)) continue;
     for (const task of list) {
-      if (isWanted(task) && !awaitsNode(service, task, world, actions)) actions.want(task, TaskState.SHUTDOWN);
+      if (isDesiredRunning(task) && !awaitsNode(service, task, world, actions)) actions.want(task, TaskState.SHUTDOWN);
     }
   }
 }
 
 /** Restarts and scales. Gives the tasks as the updater is to see them: what is given up as given up, and not yet what is made. */
-export function planTasks(service: Service, tasks: readonly Task[], world: SwarmWorld, actions: Actions): Task[] {
+export function planTasks(
+  service: Service,
+  tasks: readonly Task[],
+  world: OrchestratorInputs,
+  actions: Actions,
+): Task[] {
   const after = planRestarts(service, tasks, world, actions);
   planReplicas(service, after, world, actions);
   planGlobal(service, after, world, actions);
@@ -195,14 +217,19 @@ export function planTasks(service: Service, tasks: readonly Task[], world: Swarm
 }
 
 /** Lets tasks that wait in READY run when their turn has come. */
-export function planStarts(service: Service, tasks: readonly Task[], world: SwarmWorld, actions: Actions): void {
+export function planStarts(
+  service: Service,
+  tasks: readonly Task[],
+  world: OrchestratorInputs,
+  actions: Actions,
+): void {
   const waiting = tasks.filter((task) => task.desiredState === TaskState.READY);
   if (waiting.length === 0) return;
   const slots = slotsOf(tasks);
   for (const task of waiting) {
     const before = (slots.get(slotOf(task)) ?? []).filter((other) => other.id !== task.id && byAge(other, task) < 0);
     // What serves on beside it (start-first) is not waited for.
-    const leaving = before.filter((other) => !isWanted(other) || actions.desired.has(other.id));
+    const leaving = before.filter((other) => !isDesiredRunning(other) || actions.desired.has(other.id));
     const since = world.since(task.id, createdAt(task));
     const stopping = leaving.find((other) => assumedRunningUntil(service, other, world) > world.now);
     const at = stopping
@@ -218,7 +245,7 @@ export function planStarts(service: Service, tasks: readonly Task[], world: Swar
 }
 
 /** The restart delay, if it applies to a waiting task, given what was in its place before. */
-function delayAfter(service: Service, task: Task, before: readonly Task[], world: SwarmWorld): number {
+function delayAfter(service: Service, task: Task, before: readonly Task[], world: OrchestratorInputs): number {
   const last = before.at(-1);
   const endedByItself =
     last !== undefined &&

@@ -16,7 +16,7 @@ const placeOf = (service: Service, task: Task) =>
 
 const versionOf = (task: Task) => task.specVersion?.index ?? 0n;
 
-export const hasEndedByItself = (task: Task) =>
+export const hasExitedByItself = (task: Task) =>
   [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
 
 /**
@@ -34,7 +34,7 @@ export class RestartHistory {
     for (const place of Map.groupBy(tasks, (task) => placeOf(service, task)).values()) {
       let before: Task | undefined;
       for (const task of place.sort(byAge)) {
-        if (before && hasEndedByItself(before) && versionOf(before) === versionOf(task)) {
+        if (before && hasExitedByItself(before) && versionOf(before) === versionOf(task)) {
           this.record(service, before, createdAt(task) - ahead);
         }
         before = task;

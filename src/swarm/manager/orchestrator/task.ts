@@ -14,7 +14,7 @@ import { EndpointSpecSchema, TaskSpecSchema } from "#proto/docker/swarmkit/specs
 import { TaskState, UpdateConfig_UpdateOrder, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
 import { swarmId } from "../../../base/id.ts";
 import { sameList } from "../../../base/collections/list.ts";
-import { oncePer } from "../../../base/collections/memo.ts";
+import { memoize } from "../../../base/collections/memo.ts";
 import { publishLabels } from "../../../base/net/publish-labels.ts";
 import { taskWithDefaults } from "../../defaults.ts";
 import { serviceOptions } from "../../labels.ts";
@@ -109,7 +109,7 @@ function hasSameLabels({ spec }: Service, { serviceAnnotations }: Task): boolean
 const noEndpoint = create(EndpointSpecSchema);
 
 /** Undefined until the allocator has seen the service's present spec. */
-const endpointOf = oncePer(({ spec, endpoint }: Service) =>
+const endpointOf = memoize(({ spec, endpoint }: Service) =>
   equals(EndpointSpecSchema, spec?.endpoint ?? noEndpoint, endpoint?.spec ?? noEndpoint) ? endpoint : undefined,
 );
 

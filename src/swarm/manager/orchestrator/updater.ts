@@ -17,10 +17,10 @@ import {
 } from "#proto/docker/swarmkit/types_pb.js";
 import { maxOf } from "../../../base/collections/list.ts";
 import { durationMs, timestampMs, UPDATE_MONITOR_MS } from "../defaults.ts";
-import { isGlobal, isInvalid, isLost, isOver, isWanted, slotOf, stateOf } from "../tasks.ts";
+import { isGlobal, isInvalid, isLost, isOver, isDesiredRunning, slotOf, stateOf } from "../tasks.ts";
 import type { Actions } from "./actions.ts";
-import { isFilled, isOverForGood, slotsOf, stateSince, type SwarmWorld } from "./plan.ts";
-import { hasEndedByItself } from "./restarts.ts";
+import { isFilled, isPermanentlyStopped, slotsOf, stateSince, type OrchestratorInputs } from "./plan.ts";
+import { hasExitedByItself } from "./restarts.ts";
 import { createdAt, isDirty, newTask } from "./task.ts";
 
 const { UPDATING, PAUSED, COMPLETED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
@@ -76,7 +76,7 @@ export function rolledBack(service: Service, message: string, now: number): Serv
 export function stepUpdate(
   service: Service,
   tasks: readonly Task[],
-  world: SwarmWorld,
+  world: OrchestratorInputs,
   run: UpdateRun | undefined,
   actions: Actions,
 ): UpdateRun | undefined {
@@ -108,17 +108,22 @@ export function stepUpdate(
 /** What another leader has made for this update, a task for each slot. What it saw failing is the restart policy's business. */
 function begunTasks(service: Service, tasks: readonly Task[], actions: Actions): Task[] {
   const startedAt = timestampMs(service.updateStatus?.startedAt);
-  const wasWanted = (task: Task) => isWanted(task) || actions.desired.has(task.id);
+  const wasWanted = (task: Task) => isDesiredRunning(task) || actions.desired.has(task.id);
   return [...slotsOf(tasks).values()].flatMap((slot) => {
     const own = slot.filter((task) => isOfVersion(service, task) && createdAt(task) >= startedAt);
-    if (own.some((task) => hasEndedByItself(task) && !wasWanted(task))) return [];
+    if (own.some((task) => hasExitedByItself(task) && !wasWanted(task))) return [];
     // A further replica that finds no node holds up no update.
     return own.findLast((task) => wasWanted(task) && (slot.length > 1 || stateOf(task) >= TaskState.ASSIGNED)) ?? [];
   });
 }
 
 /** Watches these tasks on. Workers wait for those that do not run yet, then for the delay after those that ran last. */
-function resume(run: UpdateRun, begun: readonly Task[], config: UpdateConfig | undefined, world: SwarmWorld): void {
+function resume(
+  run: UpdateRun,
+  begun: readonly Task[],
+  config: UpdateConfig | undefined,
+  world: OrchestratorInputs,
+): void {
   const busy: Worker[] = [];
   const resting: Worker[] = [];
   for (const task of begun) {
@@ -138,15 +143,16 @@ const isOfVersion = (service: Service, task: Task): boolean => task.specVersion?
  * (its job is done, its attempts are used up): the next version begins there anew. Nothing is done on a paused or lost node,
  * where no other task could follow.
  */
-function slotsToKeep(service: Service, tasks: readonly Task[], world: SwarmWorld): [string, Task[]][] {
+function slotsToKeep(service: Service, tasks: readonly Task[], world: OrchestratorInputs): [string, Task[]][] {
   const global = isGlobal(service);
   return [...slotsOf(tasks)].flatMap(([key, slot]): [string, Task[]][] => {
     const node = global ? world.node(key) : undefined;
     if (node && (isLost(node) || node.spec?.availability === NodeSpec_Availability.PAUSE)) return [];
-    const wanted = slot.filter(isWanted);
+    const wanted = slot.filter(isDesiredRunning);
     const last = slot.at(-1);
     // Start-first, and the new one ended for good: the old one serves on until there is another version.
-    if (wanted.length === 1 && last && isOfVersion(service, last) && isOverForGood(service, last, world)) return [];
+    if (wanted.length === 1 && last && isOfVersion(service, last) && isPermanentlyStopped(service, last, world))
+      return [];
     if (wanted.length > 0) return [[key, wanted]];
     if (!last || (global && isInvalid(node)) || !isFilled(service, slot, world)) return [];
     return [[key, [last]]];
@@ -154,7 +160,7 @@ function slotsToKeep(service: Service, tasks: readonly Task[], world: SwarmWorld
 }
 
 /** Those whose tasks are not what the service asks for now. */
-export function slotsToUpdate(service: Service, tasks: readonly Task[], world: SwarmWorld): [string, Task[]][] {
+export function slotsToUpdate(service: Service, tasks: readonly Task[], world: OrchestratorInputs): [string, Task[]][] {
   return slotsToKeep(service, tasks, world).filter(
     ([, slot]) => slot.length > 1 || slot.some((task) => isDirty(service, task, world.node(task.nodeId))),
   );
@@ -164,9 +170,9 @@ export function slotsToUpdate(service: Service, tasks: readonly Task[], world: S
  * While an update stands still each place has one task: the new one where it runs already, else the old one, which serves
  * on. Without this, what a start-first update was trying would be tried beside it for ever.
  */
-function settleSlots(service: Service, tasks: readonly Task[], world: SwarmWorld, actions: Actions): void {
+function settleSlots(service: Service, tasks: readonly Task[], world: OrchestratorInputs, actions: Actions): void {
   for (const slot of slotsOf([...tasks, ...actions.created]).values()) {
-    const wanted = slot.filter(isWanted);
+    const wanted = slot.filter(isDesiredRunning);
     const running = wanted.filter((task) => stateOf(task) === TaskState.RUNNING);
     const keep = running.findLast((task) => !isDirty(service, task, world.node(task.nodeId))) ?? running.at(-1);
     if (!keep) continue;
@@ -184,7 +190,7 @@ function work(
   tasks: readonly Task[],
   dirty: [string, Task[]][],
   config: UpdateConfig | undefined,
-  world: SwarmWorld,
+  world: OrchestratorInputs,
   run: UpdateRun,
   actions: Actions,
 ): UpdateRun | undefined {
@@ -201,11 +207,11 @@ function work(
     if (worker.job) {
       const task = byId.get(worker.job.taskId);
       const running = task && stateOf(task) === TaskState.RUNNING;
-      if (task && isWanted(task) && !running && !isOver(task)) continue;
+      if (task && isDesiredRunning(task) && !running && !isOver(task)) continue;
       // Running, or failed and now the restart policy's business. Start-first: the old one goes when the new one runs.
       if (running)
         for (const other of tasks)
-          if (sameSlot(other, task) && isWanted(other)) actions.want(other, TaskState.SHUTDOWN);
+          if (sameSlot(other, task) && isDesiredRunning(other)) actions.want(other, TaskState.SHUTDOWN);
       worker.job = undefined;
       worker.nextAt = now + durationMs(config?.delay, 0);
     }
@@ -238,7 +244,7 @@ function begin(
   service: Service,
   [slot, tasks]: [string, Task[]],
   startFirst: boolean,
-  world: SwarmWorld,
+  world: OrchestratorInputs,
   run: UpdateRun,
   actions: Actions,
 ): Worker["job"] {
@@ -264,7 +270,7 @@ function passOn(run: UpdateRun, tasks: Map<string, Task>, actions: Actions): voi
   for (const { job } of run.workers) {
     if (!job) continue;
     const [task, next] = [tasks.get(job.taskId), made.get(job.slot)];
-    if (!task || !next || isWanted(task) || hasEndedByItself(task)) continue;
+    if (!task || !next || isDesiredRunning(task) || hasExitedByItself(task)) continue;
     run.watched.delete(task.id);
     run.watched.set(next.id, 0);
     job.taskId = next.id;
@@ -309,7 +315,7 @@ function act(
   config: UpdateConfig | undefined,
   taskId: string,
   actions: Actions,
-  world: SwarmWorld,
+  world: OrchestratorInputs,
 ): boolean {
   const { wall } = world;
   // The limit has 32 bits: 0.7 is a little less than seven of ten.

@@ -6,7 +6,7 @@
 import type { Network, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { driverName } from "../allocator/drivers.ts";
-import { isOurs } from "../control/roles.ts";
+import { isSkeinNode } from "../control/roles.ts";
 import { releaseOf, shown } from "./overlay-support.ts";
 
 /** The plugins by which an engine of ours tells how it can encrypt. */
@@ -24,7 +24,7 @@ export function encryptionOf(spec: Network["spec"]): RequiredEncryption | undefi
 
 export function canEncrypt(node: Node, how: RequiredEncryption): boolean {
   if (node.description?.platform?.os.toLowerCase() === "windows") return false;
-  if (!isOurs(node)) return how === "esp" && (isUsualPort(node) || encryptsOnAnyPort(node));
+  if (!isSkeinNode(node)) return how === "esp" && (isUsualPort(node) || encryptsOnAnyPort(node));
   return node.description?.engine?.plugins.some(({ type, name }) => type === PLUGIN_TYPE && name === how) ?? false;
 }
 
@@ -40,13 +40,13 @@ function encryptsOnAnyPort(node: Node): boolean {
 }
 
 /** Whether no node that is known can be on such a network. */
-export function nobodyCan(how: RequiredEncryption, store: Reader): boolean {
+export function noCapableNode(how: RequiredEncryption, store: Reader): boolean {
   const nodes = store.all("node").filter(({ description }) => description);
   return nodes.length > 0 && !nodes.some((node) => canEncrypt(node, how));
 }
 
 /** For people: the nodes that get no task on encrypted networks, where there are such networks. */
-export function passedOver(networks: readonly Network[], nodes: readonly Node[]): string | undefined {
+export function skippedNodes(networks: readonly Network[], nodes: readonly Node[]): string | undefined {
   const ways = new Set(networks.flatMap(({ spec }) => encryptionOf(spec) ?? []));
   const sentences = [...ways].sort().flatMap((how) => {
     const lacking = nodes.filter((node) => node.description && !canEncrypt(node, how));

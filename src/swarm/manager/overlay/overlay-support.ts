@@ -4,7 +4,7 @@
  */
 import type { Network, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { driverName } from "../allocator/drivers.ts";
-import { isOurs } from "../control/roles.ts";
+import { isSkeinNode } from "../control/roles.ts";
 
 /** The plugin by which an engine of ours tells that its data path address is of IPv6. */
 const plugin = { type: "Tunnel", name: "ipv6" } as const;
@@ -31,7 +31,7 @@ export function isOverIpv6(all: Iterable<Node>): boolean {
 /** An engine that tells no release is taken for a new one. */
 export function lacksIpv6(node: Node): boolean {
   const [major = SINCE] = releaseOf(node) ?? [];
-  return major < SINCE && !isOurs(node);
+  return major < SINCE && !isSkeinNode(node);
 }
 
 export const isTunnelled = (network: Network | undefined): boolean => driverName(network?.spec) === "overlay";

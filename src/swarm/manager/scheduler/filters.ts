@@ -2,9 +2,9 @@
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { type EngineDescription, Mount_Type, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
-import { oncePer } from "../../../base/collections/memo.ts";
+import { memoize } from "../../../base/collections/memo.ts";
 import { hasPublishLabels } from "../../../base/net/publish-labels.ts";
-import { isOurs } from "../control/roles.ts";
+import { isSkeinNode } from "../control/roles.ts";
 import { canEncrypt, encryptionOf, words } from "../overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
 import { type Constraint, meets, parseConstraints } from "./constraints.ts";
@@ -45,7 +45,7 @@ function resources(task: Task): Filter | undefined {
 }
 
 const pluginKey = (type: string, name: string): string => `${type}/${name.replace(/:latest$/, "")}`;
-const pluginsOf = oncePer(
+const pluginsOf = memoize(
   (engine: EngineDescription) => new Set(engine.plugins.map(({ type, name }) => pluginKey(type, name))),
 );
 
@@ -126,7 +126,7 @@ function publishing(task: Task): Filter | undefined {
   if ((task.endpoint?.ports.length ?? 0) === 0) return undefined;
   if (!hasPublishLabels(task.serviceAnnotations?.labels ?? {})) return undefined;
   return {
-    check: ({ node }) => isOurs(node),
+    check: ({ node }) => isSkeinNode(node),
     explain: (nodes) => `labels skein.publish not supported ${on(nodes)}`,
   };
 }

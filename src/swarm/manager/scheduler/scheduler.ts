@@ -11,7 +11,7 @@ import type { Reader } from "../../store/memory.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { writePins } from "../control/stay.ts";
 import { ReconcileLoop } from "../loop.ts";
-import { isOnNode, isWanted } from "../tasks.ts";
+import { isOnNode, isDesiredRunning } from "../tasks.ts";
 import { FilterPipeline } from "./filters.ts";
 import { lastStarted, moveWarning } from "./moves.ts";
 import { NodeSet } from "./nodes.ts";
@@ -198,7 +198,7 @@ function handover(task: Task, nodeId: string, slot: readonly Task[], view: Reade
   const mustWait =
     task.desiredState === TaskState.RUNNING &&
     !task.startFirst &&
-    slot.some((other) => other.nodeId === nodeId && isOnNode(other) && !isWanted(other));
+    slot.some((other) => other.nodeId === nodeId && isOnNode(other) && !isDesiredRunning(other));
   return {
     volumeWarning: moveWarning(lastStarted(slot), task, nodeId, view),
     ...(mustWait && { desiredState: TaskState.READY }),

@@ -9,15 +9,15 @@ import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { Handlers } from "../../../base/grpc/grpc-server.ts";
 import { swarmId } from "../../../base/id.ts";
 import type { ObjectStore } from "../../store/store.ts";
-import { askedProblem } from "../allocator/static-addresses.ts";
+import { staticAddressProblem } from "../allocator/static-addresses.ts";
 import { isAllocated } from "../allocator/drivers.ts";
-import { type Authority, anyNode } from "./auth.ts";
+import { type Authorizer, anyNode } from "./auth.ts";
 import { canEncrypt, encryptionOf, words } from "../overlay/encryption.ts";
 import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-support.ts";
 
 export function resourceHandlers(
   store: ObjectStore,
-  authority: Authority,
+  authority: Authorizer,
   clock: Clock,
 ): Handlers<typeof ResourceAllocator> {
   return {
@@ -44,7 +44,7 @@ export function resourceHandlers(
           const why = `network ${network.spec.annotations?.name}: ${TUNNEL} missing on this node`;
           throw new GrpcError(status.FAILED_PRECONDITION, `${why}, which Docker has since release 25`);
         }
-        const problem = isAllocated(network) ? askedProblem(network, config.addresses) : undefined;
+        const problem = isAllocated(network) ? staticAddressProblem(network, config.addresses) : undefined;
         if (problem) {
           throw new GrpcError(problem.taken ? status.FAILED_PRECONDITION : status.INVALID_ARGUMENT, problem.message);
         }

@@ -7,7 +7,7 @@ import { type Identity, MANAGER_OU, WORKER_OU } from "../../ca/certificates.ts";
 export const managersOnly = [MANAGER_OU];
 export const anyNode = [MANAGER_OU, WORKER_OU];
 
-export interface Authority {
+export interface Authorizer {
   /** The caller, when it showed a certificate of this swarm's CA. */
   caller(context: CallContext): Identity | undefined;
   /** The caller with one of these roles; throws PERMISSION_DENIED otherwise. */
@@ -24,11 +24,11 @@ export interface Revocations {
   demoted(nodeId: string): boolean;
 }
 
-export function createAuthority(
+export function createAuthorizer(
   identityOf: (context: CallContext) => Identity | undefined,
   clusterId: string,
   { blacklisted, demoted }: Revocations,
-): Authority {
+): Authorizer {
   const isDemoted = ({ cn, ou }: Identity) => ou === MANAGER_OU && demoted(cn);
   const denied = (why: string) => new GrpcError(status.PERMISSION_DENIED, `Permission denied: ${why}`);
   return {
@@ -52,7 +52,7 @@ export function createAuthority(
 
 /** The handlers of a service, each behind a check of the caller's role. */
 export function guarded<S extends DescService>(
-  authority: Authority,
+  authority: Authorizer,
   roles: readonly string[],
   handlers: Handlers<S>,
 ): Handlers<S> {

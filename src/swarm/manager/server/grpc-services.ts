@@ -15,17 +15,17 @@ import type { NodeCredentials } from "../../ca/files.ts";
 import type { DataKeys } from "../../store/data-keys.ts";
 import { acceptTunnel, TUNNEL_ALPN } from "../../store/etcd/tunnel.ts";
 import type { Reader } from "../../store/memory.ts";
-import { type Authority, createAuthority, managersOnly, type Revocations } from "./auth.ts";
+import { type Authorizer, createAuthorizer, managersOnly, type Revocations } from "./auth.ts";
 import { ipOf } from "../dispatcher/claims.ts";
 import { keyHandlers } from "../keys/key-exchange.ts";
 import { Callers, forwardingMetadata, isForwarded, refuseSecondHop } from "../leadership/forwarded-identity.ts";
 import { noLeaderNow } from "../leadership/errors.ts";
 import { addRoutedService, type Destination } from "../leadership/forward.ts";
 import type { LeaderLink } from "../leadership/leader-link.ts";
-import type { LeadershipLooks } from "../leadership/leader-poll.ts";
+import type { LeaderPoll } from "../leadership/leader-poll.ts";
 import { STORE_SERVICE } from "../leadership/store-health.ts";
 import { refusalLog } from "./rejection-log.ts";
-import { type Reign, type ReignHandlers, services } from "../leader-services.ts";
+import { type LeaderServices, type LeaderHandlers, services } from "../leader-services.ts";
 import { listenManager, type ManagerServer } from "./server.ts";
 
 /** How long a call waits for a leader to be there. */
@@ -54,9 +54,9 @@ export interface PortOptions {
   /** The store's objects, once it is open. */
   readonly view: () => Reader | undefined;
   /** While this manager leads. */
-  readonly reign: () => Reign | undefined;
+  readonly reign: () => LeaderServices | undefined;
   readonly link: LeaderLink;
-  readonly looks: LeadershipLooks;
+  readonly looks: LeaderPoll;
   /** The others removed this manager. */
   readonly removed: () => boolean;
   readonly closing: AbortSignal;
@@ -67,7 +67,7 @@ export interface PortOptions {
 export interface Port {
   readonly server: ManagerServer;
   /** Judges callers of this manager, and those that another one speaks for. */
-  readonly authority: Authority;
+  readonly authority: Authorizer;
 }
 
 type IdentityOf = (context: CallContext) => Identity | undefined;
@@ -76,8 +76,8 @@ type IdentityOf = (context: CallContext) => Identity | undefined;
 interface Served {
   readonly callers: Callers;
   /** Judges who a call is from, whoever passed it on; and who it came from. */
-  readonly authority: Authority;
-  readonly direct: Authority;
+  readonly authority: Authorizer;
+  readonly direct: Authorizer;
   readonly refusals: ReturnType<typeof refusalLog>;
 }
 
@@ -131,16 +131,16 @@ function servedBy(
   const revocations = { ...standing, demoted: (id: string) => standing.demoted(id) || isUnknown(id) };
   return {
     callers,
-    authority: createAuthority(callers.identityOf, clusterId, revocations),
-    direct: createAuthority(identityOf, clusterId, revocations),
+    authority: createAuthorizer(callers.identityOf, clusterId, revocations),
+    direct: createAuthorizer(identityOf, clusterId, revocations),
     refusals: refusalLog(log, clock, closing, identityOf),
   };
 }
 
 function addServices(options: PortOptions, served: Served, grpc: Server): void {
   const { authority, refusals } = served;
-  for (const [name, service] of Object.entries(services) as [keyof ReignHandlers, never][]) {
-    const pick = (handlers: ReignHandlers) => handlers[name] as Handlers<never>;
+  for (const [name, service] of Object.entries(services) as [keyof LeaderHandlers, never][]) {
+    const pick = (handlers: LeaderHandlers) => handlers[name] as Handlers<never>;
     addRoutedService(grpc, service, (context) => destination(options, served, context, pick), refusals);
   }
   const health: Handlers<typeof Health> = {
@@ -171,7 +171,7 @@ async function destination<H>(
   { addr, clock, closing, link, listenAddr, looks, nodeId, reign, removed }: PortOptions,
   { callers, direct }: Served,
   context: CallContext,
-  pick: (handlers: ReignHandlers) => H,
+  pick: (handlers: LeaderHandlers) => H,
 ): Promise<Destination<H>> {
   const deadline = clock.steady() + CALL_PATIENCE_MS;
   for (;;) {

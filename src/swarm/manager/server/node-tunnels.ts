@@ -9,7 +9,7 @@ import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import { swarmId } from "../../../base/id.ts";
 import { intoConnection, outOfConnection, type SnapshotPiece } from "../../grpc-tunnel.ts";
-import { type Authority, managersOnly, anyNode } from "./auth.ts";
+import { type Authorizer, managersOnly, anyNode } from "./auth.ts";
 
 /** A host that was rung answers at once, or is gone. */
 const PATIENCE_MS = 5_000;
@@ -23,14 +23,14 @@ interface Waiting {
   readonly answered: () => void;
 }
 
-export class Switchboard {
-  readonly #authority: Authority;
+export class NodeTunnelBroker {
+  readonly #authority: Authorizer;
   readonly #clock: Clock;
   readonly #listeners = new Map<string, AsyncQueue<Ring>>();
   readonly #waiting = new Map<string, Waiting>();
   readonly #open = new Map<string, Set<Duplex>>();
 
-  constructor(authority: Authority, clock: Clock) {
+  constructor(authority: Authorizer, clock: Clock) {
     this.#authority = authority;
     this.#clock = clock;
   }

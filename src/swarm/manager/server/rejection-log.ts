@@ -4,7 +4,7 @@ import { status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Failure } from "../../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { Identity } from "../../ca/certificates.ts";
-import { BoundedWarning } from "./unauthenticated-limits.ts";
+import { RateLimitedWarning } from "./unauthenticated-limits.ts";
 
 /** What honest nodes run into when managers change (NOT_FOUND, ABORTED, UNAVAILABLE, …) is not among them. */
 const kinds = {
@@ -26,7 +26,7 @@ export function refusalLog(
   callerOf: (context: CallContext) => Identity | undefined,
 ): (failure: Failure) => void {
   const warnings = new Map(
-    Object.entries(kinds).map(([code, message]) => [Number(code), new BoundedWarning(log, clock, message)]),
+    Object.entries(kinds).map(([code, message]) => [Number(code), new RateLimitedWarning(log, clock, message)]),
   );
   const close = () => {
     for (const warning of warnings.values()) warning.close();

@@ -12,7 +12,7 @@ import { keepAlive } from "../../../base/net/keep-alive.ts";
 import type { Logger } from "../../../base/log.ts";
 import { type Identity, identityOf, MANAGER_OU, splitPem, verifyChain } from "../../ca/certificates.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
-import { BoundedWarning, Crowd, STRANGER_STAYS_MS } from "./unauthenticated-limits.ts";
+import { RateLimitedWarning, ConnectionLimiter, UNAUTHENTICATED_TTL_MS } from "./unauthenticated-limits.ts";
 
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 /**
@@ -91,11 +91,11 @@ export async function listenManager(
   const members = new Map<string, { readonly socket: TLSSocket; readonly identity: Identity }>();
   /** From before their handshake on: one that ends it after the port was closed would keep that from ending. */
   const sockets = new Set<Socket>();
-  const handshakes = new Crowd(handshakeLimits.max, handshakeLimits.perAddress);
+  const handshakes = new ConnectionLimiter(handshakeLimits.max, handshakeLimits.perAddress);
   const greeted = new Map<string, () => void>();
-  const strangers = new Crowd(strangerLimits.max, strangerLimits.perAddress);
-  const workers = new Crowd(Number.POSITIVE_INFINITY, PER_WORKER);
-  const refused = new BoundedWarning(log, clock, "refused a connection");
+  const strangers = new ConnectionLimiter(strangerLimits.max, strangerLimits.perAddress);
+  const workers = new ConnectionLimiter(Number.POSITIVE_INFINITY, PER_WORKER);
+  const refused = new RateLimitedWarning(log, clock, "refused a connection");
   const identify = (context: CallContext) => members.get(context.peer)?.identity;
   const listen = (measure: Measure) => {
     const grpc = new Server({
@@ -117,7 +117,7 @@ export async function listenManager(
     const leaf = socket.getPeerX509Certificate()?.raw;
     if (!leaf) {
       const leave = strangers.enter(socket.remoteAddress ?? "", crowded("too many connections without a certificate"));
-      const cancel = clock.after(STRANGER_STAYS_MS, () => socket.destroy());
+      const cancel = clock.after(UNAUTHENTICATED_TTL_MS, () => socket.destroy());
       socket.once("close", () => {
         cancel();
         leave();

@@ -5,7 +5,7 @@
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Fields, Logger } from "../../../base/log.ts";
 
-export const STRANGER_STAYS_MS = 5 * 60_000;
+export const UNAUTHENTICATED_TTL_MS = 5 * 60_000;
 const QUIET_MS = 10_000;
 
 interface Visitor {
@@ -17,7 +17,7 @@ interface Visitor {
  * Keeps a crowd small: when it is full, whoever came first of the address that has the most in it has to go. A flood
  * only pushes out its own, and one who does in milliseconds what he came for is served in the middle of it.
  */
-export class Crowd {
+export class ConnectionLimiter {
   readonly #max: number;
   readonly #maxPerAddress: number;
   #count = 0;
@@ -71,7 +71,7 @@ export class Crowd {
 }
 
 /** Warns of the first at once, then of all others within ten seconds in one line; once closed, of nothing more. */
-export class BoundedWarning {
+export class RateLimitedWarning {
   readonly #log: Logger;
   readonly #clock: Clock;
   readonly #message: string;

@@ -32,7 +32,7 @@ import {
 } from "../backend.ts";
 import type { DataKeys } from "../data-keys.ts";
 import { decode, encode, isKind, type ObjectKind } from "../objects.ts";
-import { formatRing, parseRing, type Ring } from "../keyring.ts";
+import { formatRing, parseRing, type DataKeyring } from "../keyring.ts";
 import type { Write } from "../transaction.ts";
 import type { EtcdClient } from "./client.ts";
 
@@ -211,7 +211,7 @@ export class EtcdBackend implements StoreBackend {
   }
 
   /** Puts the ring into the store; false when it, or the lead, changed meanwhile. */
-  async putRing(ring: Ring): Promise<boolean> {
+  async putRing(ring: DataKeyring): Promise<boolean> {
     const put = { key: ringKey, value: formatRing(ring) };
     const request = create(TxnRequestSchema, {
       compare: this.guards,

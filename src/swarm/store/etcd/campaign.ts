@@ -35,7 +35,7 @@ export interface CampaignOptions {
  * For one that is surely alone: while it reads its log it knows of as many members as there were at that time. Resolves when it was
  * told to campaign, or says that there are others. Rejects with the signal.
  */
-export async function leadAlone(options: CampaignOptions): Promise<void> {
+export async function forceElection(options: CampaignOptions): Promise<void> {
   const { clock, signal } = options;
   const deadline = clock.steady() + PATIENCE_MS;
   while (clock.steady() < deadline) {

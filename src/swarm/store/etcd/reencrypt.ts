@@ -19,7 +19,7 @@ const BREATH_MS = 2;
 const CALL_MS = 10_000;
 const PURGE_MS = 120_000;
 
-export interface ResealOptions {
+export interface ReencryptOptions {
   readonly client: () => EtcdClient;
   readonly backend: Pick<EtcdBackend, "guards">;
   readonly keys: DataKeys;
@@ -32,7 +32,7 @@ export interface ResealOptions {
  * commit compares the ring, so nothing can come in under a former key. A value that somebody changes meanwhile is left to
  * him: it is under the current key then. Throws when this manager does not lead any more.
  */
-export async function resealValues(options: ResealOptions): Promise<number> {
+export async function reencryptValues(options: ReencryptOptions): Promise<number> {
   const { client, clock, keys, signal } = options;
   const { rangeEnd } = objectKeys;
   let { key } = objectKeys;
@@ -68,7 +68,7 @@ function partsOf(kvs: readonly KeyValue[]): KeyValue[][] {
 }
 
 /** One transaction; when somebody changed one of the values, each has its own. */
-async function resealAll(options: ResealOptions, kvs: readonly KeyValue[]): Promise<number> {
+async function resealAll(options: ReencryptOptions, kvs: readonly KeyValue[]): Promise<number> {
   const { backend, client, keys, signal } = options;
   const request = create(TxnRequestSchema, {
     compare: [...kvs.map(({ key, modRevision }) => atRevision(key, modRevision)), ...backend.guards],

@@ -8,7 +8,7 @@ import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { join } from "node:path";
 import * as z from "zod";
-import { ChildDaemon, endSurely, type Launched } from "../../../base/process/process-supervisor.ts";
+import { ProcessSupervisor, terminateThenKill, type Launched } from "../../../base/process/process-supervisor.ts";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf, unavailable } from "../../../base/errors.ts";
 import { readFileIfAny, syncDirectory, writeFileAtomic } from "../../../base/storage/file.ts";
@@ -18,7 +18,7 @@ import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { responsiveLimit } from "../../../base/time/responsive-time.ts";
 import { verifyChain } from "../../ca/certificates.ts";
 import { certificatePaths, type NodeCredentials } from "../../ca/files.ts";
-import { leadAlone } from "./campaign.ts";
+import { forceElection } from "./campaign.ts";
 import { diagnoseExit, type EtcdFailure } from "./failure.ts";
 import { lacksLog, logSize, outputSince, readDataVersion, writeDataVersion } from "./files.ts";
 import { TlsFiles } from "./tls-files.ts";
@@ -98,7 +98,7 @@ export class EtcdSupervisor {
   #running: Running | undefined;
   readonly #peers: PeerSockets | undefined;
   readonly #tls: TlsFiles | undefined;
-  readonly #daemon: ChildDaemon;
+  readonly #daemon: ProcessSupervisor;
   /** It ended, and will not be started again. */
   #over = false;
   #stopping = false;
@@ -124,7 +124,7 @@ export class EtcdSupervisor {
     this.#dir = etcdDir(options.stateDir);
     this.#hasServed = hasEtcdData(options.stateDir);
     const { clock, log, name, peers } = options;
-    this.#daemon = new ChildDaemon({
+    this.#daemon = new ProcessSupervisor({
       ...{ name: "etcd", stopTimeoutMs: STOP_TIMEOUT_MS, clock, log },
       start: (signal) =>
         this.#launch(signal).catch((error) => {
@@ -322,7 +322,7 @@ export class EtcdSupervisor {
     const found = processOf(parsed.data);
     if (!isAlive(found)) return false;
     if (this.#options.forceNewCluster || parsed.data.peerPort === undefined) {
-      await endSurely(found, STOP_TIMEOUT_MS, this.#options.clock);
+      await terminateThenKill(found, STOP_TIMEOUT_MS, this.#options.clock);
       return false;
     }
     this.#running = parsed.data;
@@ -398,7 +398,7 @@ export class EtcdSupervisor {
     this.#campaign = new AbortController();
     const { clock, log } = this.#options;
     const { signal } = this.#campaign;
-    leadAlone({ port, tls: this.#tlsPaths, clock, signal }).catch((error) => {
+    forceElection({ port, tls: this.#tlsPaths, clock, signal }).catch((error) => {
       if (!signal.aborted) log.debug("etcd was not told to lead", { error: messageOf(error) });
     });
   }

@@ -7,7 +7,7 @@ import { bindHostPort } from "../../../../src/kernel/sockets/socket.ts";
 import { writeSysctl } from "../../../../src/kernel/sysctl.ts";
 import { portsTable } from "../../../../src/network/balancer/ports.ts";
 import type { PublishedHostPort } from "../../../../src/network/balancer/types.ts";
-import { isUserChainWhole, userChainScript } from "../../../../src/network/balancer/user-chain.ts";
+import { isUserChainIntact, userChainScript } from "../../../../src/network/balancer/user-chain.ts";
 import { replaceScript } from "../../../../src/network/plan/nft-table.ts";
 import { askTcp, askUdp, Lab } from "./topology.ts";
 
@@ -116,7 +116,7 @@ test("ports that the daemon relays do not go round the operator's chain; what is
   assert.equal(await askTcp(client, "fd60::1", 9001), "host fd60::100", "other programs of the host are their own");
   nft.run(userChainScript([]));
   assert.equal(await askTcp(client, "fd60::1", 9000), "host fd60::100");
-  const whole = () => isUserChainWhole(nft.list("table inet operator"));
+  const whole = () => isUserChainIntact(nft.list("table inet operator"));
   assert.ok(whole());
   nft.run("flush chain inet operator input");
   assert.ok(!whole());

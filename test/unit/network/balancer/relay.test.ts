@@ -5,7 +5,7 @@ import net from "node:net";
 import { after, test } from "node:test";
 import { VirtualClock } from "../../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../../src/base/log.ts";
-import type { CarrierEnd } from "../../../../src/network/userland-proxy/types.ts";
+import type { ProxyEndpoint } from "../../../../src/network/userland-proxy/types.ts";
 import { openRelay } from "../../../../src/network/datapath/relay.ts";
 
 const echo = net.createServer({ allowHalfOpen: true }, (socket) => {
@@ -89,7 +89,7 @@ test("UDP: each client has its own way back, forgotten after ninety silent secon
 });
 
 test("TCP: a client may be led another way; where none can be found he is reset", async () => {
-  const asked: CarrierEnd[] = [];
+  const asked: ProxyEndpoint[] = [];
   await using relay = openRelay({
     ...tcp,
     routeOf(client, at) {

@@ -10,7 +10,7 @@ import { markOf, planMeshTask } from "../../../../src/network/balancer/mesh-task
 import { portsTable } from "../../../../src/network/balancer/ports.ts";
 import { userChainScript } from "../../../../src/network/balancer/user-chain.ts";
 import { renderVips } from "../../../../src/network/balancer/vip.ts";
-import { stepBetween } from "../../../../src/network/plan/nft-diff.ts";
+import { diffNftTables } from "../../../../src/network/plan/nft-diff.ts";
 import { replaceScript } from "../../../../src/network/plan/nft-table.ts";
 import { nftTable, translatingTable } from "../../../../src/network/dns/resolver/nft-redirect.ts";
 import { examples } from "./examples.ts";
@@ -66,7 +66,7 @@ test("the ports of one service share a chain, and a change of its tasks writes t
     "udp . 5002 : goto udp-5000",
     "udp . 6000 : goto udp-6000",
   ]);
-  assert.deepEqual(stepBetween(table, tableWith("10.0.0.5", "10.0.0.7")), [
+  assert.deepEqual(diffNftTables(table, tableWith("10.0.0.5", "10.0.0.7")), [
     {
       family: 4,
       table: "skein-mesh",

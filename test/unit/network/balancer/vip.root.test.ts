@@ -10,12 +10,12 @@ import { scratchNetNs } from "../../../../src/kernel/netns.ts";
 import { openNft } from "../../../../src/kernel/netfilter/nft.ts";
 import { abortTcp, tcpConnectionsTo } from "../../../../src/kernel/sockets/sockdiag.ts";
 import { tcpConnectIn } from "../../../../src/kernel/sockets/socket.ts";
-import { FEW_TO_DEAL } from "../../../../src/kernel/types.ts";
-import { dealing } from "../../../../src/network/balancer/nft-fragments.ts";
-import { MOST_SHARED, renderVips, vipTable } from "../../../../src/network/balancer/vip.ts";
-import { stepBetween } from "../../../../src/network/plan/nft-diff.ts";
+import { MAX_INLINE_BACKENDS } from "../../../../src/kernel/types.ts";
+import { dnatRules } from "../../../../src/network/balancer/nft-fragments.ts";
+import { MAX_SHARED_MAP_TASKS, renderVips, vipTable } from "../../../../src/network/balancer/vip.ts";
+import { diffNftTables } from "../../../../src/network/plan/nft-diff.ts";
 import { replaceScript, type TablePart, tableOf } from "../../../../src/network/plan/nft-table.ts";
-import { trackingTable } from "../../../../src/network/plan/conntrack-pin.ts";
+import { conntrackPinTable } from "../../../../src/network/plan/conntrack-pin.ts";
 import { change, changeVips } from "./change.ts";
 import { INIT, INIT_ACK, SctpSocket, TAG } from "./sctp.ts";
 import { askTcp, askUdp, Lab } from "./topology.ts";
@@ -30,7 +30,7 @@ async function overlay(lab: Lab) {
   await lab.serve(a, 80, "a");
   await lab.serve(b, 80, "b");
   // As every container on an overlay has it.
-  lab.nft(caller, replaceScript(trackingTable));
+  lab.nft(caller, replaceScript(conntrackPinTable));
   return { caller, a, b };
 }
 
@@ -89,7 +89,7 @@ test("connections spread evenly over few tasks and over many, beside a service o
   lab.bridge(switch_, "br0");
   const [caller, tasks] = [lab.namespace(), lab.namespace()];
   lab.plug(caller, "eth0", ["10.0.1.3/24"], switch_, "br0");
-  const backends = Array.from({ length: MOST_SHARED + 1 }, (_, i) => `10.0.1.${10 + i}`);
+  const backends = Array.from({ length: MAX_SHARED_MAP_TASKS + 1 }, (_, i) => `10.0.1.${10 + i}`);
   lab.plug(
     tasks,
     "eth0",
@@ -163,24 +163,31 @@ test("a chain deals anew as libnftables would write it; for what is not there al
   using nft = openNft(ns);
   for (const family of [4, 6] as const) {
     const name = (n: number) => (family === 4 ? `10.0.${n >> 8}.${n & 255}` : `fd00::${n}`);
-    const service = (backends: number[]) => dealing("svc-web", backends.map(name), []);
-    const other = (backend: number) => dealing("svc-other", [name(backend)], []);
+    const service = (backends: number[]) => dnatRules("svc-web", backends.map(name), []);
+    const other = (backend: number) => dnatRules("svc-other", [name(backend)], []);
     const table = (...parts: TablePart[][]) => tableOf(family === 4 ? "ip" : "ip6", "skein-vips", parts.flat());
     const listing = () => nft.textAsync(`table ${family === 4 ? "ip" : "ip6"} skein-vips`);
     const row = (length: number, from = 100) => Array.from({ length }, (_, n) => n + from);
-    const few = [[50, 51], [3], row(FEW_TO_DEAL), [5, 6]];
-    const many = [row(FEW_TO_DEAL + 1), row(FEW_TO_DEAL + 1, 101), row(3_000), row(2_999, 101), row(16), row(15)];
+    const few = [[50, 51], [3], row(MAX_INLINE_BACKENDS), [5, 6]];
+    const many = [
+      row(MAX_INLINE_BACKENDS + 1),
+      row(MAX_INLINE_BACKENDS + 1, 101),
+      row(3_000),
+      row(2_999, 101),
+      row(16),
+      row(15),
+    ];
     const sizes = [...few, ...many, [7]];
     /** Beside a service that comes, the step is a script. */
-    for (const extra of [[], dealing("svc-new", [], [])]) {
+    for (const extra of [[], dnatRules("svc-new", [], [])]) {
       for (const [index, next] of sizes.slice(1).entries()) {
         const was = sizes[index] ?? [];
         const [from, to] = [table(service(was), other(97)), table(service(next), other(98), extra)];
         nft.run(replaceScript(to));
         const wanted = await listing();
         nft.run(replaceScript(from));
-        const isDirect = extra.length === 0 && was.length > FEW_TO_DEAL === next.length > FEW_TO_DEAL;
-        assert.equal(typeof stepBetween(from, to), isDirect ? "object" : "string");
+        const isDirect = extra.length === 0 && was.length > MAX_INLINE_BACKENDS === next.length > MAX_INLINE_BACKENDS;
+        assert.equal(typeof diffNftTables(from, to), isDirect ? "object" : "string");
         change(nft, from, to);
         // What comes later is listed later.
         const blocks = (text = "") =>
@@ -322,7 +329,7 @@ test("while tasks take each other's places, and their service grows and shrinks,
   }`);
   const count = (name: string) =>
     Number(/"packets":(\d+)/.exec(JSON.stringify(nft.list(`counter ip watch ${name}`)))?.[1]);
-  const sizes = [...Array(40).fill(1), 2, 5, MOST_SHARED, MOST_SHARED + 1, MOST_SHARED + 2];
+  const sizes = [...Array(40).fill(1), 2, 5, MAX_SHARED_MAP_TASKS, MAX_SHARED_MAP_TASKS + 1, MAX_SHARED_MAP_TASKS + 2];
   const tables = sizes.map((length, turn) =>
     vipTable([{ id: "web", vip: "127.9.9.9", backends: Array.from({ length }, (_, n) => `127.1.${turn}.${n + 1}`) }]),
   );

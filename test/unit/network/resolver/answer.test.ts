@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decode, encode, type Packet } from "dns-packet";
-import { addressOf, answer } from "../../../../src/network/dns/resolver/answer.ts";
+import { addressOf, resolveQuery } from "../../../../src/network/dns/resolver/answer.ts";
 import type { AnswerOptions, NameNetwork, NameRecord, NameView } from "../../../../src/network/dns/resolver/types.ts";
 import { answers, codeReply, inWordsOf, NXDOMAIN } from "../../../../src/network/dns/resolver/wire.ts";
 
@@ -43,7 +43,7 @@ function ttlOf({ answers }: Packet): number | undefined {
 }
 
 function ask(name: string, type = "A", options: AnswerOptions = {}, of = view) {
-  const result = answer(question(name, type), of, { random: () => 0.999, ...options });
+  const result = resolveQuery(question(name, type), of, { random: () => 0.999, ...options });
   if (result.kind !== "reply") return result.kind;
   const packet = decode(result.message);
   assert.equal(packet.id, 77);
@@ -120,7 +120,7 @@ test("SRV gives targets with their addresses", () => {
       { srv: (n) => (n === "_pg._tcp" ? [{ target: "db", port: 5432 }] : undefined) },
     ),
   );
-  const result = answer(question("_pg._tcp", "SRV"), srv);
+  const result = resolveQuery(question("_pg._tcp", "SRV"), srv);
   assert.ok(result.kind === "reply");
   const packet = decode(result.message);
   assert.deepEqual(packet.answers?.[0], {
@@ -135,7 +135,7 @@ test("SRV gives targets with their addresses", () => {
 });
 
 test("header, TTL and EDNS of an answer", () => {
-  const plain = answer(question("web"), view);
+  const plain = resolveQuery(question("web"), view);
   assert.ok(plain.kind === "reply");
   const packet = decode(plain.message);
   assert.deepEqual(
@@ -158,7 +158,7 @@ test("header, TTL and EDNS of an answer", () => {
       },
     ],
   });
-  const edns = answer(opt, view, { ttl: 30 });
+  const edns = resolveQuery(opt, view, { ttl: 30 });
   assert.ok(edns.kind === "reply");
   const withOpt = decode(edns.message);
   assert.equal(ttlOf(withOpt), 30);
@@ -169,7 +169,7 @@ test("what does not fit 512 bytes, or what EDNS allows, is truncated and says so
   const many = record(...Array.from({ length: 100 }, (_, i) => `10.0.2.${i}`));
   const large = viewOf(network("n", { many }));
   const size = (query: Buffer, options: AnswerOptions = {}) => {
-    const result = answer(query, large, options);
+    const result = resolveQuery(query, large, options);
     assert.ok(result.kind === "reply");
     const packet = decode(result.message);
     return [result.message.length <= 512, packet.flag_tc, packet.answers?.length];
@@ -201,7 +201,7 @@ test("single labels stay inside when the user set ndots", () => {
 
 test("what is no proper question gets the code for it, or silence", () => {
   const rcode = (message: Buffer) => {
-    const result = answer(message, view);
+    const result = resolveQuery(message, view);
     return result.kind === "reply" ? result.message.readUInt16BE(2) & 0xf : result.kind;
   };
   assert.equal(rcode(Buffer.alloc(11)), "drop");
@@ -261,7 +261,7 @@ test("no bytes make it throw, and every reply to them can be read", () => {
     const bytes = round % 2 ? Buffer.from(base) : Buffer.from(Array.from({ length: next(80) }, () => next(256)));
     if (round % 2) for (let i = next(4); i >= 0; i--) bytes[next(bytes.length)] = next(256);
     const cut = round % 3 === 0 ? bytes.subarray(0, next(bytes.length + 1)) : bytes;
-    const result = answer(cut, view);
+    const result = resolveQuery(cut, view);
     kinds.add(result.kind);
     if (result.kind !== "reply") continue;
     assert.equal(result.message.readUInt16BE(0), cut.readUInt16BE(0));

@@ -3,21 +3,21 @@ import { test } from "node:test";
 import { decode, encode } from "dns-packet";
 import { VirtualClock } from "../../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../../src/base/log.ts";
-import { type Ask, DnsForwarder } from "../../../../src/network/dns/resolver/forwarder.ts";
+import { type QueryUpstream, DnsForwarder } from "../../../../src/network/dns/resolver/forwarder.ts";
 import { Framer, frame } from "../../../../src/network/dns/resolver/framing.ts";
 import { codeReply } from "../../../../src/network/dns/resolver/wire.ts";
 
 const query = encode({ type: "query", id: 9, flags: 256, questions: [{ type: "A", name: "example.com" }] });
 const rcode = (message: Buffer) => message.readUInt16BE(2) & 0xf;
 
-function forwarder(ask: Ask, upstreams = ["1", "2", "3", "4"]) {
+function forwarder(ask: QueryUpstream, upstreams = ["1", "2", "3", "4"]) {
   const clock = new VirtualClock();
   const result = new DnsForwarder(ask, nullLogger, clock);
   result.setUpstreams(upstreams.map((address) => ({ address })));
   return { clock, result };
 }
 
-const silent: Ask = (_upstream, _query, _transport, signal) =>
+const silent: QueryUpstream = (_upstream, _query, _transport, signal) =>
   new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
 
 test("without an upstream the answer is NXDOMAIN at once", async () => {

@@ -20,7 +20,7 @@ import { Enforcer } from "../../../../src/swarm/manager/orchestrator/enforcer.ts
 import { Orchestrator } from "../../../../src/swarm/manager/orchestrator/orchestrator.ts";
 import { Reaper } from "../../../../src/swarm/manager/orchestrator/reaper.ts";
 import { Scheduler } from "../../../../src/swarm/manager/scheduler/scheduler.ts";
-import { isWanted, stateOf } from "../../../../src/swarm/manager/tasks.ts";
+import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/tasks.ts";
 import { MemoryBackend } from "../../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../../src/swarm/store/store.ts";
 import type { ControlApi } from "../../../../src/swarm/types.ts";
@@ -141,9 +141,11 @@ export async function createWorld(commitMs: () => number = () => 0): Promise<Wor
         });
       }),
     run: (ms) => clock.advanceAsync(ms),
-    wanted: (serviceId) => store.view.tasksOfService(serviceId).filter(isWanted),
+    wanted: (serviceId) => store.view.tasksOfService(serviceId).filter(isDesiredRunning),
     running: (serviceId) =>
-      store.view.tasksOfService(serviceId).filter((task) => isWanted(task) && stateOf(task) === TaskState.RUNNING),
+      store.view
+        .tasksOfService(serviceId)
+        .filter((task) => isDesiredRunning(task) && stateOf(task) === TaskState.RUNNING),
     elect: () => {
       orchestrator.close();
       orchestrator = new Orchestrator(store, CLUSTER, clock, nullLogger);
