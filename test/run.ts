@@ -57,7 +57,7 @@ const LONGEST = [
   "test/interop/gossip/dockerd.",
   "test/interop/mixed-",
   "test/tutorials/003-",
-  "test/e2e/promises.",
+  "test/e2e/backward-compat.",
   "test/history/",
   "test/e2e/postgres.",
   "test/e2e/managers.",

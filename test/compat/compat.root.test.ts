@@ -4,11 +4,11 @@ import { once } from "node:events";
 import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { formats } from "../../src/base/format.ts";
-import { end } from "../../src/base/process.ts";
-import { removeTree } from "../../src/base/remove-tree.ts";
+import { formats } from "../../src/base/storage/storage-versions.ts";
+import { terminate } from "../../src/base/process/process.ts";
+import { removeTree } from "../../src/base/storage/remove-tree.ts";
 import { openNetNs } from "../../src/kernel/netns.ts";
-import { tcpListenerIn } from "../../src/kernel/socket.ts";
+import { tcpListenerIn } from "../../src/kernel/sockets/socket.ts";
 import { down, hostOf, up } from "../../src/lab/lab.ts";
 import { run } from "../../src/lab/process.ts";
 import { labSpec } from "../../src/lab/spec.ts";
@@ -151,7 +151,7 @@ for (const archive of archives) {
 
     test("its backup is restored", async () => {
       const { host, state } = hostOf(lab.lab, "manager");
-      assert.ok(state.daemon && (await end(state.daemon, "SIGTERM", 60_000)));
+      assert.ok(state.daemon && (await terminate(state.daemon, "SIGTERM", 60_000)));
       removeTree(join(host.stateDir, "swarm"));
       const skein = join(import.meta.dirname, "../../bin/skein");
       await must([skein, "swarm", "restore", join(root, "backup.tar"), "--data-root", host.stateDir]);

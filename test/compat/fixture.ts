@@ -19,7 +19,7 @@ export const USR = "--mount=type=bind,readonly,src=/usr,dst=/usr";
 export type Leaves = Record<string, unknown>;
 
 export interface Manifest {
-  /** `formats` of src/base/format.ts in that version. */
+  /** `formats` of src/base/storage/storage-versions.ts in that version. */
   readonly formats: Readonly<Record<string, number>>;
   readonly unlockKey: string;
   readonly builtImage: string;

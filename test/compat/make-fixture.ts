@@ -5,8 +5,8 @@
 import { X509Certificate } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { formats } from "../../src/base/format.ts";
-import { end } from "../../src/base/process.ts";
+import { formats } from "../../src/base/storage/storage-versions.ts";
+import { terminate } from "../../src/base/process/process.ts";
 import { hostOf } from "../../src/lab/lab.ts";
 import { ensureDaemon } from "../support/faults.ts";
 import { eventually, TestLab } from "../support/lab.ts";
@@ -44,7 +44,7 @@ await using lab = await TestLab.up(LAB.name, LAB.subnet, {
 const onManager = (text: string) => script(lab, "manager", text);
 const stop = async (host: string) => {
   const { daemon } = hostOf(lab.lab, host).state;
-  if (!daemon || !(await end(daemon, "SIGTERM", 60_000))) throw new Error(`the daemon of ${host} does not stop`);
+  if (!daemon || !(await terminate(daemon, "SIGTERM", 60_000))) throw new Error(`the daemon of ${host} does not stop`);
 };
 const apiRuns = () =>
   eventually(

@@ -16,7 +16,7 @@ const longer: readonly (readonly [prefix: string, Bounds])[] = [
   ["test/unit/network/mesh.root.", { testS: 300, fileS: 420 }],
   ["test/console/", { testS: 180, fileS: 480 }],
   ["test/compat/", { testS: 180, fileS: 480 }],
-  ["test/e2e/promises.", { testS: 420, fileS: 1200 }],
+  ["test/e2e/backward-compat.", { testS: 420, fileS: 1200 }],
   ["test/e2e/", { testS: 180, fileS: 480 }],
   ["test/history/", { testS: 420, fileS: 480 }],
   ["test/interop/", { testS: 240, fileS: 540 }],

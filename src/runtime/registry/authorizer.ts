@@ -19,7 +19,7 @@ const MIN_LIFETIME_S = 60;
 /** A token is renewed this long before it expires, so that it is still valid when the request arrives. */
 const RENEWAL_MARGIN_MS = 10_000;
 
-export interface AuthorizerOptions {
+export interface RegistryAuthorizerOptions {
   readonly auth: RegistryAuth | undefined;
   /** What tokens must allow. Empty for a login, which requests no scope at all. */
   readonly scopes: readonly string[];
@@ -31,14 +31,14 @@ export interface AuthorizerOptions {
   readonly denied: (reason: string) => SkeinError;
 }
 
-export class Authorizer {
-  readonly #options: AuthorizerOptions;
+export class RegistryAuthorizer {
+  readonly #options: RegistryAuthorizerOptions;
   #challenge: Challenge | undefined;
   #token: { readonly header: string; readonly renewAt: number } | undefined;
   /** Concurrent requests share one token request. */
   #pending: Promise<string> | undefined;
 
-  constructor(options: AuthorizerOptions) {
+  constructor(options: RegistryAuthorizerOptions) {
     this.#options = options;
   }
 

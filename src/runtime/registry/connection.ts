@@ -3,7 +3,7 @@ import type { LookupAddress } from "node:dns";
 import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { errnoOf, messageOf, SkeinError } from "../../base/errors.ts";
 import type { RegistryAuth } from "../types.ts";
-import { Authorizer } from "./authorizer.ts";
+import { RegistryAuthorizer } from "./authorizer.ts";
 import { type RequestOptions, type Response, send } from "./http.ts";
 import { resolveHost } from "./resolver.ts";
 import { noRetries, type RetryOptions, requestRetries, retry, retryRequest } from "./retry.ts";
@@ -40,7 +40,7 @@ export class RegistryConnection {
   readonly #rules: RegistryRules;
   readonly #retries: RetryOptions;
   readonly #denied: (reason: string) => SkeinError;
-  readonly #authorizer: Authorizer;
+  readonly #authorizer: RegistryAuthorizer;
   #root: URL;
   #security: Security;
 
@@ -58,7 +58,7 @@ export class RegistryConnection {
     this.#denied = denied;
     this.#root = root;
     this.#security = { insecure: isInsecure(root.host, this.#rules) };
-    this.#authorizer = new Authorizer({
+    this.#authorizer = new RegistryAuthorizer({
       ...{ auth, scopes, clock, signal, denied },
       send: (url, request) => this.#sendToTokenServer(url, request),
     });

@@ -23,7 +23,7 @@ const BUSY_MS = 100;
 /** A member that does not vote after this long makes room for another one that wants to. */
 const LEARNER_PATIENCE_MS = 20_000;
 
-export interface MembershipOptions {
+export interface MembershipReconcilerOptions {
   readonly store: ObjectStore;
   readonly members: Members;
   readonly nodeId: string;
@@ -36,7 +36,7 @@ export interface MembershipOptions {
 }
 
 export class MembershipReconciler {
-  readonly #options: MembershipOptions;
+  readonly #options: MembershipReconcilerOptions;
   readonly #loop: ReconcileLoop;
   readonly #probes: Probes;
   readonly #learners = new Map<bigint, number>();
@@ -44,7 +44,7 @@ export class MembershipReconciler {
   #probing: Promise<void> | undefined;
   #closed = false;
 
-  constructor(options: MembershipOptions) {
+  constructor(options: MembershipReconcilerOptions) {
     this.#options = options;
     const { clock, log, store } = options;
     this.#probes = new Probes((addr) => options.probe(addr, STORE_SERVICE));

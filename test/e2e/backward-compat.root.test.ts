@@ -7,7 +7,7 @@ import { existsSync, readdirSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { describe, test } from "node:test";
 import { run } from "../../src/lab/process.ts";
-import { tour } from "../../src/lab/tour.ts";
+import { runDemo } from "../../src/lab/demo.ts";
 import { TestLab } from "../support/lab.ts";
 
 const root = resolve(import.meta.dirname, "../..");
@@ -39,7 +39,7 @@ describe("promises", { skip: files.length > 0 ? false : `there is no ${promises}
 
   test("every command, flag, metric and JSON key of an earlier version is there", async () => {
     await using _ = await TestLab.up(LAB.name, LAB.subnet);
-    await tour({ ...LAB, say: () => {} });
+    await runDemo({ ...LAB, say: () => {} });
     await passes([...asDefaultLab, join(promises, "check-names.py"), root]);
   });
 
