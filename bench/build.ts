@@ -80,5 +80,5 @@ async function context(): Promise<void> {
       closeSync(fd);
     }
   };
-  await compare("1 GB of context, all of it new", dir, change, 3);
+  await compare("COPY of a changed 1 GB context", dir, change, 3);
 }

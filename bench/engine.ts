@@ -175,7 +175,7 @@ async function names(): Promise<void> {
     perf(host, /Queries per second:\s+([\d.]+)/, "-c", clients, "-q", "100");
   row("names, one question at a time, until its answer", "µs", ...(await both(5, wait)));
   row("names, one client, 100 questions open", "1/s", ...(await both(3, rate("1"))));
-  row("names, 10 clients, 100 questions open", "1/s", ...(await both(3, rate("10"))));
+  row("DNS throughput, 10 clients", "1/s", ...(await both(3, rate("10"))));
   console.log(`answers of skein's that were lost: ${lost}`);
   for (const host of [ours, theirs]) {
     await docker(host, "rm", "-f", "asker", "other");
@@ -216,7 +216,7 @@ async function adoption(): Promise<void> {
   };
   await resident("memory without containers", ours, theirs);
   await Promise.all([start(ours, 0, 30), start(theirs, 0, 30)]);
-  await resident("memory with 30 containers", ours, theirs);
+  await resident("daemon memory with 30 containers", ours, theirs);
   await start(ours, 30, 100);
   const times: number[] = [];
   for (let i = 0; i < 3; i++) {

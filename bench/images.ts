@@ -57,7 +57,7 @@ async function archives(): Promise<void> {
   await compare("docker commit, 40 MB written", ["commit", "filled", "made"], fill);
   const large = join(scratch, "HOST-large.tar");
   await compare(
-    "docker load, 40 MB that are new",
+    "docker load, 40 MB",
     ["load", "-q", "-i", large],
     [...fill, ["commit", "filled", "made"], ["save", "-o", large, "made"], ["rm", "filled"], ["rmi", "made"]],
   );
@@ -69,12 +69,8 @@ async function registry(): Promise<void> {
     address: skein.address,
   });
   const name = `${open.address}/HOST/image`;
-  await compare(
-    "docker push, 40 MB that are new",
-    ["push", "-q", name],
-    [...fill, ["commit", "filled", name], ["rm", "filled"]],
-  );
-  await compare("docker pull of the same", ["pull", "-q", name], [["rmi", name]]);
+  await compare("docker push, 40 MB", ["push", "-q", name], [...fill, ["commit", "filled", name], ["rm", "filled"]]);
+  await compare("docker pull, 40 MB", ["pull", "-q", name], [["rmi", name]]);
 }
 
 async function logs(): Promise<void> {

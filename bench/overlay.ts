@@ -227,8 +227,8 @@ async function encrypted(): Promise<void> {
   );
   const mega = (values: number[]) => values.map((value) => value * 1000);
   const share = (values: number[], of: number[]) => [(100 * median(values)) / median(of)];
-  row("TCP between hosts, encrypted by ESP", "Mb/s", mega(mine), mega(docker), "≥ 1");
-  row("the same by WireGuard, beside Docker's ESP", "Mb/s", mega(wireguard), mega(docker));
+  row("TCP between hosts, ESP", "Mb/s", mega(mine), mega(docker), "≥ 1");
+  row("TCP between hosts, WireGuard", "Mb/s", mega(wireguard), mega(docker));
   row("the same in clear", "Mb/s", mega(plain), mega(dockerPlain));
   row("ESP's share of it", "%", share(mine, plain), share(docker, dockerPlain));
   row("WireGuard's share of it", "%", share(wireguard, plain));
@@ -246,7 +246,7 @@ async function pings(): Promise<void> {
     () => ping(ours),
     () => ping(theirs),
   );
-  row("ping between hosts, 5,000 in a row", "µs", mine, docker, "≤ 0.95");
+  row("round-trip time between hosts", "µs", mine, docker, "≤ 0.95");
 }
 
 /** Of hosts that do nothing, each with a container on an overlay network. */
@@ -256,12 +256,12 @@ async function memory(): Promise<void> {
   row("memory of an idle manager's engine", "MB", of(ours.a), of(theirs.a), "≤ 1");
   row("memory of an idle worker's engine", "MB", of(ours.b), of(theirs.b), "≤ 1");
   const alone = (host: string) => [loneEngineMb(hostOf(made, host).state.init.pid)];
-  row("the manager's, sharing nothing with other hosts", "MB", alone(ours.a), alone(theirs.a));
-  row("the worker's, sharing nothing with other hosts", "MB", alone(ours.b), alone(theirs.b));
+  row("resident memory of an idle manager", "MB", alone(ours.a), alone(theirs.a));
+  row("resident memory of an idle worker", "MB", alone(ours.b), alone(theirs.b));
   const shares = await Promise.all(names.map((host) => engineShare(hostOf(made, host).state.init.pid, 30_000)));
   const share = (host: string) => [shares[names.indexOf(host)] ?? Number.NaN];
-  row("processor time of the idle manager's engine", "%", share(ours.a), share(theirs.a));
-  row("processor time of the idle worker's engine", "%", share(ours.b), share(theirs.b));
+  row("CPU of an idle manager", "%", share(ours.a), share(theirs.a));
+  row("CPU of an idle worker", "%", share(ours.b), share(theirs.b));
 }
 
 /** Times from `docker run` on one host until a container of the other knows the name, reaches it, and `run` returned. */

@@ -14,20 +14,7 @@ import { hasFeature } from "../src/kernel/feature.ts";
 import { MOST_STOLEN, watchStolen } from "./support/cpu-steal.ts";
 import { type Figure, withFigures } from "./support/table.ts";
 
-const groups = [
-  "engine",
-  "everyday",
-  "crowded",
-  "crowded-swarm",
-  "large",
-  "overlay",
-  "encrypted",
-  "tasks",
-  "stack",
-  "wide",
-  "build",
-  "images",
-];
+const groups = ["engine", "images", "build", "tasks", "overlay", "encrypted"];
 const root = join(import.meta.dirname, "..");
 const page = join(root, "docs", "benchmarks.md");
 const [only, ...words] = process.argv.slice(2);
@@ -96,8 +83,9 @@ for (const group of only === undefined ? groups : [only]) {
     process.exitCode = 1;
     continue;
   }
-  // What was measured before something failed is as true as ever.
-  if (figures.length > 0)
-    writeFileSync(page, withFigures(readFileSync(page, "utf8"), group, figures, release && `Docker ${release}`));
+  // Figures that were measured before a failure are still valid. The page lists a selection, and only those rows are updated.
+  const text = readFileSync(page, "utf8");
+  const listed = figures.filter(({ name }) => text.includes(`\n| ${name} |`));
+  if (listed.length > 0) writeFileSync(page, withFigures(text, group, listed, release && `Docker ${release}`));
   if (status !== 0) process.exitCode = 1;
 }
