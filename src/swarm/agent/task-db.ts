@@ -84,14 +84,3 @@ export function openTaskDb(dir: string, log: Logger): TaskDb {
     },
   };
 }
-
-/** A database that forgets; for tests. */
-export function memoryTaskDb(initial: StoredTask[] = []): TaskDb {
-  const tasks = new Map(initial.map((stored) => [stored.task.id, stored]));
-  return {
-    load: () => [...tasks.values()],
-    unread: () => [],
-    put: (task, gone = false) => void tasks.set(task.id, { task, removing: gone }),
-    delete: (id) => void tasks.delete(id),
-  };
-}

@@ -1,6 +1,6 @@
 /** Where the store keeps its objects for good. etcd in production, memory in tests. */
 import { SkeinError } from "../../base/errors.ts";
-import { type AnyObject, type ObjectKind, withVersion } from "./objects.ts";
+import type { AnyObject, ObjectKind } from "./objects.ts";
 import type { Write } from "./transaction.ts";
 
 /** An object as the backend tells it; no object = removed at that revision. */
@@ -49,46 +49,4 @@ export interface StoreBackend {
    * Tells every change after `revision`, also our own, in order.
    */
   watch(revision: bigint, onEntries: OnEntries): () => void;
-}
-
-/** A backend in memory. `delay` puts a pause into each commit, so that concurrent ones are grouped. */
-export class MemoryBackend implements StoreBackend {
-  #revision = 0n;
-  #objects = new Map<string, Entry>();
-  #watchers = new Set<OnEntries>();
-  #delay: () => Promise<void>;
-  commits = 0;
-
-  constructor(delay: () => Promise<void> = () => Promise.resolve()) {
-    this.#delay = delay;
-  }
-
-  async load(): Promise<{ revision: bigint; entries: Entry[] }> {
-    return { revision: this.#revision, entries: [...this.#objects.values()] };
-  }
-
-  async commit(writes: Write[]): Promise<CommitResult> {
-    await this.#delay();
-    for (const write of writes) {
-      const stored = this.#objects.get(`${write.kind}/${write.id}`);
-      if ((stored?.revision ?? 0n) !== write.base) return { applied: false, revision: this.#revision };
-    }
-    const revision = ++this.#revision;
-    this.commits++;
-    const entries = writes.map(({ kind, id, object }) => {
-      const stored = object && withVersion(object, revision);
-      return { kind, id, revision, object: () => stored };
-    });
-    for (const entry of entries) {
-      if (entry.object()) this.#objects.set(`${entry.kind}/${entry.id}`, entry);
-      else this.#objects.delete(`${entry.kind}/${entry.id}`);
-    }
-    for (const watcher of this.#watchers) queueMicrotask(() => watcher(entries, revision, false));
-    return { applied: true, revision };
-  }
-
-  watch(_revision: bigint, onEntries: OnEntries): () => void {
-    this.#watchers.add(onEntries);
-    return () => this.#watchers.delete(onEntries);
-  }
 }

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
+import { sleep } from "../../../src/base/time/clock.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 test("timers fire in order of time, then of creation", () => {
   const clock = new VirtualClock();

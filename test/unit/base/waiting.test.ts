@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { createLogger } from "../../../src/base/log.ts";
 import { waitFor } from "../../../src/base/time/slow-wait-log.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 test("a long wait is told again and again, a short one never", async () => {
   const clock = new VirtualClock();

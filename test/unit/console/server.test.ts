@@ -9,11 +9,11 @@ import { join } from "node:path";
 import { Readable, type Writable } from "node:stream";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { withoutValues } from "../../../src/console/engine.ts";
 import { SessionTokens } from "../../../src/console/session-tokens.ts";
 import { json, route } from "../../../src/console/routes.ts";
 import { type Console, startConsole } from "../../../src/console/single-user.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-console-"));
 const files = join(dir, "files");

@@ -3,7 +3,6 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { EncryptionKeySchema } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { parseGenericResources } from "../../../src/engine/generic-resources.ts";
 import { HostExecutor } from "../../../src/engine/swarm/executor.ts";
@@ -11,6 +10,7 @@ import type { SwarmNetworks } from "../../../src/engine/swarm/networks.ts";
 import type { Engine } from "../../../src/engine/types.ts";
 import { VERSION } from "../../../src/engine/version.ts";
 import { TaskRejected } from "../../../src/swarm/types.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { makeTask } from "./host.ts";
 
 const none = { secret: () => undefined, config: () => undefined };

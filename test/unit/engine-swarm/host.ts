@@ -5,13 +5,13 @@ import { create } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeDescriptionSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { Emitter } from "../../../src/base/async.ts";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { conflict, notFound, SkeinError } from "../../../src/base/errors.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { ContainerController, type TaskHost } from "../../../src/engine/swarm/controller.ts";
 import type { ContainerCreate, ContainerStatus, EngineEvent, TaskAttachment } from "../../../src/engine/types.ts";
 import type { PublishedPort } from "../../../src/network/types.ts";
 import { expandContainerSpec, templateContext } from "../../../src/swarm/templates.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };
 

@@ -4,7 +4,6 @@ import { create } from "@bufbuild/protobuf";
 import { NodeSchema, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { Emitter } from "../../../src/base/async.ts";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { NetworkDirectory } from "../../../src/engine/networks/directory.ts";
 import { eventOf } from "../../../src/engine/swarm/events.ts";
@@ -14,6 +13,7 @@ import { loadBalancersOf, SwarmNetworks } from "../../../src/engine/swarm/networ
 import type { SwarmNetworkSource } from "../../../src/engine/types.ts";
 import type { NetworkController, NetworkSpec } from "../../../src/network/types.ts";
 import type { LocalNode } from "../../../src/swarm/types.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { makeTask } from "./host.ts";
 
 const settle = () => new Promise((resolve) => setImmediate(resolve));

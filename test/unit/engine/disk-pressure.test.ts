@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { DiskPressure, type DiskUsage } from "../../../src/engine/disk-pressure.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const GIB = 1024;
 /** Sizes in MiB. */

@@ -4,7 +4,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { deferred, Emitter } from "../../../src/base/async.ts";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { notFound, notImplemented } from "../../../src/base/errors.ts";
 import { Histogram } from "../../../src/base/collections/histogram.ts";
 import { hexId } from "../../../src/base/id.ts";
@@ -24,6 +23,7 @@ import type {
   Runtime,
   StartedProcess,
 } from "../../../src/runtime/types.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { flushAtOnce } from "../../support/disks.ts";
 
 export class FakeProcess implements StartedProcess {

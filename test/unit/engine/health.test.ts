@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
+import { sleep } from "../../../src/base/time/clock.ts";
 import { HealthMonitor, type HealthMonitorOptions } from "../../../src/engine/containers/lifecycle/health.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const SECOND_NS = 1e9;
 

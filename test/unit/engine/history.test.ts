@@ -4,10 +4,10 @@ import { appendFileSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { createEvents } from "../../../src/engine/events.ts";
 import { EventStore } from "../../../src/engine/event-store.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-history-"));
 after(() => rmSync(dir, { recursive: true }));

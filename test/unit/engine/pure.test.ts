@@ -3,7 +3,6 @@ import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { parseDuration } from "../../../src/base/time/duration.ts";
 import { applyChanges } from "../../../src/build/plan/changes.ts";
 import { fromFile } from "../../../src/daemon/config-file.ts";
@@ -25,6 +24,7 @@ import { familiar, parseReference, withDefaultTag } from "../../../src/engine/im
 import { containerConfig, hostConfig } from "../../../src/engine/request-schemas.ts";
 import { humanDuration, parseRfc3339, parseTimestamp, rfc3339Nano } from "../../../src/engine/time.ts";
 import { parseSize } from "../../../src/engine/values.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const config = (fields: object) => containerConfig(fields, "");
 

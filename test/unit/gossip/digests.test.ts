@@ -1,12 +1,12 @@
 /** The regular exchange between nodes of ours: digests go, and entries only where those differ. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { Counters } from "../../../src/gossip/memberlist/counters.ts";
 import { BulkSyncer } from "../../../src/gossip/networkdb/bulksync.ts";
 import { decodeDb, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
 import { GossipTables } from "../../../src/gossip/networkdb/tables.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { random } from "../../support/random.ts";
 import { Cluster, picture } from "./harness.ts";
 

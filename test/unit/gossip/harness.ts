@@ -1,10 +1,10 @@
 /** Helpers of the gossip tests: seeded random, a virtual cluster, waiting. */
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { createGossip } from "../../../src/gossip/gossip.ts";
 import { type MemberlistConfig, skeinConfig } from "../../../src/gossip/memberlist/config.ts";
 import { MemoryNetwork } from "./memory-transport.ts";
 import type { Gossip, GossipKey, NodeEvent, TableEvent } from "../../../src/gossip/types.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** mulberry32: small, seeded, good enough to shuffle. */
 export function seeded(seed: number): () => number {

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Gossip, NodeEvent } from "../../../src/gossip/types.ts";
 import { Acknowledgements, type BackendState } from "../../../src/network/discovery/acknowledgements.ts";
 import { busyConnections, isListening } from "../../../src/network/sandboxes/connections.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Nodes that hear each other's words, unless a word is lost. */
 class Cluster {

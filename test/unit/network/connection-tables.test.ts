@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { createLogger } from "../../../src/base/log.ts";
 import { type ConntrackTable, ConntrackUsage } from "../../../src/network/maintenance/conntrack-usage.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 test("a full connection table is told once, and once that it has room again", async () => {
   const clock = new VirtualClock();

@@ -4,7 +4,6 @@ import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { openRtnl } from "../../../src/kernel/rtnl.ts";
@@ -18,6 +17,7 @@ import { Reconciler } from "../../../src/network/reconcile/reconciler.ts";
 import type { Depth } from "../../../src/network/reconcile/snapshot.ts";
 import { Repairs } from "../../../src/network/maintenance/repairs.ts";
 import { PeriodicResync } from "../../../src/network/maintenance/resync.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { random } from "../../support/random.ts";
 import { ipam, network, world } from "./fixtures.ts";
 

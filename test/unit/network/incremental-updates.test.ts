@@ -1,7 +1,6 @@
 /** What is made of gossip's records is kept up change by change: it must be what would be made of them anew, at little cost. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { changesBetween } from "../../../src/base/collections/list.ts";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
 import { meshEntries, meshPorts, vipsOf } from "../../../src/network/datapath/balancer-state.ts";
@@ -11,6 +10,7 @@ import { ENDPOINT_TABLE, encodeEndpoint, encodePeer, PEER_TABLE } from "../../..
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
 import { DnsRecords } from "../../../src/network/dns/records.ts";
 import { type RemotePeer, routeToPeers } from "../../../src/network/plan/fdb.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { random } from "../../support/random.ts";
 import { endpoint, ipam, network, sandbox, world } from "./fixtures.ts";
 

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { type ReceivedRecord, RecordCache } from "../../../src/network/discovery/record-cache.ts";
 import type { CachedRecord } from "../../../src/network/store.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const record = (key: string): ReceivedRecord => ({
   table: "endpoint_table",

@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { LastResort } from "../../../src/network/discovery/last-resort.ts";
 import type { Participant } from "../../../src/network/discovery/records.ts";
 import type { ServiceBinding } from "../../../src/network/types.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const port = { name: "", protocol: "tcp", targetPort: 5432, publishedPort: 5432 } as const;
 const db: ServiceBinding = { id: "id1", name: "db", vip: "10.0.1.2", aliases: [], ingressPorts: [port] };

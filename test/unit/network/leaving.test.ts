@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { VethCleanup } from "../../../src/network/reconcile/veth-cleanup.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 test("the kernel has half a second for each link, however many came before it", () => {
   const clock = new VirtualClock();

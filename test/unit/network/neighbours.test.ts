@@ -1,9 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import type { Neigh } from "../../../src/kernel/types.ts";
 import { NetworkIndex } from "../../../src/network/networks/network-index.ts";
 import { Neighbours, outdated } from "../../../src/network/sandboxes/neighbours.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const entry = (address: string, mac: string, rest: Partial<Neigh> = {}): Neigh => ({
   link: 2,

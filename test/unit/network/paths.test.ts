@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { REPROBE_INTERVAL_MS, type Path, PathMtus } from "../../../src/network/maintenance/path-mtu-probe.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Hosts by the largest packet they answer; 0 for one that answers nothing. */
 function world(hosts: Record<string, number>) {

@@ -1,9 +1,9 @@
 /** Whose tables are looked at when somebody comes to a network or goes: that costs with each container on it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { Datapath } from "../../../src/network/datapath/datapath.ts";
 import { Propagation } from "../../../src/network/propagation.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { endpoint, network, sandbox, world } from "./fixtures.ts";
 
 const plain = (address: string) => ({ endpointId: address, address, address6: "", draining: false, owner: "node" });

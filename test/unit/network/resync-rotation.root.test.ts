@@ -4,7 +4,6 @@ import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { readSysctl, writeSysctl } from "../../../src/kernel/sysctl.ts";
@@ -15,6 +14,7 @@ import { Namespaces } from "../../../src/network/reconcile/namespaces.ts";
 import { Reconciler } from "../../../src/network/reconcile/reconciler.ts";
 import { Repairs } from "../../../src/network/maintenance/repairs.ts";
 import { PeriodicResync } from "../../../src/network/maintenance/resync.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const TTL = "net.ipv4.ip_default_ttl";
 

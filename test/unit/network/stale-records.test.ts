@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import type { TableEvent } from "../../../src/gossip/types.ts";
 import { EntryNodes } from "../../../src/network/discovery/ingress-nodes.ts";
 import { HostProbes } from "../../../src/network/discovery/host-probes.ts";
@@ -9,6 +8,7 @@ import { ENDPOINT_TABLE, encodeEndpoint, encodePeer, PEER_TABLE } from "../../..
 import { StaleRecords } from "../../../src/network/discovery/stale-records.ts";
 import { NetworkTables } from "../../../src/network/discovery/tables.ts";
 import type { EndpointState } from "../../../src/network/state.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const endpoint = {
   name: "web",

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Core } from "../../../src/network/core.ts";
 import { Repairs } from "../../../src/network/maintenance/repairs.ts";
 import { PeriodicResync } from "../../../src/network/maintenance/resync.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** A host of twenty namespaces, each of which holds the thread for 5 ms. */
 function host() {

@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { Status } from "#proto/containerd/v1/types/task_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Containerd } from "../../../src/runtime/containerd/client.ts";
 import { Exits } from "../../../src/runtime/tasks/exits.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 test("an end of which no event ever comes is found by looking", async () => {
   const asked: string[] = [];

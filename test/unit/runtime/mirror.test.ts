@@ -2,8 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { deferred } from "../../../src/base/async.ts";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { ImageRecordCache, RecordSet } from "../../../src/runtime/images/record-cache.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 function mirrored(...first: string[]) {
   const there = { names: new Set(first), reads: 0, answer: Promise.resolve() };

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { ShimLimiter } from "../../../src/runtime/tasks/shim-limiter.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 test("calls begin a few at a time, and one that hangs keeps no other from beginning", async () => {
   const clock = new VirtualClock();

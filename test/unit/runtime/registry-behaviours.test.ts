@@ -9,7 +9,6 @@ import { after, afterEach, beforeEach, describe, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { connect } from "node:tls";
 import { registryAuth as apiAuth } from "../../../src/api/images.ts";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { registryAuth as taskAuth } from "../../../src/engine/swarm/task-io.ts";
 import { mediaTypes } from "../../../src/runtime/images/manifest.ts";
 import { parseReference } from "../../../src/runtime/images/reference.ts";
@@ -24,6 +23,7 @@ import { useResolver } from "../../../src/runtime/registry/resolver.ts";
 import { requestRetries, retry } from "../../../src/runtime/registry/retry.ts";
 import { noRules, parseRules } from "../../../src/runtime/registry/registry-config.ts";
 import { hasBlob, putBlob, putManifest } from "../../../src/runtime/registry/upload.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import {
   account,
   digestOf,

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { Upgrades } from "../../../src/runtime/containerd/upgrades.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** A binary is named by its version; one whose name is in `broken` does not run. */
 function host(version: string) {

@@ -8,12 +8,14 @@ import {
   AssignmentsMessage_Type as Type,
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { NodeTLSInfoSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
+import { sleep } from "../../../src/base/time/clock.ts";
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { type Logger, nullLogger } from "../../../src/base/log.ts";
 import { Agent } from "../../../src/swarm/agent/agent.ts";
 import { Remotes } from "../../../src/swarm/agent/remotes.ts";
-import { memoryTaskDb, type StoredTask } from "../../../src/swarm/agent/task-db.ts";
+import type { StoredTask } from "../../../src/swarm/agent/task-db.ts";
+import { memoryTaskDb } from "../../support/memory-task-db.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { assignments, FakeExecutor, FakeManager, task } from "./support.ts";
 
 type Change = MessageInitShape<typeof AssignmentChangeSchema>;

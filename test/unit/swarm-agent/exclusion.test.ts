@@ -7,12 +7,12 @@ import {
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { Mount_Type, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Attachments } from "../../../src/swarm/agent/attachments.ts";
 import { conflictWith } from "../../../src/swarm/agent/exclusion.ts";
-import { memoryTaskDb } from "../../../src/swarm/agent/task-db.ts";
 import { Worker } from "../../../src/swarm/agent/worker.ts";
+import { memoryTaskDb } from "../../support/memory-task-db.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { assignments, FakeController, FakeExecutor, task } from "./support.ts";
 
 const { READY, RUNNING, COMPLETE, SHUTDOWN, REMOVE } = TaskState;

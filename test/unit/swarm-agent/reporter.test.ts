@@ -3,9 +3,9 @@ import { describe, it } from "node:test";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { TaskState, TaskStatusSchema } from "#proto/docker/swarmkit/types_pb.js";
 import { deferred } from "../../../src/base/async.ts";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { Reporter, type StatusUpdate } from "../../../src/swarm/agent/reporter.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const status = (state: TaskState) => create(TaskStatusSchema, { state });
 const text = (updates: StatusUpdate[]) => updates.map((u) => `${u.taskId}:${TaskState[u.status.state]}`).join(" ");

@@ -3,10 +3,10 @@ import { describe, it } from "node:test";
 import { clone } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { TaskRunner } from "../../../src/swarm/agent/task-runner.ts";
 import { TaskFailed, TaskRetry } from "../../../src/swarm/types.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { FakeController, task } from "./support.ts";
 
 function run(initial: Task, prepare: (controller: FakeController) => void = () => {}) {

@@ -10,8 +10,8 @@ import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { systemClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { Attachments } from "../../../src/swarm/agent/attachments.ts";
-import { memoryTaskDb } from "../../../src/swarm/agent/task-db.ts";
 import { Worker } from "../../../src/swarm/agent/worker.ts";
+import { memoryTaskDb } from "../../support/memory-task-db.ts";
 import { assignments, FakeExecutor, task } from "./support.ts";
 
 function workerWith(onWrite: (task: Task) => void) {

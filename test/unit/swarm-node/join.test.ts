@@ -8,7 +8,7 @@ import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { Dispatcher } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
 import { AsyncQueue, deferred } from "../../../src/base/async.ts";
-import { type Clock, systemClock, VirtualClock } from "../../../src/base/time/clock.ts";
+import { type Clock, systemClock } from "../../../src/base/time/clock.ts";
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
 import { nullLogger } from "../../../src/base/log.ts";
@@ -16,6 +16,7 @@ import { rpcErrorText } from "../../../src/base/grpc/rpc-error.ts";
 import { createCsr, createRootCa, MANAGER_OU, signCsr, WORKER_OU } from "../../../src/swarm/ca/certificates.ts";
 import { createToken } from "../../../src/swarm/ca/token.ts";
 import { createSwarmNode } from "../../../src/swarm/node/node.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { FakeExecutor } from "../swarm-agent/support.ts";
 
 const cluster = "clusterclusterclustercluste";

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { formatHostPort, parseHostPort } from "../../../src/swarm/node/addresses.ts";
 import { leavingManager } from "../../../src/swarm/node/messages.ts";
 import { Renewer, renewalTime, retryDelay } from "../../../src/swarm/node/renewal.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const day = 24 * 3_600_000;
 

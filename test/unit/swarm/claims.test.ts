@@ -1,9 +1,9 @@
 /** Who gets a node's session when two requests name the same node. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { grpcCodeOf, status } from "../../../src/base/grpc/grpc.ts";
 import { type Claimant, SessionClaims } from "../../../src/swarm/manager/dispatcher/claims.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const skein = (host: string, instance: string, registeredMs = 0): Claimant => ({
   ...{ host, instance, registeredMs },

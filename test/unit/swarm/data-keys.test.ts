@@ -8,7 +8,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { SecretSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { deferred } from "../../../src/base/async.ts";
-import { sleep, VirtualClock } from "../../../src/base/time/clock.ts";
+import { sleep } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import type { DataKey } from "../../../src/swarm/ca/files.ts";
 import { keyId, encryptWithKeyId, keyIdOf, decryptWithKeyId } from "../../../src/swarm/ca/encryption-at-rest.ts";
@@ -28,6 +28,7 @@ import {
   settled,
 } from "../../../src/swarm/store/keyring.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { FakeEtcd } from "./support/fake-etcd.ts";
 
 const newKey = (generation: number): DataKey => ({ generation, key: randomBytes(32) });

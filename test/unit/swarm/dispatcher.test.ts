@@ -12,7 +12,6 @@ import {
 } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { ClusterSchema, NodeSchema, SecretSchema, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { GrpcError, grpcCodeOf, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments.ts";
@@ -22,8 +21,9 @@ import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts"
 import { probeTcp } from "../../../src/swarm/manager/dispatcher/tcp-probe.ts";
 import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys/network-keys.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
-import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
+import { MemoryBackend } from "../../support/memory-backend.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const openStore = () => ObjectStore.open(new MemoryBackend(), new VirtualClock(), nullLogger);
 

@@ -2,10 +2,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
-import { type Clock, VirtualClock } from "../../../src/base/time/clock.ts";
+import type { Clock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { Leadership, type LeadershipOptions } from "../../../src/swarm/manager/leadership/leadership.ts";
 import { EtcdWatchdog, type EtcdWatchdogOptions } from "../../../src/swarm/store/etcd/watchdog.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Seconds from a failed request to the first restart; undefined if there is none within ten minutes. */
 async function restartAfter(

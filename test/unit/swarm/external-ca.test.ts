@@ -11,7 +11,6 @@ import * as x509 from "@peculiar/x509";
 import { ClusterSchema, type Node, NodeSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { ClusterSpecSchema, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, IssuanceStatus_State as State } from "#proto/docker/swarmkit/types_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import {
   createCsr,
@@ -28,8 +27,9 @@ import { checkCrossSignedRoot, checkIssuedCertificate } from "../../../src/swarm
 import { addressesFor, ExternalCas } from "../../../src/swarm/manager/ca/external-cas.ts";
 import { rootAfter } from "../../../src/swarm/manager/ca/desired-root-ca.ts";
 import { Signing } from "../../../src/swarm/manager/ca/signing.ts";
-import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
+import { MemoryBackend } from "../../support/memory-backend.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const CLUSTER = "cluster1";
 const encode = (text: string) => new TextEncoder().encode(text);

@@ -3,11 +3,11 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { ClusterSchema, NetworkSchema } from "#proto/docker/swarmkit/objects_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { firstKeys, KeyManager, rotationsDue } from "../../../src/swarm/manager/keys/network-keys.ts";
-import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
+import { MemoryBackend } from "../../support/memory-backend.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const minute = 60_000;
 const network = (options: Record<string, string>) =>

@@ -3,11 +3,11 @@ import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { LogSubscriptionOptionsSchema, PublishLogsMessageSchema } from "#proto/docker/swarmkit/logbroker_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
+import { MemoryBackend } from "../../support/memory-backend.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Somebody has asked for the logs of node n1, which listens. */
 async function asked(follow = false) {

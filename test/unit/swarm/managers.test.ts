@@ -12,7 +12,6 @@ import { ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { type StatusResponse, StatusResponseSchema } from "#proto/etcd/rpc_pb.js";
 import type { WriteRequest } from "#proto/skein/swarm/managers_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { SocketDirectory } from "../../../src/base/storage/file.ts";
 import { SkeinError } from "../../../src/base/errors.ts";
 import { GrpcError, Metadata, status } from "../../../src/base/grpc/grpc.ts";
@@ -46,6 +45,7 @@ import { LeaderWatch } from "../../../src/swarm/manager/leadership/leader-watch.
 import { forwardedWrites, performWrite, writeError } from "../../../src/swarm/manager/leadership/writes.ts";
 import { nodeOfPeerUrl, PeerSockets, peerUrl } from "../../../src/swarm/store/etcd/tunnel.ts";
 import type { ControlApi } from "../../../src/swarm/types.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { createWorld } from "./support/world.ts";
 
 const { MANAGER, WORKER } = NodeRole;

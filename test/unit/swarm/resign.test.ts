@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { leaveManagers } from "../../../src/swarm/manager/leadership/leave.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 /** Each step of `handOvers` and `answers` is taken once; the last one stays. */
 function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "nobody" | "removed")[]) {

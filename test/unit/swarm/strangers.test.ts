@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { createLogger } from "../../../src/base/log.ts";
 import { RateLimitedWarning, ConnectionLimiter } from "../../../src/swarm/manager/server/unauthenticated-limits.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 test("a crowd is small: in all, and from one address; who makes it large has to go, the first first", () => {
   const crowd = new ConnectionLimiter(6, 4);

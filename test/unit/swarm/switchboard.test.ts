@@ -5,7 +5,7 @@ import type { Duplex } from "node:stream";
 import { text } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { Hosts } from "#proto/skein/swarm/hosts_pb.js";
-import { systemClock, VirtualClock } from "../../../src/base/time/clock.ts";
+import { systemClock } from "../../../src/base/time/clock.ts";
 import { connectionPair } from "../../../src/base/net/connection-pair.ts";
 import { Channel, credentials } from "../../../src/base/grpc/grpc.ts";
 import { addService, Server, ServerCredentials } from "../../../src/base/grpc/grpc-server.ts";
@@ -13,6 +13,7 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { serveReverseTunnels } from "../../../src/swarm/agent/reverse-tunnel.ts";
 import type { Authorizer } from "../../../src/swarm/manager/server/auth.ts";
 import { NodeTunnelBroker } from "../../../src/swarm/manager/server/node-tunnels.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const authority: Authorizer = {
   caller: () => undefined,

@@ -5,16 +5,16 @@ import { create } from "@bufbuild/protobuf";
 import { NetworkSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { NetworkSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import type { TxnRequest } from "#proto/etcd/rpc_pb.js";
-import { VirtualClock } from "../../../src/base/time/clock.ts";
 import { messageOf } from "../../../src/base/errors.ts";
 import { GrpcError, status } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
 import { type ControlProxyOptions, createControlProxy } from "../../../src/swarm/manager/leadership/control-proxy.ts";
 import { noLeader, noLeaderNow } from "../../../src/swarm/manager/leadership/errors.ts";
-import { MemoryBackend } from "../../../src/swarm/store/backend.ts";
 import { EtcdBackend } from "../../../src/swarm/store/etcd/backend.ts";
 import type { EtcdClient } from "../../../src/swarm/store/etcd/client.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";
+import { MemoryBackend } from "../../support/memory-backend.ts";
+import { VirtualClock } from "../../support/virtual-clock.ts";
 import { FakeEtcd } from "./support/fake-etcd.ts";
 
 const unknown = /outcome is unknown/;

@@ -3,10 +3,10 @@ import dgram from "node:dgram";
 import { once } from "node:events";
 import net from "node:net";
 import { after, test } from "node:test";
-import { VirtualClock } from "../../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../../src/base/log.ts";
 import type { ProxyEndpoint } from "../../../../src/network/userland-proxy/types.ts";
 import { openRelay } from "../../../../src/network/datapath/relay.ts";
+import { VirtualClock } from "../../../support/virtual-clock.ts";
 
 const echo = net.createServer({ allowHalfOpen: true }, (socket) => {
   socket.on("error", () => {});

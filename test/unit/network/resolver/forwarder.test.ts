@@ -1,11 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decode, encode } from "dns-packet";
-import { VirtualClock } from "../../../../src/base/time/clock.ts";
 import { nullLogger } from "../../../../src/base/log.ts";
 import { type QueryUpstream, DnsForwarder } from "../../../../src/network/dns/resolver/forwarder.ts";
 import { Framer, frame } from "../../../../src/network/dns/resolver/framing.ts";
 import { codeReply } from "../../../../src/network/dns/resolver/wire.ts";
+import { VirtualClock } from "../../../support/virtual-clock.ts";
 
 const query = encode({ type: "query", id: 9, flags: 256, questions: [{ type: "A", name: "example.com" }] });
 const rcode = (message: Buffer) => message.readUInt16BE(2) & 0xf;

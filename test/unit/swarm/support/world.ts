@@ -9,7 +9,7 @@ import {
   ServiceSpecSchema,
 } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, NodeStatusSchema, TaskState } from "#proto/docker/swarmkit/types_pb.js";
-import { sleep, VirtualClock } from "../../../../src/base/time/clock.ts";
+import { sleep } from "../../../../src/base/time/clock.ts";
 import { swarmId } from "../../../../src/base/id.ts";
 import { nullLogger } from "../../../../src/base/log.ts";
 import { Allocator } from "../../../../src/swarm/manager/allocator/allocator.ts";
@@ -21,9 +21,10 @@ import { Orchestrator } from "../../../../src/swarm/manager/orchestrator/orchest
 import { Reaper } from "../../../../src/swarm/manager/orchestrator/reaper.ts";
 import { Scheduler } from "../../../../src/swarm/manager/scheduler/scheduler.ts";
 import { isDesiredRunning, stateOf } from "../../../../src/swarm/manager/tasks.ts";
-import { MemoryBackend } from "../../../../src/swarm/store/backend.ts";
 import { ObjectStore } from "../../../../src/swarm/store/store.ts";
 import type { ControlApi } from "../../../../src/swarm/types.ts";
+import { MemoryBackend } from "../../../support/memory-backend.ts";
+import { VirtualClock } from "../../../support/virtual-clock.ts";
 
 /** What a simulated host does with a task: the state it ends in after starting, or keeps running. */
 export type Fate = "run" | "fail" | "reject" | "complete";
