@@ -19,7 +19,7 @@ import {
 import { builtinModules, createRequire } from "node:module";
 import { dirname, join } from "node:path";
 import { brotliCompressSync } from "node:zlib";
-import { type BuildOptions, build, type Plugin } from "esbuild";
+import { type BuildOptions, build as esbuild, type Plugin } from "esbuild";
 
 /** bin/build runs this from standard input, in the root of the package. */
 const root = process.cwd();
@@ -91,6 +91,12 @@ const oneFunction = {
   },
   footer: { js: "})" },
 } satisfies BuildOptions;
+/** The source files that ended up in any bundle. `packaging/notices.ts` collects the licenses of their packages. */
+const inputs = new Set<string>();
+async function build(options: BuildOptions): Promise<void> {
+  const { metafile } = await esbuild({ ...options, metafile: true });
+  for (const output of Object.values(metafile.outputs)) for (const file of Object.keys(output.inputs)) inputs.add(file);
+}
 const page = join(out, "console");
 const freshPage = `${page}.${process.pid}`;
 try {
@@ -115,6 +121,8 @@ try {
     Object.fromEntries(Object.entries(some).map(([name, file]) => [`${name}.${process.pid}`, file]));
   await build({ ...nodeBundle, entryPoints: fresh(modules), outdir: out });
   await build({ ...oneFunction, entryPoints: fresh({ "skeind/daemon": daemon }), outdir: out });
+  writeFileSync(freshOf("skeind/inputs"), `${[...inputs].sort().join("\n")}\n`);
+  renameSync(freshOf("skeind/inputs"), join(out, "inputs.txt"));
   for (const name of Object.keys(entries)) writeFileSync(freshOf(name), inAscii(readFileSync(freshOf(name), "utf8")));
   // Replaced at once: whoever runs on the old one has all of it in memory.
   for (const name of Object.keys(entries)) renameSync(freshOf(name), join(out, `${name}.js`));

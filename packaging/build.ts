@@ -26,6 +26,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { commitOf } from "../src/base/installation.ts";
+import { bundledFiles, NOTICES_FILE, type Notice, npmNotices, renderNotices } from "./notices.ts";
 
 const root = dirname(import.meta.dirname);
 const out = join(root, "packages");
@@ -41,22 +42,23 @@ function run(command: string, args: readonly string[], cwd = root): string {
   return stdout;
 }
 
-/** Gives a program out of a Debian package, the first of these that there is, with the package's copyright. */
-function program(tree: string, path: string, packages: readonly string[]): void {
+/** Copies a program from the first of these Debian packages that apt knows, and returns that package's copyright notice. */
+function program(tree: string, path: string, packages: readonly string[]): Notice {
   const name = packages.find((each) => spawnSync("apt-cache", ["show", each], { stdio: "ignore" }).status === 0);
   if (!name) throw new Error(`apt knows none of ${packages.join(", ")}: run apt-get update`);
   const dir = mkdtempSync(join(tmpdir(), "skein-package-"));
   try {
     // Not `apt-get download`'s own user, who may not write here.
     run("apt-get", ["-qq", "-o", "APT::Sandbox::User=root", "download", name], dir);
-    run("dpkg-deb", ["-x", join(dir, readdirSync(dir)[0] ?? ""), join(dir, "root")]);
+    const archive = join(dir, readdirSync(dir)[0] ?? "");
+    run("dpkg-deb", ["-x", archive, join(dir, "root")]);
     const file = path.split("/").at(-1) ?? "";
     put(join(dir, "root", path), join(tree, "usr/lib/skein/files/programs", file), 0o755);
-    put(
-      join(dir, "root/usr/share/doc", name, "copyright"),
-      join(tree, "usr/share/doc/skein", `copyright.${file}`),
-      0o644,
-    );
+    const release = run("dpkg-deb", ["--field", archive, "Version"]).trim();
+    return {
+      title: `${file}, from Debian's package ${name} ${release}`,
+      text: readFileSync(join(dir, "root/usr/share/doc", name, "copyright"), "utf8"),
+    };
   } finally {
     rmSync(dir, { recursive: true, force: true });
   }
@@ -84,8 +86,8 @@ function bundles(to: string): void {
   }
 }
 
-/** What `skeind` runs on. */
-function programs(to: string): void {
+/** Copies the bundles, Node.js and koffi, and returns the notices of all three. */
+function programs(to: string): Notice[] {
   bundles(to);
   const node = `node_modules/node-linux-${process.arch}`;
   put(join(root, node, "bin/node"), join(to, node, "bin/node"), 0o755);
@@ -96,6 +98,12 @@ function programs(to: string): void {
     const isWanted = (path: string) => !/\/(?:doc|vendor|native|musl_\w+)$|\.(?:cc|hh|h|S|asm)$/.test(path);
     cpSync(join(root, name), join(to, name), { recursive: true, filter: isWanted });
   }
+  // koffi's license also covers its native package, which has no license file and is compiled with the vendored Node-API headers.
+  const vendored = ["node-addon-api/LICENSE.md", "node-api-headers/LICENSE"].map((file) => ({
+    title: `${dirname(file)}, compiled into koffi`,
+    text: readFileSync(join(root, "node_modules/koffi/vendor", file), "utf8"),
+  }));
+  return [...npmNotices(root, [...bundledFiles(root), `${node}/bin/node`, "node_modules/koffi/index.js"]), ...vendored];
 }
 
 const roff = (text: string) =>
@@ -146,9 +154,11 @@ function debianPackage(): string {
   chmodSync(tree, 0o755);
   try {
     const files = join(tree, "usr/lib/skein/files");
-    programs(files);
-    program(tree, "usr/bin/etcd", ["etcd-server", "etcd"]);
-    program(tree, "usr/bin/docker", ["docker-cli", "docker.io"]);
+    const notices = [
+      ...programs(files),
+      program(tree, "usr/bin/etcd", ["etcd-server", "etcd"]),
+      program(tree, "usr/bin/docker", ["docker-cli", "docker.io"]),
+    ];
     symlinkSync("current/programs/docker", join(tree, "usr/lib/skein/docker"));
     mkdirSync(join(tree, "usr/bin"), { recursive: true });
     for (const name of ["skein", "skeind"])
@@ -162,6 +172,8 @@ function debianPackage(): string {
     write(join(share, "man/man8/skeind.8.gz"), gzipSync(daemonPage(run(join(root, "bin/skeind"), ["--help"]))));
     write(join(share, "bash-completion/completions/skein"), skein("completion", "bash"));
     put(join(import.meta.dirname, "debian/copyright"), join(share, "doc/skein/copyright"), 0o644);
+    for (const name of ["LICENSE", "SECURITY.md"]) put(join(root, name), join(share, "doc/skein", name), 0o644);
+    write(join(share, "doc/skein", NOTICES_FILE), renderNotices(notices));
     write(join(share, "doc/skein/changelog.gz"), gzipSync(readFileSync(join(root, "CHANGELOG.md")), { level: 9 }));
     for (const name of readdirSync(join(root, "docs"))) {
       if (name.endsWith(".md")) put(join(root, "docs", name), join(share, "doc/skein/docs", name), 0o644);
@@ -201,10 +213,12 @@ function npmPackage(): string {
   const tree = mkdtempSync(join(tmpdir(), "skein-package-"));
   try {
     bundles(tree);
-    for (const name of ["docs", "etc", "CHANGELOG.md", "README.md"]) {
+    for (const name of ["docs", "etc", "CHANGELOG.md", "LICENSE", "README.md", "SECURITY.md"]) {
       const filter = (path: string) => name !== "docs" || path === join(root, name) || path.endsWith(".md");
       cpSync(join(root, name), join(tree, name), { recursive: true, filter });
     }
+    // npm installs Node.js and koffi as separate packages, so only the bundles need notices.
+    write(join(tree, NOTICES_FILE), renderNotices(npmNotices(root, bundledFiles(root))));
     const { main, files, scripts, devDependencies, dependencies, ...rest } = JSON.parse(
       readFileSync(join(root, "package.json"), "utf8"),
     );

@@ -1,14 +1,14 @@
 /** `npm install -g` of the package and of a git address, each into a place of its own, used from another folder. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
-import { chmodSync, chownSync, cpSync, existsSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
+import { chmodSync, chownSync, cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { commitOf } from "../../src/base/installation.ts";
 import { archiveOf } from "../../src/lab/image/library.ts";
 import { imageCache } from "../../src/lab/demo.ts";
-import { manual, npmPackage, root, version } from "../support/package.ts";
+import { manual, npmPackage, packageOf, root, version } from "../support/package.ts";
 
 const LAB = "npm";
 const SUBNET = "10.63.12.0/24";
@@ -33,6 +33,22 @@ function installed(name: string, what: string): string {
   run("npm", "install", "--global", "--prefer-offline", `--prefix=${prefix}`, what);
   return join(prefix, "bin");
 }
+
+test("both packages contain the license and the notices of the software in them", () => {
+  const tree = join(dir, "unpacked");
+  run("dpkg-deb", "--extract", packageOf(version), tree);
+  run("tar", "-C", tree, "-xf", npmPackage());
+  const bundled = [/^@grpc\/grpc-js \d/m, /^preact \d/m];
+  const copied = [/^node-linux-\w+ \d/m, /^koffi \d/m, /^etcd, from Debian/m, /^docker, from Debian/m];
+  for (const [directory, titles] of [
+    ["usr/share/doc/skein", [...bundled, ...copied]],
+    ["package", bundled],
+  ] as const) {
+    const read = (name: string) => readFileSync(join(tree, directory, name), "utf8");
+    assert.match(read("LICENSE"), /Apache License\s+Version 2\.0/);
+    for (const title of titles) assert.match(read("THIRD-PARTY-NOTICES"), title);
+  }
+});
 
 test("the package runs hosts and their containers", async () => {
   const images = await archiveOf(imageCache, "basic");
