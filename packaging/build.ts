@@ -1,11 +1,11 @@
 /**
- * `npm run package`: makes the packages of this version in packages/.
+ * `npm run package`: builds this version's packages in packages/.
  *
- *   skein_VERSION_ARCH.deb   for Debian 12 and newer and Ubuntu 22.04 and newer, with all that their own packages lack
- *   skein-VERSION.tgz        for npm install -g
+ * - skein_VERSION_ARCH.deb, for Debian 12, Ubuntu 22.04 and later
+ * - skein-VERSION.tgz, for npm install -g
  *
- * The .deb has Node.js and the bundles, an etcd, because all managers of a swarm want one version of it, and a docker
- * command line for hosts without one. Both programs come out of the packages of the Debian that this runs on.
+ * The .deb contains the bundles, Node.js, etcd (a swarm's managers need the same version) and a docker CLI for hosts
+ * without one. etcd and the CLI are taken from the packages of the Debian release that runs this script.
  */
 import { spawnSync } from "node:child_process";
 import {
@@ -33,7 +33,7 @@ const out = join(root, "packages");
 const { version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as { version: string };
 const architectures: Readonly<Partial<Record<NodeJS.Architecture, string>>> = { x64: "amd64", arm64: "arm64" };
 const arch = architectures[process.arch];
-if (!arch) throw new Error(`no package for ${process.arch}`);
+if (!arch) throw new Error(`cannot build a package for ${process.arch}`);
 
 function run(command: string, args: readonly string[], cwd = root): string {
   const { status, stdout, stderr, error } = spawnSync(command, args, { cwd, encoding: "utf8", maxBuffer: 2 ** 26 });
@@ -42,13 +42,15 @@ function run(command: string, args: readonly string[], cwd = root): string {
   return stdout;
 }
 
-/** Copies a program from the first of these Debian packages that apt knows, and returns that package's copyright notice. */
+/**
+ * Copies a program from the first available one of these Debian packages, and returns that package's copyright notice.
+ */
 function program(tree: string, path: string, packages: readonly string[]): Notice {
   const name = packages.find((each) => spawnSync("apt-cache", ["show", each], { stdio: "ignore" }).status === 0);
-  if (!name) throw new Error(`apt knows none of ${packages.join(", ")}: run apt-get update`);
+  if (!name) throw new Error(`apt has none of ${packages.join(", ")}; run apt-get update`);
   const dir = mkdtempSync(join(tmpdir(), "skein-package-"));
   try {
-    // Not `apt-get download`'s own user, who may not write here.
+    // apt normally downloads as the user _apt, who cannot write to this directory.
     run("apt-get", ["-qq", "-o", "APT::Sandbox::User=root", "download", name], dir);
     const archive = join(dir, readdirSync(dir)[0] ?? "");
     run("dpkg-deb", ["-x", archive, join(dir, "root")]);
@@ -76,7 +78,7 @@ function write(path: string, text: string | Buffer, mode = 0o644): void {
   chmodSync(path, mode);
 }
 
-/** Skein's own files, as in a checkout but with bundles in place of sources. */
+/** Copies Skein's own files in the layout of a checkout, with bundles instead of sources. */
 function bundles(to: string): void {
   for (const name of ["node", "skein", "skeind"]) put(join(root, "bin", name), join(to, "bin", name), 0o755);
   put(join(root, "package.json"), join(to, "package.json"), 0o644);
@@ -94,9 +96,9 @@ function programs(to: string): Notice[] {
   put(join(root, node, "LICENSE"), join(to, node, "LICENSE"), 0o644);
   const native = `node_modules/@koromix/koffi-linux-${process.arch}`;
   for (const name of [native, "node_modules/koffi"]) {
-    // Not its documentation, nor what it is compiled from.
-    const isWanted = (path: string) => !/\/(?:doc|vendor|native|musl_\w+)$|\.(?:cc|hh|h|S|asm)$/.test(path);
-    cpSync(join(root, name), join(to, name), { recursive: true, filter: isWanted });
+    // Skips koffi's documentation, sources and musl build.
+    const isNeeded = (path: string) => !/\/(?:doc|vendor|native|musl_\w+)$|\.(?:cc|hh|h|S|asm)$/.test(path);
+    cpSync(join(root, name), join(to, name), { recursive: true, filter: isNeeded });
   }
   // koffi's license also covers its native package, which has no license file and is compiled with the vendored Node-API headers.
   const vendored = ["node-addon-api/LICENSE.md", "node-api-headers/LICENSE"].map((file) => ({
@@ -112,7 +114,7 @@ const roff = (text: string) =>
     .replaceAll("-", "\\-")
     .replace(/^([.'])/gm, "\\&$1");
 
-/** skeind(8), out of its own --help. */
+/** Renders the manual page skeind(8) from the daemon's --help. */
 function daemonPage(help: string): string {
   const [usage = "", , summary = "", , ...options] = help.trimEnd().split("\n");
   return `.TH SKEIND 8 "" "Skein ${version}" "System Administration"
@@ -129,13 +131,13 @@ ${roff(options.join("\n"))}
 .SH SIGNALS
 .TP
 .B SIGTERM
-ends the daemon; containers go on, unless the machine goes down
+stops the daemon; containers keep running unless the host is shutting down
 .TP
 .B SIGPWR
-stops every container, as before the machine goes down, and ends the daemon
+stops all containers, as on a host shutdown, and then the daemon
 .TP
 .B SIGUSR1
-writes a report of memory, limits and open sockets into the run directory
+writes a report of memory, limits and open sockets to the run directory
 .SH FILES
 .TP
 .I /etc/skein/skeind.json
@@ -189,7 +191,7 @@ function debianPackage(): string {
   }
 }
 
-/** What dpkg reads and runs. */
+/** Writes the control files and maintainer scripts. */
 function control(tree: string): void {
   const size = Number(run("du", ["-sk", "--apparent-size", tree]).split("\t")[0]);
   const fields = readFileSync(join(import.meta.dirname, "debian/control"), "utf8");
@@ -208,7 +210,7 @@ function control(tree: string): void {
   }
 }
 
-/** Unlike a plain `npm pack`, this is built already: it needs no sources, and of the dependencies only what is not bundled. */
+/** Unlike a plain `npm pack`, this package is prebuilt: it has no sources and depends only on what is not bundled. */
 function npmPackage(): string {
   const tree = mkdtempSync(join(tmpdir(), "skein-package-"));
   try {
@@ -233,5 +235,5 @@ function npmPackage(): string {
 }
 
 mkdirSync(out, { recursive: true });
-const made = [debianPackage(), npmPackage()];
-for (const file of made) process.stdout.write(`${file} (${Math.round(statSync(file).size / 2 ** 20)} MB)\n`);
+const built = [debianPackage(), npmPackage()];
+for (const file of built) process.stdout.write(`${file} (${Math.round(statSync(file).size / 2 ** 20)} MB)\n`);

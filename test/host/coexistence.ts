@@ -61,7 +61,7 @@ test("Docker runs: Skein leaves it alone until it is told to take over, and neve
   const { code, stdout, stderr } = await install(machine);
   assert.equal(code, 0, `${stdout}${stderr}`);
   const said = `${stdout}${stderr}`;
-  assert.match(said, /Docker runs on this host, so Skein is installed and not started/);
+  assert.match(said, /Docker is running on this host, so Skein was installed but not started/);
   assert.equal(await engine(), "Docker");
   const change = "systemctl disable --now docker.service docker.socket && systemctl enable --now skeind";
   assert.ok(said.includes(change));

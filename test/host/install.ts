@@ -132,7 +132,7 @@ test("an upgrade goes on with the containers, and one that fails with the old ve
   ]);
   const failed = await install(one, "9.0.1");
   assert.notEqual(failed.code, 0);
-  assert.match(`${failed.stdout}${failed.stderr}`, /the one before it goes on/);
+  assert.match(`${failed.stdout}${failed.stderr}`, /the previous version was restored/);
   assert.match(await one.run("docker version"), /9\.0\.0/);
   assert.equal(await one.run(pid), before);
   repacked("9.0.2");
