@@ -1,8 +1,9 @@
-/** `GET /skein/v1/watch?look=now,services`: tables, then what changes in them, a JSON document a line. */
+/** `GET /skein/v1/watch?topic=summary,services`: tables, then what changes in them, a JSON document a line. */
 import { invalid } from "../base/errors.ts";
 import { dict, str, struct } from "../base/go-json.ts";
 import { MAX_EVENTS_RETURNED } from "../engine/event-store.ts";
 import type { Engine } from "../engine/types.ts";
+import type { WatchLine } from "../engine/watch/types.ts";
 import { empty, json, jsonStream } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 
@@ -25,13 +26,16 @@ export function watchRoutes({ history, watch }: Engine): ApiRoute[] {
       return empty(201);
     }),
     route("GET", "/skein/v1/watch", ({ query, signal }) => {
-      const looks = query.all("look").flatMap((given) => given.split(","));
-      return jsonStream(
-        watch.open(
-          looks.filter((look) => look !== ""),
-          signal,
-        ),
-      );
+      const topics = [...query.all("topic"), ...query.all("look")]
+        .flatMap((given) => given.split(","))
+        .filter((topic) => topic !== "")
+        .map((topic) => (topic === "summary" ? "now" : topic));
+      return jsonStream(withTopic(watch.open(topics, signal)));
     }),
   ];
+}
+
+/** Adds the field `topic`. Older clients read the field `look`, in which the topic `summary` is called `now`. */
+async function* withTopic(lines: AsyncIterable<WatchLine>): AsyncGenerator<WatchLine & { readonly topic: string }> {
+  for await (const line of lines) yield { topic: line.look === "now" ? "summary" : line.look, ...line };
 }

@@ -7,6 +7,12 @@
 export const roles = ["look", "logs", "operate", "own"] as const;
 export type Role = (typeof roles)[number];
 
+/** The names shown to users. The users file accepts both forms; `/api/about` reports the keys. */
+export const roleNames = { look: "viewer", logs: "logs", operate: "operate", own: "admin" } as const satisfies Record<
+  Role,
+  string
+>;
+
 export interface ConsoleUser {
   readonly name: string;
   /** Where the request comes from. */

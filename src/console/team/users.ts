@@ -6,10 +6,13 @@ import { readFileSync, statSync } from "node:fs";
 import { parse } from "yaml";
 import { z } from "zod";
 import { invalid, messageOf } from "../../base/errors.ts";
-import { type Role, roles } from "../roles.ts";
+import { type Role, roleNames, roles } from "../roles.ts";
 import { parseHash } from "./passwords.ts";
 
-const role = z.enum(roles);
+const role = z.preprocess(
+  (name) => roles.find((one) => roleNames[one] === name) ?? name,
+  z.enum(roles, { error: `expected one of ${Object.values(roleNames).join(", ")}` }),
+);
 const hash = z.string().refine((text) => parseHash(text) !== undefined, {
   message: "this is no line of skein console password",
 });

@@ -184,5 +184,5 @@ export function sourceOf(look: string, swarm: Swarm | undefined, ctx: EngineCont
 
 const unknown = (look: string) =>
   invalid(
-    `there is no look ${JSON.stringify(look)}: expected now, services, nodes, networks, placement, containers, load, usage, traffic:SERVICE, tasks:SERVICE or node:NODE`,
+    `unknown topic ${JSON.stringify(look)}: expected summary, services, nodes, networks, placement, containers, load, usage, traffic:SERVICE, tasks:SERVICE or node:NODE`,
   );

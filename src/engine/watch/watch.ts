@@ -66,8 +66,8 @@ export class WatchHub implements EngineWatch {
 
   open(looks: readonly string[], signal: AbortSignal): AsyncIterable<WatchLine> {
     const names = [...new Set(looks)];
-    if (names.length === 0) throw invalid("no look: say which, as in ?look=now,services");
-    if (names.length > MAX_LOOKS) throw invalid(`${names.length} looks at once: at most ${MAX_LOOKS}`);
+    if (names.length === 0) throw invalid("no topic specified: use for example ?topic=summary,services");
+    if (names.length > MAX_LOOKS) throw invalid(`${names.length} topics requested: the limit is ${MAX_LOOKS}`);
     const opened: Live[] = [];
     try {
       for (const name of names) opened.push(this.#enter(name));

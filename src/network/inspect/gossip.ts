@@ -15,6 +15,8 @@ export function gossipView(
   const stats = gossip?.stats() ?? {};
   const members = gossip?.members() ?? [];
   const { health = 0, ...counted } = stats;
+  // Both names are public: `setRight` is the older one.
+  if (counted.setRight !== undefined) counted.refuted = counted.setRight;
   return {
     name: gossip?.name,
     address: cluster.advertiseAddress,

@@ -103,6 +103,8 @@ export function meshInfos(
     // Who is asked here is what is planned: with the policy "local" only tasks of this host.
     const asked = new Map(planned?.backends.map((one) => [one.address, one.returnsToEntry]));
     const share = asked.size === 0 ? 0 : 1 / asked.size;
+    const sandbox = { gateway: plainIp(ends?.gateway.ipv4 ?? ""), ingress: plainIp(ends?.ingress.ipv4 ?? "") };
+    const ingressVeth = leg && byLeg.has(key) ? leg.device : "";
     return {
       kind: "mesh",
       protocol,
@@ -112,11 +114,8 @@ export function meshInfos(
       proxy: told.some(({ proxy }) => proxy === true),
       services: [...new Set(all.map(({ service }) => service?.name ?? ""))],
       target: [...new Set(told.map(({ targetPort }) => targetPort))],
-      door: {
-        gateway: plainIp(ends?.gateway.ipv4 ?? ""),
-        ingress: plainIp(ends?.ingress.ipv4 ?? ""),
-        leg: leg && byLeg.has(key) ? leg.device : "",
-      },
+      entry: { ...sandbox, ingressVeth },
+      door: { ...sandbox, leg: ingressVeth },
       backends: backends(counting, suspended).map((one) => ({
         ...one,
         share: asked.has(one.address) ? share : 0,

@@ -255,6 +255,8 @@ export type PortInfo =
        * Where it comes in: `ingress_sbox` on `docker_gwbridge`, and on the ingress network; and the host's own device there,
        * "" where clients from outside do not go by it.
        */
+      readonly entry: { readonly gateway: string; readonly ingress: string; readonly ingressVeth: string };
+      /** The same as `entry`, under the names that older clients read. */
       readonly door: { readonly gateway: string; readonly ingress: string; readonly leg: string };
       readonly backends: readonly (BackendView & { readonly keepsClientAddress: boolean })[];
     }

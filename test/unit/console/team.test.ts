@@ -323,7 +323,7 @@ test("claims that people type in themselves are no proof", () => {
 
 test("the users' file is refused by the place that is wrong", () => {
   for (const [text, why] of [
-    ["users: { a: { role: admin } }", /users\.a\.role/],
+    ["users: { a: { role: root } }", /users\.a\.role/],
     ["users: { a: { role: own, password: plain } }", /users\.a\.password: .*skein console password/],
     ["users: { a: { role: own } }", /nobody can sign in/],
     ["", /nobody can sign in/],
@@ -364,4 +364,17 @@ test("no TLS, no listener but loopback; no guessed address", async () => {
     address: "https://console.example.org",
   });
   assert.equal(proxied.origin, "https://console.example.org");
+});
+
+test("the users file accepts viewer and admin as well as look and own", () => {
+  const roleOf = (name: string) => {
+    const file = parseUsers(
+      `users: { a: { role: ${name}, password: "${hash}" } }\ngroups: { g: ${name} }`,
+      "users.yaml",
+    );
+    assert.equal(file.groups.g, file.users.a?.role);
+    return roleIn(file, { by: "password", name: "a" });
+  };
+  assert.deepEqual(["viewer", "look", "admin", "own"].map(roleOf), ["look", "look", "own", "own"]);
+  assert.throws(() => roleOf("root"), /users\.a\.role: expected one of viewer, logs, operate, admin/);
 });

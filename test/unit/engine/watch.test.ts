@@ -253,11 +253,14 @@ test("what cannot be looked at is refused before the answer begins, and leaves n
   await using _host = host;
   const { signal } = new AbortController();
   const open = (...looks: string[]) => host.engine.watch.open(looks, signal);
-  assert.throws(() => open(), /no look/);
-  assert.throws(() => open("services", "secrets"), /there is no look "secrets": expected now/);
+  assert.throws(() => open(), /no topic specified/);
+  assert.throws(() => open("services", "secrets"), /unknown topic "secrets": expected summary/);
   assert.throws(() => open("tasks:nix"), /service nix not found/);
-  assert.throws(() => open("tasks:"), /there is no look/);
-  assert.throws(() => open(...Array.from({ length: 17 }, (_, n) => `tasks:${n}`)), /17 looks at once: at most 16/);
+  assert.throws(() => open("tasks:"), /unknown topic/);
+  assert.throws(
+    () => open(...Array.from({ length: 17 }, (_, n) => `tasks:${n}`)),
+    /17 topics requested: the limit is 16/,
+  );
 });
 
 test("a table tells a reader that is behind the last state of each row, and all when it forgot what is gone", () => {

@@ -246,7 +246,10 @@ test("a port of the mesh: who answers, and who is told the client's address", ()
   assert.deepEqual(
     [byLeg, []].map((ports) => {
       const [look] = meshInfos(mesh, ingress, undefined, { ...leg, ports });
-      return look?.kind === "mesh" && look.door.leg;
+      assert.ok(look?.kind === "mesh");
+      const { leg: ingressVeth, ...sandbox } = look.door;
+      assert.deepEqual(look.entry, { ...sandbox, ingressVeth }, "entry is an alias of door");
+      return look.door.leg;
     }),
     ["veth-ingress", ""],
   );
@@ -319,4 +322,6 @@ test("gossip: counters by what they are about, keys by their ids", () => {
     ],
   );
   assert.equal(gossipView(cluster, undefined, [], () => false).name, undefined);
+  const refuting = { name: "me", members: () => [], stats: () => ({ setRight: 2 }) };
+  assert.deepEqual(gossipView(cluster, refuting, [], () => false).counters, { setRight: 2, refuted: 2 });
 });
