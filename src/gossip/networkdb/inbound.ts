@@ -11,10 +11,10 @@ import {
   encodeDb,
   type NetworkMessage,
   type NodeMessage,
+  type TableMessage,
 } from "./messages.ts";
 import { Pending } from "./pending.ts";
 import { REAP_ENTRY_MS } from "./tables.ts";
-import type { TableMessage } from "./wire.ts";
 
 const MAX_NESTING = 3;
 /** Events of a sync taken in before others have their turn: some ten milliseconds. */

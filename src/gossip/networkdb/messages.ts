@@ -12,7 +12,6 @@ import {
   TableEventSchema,
   TableEventType,
 } from "#proto/docker/networkdb/networkdb_pb.js";
-import { encodeCompound, encodeTable, type TableMessage } from "./wire.ts";
 
 export interface NodeMessage {
   readonly kind: "node";
@@ -70,6 +69,19 @@ export interface DirectMessage {
   readonly payload: Uint8Array;
 }
 
+export interface TableMessage {
+  readonly kind: "table";
+  readonly type: "create" | "update" | "delete";
+  readonly ltime: bigint;
+  readonly owner: string;
+  readonly networkId: string;
+  readonly table: string;
+  readonly key: string;
+  readonly value: Uint8Array;
+  /** Seconds. */
+  readonly residualReap: number;
+}
+
 export type DbMessage =
   | NodeMessage
   | NetworkMessage
@@ -78,6 +90,12 @@ export type DbMessage =
   | BulkSync
   | Compound
   | DirectMessage;
+
+const tableType = {
+  create: TableEventType.CREATE,
+  update: TableEventType.UPDATE,
+  delete: TableEventType.DELETE,
+} as const;
 
 export function encodeDb(message: DbMessage): Uint8Array {
   switch (message.kind) {
@@ -107,7 +125,22 @@ export function encodeDb(message: DbMessage): Uint8Array {
         ),
       );
     case "table":
-      return encodeTable(message);
+      return wrap(
+        MessageType.TABLE_EVENT,
+        toBinary(
+          TableEventSchema,
+          create(TableEventSchema, {
+            type: tableType[message.type],
+            lTime: message.ltime,
+            nodeName: message.owner,
+            networkId: message.networkId,
+            tableName: message.table,
+            key: message.key,
+            value: message.value,
+            residualReapTime: message.residualReap,
+          }),
+        ),
+      );
     case "pushPull":
       return wrap(
         MessageType.PUSH_PULL,
@@ -142,7 +175,13 @@ export function encodeDb(message: DbMessage): Uint8Array {
         ),
       );
     case "compound":
-      return encodeCompound(message.messages);
+      return wrap(
+        MessageType.COMPOUND,
+        toBinary(
+          CompoundMessageSchema,
+          create(CompoundMessageSchema, { messages: message.messages.map((payload) => ({ payload })) }),
+        ),
+      );
     case "direct":
       return wrap(MessageType.DIRECT, Buffer.concat([Buffer.from(`${message.node}/`), message.payload]));
   }

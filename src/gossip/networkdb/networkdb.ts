@@ -12,11 +12,10 @@ import { Announcer } from "./announcer.ts";
 import { NetworkDbCore, type NetworkDbOptions } from "./core.ts";
 import { Refuter } from "./refute.ts";
 import { InboundHandler } from "./inbound.ts";
-import { encodeDb, isId } from "./messages.ts";
+import { encodeDb, isId, type TableMessage } from "./messages.ts";
 import { NodeEventHandler } from "./node-events.ts";
 import { type OwnNetwork, SETTLE_MS } from "./sync-plan.ts";
 import { REAP_ENTRY_MS } from "./tables.ts";
-import type { TableMessage } from "./wire.ts";
 
 const REAP_INTERVAL_MS = 5_000;
 

@@ -5,9 +5,8 @@
  */
 import type { Announcer } from "./announcer.ts";
 import type { NetworkDbCore } from "./core.ts";
-import { encodeDb, type NetworkMessage } from "./messages.ts";
+import { encodeDb, type NetworkMessage, type TableMessage } from "./messages.ts";
 import { REAP_ENTRY_MS } from "./tables.ts";
-import type { TableMessage } from "./wire.ts";
 
 /** So much is set right per second at most: whoever makes us talk shall not make us shout. */
 const PER_SECOND = 200;

@@ -3,7 +3,7 @@
  * times win; deleted entries stay as tombstones so that a late create cannot bring them back.
  */
 import { withoutText, withText } from "./digest.ts";
-import type { TableMessage } from "./wire.ts";
+import type { TableMessage } from "./messages.ts";
 
 interface Entry {
   readonly owner: string;

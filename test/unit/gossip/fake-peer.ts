@@ -3,8 +3,7 @@ import { keyRing } from "../../../src/gossip/keys.ts";
 import { Keyring } from "../../../src/gossip/memberlist/crypto.ts";
 import { encodeMessage } from "../../../src/gossip/memberlist/messages.ts";
 import { encodePacket } from "../../../src/gossip/memberlist/packet.ts";
-import { type DbMessage, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
-import type { TableMessage } from "../../../src/gossip/networkdb/wire.ts";
+import { type DbMessage, encodeDb, type TableMessage } from "../../../src/gossip/networkdb/messages.ts";
 import { Cluster, testKeys } from "./harness.ts";
 
 export const ring = new Keyring(keyRing(testKeys));

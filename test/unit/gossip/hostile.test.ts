@@ -7,10 +7,9 @@ import { encodeCompounds, encodeCompress, encodePacket } from "../../../src/goss
 import { encodeUserStream } from "../../../src/gossip/memberlist/pushpull.ts";
 import { MemberState } from "../../../src/gossip/memberlist/state.ts";
 import { encodeStream } from "../../../src/gossip/memberlist/stream-codec.ts";
-import { encodeDb } from "../../../src/gossip/networkdb/messages.ts";
+import { encodeDb, type TableMessage } from "../../../src/gossip/networkdb/messages.ts";
 import { Peers } from "../../../src/gossip/networkdb/peers.ts";
 import { GossipTables } from "../../../src/gossip/networkdb/tables.ts";
-import type { TableMessage } from "../../../src/gossip/networkdb/wire.ts";
 import { Cluster, picture, type TestNode } from "./harness.ts";
 import { hand, ring, setUp } from "./fake-peer.ts";
 

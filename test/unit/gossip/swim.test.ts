@@ -10,7 +10,7 @@ import { Suspicion, suspicionTimeout } from "../../../src/gossip/memberlist/susp
 import { LamportClock } from "../../../src/gossip/networkdb/clock.ts";
 import { Pending } from "../../../src/gossip/networkdb/pending.ts";
 import { GossipTables } from "../../../src/gossip/networkdb/tables.ts";
-import type { TableMessage } from "../../../src/gossip/networkdb/wire.ts";
+import type { TableMessage } from "../../../src/gossip/networkdb/messages.ts";
 
 const vsn = Uint8Array.of(1, 5, 2, 0, 0, 0);
 const meta = new Uint8Array();

@@ -27,8 +27,7 @@ import {
   encodeUserStream,
 } from "../../../src/gossip/memberlist/pushpull.ts";
 import { decodeStream } from "../../../src/gossip/memberlist/stream-codec.ts";
-import { type DbMessage, decodeDb, encodeDb } from "../../../src/gossip/networkdb/messages.ts";
-import type { TableMessage } from "../../../src/gossip/networkdb/wire.ts";
+import { type DbMessage, decodeDb, encodeDb, type TableMessage } from "../../../src/gossip/networkdb/messages.ts";
 import { seeded } from "./harness.ts";
 
 const hex = (text: string) => Buffer.from(text, "hex");
