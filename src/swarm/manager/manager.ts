@@ -132,9 +132,10 @@ class HostManager implements Manager {
     this.#bootstrap = options.bootstrap;
     this.#hadData = hasEtcdData(options.stateDir);
     this.#book = new AddressBook(options.stateDir);
-    this.#members = new Members(() => {
-      return this.#storeClient();
-    });
+    this.#members = new Members(
+      () => this.#storeClient(),
+      () => this.#member?.prepareForPeers(),
+    );
     this.#dataKeys = new DataKeys({
       keys: credentials.dataKeys,
       save: (dataKeys) => writeCredentials(options.stateDir, { dataKeys }),

@@ -161,6 +161,12 @@ export class StoreMember {
     this.#connect(credentials);
   }
 
+  /** Must be awaited before a member is added. If etcd has to be restarted for that, waits until it has elected itself again. */
+  async prepareForPeers(): Promise<void> {
+    await this.#etcd?.prepareForPeers();
+    await this.hasLeader();
+  }
+
   close(): Promise<void> {
     this.#closed ??= this.#undo.disposeAsync();
     return this.#closed;

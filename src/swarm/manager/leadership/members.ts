@@ -12,8 +12,10 @@ function view({ ID, isLearner, name, peerURLs }: Member): EtcdMember {
 
 export class Members {
   readonly #client: () => EtcdClient;
+  readonly #beforeAdd: () => Promise<void> | undefined;
 
-  constructor(client: () => EtcdClient) {
+  constructor(client: () => EtcdClient, beforeAdd: () => Promise<void> | undefined = () => undefined) {
+    this.#beforeAdd = beforeAdd;
     this.#client = client;
   }
 
@@ -26,6 +28,7 @@ export class Members {
    * its log, and must not return under its old id.
    */
   async add(nodeId: string): Promise<EtcdMember[]> {
+    await this.#beforeAdd();
     const { members } = await this.#client().cluster.memberList({}, { timeoutMs: CALL_MS });
     const same = members.find((member) => view(member).nodeId === nodeId);
     // A member publishes its name when it starts.

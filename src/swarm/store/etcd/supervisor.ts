@@ -18,7 +18,6 @@ import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { responsiveLimit } from "../../../base/time/responsive-time.ts";
 import { verifyChain } from "../../ca/certificates.ts";
 import { certificatePaths, type NodeCredentials } from "../../ca/files.ts";
-import { forceElection } from "./campaign.ts";
 import { diagnoseExit, type EtcdFailure } from "./failure.ts";
 import { lacksLog, logSize, outputSince, readDataVersion, writeDataVersion } from "./files.ts";
 import { TlsFiles } from "./tls-files.ts";
@@ -64,6 +63,8 @@ const Running = z.object({
   clientPort: z.number(),
   /** Missing for one that an older daemon started: it listens on a socket. */
   peerPort: z.number().optional(),
+  /** It runs with the single-member timeouts. */
+  singleMember: z.boolean().optional(),
 });
 type Running = z.infer<typeof Running>;
 
@@ -74,6 +75,12 @@ type Running = z.infer<typeof Running>;
  */
 const HEARTBEAT_MS = 250;
 const ELECTION_MS = 3_000;
+/**
+ * For a member that has never had peers. It waits out up to two election timeouts after each start, although no other leader can
+ * exist. etcd reads these flags only at startup: see `prepareForPeers`.
+ */
+const SINGLE_MEMBER_HEARTBEAT_MS = 100;
+const SINGLE_MEMBER_ELECTION_MS = 500;
 const READY_TIMEOUT_MS = 15_000;
 const CONNECT_MS = 250;
 /** Bytes of the log in which an adopted process's reason to exit is expected: a panic is followed by its stack. */
@@ -105,12 +112,12 @@ export class EtcdSupervisor {
   /** A cluster is begun anew once, not each time etcd is started again. */
   #forced = false;
   #cancelRoots: () => void = () => {};
-  #campaign = new AbortController();
   #rootsDue: number | undefined;
   /** Roots with which etcd was started; undefined when it was found running. */
   #believed: string | undefined;
   #settledAt = 0;
   #needsNewPort = false;
+  #preparing: Promise<void> | undefined;
   /** The latest process that this supervisor started; undefined for an adopted one. */
   #launched: { process: Launched; version: EtcdVersion; at: number; logOffset: number; responded: boolean } | undefined;
   #failure: EtcdFailure | undefined;
@@ -280,6 +287,28 @@ export class EtcdSupervisor {
     syncDirectory(this.#dir);
   }
 
+  /**
+   * Must be awaited before a member is added. Restarts an etcd that runs with the single-member timeouts, with which it would step
+   * down whenever a peer stalls for half a second. It then needs one regular election (3 to 6 s) before it accepts writes again.
+   */
+  async prepareForPeers(): Promise<void> {
+    this.#noteAlone(false);
+    if (this.#running?.singleMember && !this.#stopping) {
+      this.#preparing ??= this.#restartForPeers().finally(() => {
+        this.#preparing = undefined;
+      });
+    }
+    await this.#preparing;
+  }
+
+  async #restartForPeers(): Promise<void> {
+    const { clock, log } = this.#options;
+    log.info("restarting etcd with the election timeout for multiple managers");
+    this.#settledAt = clock.steady() + SETTLING_MS + 2 * ELECTION_MS;
+    await this.#daemon.restart();
+    if (this.#running?.singleMember) throw unavailable("failed to restart etcd; no manager can join yet");
+  }
+
   get pid(): number | undefined {
     return this.#daemon.pid;
   }
@@ -300,7 +329,6 @@ export class EtcdSupervisor {
   async stop(): Promise<void> {
     this.#stopping = true;
     this.#cancelRoots();
-    this.#campaign.abort();
     await this.#daemon.stop();
     if (this.#running) rmSync(this.#stateFile, { force: true });
     this.#running = undefined;
@@ -351,6 +379,7 @@ export class EtcdSupervisor {
     const members = joining ?? [name];
     const begins = !existsSync(join(this.#dir, "data", "member")) || (forceNewCluster && !this.#forced);
     if (begins) this.#noteAlone(!joining);
+    const singleMember = existsSync(this.#aloneFile);
     const args = [
       ...["--name", name, "--data-dir", join(this.#dir, "data")],
       ...["--listen-client-urls", client, "--advertise-client-urls", client],
@@ -360,7 +389,8 @@ export class EtcdSupervisor {
       // Membership is changed by the leading manager only, whose order is safe: members join as learners, so that no join
       // costs the quorum. etcd's own check would refuse the next join for five seconds after each.
       ...["--strict-reconfig-check=false", "--pre-vote"],
-      ...["--heartbeat-interval", String(HEARTBEAT_MS), "--election-timeout", String(ELECTION_MS)],
+      ...["--heartbeat-interval", String(singleMember ? SINGLE_MEMBER_HEARTBEAT_MS : HEARTBEAT_MS)],
+      ...["--election-timeout", String(singleMember ? SINGLE_MEMBER_ELECTION_MS : ELECTION_MS)],
       ...["--client-cert-auth", "--trusted-ca-file", paths.root, "--cert-file", paths.cert, "--key-file", paths.key],
       ...["--client-cert-allowed-hostname", "swarm-manager"],
       ...["--peer-client-cert-auth", "--peer-trusted-ca-file", paths.root],
@@ -382,7 +412,14 @@ export class EtcdSupervisor {
       // It collects when half as much again is garbage, and not only at twice its size.
       { logFile: join(this.#dir, "etcd.log"), cwd: this.#dir, env: { GOGC: "50", ...process.env } },
       (process) => {
-        const running = { pid: process.pid, startTicks: process.startTime, clientPort, peerPort, roots: this.#roots() };
+        const running = {
+          pid: process.pid,
+          startTicks: process.startTime,
+          clientPort,
+          peerPort,
+          singleMember,
+          roots: this.#roots(),
+        };
         writeFileAtomic(this.#stateFile, JSON.stringify(running));
         this.#running = running;
       },
@@ -390,17 +427,6 @@ export class EtcdSupervisor {
     if (launched.pid === undefined) throw unavailable(`etcd (${binary}) could not be started: is it installed?`);
     this.#launched = { process: launched, version, at: this.#options.clock.steady(), logOffset, responded: false };
     this.#believed = readFileIfAny(paths.root);
-    if (existsSync(this.#aloneFile)) this.#leadAlone(peerPort);
-  }
-
-  #leadAlone(port: number): void {
-    this.#campaign.abort();
-    this.#campaign = new AbortController();
-    const { clock, log } = this.#options;
-    const { signal } = this.#campaign;
-    forceElection({ port, tls: this.#tlsPaths, clock, signal }).catch((error) => {
-      if (!signal.aborted) log.debug("etcd was not told to lead", { error: messageOf(error) });
-    });
   }
 
   /** It ended by itself: whether for a reason that stays. */
