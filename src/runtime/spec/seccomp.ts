@@ -2,6 +2,7 @@
  * Docker's default seccomp profile as tables: what every container may call, what a capability or an
  * architecture adds, and the few calls whose arguments decide. Everything else fails with EPERM. Pure.
  */
+import * as z from "zod";
 import { invalid, messageOf } from "../../base/errors.ts";
 
 interface Rule {
@@ -141,28 +142,53 @@ export function defaultSeccomp(
   return { defaultAction: "SCMP_ACT_ERRNO", defaultErrnoRet: 1, architectures: architecture.names, syscalls };
 }
 
-interface DockerRule {
-  names?: string[];
-  name?: string;
-  action?: string;
-  errnoRet?: number;
-  args?: Rule["args"] | null;
-  includes?: DockerFilter;
-  excludes?: DockerFilter;
-}
+/** Go's decoder treats `null` as an absent field. */
+const optional = <T extends z.ZodType>(schema: T) => schema.nullish().transform((value) => value ?? undefined);
+const strings = optional(z.array(z.string()));
+/** Not `z.int()`: argument values have 64 bits. */
+const unsigned = z.number().nonnegative().refine(Number.isInteger, "expected an integer");
 
-interface DockerFilter {
-  caps?: string[];
-  arches?: string[];
-  minKernel?: string;
-}
+const DockerFilter = z.object({ caps: strings, arches: strings, minKernel: optional(z.string()) });
+type DockerFilter = z.infer<typeof DockerFilter>;
 
-interface DockerProfile {
-  defaultAction?: string;
-  defaultErrnoRet?: number;
-  architectures?: string[];
-  archMap?: { architecture: string; subArchitectures: string[] | null }[];
-  syscalls?: DockerRule[];
+const DockerArgument = z.object({
+  index: optional(unsigned).transform((index) => index ?? 0),
+  value: optional(unsigned).transform((value) => value ?? 0),
+  valueTwo: optional(unsigned),
+  op: z.string(),
+});
+
+const DockerRule = z.object({
+  names: strings,
+  name: optional(z.string()),
+  action: z.string(),
+  errnoRet: optional(unsigned),
+  args: optional(z.array(DockerArgument)),
+  includes: optional(DockerFilter),
+  excludes: optional(DockerFilter),
+});
+type DockerRule = z.infer<typeof DockerRule>;
+
+/** Unknown fields are ignored, as in Docker. The OCI runtime validates the names of actions, operators and architectures. */
+const DockerProfile = z.object({
+  defaultAction: z.string(),
+  defaultErrnoRet: optional(unsigned),
+  architectures: strings,
+  archMap: optional(z.array(z.object({ architecture: z.string(), subArchitectures: strings }))),
+  syscalls: optional(z.array(DockerRule)),
+});
+
+/** @throws `invalid`, naming the first field that is missing or has the wrong type. */
+function parseProfile(json: string): z.infer<typeof DockerProfile> {
+  try {
+    return DockerProfile.parse(JSON.parse(json), {
+      error: ({ input }) => (input === undefined ? "is missing" : undefined),
+    });
+  } catch (error) {
+    const [issue] = error instanceof z.ZodError ? error.issues : [];
+    const reason = issue ? `${issue.path.join(".") || "profile"}: ${issue.message}` : messageOf(error);
+    throw invalid(`Decoding seccomp profile failed: ${reason}`);
+  }
 }
 
 /** A profile in Docker's JSON (`--security-opt seccomp=`), reduced to what holds for this container and machine. */
@@ -171,15 +197,7 @@ export function customSeccomp(
   capabilities: readonly string[],
   machine: NodeJS.Architecture = process.arch,
 ): object {
-  let profile: DockerProfile;
-  try {
-    profile = JSON.parse(json) as DockerProfile;
-  } catch (error) {
-    throw invalid(`Decoding seccomp profile failed: ${messageOf(error)}`);
-  }
-  if (typeof profile !== "object" || profile === null || typeof profile.defaultAction !== "string") {
-    throw invalid("Decoding seccomp profile failed: defaultAction is missing");
-  }
+  const profile = parseProfile(json);
   const goName = machine === "x64" ? "amd64" : machine;
   const native = architectures[machine]?.names[0];
   const mapped = profile.archMap?.find((entry) => entry.architecture === native);

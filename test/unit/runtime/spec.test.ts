@@ -166,6 +166,21 @@ test("a user's seccomp profile: rules of other machines and capabilities fall aw
   assert.throws(() => customSeccomp("{", []), /Decoding seccomp profile failed/);
 });
 
+test("a malformed seccomp profile is rejected with the path of the field; null and unknown fields are accepted", () => {
+  const parse = (fields: object) => customSeccomp(JSON.stringify({ defaultAction: "SCMP_ACT_ALLOW", ...fields }), []);
+  const rule = { names: ["mkdir"], action: "SCMP_ACT_ERRNO" };
+  assert.throws(() => customSeccomp("null", []), /failed: profile: .*expected object/);
+  assert.throws(() => parse({ defaultAction: undefined }), /failed: defaultAction: is missing/);
+  assert.throws(() => parse({ syscalls: {} }), /failed: syscalls: .*expected array/);
+  assert.throws(() => parse({ syscalls: [{ ...rule, names: "mkdir" }] }), /failed: syscalls\.0\.names: /);
+  assert.throws(() => parse({ syscalls: [{ ...rule, args: [{ op: "SCMP_CMP_EQ", value: -1 }] }] }), /args\.0\.value/);
+  assert.deepEqual(parse({ archMap: null, syscalls: [{ ...rule, args: null, includes: {}, comment: "" }] }), {
+    defaultAction: "SCMP_ACT_ALLOW",
+    architectures: [],
+    syscalls: [rule],
+  });
+});
+
 test("users: names before numbers, groups of the group file, unknown names refused", () => {
   const files = {
     passwd: "root:x:0:0::/root:\nweb:x:33:33::/srv:\n7:x:70:71::/:\n",
