@@ -88,7 +88,6 @@ export const CLONE_FS = 0x00000200;
 
 export const AF_INET = 2;
 export const AF_INET6 = 10;
-export const AF_UNIX = 1;
 export const AF_NETLINK = 16;
 export const AF_BRIDGE = 7;
 export const SOCK_STREAM = 1;

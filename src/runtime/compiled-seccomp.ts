@@ -1,17 +1,16 @@
 /**
- * crun makes the kernel's program of a seccomp profile anew for each container, which takes 10 ms, a third of its `create`. Most
- * containers have the same few profiles, and crun takes a program that is there already in an annotation. So what it made for the
- * first container with a profile is given to it for all others, in a form that the kernel loads sooner (`seccomp-search.ts`). Kept as
- * long as the daemon runs: a later libseccomp knows more system calls.
+ * Cache of compiled seccomp filters. crun compiles the profile to BPF for every container, which takes 10 ms, a third of
+ * `crun create`. Most containers share a few profiles, so the filter that crun compiled for the first one is passed unchanged to the
+ * others in the annotation that crun(1) documents. The cache is in memory only, because a newer libseccomp knows more system calls.
  */
 import { existsSync, readFileSync } from "node:fs";
-import { writeFileAtomicNoSync } from "../base/storage/file.ts";
-import { INSTRUCTION_BYTES, withSearch } from "./seccomp-search.ts";
 import type { OciSpec } from "./spec/oci.ts";
 
 const ANNOTATION = "run.oci.seccomp_bpf_data";
 /** Instructions that the kernel takes. */
 const MAX = 4_096;
+/** sizeof(struct sock_filter). */
+const INSTRUCTION_BYTES = 8;
 /** A profile is users' own where they give one: no more than so many are kept. */
 const PROFILES = 32;
 
@@ -37,12 +36,6 @@ export class CompiledSeccomp {
     if (profile === "" || !existsSync(path)) return;
     const program = this.#programs.get(profile) ?? readProgram(path);
     if (program === undefined) return;
-    try {
-      // crun reads it for each command in this container.
-      writeFileAtomicNoSync(path, Buffer.from(program, "base64"));
-    } catch {
-      // They do with the one that is there.
-    }
     this.#programs.set(profile, program);
     const [oldest] = this.#programs.keys();
     if (this.#programs.size > PROFILES && oldest !== undefined) this.#programs.delete(oldest);
@@ -55,7 +48,7 @@ function readProgram(path: string): string | undefined {
   try {
     const data = readFileSync(path);
     const isWhole = data.length > 0 && data.length % INSTRUCTION_BYTES === 0 && data.length <= MAX * INSTRUCTION_BYTES;
-    return isWhole ? withSearch(data).toString("base64") : undefined;
+    return isWhole ? data.toString("base64") : undefined;
   } catch {
     // Its container may have ended already.
     return undefined;

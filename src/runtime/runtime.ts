@@ -16,7 +16,7 @@ import {
   removeCgroups,
 } from "../kernel/process/cgroup.ts";
 import { expectMove } from "../kernel/process/cgroup-migration-warmup.ts";
-import { mountWith, unmountAside, withRootOf } from "../kernel/mounts/mount.ts";
+import { mountWith, unmountAll, unmountAside, withRootOf } from "../kernel/mounts/mount.ts";
 import { OomLog } from "../kernel/process/oom.ts";
 import { AppArmor } from "./apparmor.ts";
 import { type CgroupDriver, type CgroupLocation, cgroupOf, cgroupLocation, scopeNamed, scopeOf } from "./cgroups.ts";
@@ -33,12 +33,10 @@ import { updateIoRules } from "./io-rules.ts";
 import { mountReadOnly, mountSnapshot } from "./layer-mount.ts";
 import { layerSize } from "./layer-size.ts";
 import { findRuntimes, type OciRuntime, oneCgroupVersion } from "./oci.ts";
-import { onReadOnlyMount, unmountCrun } from "./read-only-crun.ts";
 import { ociResources } from "./spec/resources.ts";
 import { scopeAssignments, scopeCpus } from "./spec/systemd-scope.ts";
 import { readStats } from "./stats.ts";
 import { TaskContainers } from "./tasks/containers.ts";
-import { EarlyShims } from "./tasks/shim-prestart.ts";
 import { resourcesAny } from "./tasks/encode.ts";
 import { Exits } from "./tasks/exits.ts";
 import { holdFifos, unmountRootfs } from "./tasks/crash-cleanup.ts";
@@ -96,15 +94,18 @@ export async function startRuntime(options: RuntimeOptions, log: Logger): Promis
   try {
     await supervisor?.start(options.signal);
     await containerd.version.version({}, containerd.call({ timeoutMs: 10_000 }));
-    const early = supervisor && new EarlyShims(paths, containerd.namespace, () => supervisor.version, log);
-    return new ContainerdRuntime(options, containerd, supervisor, early, log);
+    return new ContainerdRuntime(options, containerd, supervisor, log);
   } catch (error) {
     containerd.close();
     throw translate(error, options.address ? `containerd at ${options.address}` : undefined);
   }
 }
 
-const binaries = (root: string): string => `${root}/oci/bin`;
+/**
+ * Earlier versions bind-mounted crun here. Their shims call it by this path, so the mount stays while any container runs, and the
+ * copy of crun underneath it stays permanently.
+ */
+const legacyCrunMount = (root: string): string => `${root}/oci/bin/crun`;
 
 class ContainerdRuntime implements Runtime {
   readonly images: ImageStore;
@@ -128,13 +129,7 @@ class ContainerdRuntime implements Runtime {
   #disposed = false;
   #version: Promise<RuntimeVersion> | undefined;
 
-  constructor(
-    options: RuntimeOptions,
-    containerd: Containerd,
-    supervisor: Supervisor | undefined,
-    early: EarlyShims | undefined,
-    log: Logger,
-  ) {
+  constructor(options: RuntimeOptions, containerd: Containerd, supervisor: Supervisor | undefined, log: Logger) {
     this.#options = options;
     this.#containerd = containerd;
     this.#supervisor = supervisor;
@@ -159,7 +154,6 @@ class ContainerdRuntime implements Runtime {
         initPath: options.initPath,
         appArmor: this.appArmor,
         shared: options.address !== undefined,
-        early,
         leftBehind: () => this.sweep(),
       },
       log,
@@ -182,9 +176,7 @@ class ContainerdRuntime implements Runtime {
 
   /** As containerd's shims call them. */
   #called(): readonly OciRuntime[] {
-    const dir = this.#supervisor && binaries(this.#options.root);
-    const found = dir ? this.#found.map((one) => onReadOnlyMount(one, dir)) : this.#found;
-    return this.#wrap ? found.map(this.#wrap) : found;
+    return this.#wrap ? this.#found.map(this.#wrap) : this.#found;
   }
 
   /** Also whenever containerd may have gone away in the middle of a task's beginning or end. */
@@ -274,8 +266,6 @@ class ContainerdRuntime implements Runtime {
   }
 
   exec(id: string, spec: ExecSpec): Promise<StartedProcess> {
-    // Its shim knows where its runtime was.
-    this.#called();
     return this.#containers.exec(id, spec);
   }
 
@@ -434,7 +424,7 @@ class ContainerdRuntime implements Runtime {
     this.#exits.dispose();
     this.#containers.dispose();
     await this.#supervisor?.[Symbol.asyncDispose]();
-    if (this.#supervisor && !this.#containers.runsAny) unmountCrun(binaries(this.#options.root));
+    if (this.#supervisor && !this.#containers.runsAny) unmountAll(legacyCrunMount(this.#options.root));
     this.#containerd.close();
     // Only what is empty goes: containers that run on keep theirs. Slices are systemd's.
     if (this.#cgroups.driver === "cgroupfs") removeCgroups(this.#cgroups.parent);

@@ -116,21 +116,6 @@ export function hostSocket(
   }
 }
 
-/** A descriptor that listens at a path, to be given to another process; EADDRINUSE where there is something. */
-export function unixListener(path: string): number {
-  const fd = libc.socket(libc.AF_UNIX, libc.SOCK_STREAM, 0);
-  try {
-    const family = Buffer.alloc(2);
-    family.writeUInt16LE(libc.AF_UNIX);
-    libc.bind(fd, Buffer.concat([family, Buffer.from(`${path}\0`)]), `bind ${path}`);
-    libc.listen(fd, BACKLOG, `listen ${path}`);
-    return fd;
-  } catch (error) {
-    libc.close(fd);
-    throw error;
-  }
-}
-
 /** A descriptor that listens (TCP) in `ns`, at an address that may come later; port 0 lets the kernel choose. */
 export function listeningSocketIn(ns: NetNs, address: string, port: number): { fd: number; port: number } {
   return ns.run(() => hostSocket("tcp", address, port, { early: true }));

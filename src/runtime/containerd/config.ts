@@ -1,5 +1,4 @@
 /** The configuration file of Skein's own containerd, and what it and its shims have around them. */
-import { clonedBinaryEnv } from "../read-only-crun.ts";
 
 export interface OwnPaths {
   /** Images, snapshots, metadata: survives a reboot. */
@@ -12,15 +11,9 @@ export interface OwnPaths {
   readonly config: string;
   /** Passing files, those of each `docker exec` among them. */
   readonly temp: string;
-  /** Directories of shims that were started early. */
-  readonly shims: string;
-  /** What containerd finds before the host's programs. */
-  readonly programs: string;
   /** One file for each blob that it keeps, and what is to become one. */
   readonly blobs: string;
   readonly incoming: string;
-  /** Below are the states of containers, as OCI runtimes keep them: name of the runtime, namespace, id. */
-  readonly runtimes: string;
 }
 
 /** Where the own containerd keeps its things, below the runtime's `root` and `run`. */
@@ -33,11 +26,8 @@ export function ownPaths(options: { root: string; run: string }): OwnPaths {
     log: `${options.root}/containerd.log`,
     config: `${options.run}/containerd/config.toml`,
     temp: `${options.run}/containerd/tmp`,
-    shims: `${options.run}/containerd/shims`,
-    programs: `${options.root}/oci/shim`,
     blobs: `${options.root}/containerd/io.containerd.content.v1.content/blobs/sha256`,
     incoming: `${options.root}/containerd/incoming`,
-    runtimes: options.run,
   };
 }
 
@@ -67,28 +57,14 @@ const disabled = [
 
 /** As dockerd gives its own: the kernel takes others first. */
 const OOM_SCORE = -500;
-/** Shims are taken before their containerd. */
-export const SHIM_OOM_SCORE = OOM_SCORE + 1;
 
 /**
  * Shims have the same, for as long as their containers run. A session's directory, in which they would put the words of each exec,
  * goes with the session. No GOGC either: a start would take a tenth longer.
  */
-export const containerdEnvironment = (paths: OwnPaths): NodeJS.ProcessEnv => ({
+export const containerdEnvironment = (): NodeJS.ProcessEnv => ({
   ...process.env,
-  ...clonedBinaryEnv,
-  PATH: `${paths.programs}:${process.env.PATH ?? ""}`,
   XDG_RUNTIME_DIR: undefined,
-});
-
-/** As containerd gives it to them. */
-export const shimEnvironment = (paths: OwnPaths, namespace: string): NodeJS.ProcessEnv => ({
-  ...containerdEnvironment(paths),
-  TMPDIR: paths.temp,
-  GOMAXPROCS: "4",
-  TTRPC_ADDRESS: `${paths.socket}.ttrpc`,
-  GRPC_ADDRESS: paths.socket,
-  NAMESPACE: namespace,
 });
 
 /**

@@ -14,7 +14,6 @@ import { type ProcessRef, processRef } from "../../base/process/process.ts";
 import { findProgram } from "../oci.ts";
 import { type Containerd, SNAPSHOTTER } from "./client.ts";
 import { containerdConfig, containerdEnvironment, type OwnPaths } from "./config.ts";
-import { SHIM, writeShimStarter } from "./shim-starter.ts";
 import { fileIdentity, installedVersion, Upgrades } from "./upgrades.ts";
 
 /** On a machine that has just started with much to do it may well take half a minute; whoever ends it then never gets one. */
@@ -52,11 +51,6 @@ export class Supervisor implements AsyncDisposable {
 
   get pid(): number {
     return this.#daemon.pid ?? 0;
-  }
-
-  /** Of the containerd that responded last. */
-  get version(): string {
-    return this.#version;
   }
 
   /** Resolves when containerd answers, adopted or started. */
@@ -102,11 +96,9 @@ export class Supervisor implements AsyncDisposable {
     }
     rmSync(paths.socket, { force: true });
     writeFileSync(paths.config, containerdConfig(paths), { mode: 0o600 });
-    const shim = findProgram(SHIM);
-    if (shim) writeShimStarter(shim, paths, this.#client.namespace);
     this.#binary = installedBinary();
     const command = ["containerd", "--config", paths.config];
-    const options = { logFile: paths.log, env: containerdEnvironment(paths) };
+    const options = { logFile: paths.log, env: containerdEnvironment() };
     const launched = this.#daemon.launch(command, options, ({ pid }) =>
       writeFileSync(paths.pidFile, `${pid}\n`, { mode: 0o600 }),
     );

@@ -32,7 +32,6 @@ import type { ContainerSpec, ExecSpec, ExitStatus, ListedContainer, RootfsSpec, 
 import { runcOptions } from "./encode.ts";
 import { Execs } from "./execs.ts";
 import { type Exits, exitStatus, isoOf } from "./exits.ts";
-import type { EarlyShim, EarlyShims } from "./shim-prestart.ts";
 import { ShimLimiter } from "./shim-limiter.ts";
 import { type Shim, shimAt, shims } from "./shims.ts";
 import { SharedMemory } from "./shm.ts";
@@ -47,8 +46,6 @@ export interface ContainersOptions {
   readonly appArmor: AppArmor;
   /** Others may have containers in the same containerd. */
   readonly shared: boolean;
-  /** Undefined with a containerd that is not ours. */
-  readonly early: EarlyShims | undefined;
   /** An ended container's task could not be deleted: it is to be looked for later. */
   readonly leftBehind: () => void;
 }
@@ -120,7 +117,6 @@ export class TaskContainers {
       stored,
       log,
       dirOf: (id) => `${this.#fifoDir(id)}-exec`,
-      shimOf: (id) => options.early?.socketOf(id),
     });
   }
 
@@ -154,19 +150,12 @@ export class TaskContainers {
       if (before && !(await settled(before.exit))) throw conflict(`container ${id} is already running`);
       before?.io.discard();
       await before?.reaped;
-      // One that just ended may be about to clear its address away.
-      const shim = before ? undefined : this.#options.early?.start(id);
-      try {
-        const mounts = await this.#stored.create(spec);
-        return await withCgroupWarmup(() => this.#start(spec, mounts, shim));
-      } catch (error) {
-        shim?.end();
-        throw error;
-      }
+      const mounts = await this.#stored.create(spec);
+      return await withCgroupWarmup(() => this.#start(spec, mounts));
     });
   }
 
-  async #start(spec: ContainerSpec, mounts: SnapshotMount[], shim: EarlyShim | undefined): Promise<StartedProcess> {
+  async #start(spec: ContainerSpec, mounts: SnapshotMount[]): Promise<StartedProcess> {
     const { id } = spec;
     const { tasks } = this.#containerd;
     const call = this.#containerd.call({ timeoutMs: BEGIN_MS });
@@ -197,13 +186,11 @@ export class TaskContainers {
       created = true;
       this.#uncertain.delete(id);
       const { pid } = await tasks.start({ containerId: id }, call);
-      shim?.taken(pid);
       this.#exits.started(id, "", pid);
       this.#stored.started(id, record);
       if (isCrun) this.#seccomp.learn(record, this.#crunState(id));
       return this.#track(id, pid, io, exit, record.linux.cgroupsPath);
     } catch (error) {
-      if (created || isTimeout(error)) shim?.leave();
       this.#exits.forget(id);
       await this.#undoStart(id, created, isTimeout(error));
       this.#shm.close(id);
@@ -262,9 +249,7 @@ export class TaskContainers {
       // In this order: the shim gives what is still on its way two seconds, and then drops it.
       await io.finish(grace);
       await this.#deletions.run(() => this.#deleteTask(id));
-      this.#execs.ended(id);
       try {
-        this.#options.early?.ended(id);
         this.#shm.close(id);
         removeTree(this.#fifoDir(id));
       } catch (error) {
@@ -421,7 +406,6 @@ export class TaskContainers {
   /** Ends shims of whose tasks containerd knows nothing (`shims.ts`), with whatever they hold. Gives whether all could be. */
   async sweepShims(socket: string): Promise<boolean> {
     const found = shims(socket, this.#containerd.namespace);
-    this.#options.early?.tidy(new Set(found.map(({ id }) => id)));
     let all = true;
     for (const shim of found) {
       try {

@@ -12,11 +12,10 @@ import { isTimeout, translateStart } from "../containerd/errors.ts";
 import { execProcess } from "../spec/generate.ts";
 import type { ExecSpec, StartedProcess } from "../types.ts";
 import { processAny } from "./encode.ts";
-import { ExecRoutes } from "./exec-calls.ts";
 import { type Exits, exitStatus } from "./exits.ts";
 import { LeftExecs } from "./crash-cleanup.ts";
 import { restoreNullDevice } from "./null-device.ts";
-import { DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
+import { BEGIN_MS, DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, taskIo } from "./stdio.ts";
 import type { StoredContainers } from "./stored.ts";
 
 /**
@@ -25,6 +24,7 @@ import type { StoredContainers } from "./stored.ts";
  * a second, also for the one that this command waits for.
  */
 const AT_ONCE = 4;
+const DELETE_TIMEOUT_MS = 10_000;
 
 /** crun does that for a container's first process only. */
 function adjustOomScore(pid: number, score = 0): void {
@@ -42,14 +42,11 @@ export interface ExecsOptions {
   readonly log: Logger;
   /** Where the directories of a container's commands are. */
   readonly dirOf: (id: string) => string;
-  /** Where a container's shim can be asked without containerd. */
-  readonly shimOf: (id: string) => string | undefined;
 }
 
 export class Execs implements Disposable {
   readonly #options: ExecsOptions;
   readonly #left: LeftExecs;
-  readonly #routes: ExecRoutes;
   /** Our ends of what runs, or is not read to its end, by container. */
   readonly #open = new Map<Stdio, string>();
   readonly #turns = new KeyedSemaphore(AT_ONCE);
@@ -59,7 +56,6 @@ export class Execs implements Disposable {
     const { containerd, exits, log } = options;
     const open = (id: string, execId: string, dir: string) => taskIo(containerd, id, execId, outputsIn(dir));
     this.#left = new LeftExecs({ containerd, exits, log, open });
-    this.#routes = new ExecRoutes(containerd, options.shimOf);
     // An earlier daemon may have ended in the middle of a start.
     restoreNullDevice();
   }
@@ -78,7 +74,6 @@ export class Execs implements Disposable {
     const { containerd, dirOf, exits, stored } = this.#options;
     const { execId } = spec;
     const command = { containerId: id, execId };
-    const calls = await this.#routes.of(id);
     const record = await stored.specOf(id);
     const user = spec.user ? await stored.userOf(id, spec.user, spec.groups) : record.process.user;
     const process = execProcess(record.process, spec, user);
@@ -86,10 +81,12 @@ export class Execs implements Disposable {
     const fifos = makeFifos(dir, { stdin: spec.stdin, tty: spec.tty });
     const raw = exits.expect(id, execId);
     const io = taskIo(containerd, id, execId, fifos);
-    const discard = () => calls.discard(command).catch(() => {});
+    const { tasks } = containerd;
+    const call = (timeoutMs: number) => containerd.call({ timeoutMs });
+    const discard = () => tasks.deleteProcess(command, call(DELETE_TIMEOUT_MS)).catch(() => {});
     try {
-      await calls.add({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) });
-      const { pid } = await calls.start(command).finally(restoreNullDevice);
+      await tasks.exec({ ...command, ...fifos, terminal: spec.tty, spec: processAny(process) }, call(BEGIN_MS));
+      const { pid } = await tasks.start(command, call(BEGIN_MS)).finally(restoreNullDevice);
       exits.started(id, execId, pid);
       adjustOomScore(pid, process.oomScoreAdj);
       this.#open.set(io, id);
@@ -119,11 +116,6 @@ export class Execs implements Disposable {
     this.#left.adopt(id, this.#options.dirOf(id));
   }
 
-  /** The container's task is deleted, and its shim on its way out. */
-  ended(id: string): void {
-    this.#routes.forget(id);
-  }
-
   /** What lies on the host for commands of a container that is gone. */
   forget(id: string): void {
     for (const [io, of] of this.#open) if (of === id) io.discard();
@@ -132,7 +124,6 @@ export class Execs implements Disposable {
 
   [Symbol.dispose](): void {
     this.#left[Symbol.dispose]();
-    this.#routes[Symbol.dispose]();
     for (const io of this.#open.keys()) io.destroy();
   }
 }

@@ -3,8 +3,6 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { CompiledSeccomp } from "../../../src/runtime/compiled-seccomp.ts";
-import { withSearch } from "../../../src/runtime/seccomp-search.ts";
-import { decide } from "./bpf.ts";
 import { bench, output } from "./support.ts";
 
 test("the same profile is given as the program that crun made of it, and does the same; another one is not", async () => {
@@ -44,42 +42,6 @@ test("the same profile is given as the program that crun made of it, and does th
   assert.equal(given("usual"), undefined);
   assert.equal(given("usual2"), program("usual"));
   for (const id of Object.keys(profiles)) await b.runtime.remove(id);
-});
-
-test("the usual profile decides in a few steps what libseccomp's program decides, for every system call", async (t) => {
-  await using b = await bench(undefined, { defaultRuntime: "crun" });
-  const programOf = async (id: string) => {
-    (await b.runtime.start(b.spec(id, ["sleep", "1000"]))).io.discard();
-    return readFileSync(`${b.dir}/run/crun/skein/${id}/seccomp.bpf`);
-  };
-  const learning = t.mock.method(CompiledSeccomp.prototype, "learn", () => {});
-  const theirs = await programOf("theirs");
-  learning.mock.restore();
-  const ours = await programOf("ours");
-  assert.deepEqual(ours, withSearch(theirs));
-  const [X32, answers] = [0x4000_0000, new Set<number>()];
-  const numbers = [...Array.from({ length: 600 }, (_, n) => [n, X32 + n]).flat(), X32 - 1, 0xffff_ffff];
-  // x86-64, x86, AArch64, Arm, none. The arguments: of socket, personality and clone.
-  for (const architecture of [0xc000_003e, 0x4000_0003, 0xc000_00b7, 0x4000_0028, 0]) {
-    for (const number of numbers) {
-      for (const argument of [
-        [0, 0],
-        [38, 0],
-        [39, 0],
-        [40, 0],
-        [40, 1],
-        [0x1000_0000, 0],
-        [0xffff_ffff, 0],
-      ]) {
-        const call = [number, architecture, 0, 0, ...argument];
-        const { answer, steps } = decide(ours, call);
-        assert.equal(answer, decide(theirs, call).answer, String(call));
-        assert.ok(steps < 40, `${call}: ${steps} steps`);
-        answers.add(answer);
-      }
-    }
-  }
-  assert.equal(answers.size, 4, "allowed, EPERM, ENOSYS, killed");
 });
 
 test("what is no program is not kept", () => {

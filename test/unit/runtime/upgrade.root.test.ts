@@ -5,12 +5,13 @@ import { copyFileSync, mkdtempSync, readFileSync, renameSync, rmSync } from "nod
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
-import { SHIM } from "../../../src/runtime/containerd/shim-starter.ts";
 import { findProgram } from "../../../src/runtime/oci.ts";
 import type { Runtime } from "../../../src/runtime/types.ts";
 import { eventually } from "../../support/lab.ts";
 import { newerDocker } from "../../support/newer-docker.ts";
 import { bench, output } from "./support.ts";
+
+const SHIM = "containerd-shim-runc-v2";
 
 test("containerd is restarted when its binary is replaced; containers keep running, and new ones start", async () => {
   const older = dirname(findProgram("containerd") ?? "");

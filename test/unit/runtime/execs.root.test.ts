@@ -1,6 +1,6 @@
-/** Commands by a real shim's own socket, and by containerd. */
+/** Execs against a real containerd: many concurrently, and across a daemon crash. */
 import assert from "node:assert/strict";
-import { existsSync, readFileSync, rmSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { connectContainerd } from "../../../src/runtime/containerd/client.ts";
@@ -8,7 +8,6 @@ import { ownPaths } from "../../../src/runtime/containerd/config.ts";
 import { diskSpaceAt } from "../../../src/runtime/images/disk-space.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
 import { processAny, readRecord } from "../../../src/runtime/tasks/encode.ts";
-import { ExecRoutes } from "../../../src/runtime/tasks/exec-calls.ts";
 import { makeFifos } from "../../../src/runtime/tasks/stdio.ts";
 import type { Runtime } from "../../../src/runtime/types.ts";
 import { eventually } from "../../support/lab.ts";
@@ -19,40 +18,14 @@ const echo = (runtime: Runtime, execId: string) =>
   runtime.exec("c", { ...plain, execId, args: ["sh", "-c", `echo ${execId}; exit 3`] });
 const said = (execId: string) => ({ code: 3, out: `${execId}\n`, err: "" });
 const dirsOf = (b: Bench) => ({ root: `${b.dir}/root`, run: `${b.dir}/run` });
-const shimOf = (b: Bench) => readFileSync(`${ownPaths(dirsOf(b)).shims}/c/address`, "utf8").replace("unix://", "");
-
-test("a command begins without containerd, in each life of its container", async () => {
-  await using b = await bench();
-  const containerd = Number.parseInt(readFileSync(ownPaths(dirsOf(b)).pidFile, "utf8"), 10);
-  assert.ok(containerd > 1);
-  for (const life of ["first", "second"]) {
-    const main = await b.runtime.start(b.spec("c", ["sleep", "100"]));
-    let hasBegun = false;
-    process.kill(containerd, "SIGSTOP");
-    const command = echo(b.runtime, life).finally(() => {
-      hasBegun = true;
-    });
-    await eventually("it has begun", async () => hasBegun, 10_000).finally(() => process.kill(containerd, "SIGCONT"));
-    assert.deepEqual(await output(await command), said(life));
-    await b.runtime.kill("c", 9);
-    await main.exit;
-  }
-});
 
 // All of them let at the shim together would take minutes.
-test("two hundred at once on one connection each get their own", async () => {
+test("200 concurrent execs each get their own output and exit code", async () => {
   await using b = await bench();
   await b.runtime.start(b.spec("c", ["sleep", "100"]));
   const ids = Array.from({ length: 200 }, (_, n) => `e${n}`);
   assert.deepEqual(await Promise.all(ids.map(async (id) => output(await echo(b.runtime, id)))), ids.map(said));
   await eventually("cleared away", async () => !ids.some((id) => existsSync(`${b.dir}/run/io/c-exec/${id}`)));
-});
-
-test("where the shim's socket is gone, containerd passes the calls on", async () => {
-  await using b = await bench();
-  await b.runtime.start(b.spec("c", ["sleep", "100"]));
-  rmSync(shimOf(b));
-  assert.deepEqual(await output(await echo(b.runtime, "e")), said("e"));
 });
 
 test("a daemon dies in the middle of its call: the next one adopts the container, runs commands and clears away", async () => {
@@ -62,18 +35,20 @@ test("a daemon dies in the middle of its call: the next one adopts the container
   const dir = `${b.dir}/run/io/c-exec/cut`;
   const containerd = connectContainerd(address, "skein", diskSpaceAt(b.dir));
   const record = readRecord((await containerd.containers.get({ id: "c" }, containerd.call())).container?.spec);
-  containerd.close();
   assert.ok(record);
   // The dead daemon's part: nobody has the other ends of its FIFOs open, so the start does not return.
-  const routes = new ExecRoutes(containerd, () => shimOf(b));
-  const calls = await routes.of("c");
   const command = { containerId: "c", execId: "cut" };
   const spec = processAny({ ...record.process, args: ["sh", "-c", "echo said; : >/tmp/ran"] });
-  await calls.add({ ...command, ...makeFifos(dir, { stdin: false, tty: false }), terminal: false, spec });
-  const cut = assert.rejects(calls.start(command));
+  await containerd.tasks.exec(
+    { ...command, ...makeFifos(dir, { stdin: false, tty: false }), terminal: false, spec },
+    containerd.call(),
+  );
+  const crash = new AbortController();
+  const cut = assert.rejects(containerd.tasks.start(command, containerd.call({ signal: crash.signal })));
   await eventually("it ran", async () => existsSync(`/proc/${pid}/root/tmp/ran`));
-  routes[Symbol.dispose]();
+  crash.abort();
   await cut;
+  containerd.close();
 
   await using again = await startRuntime({ ...dirsOf(b), cgroupParent: b.cgroupParent, address }, nullLogger);
   assert.equal((await again.adopt("c"))?.pid, pid);
