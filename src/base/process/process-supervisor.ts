@@ -2,13 +2,13 @@
  * A program that this daemon keeps running beside it (containerd, etcd). It has a session of its own and outlives a crash of
  * ours: the next start adopts it. When it ends by itself it is started again, after pauses that grow.
  */
+import { backoffDelay } from "../time/backoff.ts";
 import { type Clock, sleep } from "../time/clock.ts";
 import { messageOf, unavailable } from "../errors.ts";
 import type { Logger } from "../log.ts";
 import { terminate, isAlive, type ProcessRef, processRef, signal, spawnDetached } from "./process.ts";
 
-const FIRST_PAUSE_MS = 100;
-const LONGEST_PAUSE_MS = 5_000;
+const restartBackoff = { firstMs: 100, maxMs: 5_000 };
 /** One that ran for so long is started again after the first pause. */
 const SOUND_MS = 60_000;
 /** An adopted process is nobody's child: its end is noticed by looking. */
@@ -40,7 +40,7 @@ export class ProcessSupervisor {
   readonly #options: ProcessSupervisorOptions;
   #process: ProcessRef | undefined;
   #startedAt = 0;
-  #pause = FIRST_PAUSE_MS;
+  #restarts = 0;
   #attempting = false;
   #restarting: Promise<void> | undefined;
   #stopWatch: () => void = () => {};
@@ -143,16 +143,14 @@ export class ProcessSupervisor {
     const { name, clock, log, worthwhile } = this.#options;
     if (worthwhile?.() === false) return;
     log.error(`${name} ended by itself and is started again`, { pid: process.pid, how });
-    if (clock.steady() - this.#startedAt > SOUND_MS) this.#pause = FIRST_PAUSE_MS;
+    if (clock.steady() - this.#startedAt > SOUND_MS) this.#restarts = 0;
     this.#restarting ??= this.#startAgain(this.#nextPause()).finally(() => {
       this.#restarting = undefined;
     });
   }
 
   #nextPause(): number {
-    const pause = this.#pause;
-    this.#pause = Math.min(pause * 2, LONGEST_PAUSE_MS);
-    return pause;
+    return backoffDelay(restartBackoff, this.#restarts++, this.#options.clock.random);
   }
 
   /** Tries until it is there or not wanted. */

@@ -10,11 +10,14 @@ export interface Clock {
   after(ms: number, fn: () => void): () => void;
   /** Calls `fn` every `ms`; the returned function cancels. */
   every(ms: number, fn: () => void): () => void;
+  /** The source of backoff jitter, from 0 to 1. Simulated clocks omit it and so stay deterministic. */
+  readonly random?: () => number;
 }
 
 /** The machine's clock. A timer that is not cancelled keeps the process alive. */
 export const systemClock: Clock = {
   now: () => Date.now(),
+  random: Math.random,
   steady: () => performance.timeOrigin + performance.now(),
   after(ms, fn) {
     const timer = setTimeout(fn, ms);

@@ -5,6 +5,7 @@
 
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { errnoOf } from "../../base/errors.ts";
+import { backoffDelay } from "../../base/time/backoff.ts";
 import { familyOf, sockaddr } from "./inet.ts";
 import * as libc from "../libc.ts";
 import type { NetNs } from "../types.ts";
@@ -19,8 +20,7 @@ const PMTUDISC_PROBE = 3;
 const headers = { 4: 20, 6: 40 } as const;
 const ICMP_HEADER = 8;
 const types = { 4: { request: 8, reply: 0 }, 6: { request: 128, reply: 129 } } as const;
-const FIRST_POLL_MS = 1;
-const MOST_POLL_MS = 20;
+const pollBackoff = { firstMs: 1, maxMs: 20 };
 
 export interface EchoOptions {
   readonly from: string;
@@ -90,7 +90,7 @@ async function answered(fd: number, family: 4 | 6, sent: Buffer, options: EchoOp
   const { clock, timeoutMs, signal } = options;
   const until = clock.steady() + timeoutMs;
   const buffer = Buffer.alloc(1 << 16);
-  for (let wait = FIRST_POLL_MS; ; wait = Math.min(MOST_POLL_MS, wait * 2)) {
+  for (let attempt = 0; ; attempt++) {
     for (let length = received(fd, buffer); length >= 0; length = received(fd, buffer)) {
       // Raw sockets of IPv4 give the IP header along.
       const at = family === 4 ? ((buffer[0] ?? 0) & 15) * 4 : 0;
@@ -99,7 +99,7 @@ async function answered(fd: number, family: 4 | 6, sent: Buffer, options: EchoOp
     }
     const left = until - clock.steady();
     if (left <= 0) return false;
-    await sleep(clock, Math.min(wait, left), signal);
+    await sleep(clock, Math.min(backoffDelay(pollBackoff, attempt), left), signal);
   }
 }
 

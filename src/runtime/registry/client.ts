@@ -3,6 +3,7 @@ import * as z from "zod";
 import { type Clock, sleep, systemClock } from "../../base/time/clock.ts";
 import { notFound, SkeinError } from "../../base/errors.ts";
 import { pushAll } from "../../base/collections/list.ts";
+import { backoffDelay } from "../../base/time/backoff.ts";
 import { sha256 } from "../images/content.ts";
 import { mediaTypes } from "../images/manifest.ts";
 import { digestPattern, familiar, type Reference, repositoryOf } from "../images/reference.ts";
@@ -24,8 +25,7 @@ const tagsAnswer = z.object({ tags: z.array(z.string()).nullish() });
 /** How often a broken download is taken up again where it broke off, unless it is said. */
 const ATTEMPTS = 5;
 /** Before the first time; doubled each time. */
-const FIRST_PAUSE_MS = 100;
-const LONGEST_PAUSE_MS = 10_000;
+const resumeBackoff = { firstMs: 100, maxMs: 10_000 };
 
 export interface FetchedManifest {
   readonly bytes: Buffer;
@@ -133,7 +133,7 @@ export class RegistryClient {
         signal?.throwIfAborted();
         const wasRetried = !response && waitAfterError(error) !== undefined;
         if (error instanceof SkeinError || wasRetried || attempt >= attempts) throw error;
-        await sleep(this.#clock, Math.min(FIRST_PAUSE_MS * 2 ** attempt, LONGEST_PAUSE_MS), signal);
+        await sleep(this.#clock, backoffDelay(resumeBackoff, attempt, this.#clock.random), signal);
       }
     }
   }

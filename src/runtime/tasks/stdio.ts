@@ -12,6 +12,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { deferred, Emitter } from "../../base/async.ts";
 import { errnoOf } from "../../base/errors.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
+import { backoffDelay } from "../../base/time/backoff.ts";
 import type { Containerd } from "../containerd/client.ts";
 import { ignoreNotFound } from "../containerd/errors.ts";
 import { mkfifo } from "../libc.ts";
@@ -194,8 +195,8 @@ export class Stdio implements ProcessIo {
         stdin.once("close", () => resolve());
         stdin.end(() => stdin.destroy());
       });
-      for (let ms = 1; !this.#isOver && lacksReader(this.#stdinPath); ms = Math.min(2 * ms, READER_MS)) {
-        await delay(ms);
+      for (let attempt = 0; !this.#isOver && lacksReader(this.#stdinPath); attempt++) {
+        await delay(backoffDelay({ firstMs: 1, maxMs: READER_MS }, attempt));
       }
     } finally {
       // Our end goes first, with all that was written in the pipe: the shim then sees end of file behind it.

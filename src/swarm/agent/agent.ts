@@ -11,6 +11,7 @@ import { type Clock, sleep } from "../../base/time/clock.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { swarmId } from "../../base/id.ts";
 import type { Logger } from "../../base/log.ts";
+import { backoffDelay } from "../../base/time/backoff.ts";
 import { isDuplicateText } from "../duplicates.ts";
 import type { Executor } from "../types.ts";
 import { Attachments } from "./attachments.ts";
@@ -24,7 +25,7 @@ import { Worker } from "./worker.ts";
 
 /** The host describes itself anew this often; a change is told by a new session. */
 const DESCRIBE_MS = 20_000;
-const backoffMs = { step: 100, factor: 2, max: 8_000 };
+const sessionBackoff = { firstMs: 100, maxMs: 8_000, jitter: 1 };
 
 export interface AgentOptions {
   readonly nodeId: string;
@@ -204,13 +205,13 @@ export class Agent implements AsyncDisposable {
   async #run(): Promise<void> {
     const { clock, localManager, log, remotes, random = Math.random } = this.#options;
     const { signal } = this.#closing;
-    let backoff = 0;
+    let attempt = 0;
     while (!signal.aborted) {
       const peer = localManager?.() ?? this.#kept?.peer ?? remotes.select(random);
       if (!peer) log.warn("no manager is known");
       const registered = peer !== undefined && (await this.#runOnce(peer));
-      backoff = Math.min(backoffMs.step + backoffMs.factor * (registered ? 0 : backoff), backoffMs.max);
-      await sleep(clock, random() * backoff, signal).catch(() => {});
+      if (registered) attempt = 0;
+      await sleep(clock, backoffDelay(sessionBackoff, attempt++, random), signal).catch(() => {});
     }
     this.#kept?.connection.close();
   }

@@ -1,9 +1,10 @@
 /** Runs a job for the newest of a series of values, one at a time, and again after a failure. */
 import { type Deferred, deferred } from "../../base/async.ts";
-import { type Clock, sleep } from "../../base/time/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
+import { Backoff } from "../../base/time/backoff.ts";
 
-const retryMs = { first: 500, max: 8_000 };
+const retryBackoff = { firstMs: 500, maxMs: 8_000 };
 
 interface Turn<T> {
   readonly value: T;
@@ -49,17 +50,16 @@ export class CoalescingRunner<T> {
   async #pump(): Promise<void> {
     if (this.#busy) return;
     this.#busy = true;
-    let wait = retryMs.first;
+    const backoff = new Backoff(this.#clock, retryBackoff);
     while (this.#next && !this.#closed.signal.aborted) {
       const current: Turn<T> = this.#next;
       this.#next = undefined;
       try {
         await this.#job(current.value).finally(() => current.tried.resolve());
-        wait = retryMs.first;
+        backoff.reset();
       } catch (error) {
         this.#log.warn(`${this.#what} failed; it is tried again`, { error });
-        await sleep(this.#clock, wait, this.#closed.signal).catch(() => {});
-        wait = Math.min(2 * wait, retryMs.max);
+        await backoff.wait(this.#closed.signal).catch(() => {});
         this.#next ??= current;
       }
     }

@@ -8,9 +8,10 @@ import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState, type TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
 import { deferred, Emitter, Mutex } from "../../base/async.ts";
 import { createYielder } from "../../base/yield.ts";
-import { type Clock, sleep } from "../../base/time/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { Backoff } from "../../base/time/backoff.ts";
 import type { Executor, TaskController } from "../types.ts";
 import { changesOf } from "./assignments.ts";
 import type { Attachments } from "./attachments.ts";
@@ -21,7 +22,7 @@ import { TaskRunner } from "./task-runner.ts";
 import { ended, isTransitional, isTerminal, rejected } from "./transitions.ts";
 
 /** What a task left on this host is tried again to remove after this long, doubling. */
-const removeRetryMs = { first: 1_000, max: 60_000 };
+const removeBackoff = { firstMs: 1_000, maxMs: 60_000 };
 
 export interface WorkerOptions {
   readonly executor: Executor;
@@ -309,7 +310,7 @@ export class Worker {
   async #removeFully(runner: TaskRunner, options: { volumes: boolean }): Promise<void> {
     const { clock, db, log } = this.#options;
     const { signal } = this.#closing;
-    let wait = removeRetryMs.first;
+    const backoff = new Backoff(clock, removeBackoff);
     while (!signal.aborted) {
       try {
         await runner.remove(signal, options);
@@ -319,8 +320,7 @@ export class Worker {
         if (signal.aborted) return;
         log.warn("removing a task failed; it is tried again", { task: runner.task.id, error });
       }
-      await sleep(clock, wait, signal).catch(() => {});
-      wait = Math.min(2 * wait, removeRetryMs.max);
+      await backoff.wait(signal).catch(() => {});
     }
   }
 }

@@ -4,6 +4,7 @@
  */
 import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
+import { backoffDelay } from "../../base/time/backoff.ts";
 
 interface LoopOptions {
   readonly name: string;
@@ -14,7 +15,7 @@ interface LoopOptions {
   readonly work: () => Promise<void> | void;
 }
 
-const MAX_PAUSE_MS = 5_000;
+const retryBackoff = { firstMs: 100, maxMs: 5_000 };
 const MAX_REST_MS = 500;
 
 export class ReconcileLoop {
@@ -24,7 +25,7 @@ export class ReconcileLoop {
   #busy = false;
   #again = false;
   #closed = false;
-  #pause = 100;
+  #failures = 0;
   /** Until then it rests from the last tick. */
   #restUntil = 0;
 
@@ -67,12 +68,11 @@ export class ReconcileLoop {
     const started = this.#options.clock.steady();
     try {
       await this.#options.work();
-      this.#pause = 100;
+      this.#failures = 0;
     } catch (error) {
       if (!this.#closed) {
         this.#options.log.warn(`${this.#options.name} failed, trying again`, { error });
-        this.markIn(this.#pause);
-        this.#pause = Math.min(this.#pause * 2, MAX_PAUSE_MS);
+        this.markIn(backoffDelay(retryBackoff, this.#failures++, this.#options.clock.random));
       }
     } finally {
       this.#busy = false;

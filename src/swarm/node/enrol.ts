@@ -1,14 +1,15 @@
 /** From a join token to a certificate: the part of joining that needs patience. */
-import { type Clock, sleep } from "../../base/time/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { Backoff } from "../../base/time/backoff.ts";
 import { anonymousConnection } from "../ca/transport.ts";
 import { downloadRoot, requestCertificate } from "./certificate-client.ts";
 import { NodeIdentity } from "./identity.ts";
 import { type StoredNode, writeState } from "./state-file.ts";
 
 /** A join that failed is tried again after this, doubling. */
-const againMs = { first: 200, max: 30_000 };
+const joinBackoff = { firstMs: 200, maxMs: 30_000 };
 
 export interface EnrolOptions {
   readonly clock: Clock;
@@ -28,7 +29,7 @@ export async function enrol(
 ): Promise<{ identity: NodeIdentity; state: StoredNode }> {
   const { clock, log, signal } = options;
   writeState(stateDir, state);
-  let wait = againMs.first;
+  const backoff = new Backoff(clock, joinBackoff);
   for (;;) {
     try {
       return await once(stateDir, state, options);
@@ -39,8 +40,7 @@ export async function enrol(
       if (hopeless || options.giveUp()) throw error;
       log.warn("joining failed; it is tried again", { error });
     }
-    await sleep(clock, wait, signal);
-    wait = Math.min(2 * wait, againMs.max);
+    await backoff.wait(signal);
   }
 }
 

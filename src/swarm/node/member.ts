@@ -7,9 +7,10 @@ import type { SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { IssuanceStatus_State, NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
-import { type Clock, sleep } from "../../base/time/clock.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { type Channel, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
+import { Backoff } from "../../base/time/backoff.ts";
 import { Agent } from "../agent/agent.ts";
 import { type ManagerPeer, Remotes } from "../agent/remotes.ts";
 import { openTaskDb } from "../agent/task-db.ts";
@@ -302,12 +303,13 @@ export class SwarmMember implements AsyncDisposable {
     const { clock, log, startManager } = this.#options;
     const own = this.identity.nodeId;
     const remotes = () => this.remotes.peers().flatMap(({ addr, nodeId }) => (nodeId === own ? [] : [addr]));
-    for (let wait = 500; !signal.aborted && this.#role !== NodeRole.WORKER; wait = Math.min(2 * wait, 10_000)) {
+    const backoff = new Backoff(clock, { firstMs: 500, maxMs: 10_000 });
+    while (!signal.aborted && this.#role !== NodeRole.WORKER) {
       try {
         return await startManager(remotes, signal);
       } catch (error) {
         log.error("the manager of this node could not be started; it is tried again", { error });
-        await sleep(clock, wait, signal).catch(() => {});
+        await backoff.wait(signal).catch(() => {});
       }
     }
     return undefined;

@@ -5,6 +5,7 @@
 import { Emitter, Mutex } from "../../base/async.ts";
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
+import { Backoff } from "../../base/time/backoff.ts";
 import { validityOf } from "../ca/certificates.ts";
 import { forgetUnlockKey } from "../ca/files.ts";
 import type { Manager } from "../manager/types.ts";
@@ -27,7 +28,7 @@ const CLOCK_LOOK_MS = 2_000;
 const CHECK_MS = 3_000;
 const SELF_RENEWAL_RETRY_MS = 30_000;
 /** A member that could not start tries again after this, doubling. */
-const comeBackMs = { first: 200, max: 30_000 };
+const restoreBackoff = { firstMs: 200, maxMs: 30_000 };
 
 export interface MembershipOptions extends ManagerParts {
   readonly random: () => number;
@@ -231,10 +232,9 @@ export class Membership {
     };
     if (await once()) return;
     const again = async () => {
-      let wait = comeBackMs.first;
+      const backoff = new Backoff(clock, restoreBackoff);
       do {
-        await sleep(clock, wait, abort.signal);
-        wait = Math.min(2 * wait, comeBackMs.max);
+        await backoff.wait(abort.signal);
       } while (!(await once()));
     };
     phase.done = again();

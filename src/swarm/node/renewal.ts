@@ -1,6 +1,7 @@
 /** Renews the node's certificate well before it ends, and at once when asked. (SwarmKit: ca/renewer.go) */
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
+import { backoffDelay } from "../../base/time/backoff.ts";
 import { READMISSION } from "./messages.ts";
 
 const MINUTE_MS = 60_000;
@@ -22,7 +23,7 @@ export function renewalTime(validity: { notBefore: number; notAfter: number }, r
 
 /** How long to wait after the n-th failure (0, 1, …): random below a limit that doubles. */
 export function retryDelay(failures: number, random: () => number): number {
-  const limit = Math.min(retryMs.base + retryMs.base * 2 ** Math.min(failures, 20), retryMs.max);
+  const limit = retryMs.base + backoffDelay({ firstMs: retryMs.base, maxMs: retryMs.max - retryMs.base }, failures);
   return random() * limit;
 }
 

@@ -14,6 +14,7 @@ import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
 import { readFileIfAny, writeFileAtomicNoSync } from "../../../base/storage/file.ts";
 import type { Logger } from "../../../base/log.ts";
+import { backoffDelay } from "../../../base/time/backoff.ts";
 import type { FollowNotifier } from "../follow-notifier.ts";
 import { type ReceiverLink, openLink, withinMs } from "./connection.ts";
 import { PartialLines } from "./partial-lines.ts";
@@ -208,7 +209,7 @@ export class LogForwarder implements Disposable {
       this.#failures = 0;
       return;
     }
-    const pause = Math.min(retry.longest, retry.first * 1.5 ** Math.min(this.#failures - 1, 50));
+    const pause = backoffDelay({ firstMs: retry.first, maxMs: retry.longest, factor: 1.5 }, this.#failures - 1);
     await sleep(clock, pause, this.#stop.signal);
   }
 

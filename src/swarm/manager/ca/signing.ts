@@ -19,6 +19,7 @@ import {
 import type { Clock } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
+import { backoffDelay } from "../../../base/time/backoff.ts";
 import { MANAGER_OU, normalPem, type RootCa, signCsr, WORKER_OU } from "../../ca/certificates.ts";
 import { NotSigned } from "../../ca/cfssl.ts";
 import { Unreachable } from "../../ca/external.ts";
@@ -30,7 +31,7 @@ import { RateLimitedWarning } from "../server/unauthenticated-limits.ts";
 
 const { ISSUED, FAILED, PENDING, RENEW } = IssuanceStatus_State;
 /** Pauses after a failure, doubling. Milliseconds; SwarmKit's is always ten seconds. */
-const pauseMs = { first: 500, max: 10_000 };
+const signingBackoff = { firstMs: 500, maxMs: 10_000 };
 /** Requests that an authority has at a time. */
 const AT_ONCE = 8;
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
@@ -76,7 +77,7 @@ class Patience {
   }
 
   failed(now: number): void {
-    this.#until = now + Math.min(pauseMs.first * 2 ** Math.min(this.#failures++, 10), pauseMs.max);
+    this.#until = now + backoffDelay(signingBackoff, this.#failures++);
   }
 }
 

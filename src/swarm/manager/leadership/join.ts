@@ -1,12 +1,13 @@
 /** How a manager asks the others to take it in. */
 import { type JoinResponse, Managers } from "#proto/skein/swarm/managers_pb.js";
-import { type Clock, sleep } from "../../../base/time/clock.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import { SkeinError } from "../../../base/errors.ts";
 import { type Channel, grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
+import { Backoff } from "../../../base/time/backoff.ts";
 
 const CALL_MS = 10_000;
-const waitMs = { first: 200, max: 2_000 };
+const joinBackoff = { firstMs: 200, maxMs: 2_000 };
 
 export interface JoinOptions {
   /** Where this manager is reached. */
@@ -25,7 +26,7 @@ export interface JoinOptions {
  */
 export async function requestJoin(options: JoinOptions): Promise<JoinResponse> {
   const { addr, clock, connect, log, remotes, signal } = options;
-  let wait = waitMs.first;
+  const backoff = new Backoff(clock, joinBackoff);
   for (let turn = 0; ; turn++) {
     const known = remotes().filter((remote) => remote !== addr);
     const remote = known[turn % known.length];
@@ -49,7 +50,6 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResponse> {
     } finally {
       channel.close();
     }
-    await sleep(clock, wait, signal);
-    wait = Math.min(2 * wait, waitMs.max);
+    await backoff.wait(signal);
   }
 }

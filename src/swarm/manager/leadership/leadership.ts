@@ -4,9 +4,10 @@
  */
 import { create } from "@bufbuild/protobuf";
 import { ManagerStatusSchema, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
-import { type Clock, sleep } from "../../../base/time/clock.ts";
+import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import { afterResponsive } from "../../../base/time/responsive-time.ts";
+import { Backoff } from "../../../base/time/backoff.ts";
 import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { LeaderServices } from "../leader-services.ts";
@@ -151,7 +152,8 @@ export class Leadership {
   async #settle({ backend, standing, store }: Open): Promise<void> {
     if (this.#current) return;
     const { alone, clock, closing, log, nodeId, prepare } = this.#options;
-    for (let wait = 100; standing.leading && !closing.aborted; wait = Math.min(2 * wait, 1_000)) {
+    const backoff = new Backoff(clock, { firstMs: 100, maxMs: 1_000 });
+    while (standing.leading && !closing.aborted) {
       const { term } = standing.current;
       const isMine = () => standing.leading && standing.current.term === term;
       try {
@@ -170,7 +172,7 @@ export class Leadership {
         return;
       } catch (error) {
         log.warn("the lead could not be taken, trying again", { error });
-        await sleep(clock, wait, closing).catch(() => {});
+        await backoff.wait(closing).catch(() => {});
       }
     }
   }

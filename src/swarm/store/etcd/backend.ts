@@ -22,6 +22,7 @@ import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf, unavailable } from "../../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import type { Logger } from "../../../base/log.ts";
+import { Backoff } from "../../../base/time/backoff.ts";
 import {
   type StoreBackend,
   type CommitResult,
@@ -268,7 +269,8 @@ export class EtcdBackend implements StoreBackend {
       this.#abandoned = [...this.#abandoned.slice(1 - MAX_ABANDONED), number];
       return new OutcomeUnknown(reason);
     };
-    for (let wait = 20, retried = false; ; wait = Math.min(wait * 2, 500), retried = true) {
+    const backoff = new Backoff(this.#clock, { firstMs: 20, maxMs: 500 });
+    for (let retried = false; ; retried = true) {
       try {
         return { response: await this.#client().kv.txn(request, { timeoutMs: CALL_TIMEOUT_MS, signal }), retried };
       } catch (error) {
@@ -277,7 +279,7 @@ export class EtcdBackend implements StoreBackend {
         if (!this.#leads()) throw abandon("the manager lost leadership");
         if (!passing(error) || this.#clock.steady() >= deadline) throw abandon(grpcMessageOf(error));
         this.#log.warn("etcd does not answer, trying again", { error });
-        await sleep(this.#clock, wait, signal).catch(() => {});
+        await backoff.wait(signal).catch(() => {});
       }
     }
   }
