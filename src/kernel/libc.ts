@@ -47,9 +47,6 @@ const raw = {
   openat2: lib.func("long syscall(long number, long dir, str path, void *how, long length)") as Call<
     [number, number, string, Buffer, number]
   >,
-  renameat2: lib.func("int renameat2(int fromDir, str from, int toDir, str to, uint flags)") as Call<
-    [number, string, number, string, number]
-  >,
   close: lib.func("int close(int fd)") as Call<[number]>,
   flock: lib.func("int flock(int fd, int operation)") as Call<[number, number]>,
   sigmask: lib.func("int pthread_sigmask(int how, void *set, void *old)") as Call<[number, Buffer, Buffer | null]>,
@@ -114,12 +111,6 @@ export function umount2(target: string, flags: number): void {
 }
 
 const AT_FDCWD = -100;
-
-/** Each of two names means what the other meant, in one step. */
-export function exchange(one: string, other: string): void {
-  const RENAME_EXCHANGE = 2;
-  check(`exchange ${one} and ${other}`, () => raw.renameat2(AT_FDCWD, one, AT_FDCWD, other, RENAME_EXCHANGE));
-}
 
 /** A bind mount that is nowhere yet. By its number, as the next: C libraries before 2.36 have no function for it. */
 export function cloneMount(source: string): number {

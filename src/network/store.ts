@@ -3,15 +3,14 @@
  * power loss (networks, the place in the cluster) waits for the disk.
  * Address leases are not kept apart: they are the addresses of the endpoints.
  */
-import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
 import * as z from "zod";
 import { DurableFiles } from "../base/storage/durable-files.ts";
-import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
+import { readFileIfAny, replaceFile, TEMPORARY_SUFFIX, writeFileAtomic } from "../base/storage/file.ts";
 import { parseDocument } from "../base/storage/storage-versions.ts";
 import type { Logger } from "../base/log.ts";
 import { type UnreadableRecord, unreadableRecord } from "../base/storage/unreadable-records.ts";
-import { writeVolatileFile } from "../kernel/volatile-file.ts";
 import type { NetworkState, SandboxState } from "./state.ts";
 import type { ClusterNetworking, WireguardHost } from "./types.ts";
 
@@ -149,12 +148,6 @@ export type CachedRecord = z.infer<typeof records>[number];
 /** File names are ids; anything else would leave the directory. */
 const fileOf = (id: string) => `${id.replaceAll(/[^\w.-]/g, "_")}.json`;
 
-/** Whole or not at all for whoever reads it, also after the daemon was killed; not after power loss. */
-function replaceFile(path: string, content: string): void {
-  writeFileSync(`${path}.tmp`, content, { mode: 0o600 });
-  renameSync(`${path}.tmp`, path);
-}
-
 export class NetworkStore {
   readonly #networks: string;
   readonly #sandboxes: string;
@@ -175,6 +168,10 @@ export class NetworkStore {
     mkdirSync(this.#networks, { recursive: true, mode: 0o700 });
     mkdirSync(this.#sandboxes, { recursive: true, mode: 0o700 });
     mkdirSync(this.#records, { recursive: true, mode: 0o700 });
+    // A daemon that was killed during a write leaves a temporary file.
+    for (const parent of [dir, this.#records]) {
+      for (const file of readdirSync(parent)) if (file.endsWith(TEMPORARY_SUFFIX)) this.#forget(join(parent, file));
+    }
   }
 
   saveNetwork(state: NetworkState): Promise<void> {
@@ -189,7 +186,7 @@ export class NetworkStore {
 
   /** A sandbox does not outlive the machine's run, so its file need not either: no wait for the disk. */
   saveSandbox(state: SandboxState): void {
-    writeVolatileFile(join(this.#sandboxes, fileOf(state.id)), JSON.stringify(state));
+    replaceFile(join(this.#sandboxes, fileOf(state.id)), JSON.stringify(state));
   }
 
   deleteSandbox(id: string): void {
@@ -242,7 +239,7 @@ export class NetworkStore {
     // What a power cut has emptied, or a kill has left beside its file.
     for (const file of readdirSync(this.#sandboxes)) {
       const path = join(this.#sandboxes, file);
-      if (file.endsWith(".tmp") || statSync(path, { throwIfNoEntry: false })?.size === 0) this.#forget(path);
+      if (file.endsWith(TEMPORARY_SUFFIX) || statSync(path, { throwIfNoEntry: false })?.size === 0) this.#forget(path);
     }
     return this.#read<SandboxState>("sandbox", this.#sandboxes, sandbox);
   }

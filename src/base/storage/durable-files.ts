@@ -2,10 +2,10 @@
  * Files that must outlive a power cut, written while others go on. A disk that somebody keeps busy takes a second to flush, and the
  * daemon's thread also answers names and sends heartbeats.
  */
-import { randomBytes } from "node:crypto";
-import { closeSync, fsync, mkdirSync, openSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { closeSync, fsync, mkdirSync, openSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
 import { Semaphore } from "../async.ts";
+import { PendingFile } from "./file.ts";
 
 /** Node has four threads for all that waits: lookups of names, packing and large files keep two. */
 const flushes = new Semaphore(() => 2);
@@ -82,18 +82,10 @@ async function replace(path: string, write: Write): Promise<void> {
   write.hasBegun = true;
   if (!file.isWanted) return;
   mkdirSync(dirname(path), { recursive: true });
-  const temporary = `${path}.${randomBytes(4).toString("hex")}.tmp`;
-  const fd = openSync(temporary, "wx", 0o600);
-  let isInPlace = false;
-  try {
-    writeFileSync(fd, write.text);
-    await flush(fd);
-    if (!file.isWanted) return;
-    renameSync(temporary, path);
-    isInPlace = true;
-  } finally {
-    closeSync(fd);
-    if (!isInPlace) rmSync(temporary, { force: true });
-  }
+  using pending = new PendingFile(path);
+  writeFileSync(pending.fd, write.text);
+  await flush(pending.fd);
+  if (!file.isWanted) return;
+  pending.commit();
   await flushNames(dirname(path));
 }

@@ -12,10 +12,9 @@ import {
   readFileSync,
   readSync,
   renameSync,
+  rmSync,
   statSync,
-  unlinkSync,
   writeFileSync,
-  writeSync,
 } from "node:fs";
 import { dirname } from "node:path";
 import { errnoOf } from "../errors.ts";
@@ -39,32 +38,70 @@ export function isEmptyDirectory(path: string, but?: string): boolean {
   }
 }
 
-/** As `writeFileAtomic` whatever ends the process, but after power loss the new file may be empty. No disk is waited for. */
-export function writeFileAtomicNoSync(path: string, content: string | Uint8Array, mode = 0o600): void {
-  mkdirSync(dirname(path), { recursive: true });
-  const temporary = `${path}.${randomBytes(4).toString("hex")}.tmp`;
-  writeFileSync(temporary, content, { mode, flag: "wx" });
-  renameSync(temporary, path);
+/** The suffix of a `PendingFile`'s temporary file, which a killed process leaves behind. */
+export const TEMPORARY_SUFFIX = ".tmp";
+
+/** A temporary file next to `path` that replaces it atomically, by rename(2). Disposal removes it unless it was committed. */
+export class PendingFile implements Disposable {
+  readonly fd: number;
+  readonly #path: string;
+  readonly #temporary: string;
+  #closed = false;
+  #committed = false;
+
+  constructor(path: string, mode = 0o600) {
+    this.#path = path;
+    this.#temporary = `${path}.${randomBytes(4).toString("hex")}${TEMPORARY_SUFFIX}`;
+    this.fd = openSync(this.#temporary, "wx", mode);
+  }
+
+  /** Closes the file before renaming it, because a program that is open for writing cannot be executed (ETXTBSY). */
+  commit(): void {
+    this.#close();
+    renameSync(this.#temporary, this.#path);
+    this.#committed = true;
+  }
+
+  [Symbol.dispose](): void {
+    if (this.#committed) return;
+    try {
+      this.#close();
+    } finally {
+      rmSync(this.#temporary, { force: true });
+    }
+  }
+
+  #close(): void {
+    if (this.#closed) return;
+    this.#closed = true;
+    closeSync(this.fd);
+  }
 }
 
-/** Writes a file so that after power loss either the old or the new content is there, whole. */
+/**
+ * Replaces a file in an existing directory atomically, without fsync. The file is complete even if the process is killed,
+ * but may be empty after a power loss.
+ */
+export function replaceFile(path: string, content: string | Uint8Array, mode = 0o600): void {
+  using file = new PendingFile(path, mode);
+  writeFileSync(file.fd, content);
+  file.commit();
+}
+
+/** Like `replaceFile`, but creates the directory first. */
+export function writeFileAtomicNoSync(path: string, content: string | Uint8Array, mode = 0o600): void {
+  mkdirSync(dirname(path), { recursive: true });
+  replaceFile(path, content, mode);
+}
+
+/** Replaces a file atomically and durably: after a power loss it has either the old or the new content. */
 export function writeFileAtomic(path: string, content: string | Uint8Array, mode = 0o600): void {
-  const dir = dirname(path);
-  mkdirSync(dir, { recursive: true });
-  const temporary = `${path}.${randomBytes(4).toString("hex")}.tmp`;
-  const bytes = typeof content === "string" ? Buffer.from(content) : content;
-  const fd = openSync(temporary, "wx", mode);
-  try {
-    for (let done = 0; done < bytes.length; ) done += writeSync(fd, bytes, done);
-    fsyncSync(fd);
-  } catch (error) {
-    unlinkSync(temporary);
-    throw error;
-  } finally {
-    closeSync(fd);
-  }
-  renameSync(temporary, path);
-  syncDirectory(dir);
+  mkdirSync(dirname(path), { recursive: true });
+  using file = new PendingFile(path, mode);
+  writeFileSync(file.fd, content);
+  fsyncSync(file.fd);
+  file.commit();
+  syncDirectory(dirname(path));
 }
 
 /** When it returns, names that came into the directory or went are so after power loss, too. */

@@ -6,12 +6,13 @@
  * power failure the containers are gone with whatever was not written, and a task that is taken up in an older state
  * only finds again what it did. A burst of tasks would otherwise spend its time in fsync.
  */
-import { mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
+import { replaceFile, TEMPORARY_SUFFIX } from "../../base/storage/file.ts";
 
 export interface StoredTask {
   readonly task: Task;
@@ -30,7 +31,8 @@ export interface TaskDb {
 
 const ASSIGNED = ".task";
 const REMOVING = ".removing";
-const UNFINISHED = ".new";
+/** Earlier versions named their temporary files with this suffix. */
+const LEGACY_TEMPORARY = ".new";
 
 /** Tasks in `dir`; files that cannot be read are logged and left. */
 export function openTaskDb(dir: string, log: Logger): TaskDb {
@@ -48,7 +50,7 @@ export function openTaskDb(dir: string, log: Logger): TaskDb {
     load() {
       const found: StoredTask[] = [];
       for (const name of readdirSync(dir).sort()) {
-        if (name.endsWith(UNFINISHED)) drop(name);
+        if (name.endsWith(TEMPORARY_SUFFIX) || name.endsWith(LEGACY_TEMPORARY)) drop(name);
         if (!name.endsWith(ASSIGNED) && !name.endsWith(REMOVING)) continue;
         try {
           const task = fromBinary(TaskSchema, readFileSync(join(dir, name)));
@@ -66,15 +68,8 @@ export function openTaskDb(dir: string, log: Logger): TaskDb {
     },
     unread: () => [...unread],
     put(task, gone = false) {
-      const target = path(task.id, gone ? REMOVING : ASSIGNED);
-      try {
-        writeFileSync(`${target}${UNFINISHED}`, toBinary(TaskSchema, task), { mode: 0o600 });
-        renameSync(`${target}${UNFINISHED}`, target);
-        unread.delete(task.id);
-      } catch (error) {
-        drop(`${task.id}${gone ? REMOVING : ASSIGNED}${UNFINISHED}`);
-        throw error;
-      }
+      replaceFile(path(task.id, gone ? REMOVING : ASSIGNED), toBinary(TaskSchema, task));
+      unread.delete(task.id);
       if (gone) drop(`${task.id}${ASSIGNED}`);
     },
     delete(id) {
