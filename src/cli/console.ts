@@ -2,11 +2,13 @@
  * `skein console`: a page in the browser, served by this process for as long as it runs; to this machine alone by a link, or
  * with `--listen` to a team that signs in.
  */
+import { isIP } from "node:net";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { Command, InvalidArgumentError } from "commander";
 import { invalid } from "../base/errors.ts";
+import { splitHostPort } from "../base/net/host-port.ts";
 import { startConsole } from "../console/single-user.ts";
 import { call, type EngineAddress, targetOf } from "../console/client.ts";
 import { hashPassword } from "../console/team/passwords.ts";
@@ -42,9 +44,10 @@ function parsePort(text: string): number {
 }
 
 function parseListen(text: string): ListenAddress {
-  const [, host, port = ""] = /^(\[[0-9a-fA-F:.]+\]|[^:[\]/\s]+):(\d+)$/.exec(text) ?? [];
-  if (!host) throw new InvalidArgumentError("expected ADDRESS:PORT, such as 0.0.0.0:8443");
-  return { host: host.replace(/^\[|\]$/g, ""), port: parsePort(port) };
+  const { host, port } = splitHostPort(text) ?? {};
+  if (!host || port === undefined || /[/\s]/.test(host) || (text.startsWith("[") && !isIP(host)))
+    throw new InvalidArgumentError("expected ADDRESS:PORT, such as 0.0.0.0:8443");
+  return { host, port: parsePort(String(port)) };
 }
 
 function parseHours(text: string): number {

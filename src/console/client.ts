@@ -5,6 +5,7 @@ import { request as tlsRequest } from "node:https";
 import { join } from "node:path";
 import type { Duplex } from "node:stream";
 import { type ErrorCode, errnoOf, errorCodes, invalid, messageOf, SkeinError } from "../base/errors.ts";
+import { splitHostPort } from "../base/net/host-port.ts";
 
 const OWN_SOCKET = "unix:///run/skein/docker.sock";
 /** An engine that is busy with a thousand containers may take a while. */
@@ -21,13 +22,13 @@ export function targetOf(host: string | undefined, env: Readonly<Record<string, 
   const address = host || env.DOCKER_HOST || OWN_SOCKET;
   const unix = /^unix:\/\/(\/.+)$/.exec(address);
   if (unix?.[1]) return { kind: "unix", path: unix[1] };
-  const tcp = /^(?:tcp|https?):\/\/(\[[0-9a-fA-F:]+\]|[^/:[\]]+)(?::(\d+))?\/?$/.exec(address);
-  if (!tcp?.[1]) {
+  const tcp = splitHostPort(/^(?:tcp|https?):\/\/([^/]+)\/?$/.exec(address)?.[1] ?? "");
+  if (!tcp?.host) {
     throw invalid(`cannot ask ${address}: expected unix:///path/of/docker.sock or tcp://host:port`);
   }
   const verify = Boolean(env.DOCKER_TLS_VERIFY) || address.startsWith("https:");
   const certs = verify ? env.DOCKER_CERT_PATH || join(env.HOME ?? "/root", ".docker") : undefined;
-  return { kind: "tcp", host: tcp[1].replace(/^\[|\]$/g, ""), port: Number(tcp[2] ?? (verify ? 2376 : 2375)), certs };
+  return { kind: "tcp", host: tcp.host, port: tcp.port ?? (verify ? 2376 : 2375), certs };
 }
 
 function shown(target: EngineAddress): string {

@@ -1,8 +1,8 @@
 /** `http://ADDRESS:PORT/metrics`. Whoever reaches it may read it: it has names and figures, and can do nothing. */
 import { createServer } from "node:http";
-import { isIP } from "node:net";
 import { messageOf, unavailable } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
+import { formatHostPort } from "../base/net/host-port.ts";
 import { METRICS_TYPE } from "../engine/metrics/text.ts";
 import type { ListenAddress } from "./setting-parsers.ts";
 
@@ -30,7 +30,7 @@ export async function serveMetrics(
       response.writeHead(500, { "content-type": "text/plain" }).end("metrics cannot be read: see the log of skeind\n");
     }
   });
-  const shown = `${isIP(host) === 6 ? `[${host}]` : host}:${port}`;
+  const shown = formatHostPort({ host, port });
   await new Promise<void>((resolve, reject) => {
     server.once("error", (error) => reject(unavailable(`--metrics-addr ${shown}: ${messageOf(error)}`)));
     server.listen(port, host, resolve);

@@ -1,6 +1,7 @@
 /** Texts of settings as what they mean. Each throws with the setting's name. */
 import { isIP } from "node:net";
 import { invalid, messageOf } from "../base/errors.ts";
+import { isPort, splitHostPort } from "../base/net/host-port.ts";
 import type { CacheLimits } from "../build/types.ts";
 import { parseBool, parseSize } from "../engine/values.ts";
 
@@ -58,12 +59,11 @@ export interface ListenAddress {
 
 /** Without an address only this host may ask. */
 export function hostAndPort(name: string, text: string): ListenAddress {
-  const [, six, host, port] = /^(?:(?:\[([^\]]*)\]|([^:[\]]*)):)?(\d{1,5})$/.exec(text) ?? [];
-  const number = Number(port);
-  if (!(number >= 1 && number <= 65535) || (six !== undefined && isIP(six) !== 6)) {
+  const { host = "", port } = splitHostPort(/^\d+$/.test(text) ? `:${text}` : text) ?? {};
+  if (!isPort(port) || (text.startsWith("[") && isIP(host) !== 6)) {
     throw invalid(`--${name} wants ADDRESS:PORT, not ${JSON.stringify(text)}`);
   }
-  return { host: six ?? (host || "127.0.0.1"), port: number };
+  return { host: host || "127.0.0.1", port };
 }
 
 export function cacheLimits(texts: readonly string[]): CacheLimits {

@@ -1,6 +1,7 @@
 /** Where the API is served: unix sockets, and TCP with certificates on both sides. */
 import { isIP } from "node:net";
 import { invalid } from "../../base/errors.ts";
+import { formatHostPort, isPort, splitHostPort } from "../../base/net/host-port.ts";
 
 /** Paths of PEM files. `ca` has signed the clients that are let in. */
 export interface ApiTlsFiles {
@@ -20,7 +21,7 @@ const TLS_PORT = 2376;
 
 export function shownEndpoint(endpoint: ApiEndpoint): string {
   if (endpoint.kind === "unix") return `unix://${endpoint.path}`;
-  return `tcp://${isIP(endpoint.host) === 6 ? `[${endpoint.host}]` : endpoint.host}:${endpoint.port}`;
+  return `tcp://${formatHostPort(endpoint)}`;
 }
 
 /** One `--host`. Without TLS files TCP is refused: whoever reaches the API is root on this host. */
@@ -36,13 +37,17 @@ export function parseEndpoint(text: string, tls: ApiTlsFiles | undefined): ApiEn
           `--host ${text}: who reaches the API is root on this host; on TCP it is served with --tlsverify only (and --tlscacert, --tlscert, --tlskey)`,
         );
       }
-      const match = /^(?:\[([^\]]*)\]|([^:/]*))(?::(\d{1,5}))?\/?$/.exec(rest);
-      const port = Number(match?.[3] ?? TLS_PORT);
-      const six = match?.[1];
-      if (!match || port < 1 || port > 65535 || (six !== undefined && isIP(six) !== 6)) {
+      const address = splitHostPort(rest.replace(/\/$/, ""));
+      const port = address?.port ?? TLS_PORT;
+      if (
+        !address ||
+        !isPort(port) ||
+        address.host.includes("/") ||
+        (rest.startsWith("[") && isIP(address.host) !== 6)
+      ) {
         throw invalid(`invalid bind address (${text}): want tcp://ADDRESS:PORT`);
       }
-      return { kind: "tcp", host: six ?? (match[2] || "0.0.0.0"), port, tls };
+      return { kind: "tcp", host: address.host || "0.0.0.0", port, tls };
     }
     case "fd":
       throw invalid(

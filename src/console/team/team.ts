@@ -5,6 +5,7 @@ import { createServer as createTls } from "node:https";
 import type { AddressInfo } from "node:net";
 import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { invalid, messageOf } from "../../base/errors.ts";
+import { formatHostPort, unbracket } from "../../base/net/host-port.ts";
 import type { EngineAddress } from "../client.ts";
 import { listen, MAX_HEADERS, type RunningConsole, serveConsole } from "../server.ts";
 import { teamAuthenticator } from "./login.ts";
@@ -36,7 +37,6 @@ const DEFAULT_IDLE_HOURS = 12;
 const RENEWAL_MS = 60_000;
 
 const isLoopback = (host: string) => /^127\.\d+\.\d+\.\d+$/.test(host) || host === "::1" || host === "localhost";
-const inUrl = (host: string) => (host.includes(":") ? `[${host}]` : host);
 
 export async function startTeamConsole(options: TeamOptions): Promise<TeamConsole> {
   const { address, clock = systemClock, host, idleHours = DEFAULT_IDLE_HOURS, log = () => {}, port, tls } = options;
@@ -56,7 +56,7 @@ export async function startTeamConsole(options: TeamOptions): Promise<TeamConsol
     : createPlain({ maxHeaderSize: MAX_HEADERS });
   await listen(server, host, port, "choose another port with --listen");
   const open = (server.address() as AddressInfo).port;
-  if (origin === "") origin = originOf(`${tls ? "https" : "http"}://${inUrl(host)}:${open}`);
+  if (origin === "") origin = originOf(`${tls ? "https" : "http"}://${formatHostPort({ host, port: open })}`);
   const place = { host: new URL(origin).host, origin };
   const fromOf = tls ? peerOf : (request: IncomingMessage) => forwardedFor(request) || peerOf(request);
   const gate = teamAuthenticator({ users, origin, idleHours, clock, fromOf, log });
@@ -79,7 +79,7 @@ function originOf(address: string): string {
     throw invalid(`--address ${address}: expected https://NAME or https://NAME:PORT, and nothing behind it`);
   }
   // Browsers keep cookies of signed-in people for secure places only.
-  if (url.protocol === "http:" && !isLoopback(url.hostname.replace(/^\[|\]$/g, ""))) {
+  if (url.protocol === "http:" && !isLoopback(unbracket(url.hostname))) {
     throw invalid(`--address ${address}: browsers reach the console by https`);
   }
   return url.origin;

@@ -8,10 +8,9 @@ import {
   RaftMemberStatus_Reachability,
   TaskState,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { hostOfAddress } from "../../base/net/host-port.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { ShownNode, ServiceView } from "./types.ts";
-
-const plainHost = (address: string): string => address.replace(/:\d+$/, "").replace(/^\[|\]$/g, "");
 
 export function nodeRows(control: ControlApi): ShownNode[] {
   return control.nodes().map((node) => {
@@ -31,7 +30,7 @@ export function nodeRows(control: ControlApi): ShownNode[] {
 }
 
 const hostnameOf = (node: Node): string => node.description?.hostname ?? "";
-const addressOf = (node: Node): string => node.status?.addr || plainHost(node.managerStatus?.addr ?? "");
+const addressOf = (node: Node): string => node.status?.addr || hostOfAddress(node.managerStatus?.addr ?? "");
 
 /** Host names by address. */
 export function hostnames(control: ControlApi | undefined): Map<string, string> {

@@ -1,6 +1,7 @@
 /** The views put together: the network room's part and what this node knows of the swarm. Reading changes nothing. */
 import { release } from "node:os";
 import { invalid, notFound } from "../../base/errors.ts";
+import { formatHostPort } from "../../base/net/host-port.ts";
 import type { NetworkInfo, PortInfo, ServiceInfo } from "../../network/inspect/types.ts";
 import { conditionWarnings } from "../../swarm/conditions.ts";
 import type { EngineContext } from "../context.ts";
@@ -29,7 +30,7 @@ export function createViews(ctx: EngineContext): Views {
       ...base,
       role: local.isManager ? (manager?.isLeader() ? "leader" : "manager") : "worker",
       address: local.nodeAddr,
-      dataPath: `${host.includes(":") ? `[${host}]` : host}:${local.dataPathPort}`,
+      dataPath: formatHostPort({ host, port: local.dataPathPort }),
       managers,
       ...(manager && { nodes: nodeRows(manager) }),
     };

@@ -5,6 +5,7 @@
 import { isIP } from "node:net";
 import ipaddr from "ipaddr.js";
 import { invalid, type SkeinError } from "../../base/errors.ts";
+import { formatHostPort, type HostPort, MAX_PORT, splitHostPort } from "../../base/net/host-port.ts";
 
 /** An interface of this host as the rules need it. */
 export interface HostInterface {
@@ -21,23 +22,12 @@ const DEFAULT_LISTEN_ADDR = "0.0.0.0:2377";
 const DEFAULT_PORT = 2377;
 const NO_SUCH_INTERFACE = "no such interface";
 
-interface HostPort {
-  readonly host: string;
-  readonly port: number;
-}
-
-/** "ip:port", IPv6 in brackets. */
-function joinHostPort({ host, port }: HostPort): string {
-  return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
-}
-
 /** Splits "host:port" or "[v6]:port"; undefined when there is no port. */
-function splitHostPort(text: string): HostPort | undefined {
-  const match = /^(?:\[([^\]]+)\]|([^:[\]]*)):(\d+)$/.exec(text);
-  if (!match) return undefined;
-  const port = Number(match[3]);
-  if (port > 65535) throw invalid(`invalid port ${match[3]} in address ${JSON.stringify(text)}`);
-  return { host: match[1] ?? match[2] ?? "", port };
+function withExplicitPort(text: string): HostPort | undefined {
+  const { host = "", port } = splitHostPort(text) ?? {};
+  if (port === undefined) return undefined;
+  if (port > MAX_PORT) throw invalid(`invalid port ${port} in address ${JSON.stringify(text)}`);
+  return { host, port };
 }
 
 /** Fills in the port 2377 and the address 0.0.0.0 where they are missing. Throws for nothing at all. */
@@ -45,7 +35,7 @@ export function sanitizeAddr(text: string, field: string): HostPort {
   if (text === "") throw invalid(`invalid ${field} "": invalid empty address`);
   const plain = text.replace(/^tcp:\/\//, "");
   const bare = plain.replace(/^\[(.*)\]$/, "$1");
-  const split = isIP(bare) === 6 ? undefined : splitHostPort(plain);
+  const split = isIP(bare) === 6 ? undefined : withExplicitPort(plain);
   if (split) return { host: split.host || "0.0.0.0", port: split.port };
   if (bare.includes(":") && isIP(bare) === 0)
     throw invalid(`invalid ${field} ${JSON.stringify(text)}: invalid address`);
@@ -112,7 +102,7 @@ export function resolveAdvertise(interfaces: readonly HostInterface[], text: str
       );
     }
   }
-  const split = isIP(text) === 6 ? undefined : splitHostPort(text);
+  const split = isIP(text) === 6 ? undefined : withExplicitPort(text);
   const host = split?.host ?? text.replace(/^\[(.*)\]$/, "$1");
   const bad = "advertise address must be a non-zero IP address or network interface (with optional port number)";
   return { host: resolveInput(interfaces, host, false, bad), port: split?.port ?? listenPort };
@@ -185,7 +175,7 @@ export function resolveInit(
       );
     }
   }
-  return { listenAddr: joinHostPort(listen), advertiseAddr: joinHostPort(advertise), dataPathAddr };
+  return { listenAddr: formatHostPort(listen), advertiseAddr: formatHostPort(advertise), dataPathAddr };
 }
 
 /** All of `swarm join`. No advertise address is no error: the managers see where we come from. */
@@ -195,9 +185,11 @@ export function resolveJoin(
 ): ResolvedInit & { remoteAddrs: string[] } {
   const listen = resolveListen(interfaces, request.ListenAddr || DEFAULT_LISTEN_ADDR);
   if (request.RemoteAddrs.length === 0) throw invalid("at least 1 RemoteAddr is required to join");
-  const remoteAddrs = request.RemoteAddrs.map((text) => joinHostPort(sanitizeAddr(text, "remoteAddr")));
+  const remoteAddrs = request.RemoteAddrs.map((text) => formatHostPort(sanitizeAddr(text, "remoteAddr")));
   const advertiseAddr =
-    request.AdvertiseAddr === "" ? "" : joinHostPort(resolveAdvertise(interfaces, request.AdvertiseAddr, listen.port));
+    request.AdvertiseAddr === ""
+      ? ""
+      : formatHostPort(resolveAdvertise(interfaces, request.AdvertiseAddr, listen.port));
   const dataPathAddr = resolveDataPath(interfaces, request.DataPathAddr);
-  return { listenAddr: joinHostPort(listen), advertiseAddr, dataPathAddr, remoteAddrs };
+  return { listenAddr: formatHostPort(listen), advertiseAddr, dataPathAddr, remoteAddrs };
 }

@@ -1,6 +1,7 @@
 /** Addresses as memberlist writes them: 4 raw bytes for IPv4, 16 for IPv6. */
 import { isIPv4, isIPv6 } from "node:net";
 import ipaddr from "ipaddr.js";
+import { splitHostPort } from "../../base/net/host-port.ts";
 
 /** Text to bytes; throws RangeError when it is not an address. */
 export function addressBytes(text: string): Buffer {
@@ -18,9 +19,6 @@ export function addressText(bytes: Uint8Array): string | undefined {
 
 /** Splits "host", "host:port" or "[v6]:port". */
 export function hostPort(text: string, defaultPort: number): { host: string; port: number } {
-  const bracketed = /^\[([^\]]+)\](?::(\d{1,5}))?$/.exec(text);
-  if (bracketed?.[1]) return { host: bracketed[1], port: Number(bracketed[2] ?? defaultPort) };
-  const plain = /^([^:]+):(\d{1,5})$/.exec(text);
-  if (plain?.[1]) return { host: plain[1], port: Number(plain[2]) };
-  return { host: text, port: defaultPort };
+  const address = splitHostPort(text);
+  return address?.host ? { host: address.host, port: address.port ?? defaultPort } : { host: text, port: defaultPort };
 }

@@ -7,6 +7,7 @@ import { isIPv6 } from "node:net";
 import { parseIp, canonicalIp } from "../../base/net/address.ts";
 import { errnoOf, invalid, messageOf, SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import { formatHostPort } from "../../base/net/host-port.ts";
 import { bindHostPort } from "../../kernel/sockets/socket.ts";
 import type { RelayedPort } from "../balancer/user-chain.ts";
 import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
@@ -226,7 +227,7 @@ export class HostPorts {
         const rival = this.#byPort
           .get(keyOf({ protocol, port: hostPort }))
           ?.some(({ port }) => meet(port.hostIp, hostIp));
-        const shown = `${hostIp.includes(":") ? `[${hostIp}]` : hostIp}:${hostPort}`;
+        const shown = formatHostPort({ host: hostIp, port: hostPort });
         if (rival) throw new SkeinError("internal", `Bind for ${shown} failed: port is already allocated`);
         try {
           taken.push(this.#keep(owner, { protocol, containerPort, hostIp, hostPort }));

@@ -4,6 +4,7 @@
  */
 import { contains, type Ip, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
+import { splitHostPort, unbracket } from "../../base/net/host-port.ts";
 
 export interface ProxySettings {
   /** URLs of proxies, "" for none. */
@@ -47,7 +48,7 @@ const defaultPorts: Readonly<Record<string, string>> = { "http:": "80", "https:"
 export function proxyFor(url: URL, proxies: ProxySettings): string | undefined {
   const proxy = url.protocol === "https:" ? proxies.https : proxies.http;
   if (proxy === "") return undefined;
-  const host = url.hostname.replace(/^\[|\]$/g, "").toLowerCase();
+  const host = unbracket(url.hostname).toLowerCase();
   const port = url.port || defaultPorts[url.protocol] || "";
   return isDirect(host, port, proxies.none) ? undefined : proxy;
 }
@@ -66,9 +67,8 @@ function matches(entry: string, host: string, port: string, ip: Ip | undefined):
   if (entry === "*") return true;
   const cidr = parseCidr(entry);
   if (cidr) return ip !== undefined && within(cidr.subnet, ip);
-  const [, six, name = entry, onlyPort] = /^(?:\[([^\]]*)\]|([^:]*)):(\d*)$/.exec(entry) ?? [];
-  const wanted = (six ?? name).replace(/^\[|\]$/g, "");
-  if (wanted === "" || (onlyPort && onlyPort !== port)) return false;
+  const { host: wanted = entry, port: onlyPort } = splitHostPort(entry.replace(/(?<!:):$/, "")) ?? {};
+  if (wanted === "" || (onlyPort !== undefined && String(onlyPort) !== port)) return false;
   const address = parseIp(wanted);
   if (address) return ip !== undefined && address.family === ip.family && address.value === ip.value;
   // "example.com" is the name and all below it, ".example.com" and "*.example.com" only what is below.

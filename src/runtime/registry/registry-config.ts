@@ -1,6 +1,7 @@
 /** Which registries may be spoken to without TLS, and who is asked in place of Docker Hub: Docker's two settings. Pure. */
 import { contains, parseCidr, parseIp } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
+import { unbracket } from "../../base/net/host-port.ts";
 
 export interface RegistryRules {
   /** "host", "host:port" as images name them, or a CIDR of addresses. This machine's own are insecure in any case. */
@@ -39,7 +40,7 @@ function mirrorOf(text: string): string {
 /** By the name alone, without resolving it. `host`: "name", "name:port", "[::1]:5000". */
 export function isInsecure(host: string, rules: RegistryRules): boolean {
   const name = host.replace(/:\d+$/, "");
-  if (isLoopback(name) || isInsecureAddress(name.replace(/^\[|\]$/g, ""), rules)) return true;
+  if (isLoopback(name) || isInsecureAddress(unbracket(name), rules)) return true;
   return rules.insecure.some((entry) => entry.toLowerCase() === host.toLowerCase());
 }
 

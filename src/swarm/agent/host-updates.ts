@@ -13,6 +13,7 @@ import type { EncryptionKey } from "#proto/docker/swarmkit/types_pb.js";
 import { Emitter } from "../../base/async.ts";
 import { type Clock, sleepWhile } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
+import { hostOfAddress } from "../../base/net/host-port.ts";
 import type { Executor } from "../types.ts";
 import { CoalescingRunner } from "./coalescing-runner.ts";
 import type { Remotes } from "./remotes.ts";
@@ -94,20 +95,12 @@ export class HostUpdates {
       peer?.addr ? [{ peer: { nodeId: peer.nodeId, addr: peer.addr }, weight: Number(weight) }] : [],
     );
     this.#remotes.replace(managers);
-    const hosts = this.#remotes.peers().map((peer) => hostOf(peer.addr));
+    const hosts = this.#remotes.peers().map((peer) => hostOfAddress(peer.addr));
     const key = [...hosts].sort().join(" ");
     if (key === this.#hosts) return;
     this.#hosts = key;
     this.#executor.setManagers(hosts);
   }
-}
-
-/** The host of "host:port"; brackets of IPv6 removed. */
-export function hostOf(addr: string): string {
-  const bracketed = /^\[([^\]]+)\]/.exec(addr)?.[1];
-  if (bracketed) return bracketed;
-  const colon = addr.lastIndexOf(":");
-  return colon < 0 ? addr : addr.slice(0, colon);
 }
 
 const sameHosts = (a: WireguardHosts | undefined, b: WireguardHosts | undefined): boolean =>

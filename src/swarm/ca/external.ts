@@ -7,6 +7,7 @@ import { X509Certificate } from "node:crypto";
 import { request } from "node:http";
 import { isIP } from "node:net";
 import { connect, type TLSSocket } from "node:tls";
+import { unbracket } from "../../base/net/host-port.ts";
 import { chainOf, SERVER_AUTH, verifyChain } from "./certificates.ts";
 import { certificatesOf, MAX_RESPONSE_BYTES, NotSigned } from "./cfssl.ts";
 
@@ -31,7 +32,7 @@ function parse(address: string): { host: string; port: number; path: string; aut
   const url = URL.canParse(address) ? new URL(address) : undefined;
   if (!url) throw new Unreachable("invalid URL");
   if (url.protocol !== "https:") throw new Unreachable("invalid HTTP scheme");
-  const host = url.hostname.replace(/^\[|\]$/g, "");
+  const host = unbracket(url.hostname);
   return { host, port: Number(url.port || 443), path: url.pathname + url.search, authority: url.host };
 }
 

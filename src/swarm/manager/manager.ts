@@ -10,6 +10,7 @@ import { sleep } from "../../base/time/clock.ts";
 import { type SkeinError, unavailable } from "../../base/errors.ts";
 import { GrpcError, status } from "../../base/grpc/grpc.ts";
 import type { Logger } from "../../base/log.ts";
+import { formatHostPort } from "../../base/net/host-port.ts";
 import { MANAGER_OU } from "../ca/certificates.ts";
 import { dropRootKey, heldUnlockKey, type NodeCredentials, readCredentials, writeCredentials } from "../ca/files.ts";
 import { nodeConnection } from "../ca/transport.ts";
@@ -40,7 +41,7 @@ import { MemberRebuild } from "./rebuild.ts";
 import { openPort, type Port } from "./server/grpc-services.ts";
 import { type LeaveOptions, leaveManagers } from "./leadership/leave.ts";
 import { type LeaderServices, startLeaderServices } from "./leader-services.ts";
-import { joinAddress, splitAddress } from "./server/server.ts";
+import { splitAddress } from "./server/server.ts";
 import { StoreMember } from "./store-member.ts";
 import { StoreMaintenance } from "./store-maintenance.ts";
 import type { Manager, ManagerOptions } from "./types.ts";
@@ -212,14 +213,14 @@ class HostManager implements Manager {
   get #addr(): string {
     const bound = splitAddress(this.#port?.server.address ?? this.#options.listenAddr);
     const advertised = splitAddress(this.#options.advertiseAddr);
-    return joinAddress(advertised.host, advertised.port || bound.port);
+    return formatHostPort({ host: advertised.host, port: advertised.port || bound.port });
   }
 
   get localAddr(): string {
     const address = this.#port?.server.address ?? this.#options.listenAddr;
     const { host, port } = splitAddress(address);
-    if (host === "0.0.0.0") return joinAddress("127.0.0.1", port);
-    return host === "::" ? joinAddress("::1", port) : address;
+    if (host === "0.0.0.0") return formatHostPort({ host: "127.0.0.1", port });
+    return host === "::" ? formatHostPort({ host: "::1", port }) : address;
   }
 
   trouble(): SkeinError | undefined {

@@ -2,26 +2,16 @@
 import { createSocket } from "node:dgram";
 import { isIP } from "node:net";
 import { invalid } from "../../base/errors.ts";
+import { type HostPort, MAX_PORT, splitHostPort } from "../../base/net/host-port.ts";
 
 /** The managers' port. */
 export const DEFAULT_PORT = 2377;
 
-export interface HostPort {
-  readonly host: string;
-  readonly port: number;
-}
-
 /** Throws `invalid` when there is no host or the port is none. */
 export function parseHostPort(text: string, port = DEFAULT_PORT): HostPort {
-  const match = isIP(text) === 6 ? undefined : /^(?:\[([^\]]+)\]|([^:]*))(?::(\d+))?$/.exec(text);
-  const host = match ? (match[1] ?? match[2] ?? "") : text;
-  const given = match?.[3] === undefined ? port : Number(match[3]);
-  if ((!match && isIP(text) !== 6) || host === "" || given > 65_535) throw invalid(`Invalid address ${text}`);
+  const { host = "", port: given = port } = isIP(text) === 6 ? { host: text } : (splitHostPort(text) ?? {});
+  if (host === "" || given > MAX_PORT) throw invalid(`Invalid address ${text}`);
   return { host, port: given };
-}
-
-export function formatHostPort({ host, port }: HostPort): string {
-  return isIP(host) === 6 ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
 /** Which of this host's addresses the kernel would use towards `host`; nothing is sent. */

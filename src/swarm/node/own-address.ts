@@ -4,7 +4,8 @@
  */
 import { connect, isIP } from "node:net";
 import type { Logger } from "../../base/log.ts";
-import { formatHostPort, type HostPort, parseHostPort } from "./addresses.ts";
+import { formatHostPort, type HostPort } from "../../base/net/host-port.ts";
+import { parseHostPort } from "./addresses.ts";
 import * as messages from "./messages.ts";
 import type { StoredNode } from "./state-file.ts";
 

@@ -1,6 +1,6 @@
 /** Where this host stands, and how that is shown. */
 import { messageOf } from "../../base/errors.ts";
-import { hostOf } from "../agent/host-updates.ts";
+import { hostOfAddress } from "../../base/net/host-port.ts";
 import type { LocalNode } from "../types.ts";
 import type { SwarmMember } from "./member.ts";
 import * as messages from "./messages.ts";
@@ -23,13 +23,13 @@ export const inactive: Phase = { kind: "inactive", error: "" };
 
 export function localNode(phase: Phase, state: StoredNode | undefined, nowMs: number): LocalNode {
   const member = phase.kind === "member" ? phase.member : undefined;
-  const nodeAddr = state ? hostOf(state.advertiseAddr) : "";
+  const nodeAddr = state ? hostOfAddress(state.advertiseAddr) : "";
   return {
     state: stateOf(phase),
     nodeId: member?.identity.nodeId ?? "",
     clusterId: member?.identity.clusterId ?? "",
     nodeAddr,
-    ...(state && { listenAddr: hostOf(state.listenAddr) }),
+    ...(state && { listenAddr: hostOfAddress(state.listenAddr) }),
     dataPathAddr: state?.dataPathAddr || nodeAddr,
     dataPathPort: member?.agent.node?.VXLANUDPPort || DEFAULT_DATA_PATH_PORT,
     isManager: member?.manager !== undefined,

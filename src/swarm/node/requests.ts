@@ -1,9 +1,10 @@
 /** From what a user asked to what the node keeps of it. */
 import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid, SkeinError } from "../../base/errors.ts";
+import { formatHostPort, type HostPort } from "../../base/net/host-port.ts";
 import { checkCluster } from "../manager/control/cluster.ts";
 import type { InitRequest, JoinRequest } from "../types.ts";
-import { DEFAULT_PORT, formatHostPort, type HostPort, parseHostPort } from "./addresses.ts";
+import { DEFAULT_PORT, parseHostPort } from "./addresses.ts";
 import type { StoredNode } from "./state-file.ts";
 
 const ANY_HOST = "0.0.0.0";

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
-import { formatHostPort, parseHostPort } from "../../../src/swarm/node/addresses.ts";
+import { formatHostPort } from "../../../src/base/net/host-port.ts";
+import { parseHostPort } from "../../../src/swarm/node/addresses.ts";
 import { leavingManager } from "../../../src/swarm/node/messages.ts";
 import { Renewer, renewalTime, retryDelay } from "../../../src/swarm/node/renewal.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";

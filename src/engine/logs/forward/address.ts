@@ -1,5 +1,6 @@
 /** Receivers' addresses as Docker's options have them. */
 import { invalid } from "../../../base/errors.ts";
+import { isPort, splitHostPort } from "../../../base/net/host-port.ts";
 
 export interface Address {
   readonly scheme: string;
@@ -21,11 +22,9 @@ export function parseAddress(text: string): Address | undefined {
 
 /** "host", "host:port", "[::1]:port"; undefined for what is none. */
 export function hostAndPort(text: string): { host: string; port: number | undefined } | undefined {
-  const match = /^(?:\[([0-9a-f:.%a-z]+)\]|([^:[\]\s]*))(?::(\d{1,5}))?$/i.exec(text);
-  if (!match) return undefined;
-  const port = match[3] === undefined ? undefined : Number(match[3]);
-  if (port !== undefined && (port === 0 || port > 65_535)) return undefined;
-  return { host: match[1] ?? match[2] ?? "", port };
+  const address = splitHostPort(text);
+  if (!address || /\s/.test(address.host)) return undefined;
+  return address.port === undefined || isPort(address.port) ? address : undefined;
 }
 
 /** A host of Docker's "" is this one. */

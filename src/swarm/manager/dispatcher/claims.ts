@@ -6,6 +6,7 @@
 import type { AgentInstance } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
+import { hostOfAddress } from "../../../base/net/host-port.ts";
 import { duplicateText } from "../../duplicates.ts";
 
 const PROOF_BEATS = 2;
@@ -53,7 +54,7 @@ export interface ClaimsOptions {
 }
 
 /** The IP address of "ip:port", without brackets or the prefix of a mapped IPv4 address. */
-export const ipOf = (addr: string) => addr.slice(0, addr.lastIndexOf(":")).replace(/^\[|\]$|^::ffff:/g, "");
+export const ipOf = (addr: string) => hostOfAddress(addr).replace(/^::ffff:/, "");
 
 const isLoopback = (ip: string) => ip === "127.0.0.1" || ip === "::1";
 

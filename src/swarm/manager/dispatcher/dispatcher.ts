@@ -19,6 +19,7 @@ import { sleep } from "../../../base/time/clock.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
 import type { Logger } from "../../../base/log.ts";
+import { hostOfAddress } from "../../../base/net/host-port.ts";
 import type { StoreChange, ObjectStore } from "../../store/store.ts";
 import { type Authorizer, anyNode } from "../server/auth.ts";
 import { isSkeinNode } from "../control/roles.ts";
@@ -419,5 +420,5 @@ function sameMessage(a: SessionMessage, b: SessionMessage): boolean {
 
 /** The host of a peer's "address:port", without the prefix of a mapped IPv4 address. */
 function hostOf(peer: string): string {
-  return peer.slice(0, peer.lastIndexOf(":")).replace(/^::ffff:/, "");
+  return hostOfAddress(peer).replace(/^::ffff:/, "");
 }

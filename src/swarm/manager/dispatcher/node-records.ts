@@ -4,6 +4,7 @@ import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
+import { isPort, splitHostPort } from "../../../base/net/host-port.ts";
 import { duplicateText, isDuplicateText } from "../../duplicates.ts";
 import type { ObjectStore } from "../../store/store.ts";
 
@@ -41,8 +42,8 @@ export class NodeRecords {
     this.#change(nodeId, (node) => {
       const { managerStatus } = node;
       if (!managerStatus || managerStatus.leader || managerStatus.addr === addr) return undefined;
-      const [, host = ""] = /^\[?(.+?)\]?:[1-9]\d{0,4}$/.exec(addr) ?? [];
-      return isIP(host) === 0 ? undefined : { ...node, managerStatus: { ...managerStatus, addr } };
+      const { host = "", port } = splitHostPort(addr) ?? {};
+      return isIP(host) === 0 || !isPort(port) ? undefined : { ...node, managerStatus: { ...managerStatus, addr } };
     });
   }
 

@@ -8,6 +8,7 @@ import { type WireguardHosts, WireguardHostsSchema } from "#proto/docker/swarmki
 import type { Network, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
 import { parseIp } from "../../../base/net/address.ts";
+import { formatHostPort } from "../../../base/net/host-port.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { encryptionOf } from "./encryption.ts";
@@ -24,7 +25,7 @@ interface ToldKey {
 
 export const wireguardPlugin = ({ publicKey, address, port }: ToldKey): { type: string; name: string } => ({
   type: PLUGIN_TYPE,
-  name: `${publicKey}@${address.includes(":") ? `[${address}]` : address}:${port}`,
+  name: `${publicKey}@${formatHostPort({ host: address, port })}`,
 });
 
 export function keyOf(node: Node | undefined): ToldKey | undefined {

@@ -10,6 +10,7 @@ import type { Clock } from "../../../base/time/clock.ts";
 import { type CallContext, Server, ServerCredentials } from "../../../base/grpc/grpc-server.ts";
 import { keepAlive } from "../../../base/net/keep-alive.ts";
 import type { Logger } from "../../../base/log.ts";
+import { formatHostPort, MAX_PORT, splitHostPort } from "../../../base/net/host-port.ts";
 import { type Identity, identityOf, MANAGER_OU, splitPem, verifyChain } from "../../ca/certificates.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
 import { RateLimitedWarning, ConnectionLimiter, UNAUTHENTICATED_TTL_MS } from "./unauthenticated-limits.ts";
@@ -51,18 +52,11 @@ export interface ManagerServer {
 
 /** Splits "ip:port" or "[ip6]:port". */
 export function splitAddress(address: string): { host: string; port: number } {
-  const at = address.lastIndexOf(":");
-  const host = address.slice(0, at).replace(/^\[|\]$/g, "");
-  const port = Number(address.slice(at + 1));
-  if (at < 0 || isIP(host) === 0 || !Number.isInteger(port) || port < 0 || port > 65535) {
+  const { host = "", port } = splitHostPort(address) ?? {};
+  if (isIP(host) === 0 || port === undefined || port > MAX_PORT) {
     throw new Error(`invalid address ${address}: it must be ip:port`);
   }
   return { host, port };
-}
-
-/** Joins host and port, with brackets around an IPv6 address. */
-export function joinAddress(host: string, port: number): string {
-  return isIP(host) === 6 ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
 const peerOf = (socket: { remoteAddress?: string; remotePort?: number }) =>
@@ -201,7 +195,7 @@ export async function listenManager(
   const boundPort = bound && typeof bound === "object" ? bound.port : port;
 
   return {
-    address: joinAddress(host, boundPort),
+    address: formatHostPort({ host, port: boundPort }),
     identityOf: identify,
     setCredentials(next) {
       credentials = next;

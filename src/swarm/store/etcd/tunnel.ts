@@ -17,6 +17,7 @@ import { messageOf } from "../../../base/errors.ts";
 import { SocketDirectory } from "../../../base/storage/file.ts";
 import { keepAlive } from "../../../base/net/keep-alive.ts";
 import type { Logger } from "../../../base/log.ts";
+import { splitHostPort } from "../../../base/net/host-port.ts";
 import { chainOf, identityOf, MANAGER_OU, verifyChain } from "../../ca/certificates.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
 
@@ -128,10 +129,10 @@ function dialTunnel(
   credentials: NodeCredentials,
   secureContext: SecureContext,
 ): TLSSocket {
-  const at = addr.lastIndexOf(":");
+  const { host = "", port = Number.NaN } = splitHostPort(addr) ?? {};
   const socket = connectTls({
-    host: addr.slice(0, at).replace(/^\[|\]$/g, ""),
-    port: Number(addr.slice(at + 1)),
+    host,
+    port,
     secureContext,
     servername: MANAGER_OU,
     ALPNProtocols: [TUNNEL_ALPN],
