@@ -4,12 +4,11 @@
  */
 import { connect } from "node:net";
 import type { Clock } from "../../base/time/clock.ts";
-import { errnoOf } from "../../base/errors.ts";
+import { GOSSIP_PORT, probeSocket } from "../../base/net/tcp-probe.ts";
 import { echo } from "../../kernel/sockets/icmp-probe.ts";
 import { tcpConnectIn } from "../../kernel/sockets/socket.ts";
 import type { NetNs } from "../../kernel/types.ts";
 
-const GOSSIP_PORT = 7946;
 const INTERVAL_MS = 1_000;
 const TIMEOUT_MS = 700;
 const ECHO_BYTES = 64;
@@ -31,18 +30,9 @@ export async function probeHost(address: string, clock: Clock, ns?: NetNs): Prom
   );
 }
 
-function respondsToTcp(address: string, ns: NetNs | undefined): Promise<boolean> {
-  return new Promise((resolve) => {
-    const socket = ns ? tcpConnectIn(ns, address, GOSSIP_PORT) : connect(GOSSIP_PORT, address);
-    socket.setTimeout(TIMEOUT_MS).unref();
-    const finish = (responded: boolean) => {
-      socket.destroy();
-      resolve(responded);
-    };
-    socket.once("connect", () => finish(true));
-    socket.once("timeout", () => finish(false));
-    socket.on("error", (error) => finish(errnoOf(error) === "ECONNREFUSED"));
-  });
+async function respondsToTcp(address: string, ns: NetNs | undefined): Promise<boolean> {
+  const dial = () => (ns ? tcpConnectIn(ns, address, GOSSIP_PORT) : connect(GOSSIP_PORT, address));
+  return (await probeSocket(dial, TIMEOUT_MS)) !== "nothing";
 }
 
 interface Probed {

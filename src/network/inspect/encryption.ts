@@ -1,4 +1,5 @@
 /** Encryption of overlay networks as people see it: by which keys hosts send, and what was dropped for being in clear. Pure. */
+import { isObject } from "../../base/collections/object.ts";
 import type { XfrmState } from "../../kernel/types.ts";
 import { type IpsecKey, sendingKey, sorted, spiOf, stateId } from "../plan/ipsec.ts";
 import type { EncryptionInfo, HostKeys } from "./types.ts";
@@ -21,7 +22,6 @@ export function keysOf(
   };
 }
 
-const isObject = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null;
 const within = (value: unknown, ...path: readonly string[]): unknown =>
   path.reduce<unknown>((at, name) => (isObject(at) ? at[name] : undefined), value);
 const numberAt = (value: unknown, ...path: readonly string[]): number => Number(within(value, ...path) ?? 0);

@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import * as z from "zod";
 import { invalid, messageOf } from "../../base/errors.ts";
+import { isObject } from "../../base/collections/object.ts";
 
 export const mediaTypes = {
   dockerManifest: "application/vnd.docker.distribution.manifest.v2+json",
@@ -136,9 +137,6 @@ function withSchemaKeys(schema: z.core.$ZodType, value: unknown): unknown {
   }
   return Object.fromEntries(result);
 }
-
-const isObject = (value: unknown): value is Record<string, unknown> =>
-  typeof value === "object" && value !== null && !Array.isArray(value);
 
 const jsonOf = (bytes: Uint8Array): unknown => JSON.parse(Buffer.from(bytes).toString("utf8"));
 

@@ -23,7 +23,7 @@ import { ExternalCas } from "./ca/external-cas.ts";
 import { CaServer } from "./ca/ca-server.ts";
 import { createControl } from "./control/control.ts";
 import { Dispatcher } from "./dispatcher/dispatcher.ts";
-import { probeTcp } from "./dispatcher/tcp-probe.ts";
+import { probeTcp } from "../../base/net/tcp-probe.ts";
 import { KeyManager } from "./keys/network-keys.ts";
 import { noLeaderNow } from "./leadership/errors.ts";
 import type { DataKeyRotation } from "./leadership/data-key-rotation.ts";

@@ -18,7 +18,7 @@ import { AssignmentSet } from "../../../src/swarm/manager/dispatcher/assignments
 import { SentLbAttachments } from "../../../src/swarm/manager/dispatcher/lb-attachments.ts";
 import { Dispatcher } from "../../../src/swarm/manager/dispatcher/dispatcher.ts";
 import { Heartbeats } from "../../../src/swarm/manager/dispatcher/heartbeats.ts";
-import { probeTcp } from "../../../src/swarm/manager/dispatcher/tcp-probe.ts";
+import { probeTcp } from "../../../src/base/net/tcp-probe.ts";
 import { firstKeys, rotateKeys, subsystems } from "../../../src/swarm/manager/keys/network-keys.ts";
 import { LogBroker } from "../../../src/swarm/manager/logs/log-broker.ts";
 import { ObjectStore } from "../../../src/swarm/store/store.ts";

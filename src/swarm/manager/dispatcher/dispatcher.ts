@@ -28,7 +28,7 @@ import { concernsWireguard, wireguardHosts } from "../overlay/wireguard.ts";
 import { AssignmentSet } from "./assignments.ts";
 import { claimantOf, SessionClaims } from "./claims.ts";
 import { Feeds } from "./feeds.ts";
-import type { TcpProbeResult } from "./tcp-probe.ts";
+import type { TcpProbeResult } from "../../../base/net/tcp-probe.ts";
 import { Heartbeats, type AgentSession, OWN_PERIOD_MS } from "./heartbeats.ts";
 import { NodeRecords } from "./node-records.ts";
 import { bounded, isKnown, StatusWriter } from "./status.ts";

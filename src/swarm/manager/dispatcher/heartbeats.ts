@@ -3,7 +3,7 @@ import type { Clock } from "../../../base/time/clock.ts";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import { swarmId } from "../../../base/id.ts";
 import { SentLbAttachments } from "./lb-attachments.ts";
-import type { TcpProbeResult } from "./tcp-probe.ts";
+import type { TcpProbeResult } from "../../../base/net/tcp-probe.ts";
 import { type NodeEvidence, nodeTimeoutMs, shortestTimeoutMs } from "./node-timeout.ts";
 
 /** A node's next heartbeat is due within this many periods. */

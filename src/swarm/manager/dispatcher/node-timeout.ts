@@ -4,7 +4,7 @@
  * A node fails over faster than with Docker only when everything points at a dead host. Any sign of life, and any doubt about this
  * manager's own view, gives it Docker's timeout: a host that is starved of CPU or disk still runs its containers.
  */
-import type { TcpProbeResult } from "./tcp-probe.ts";
+import type { TcpProbeResult } from "../../../base/net/tcp-probe.ts";
 
 /** Docker's default: three periods of 5 s. */
 const DOCKER_TIMEOUT_MS = 15_000;

@@ -1,0 +1,38 @@
+/**
+ * A TCP liveness probe. The kernel responds to a SYN even when the daemon cannot, which distinguishes a dead daemon from a
+ * dead host.
+ */
+import { connect, type Socket } from "node:net";
+import { errnoOf } from "../errors.ts";
+import { systemClock } from "../time/clock.ts";
+import { afterResponsive } from "../time/responsive-time.ts";
+
+/** Every firewall between swarm nodes must allow this port. */
+export const GOSSIP_PORT = 7946;
+const TIMEOUT_MS = 300;
+
+/**
+ * - `refused`: the daemon was killed or is restarting, and its containers keep running.
+ * - `accepted`: the daemon is listening, though it may be frozen, for example by a slow disk.
+ * - `nothing`: the host is down or unreachable.
+ */
+export type TcpProbeResult = "refused" | "accepted" | "nothing";
+
+export function probeTcp(host: string, port = GOSSIP_PORT): Promise<TcpProbeResult> {
+  return probeSocket(() => connect({ host, port }), TIMEOUT_MS);
+}
+
+/** Probes with the socket that `dial` opens, and closes it. Stalls of this process do not count towards the timeout. */
+export function probeSocket(dial: () => Socket, timeoutMs: number): Promise<TcpProbeResult> {
+  return new Promise((resolve) => {
+    const socket = dial();
+    const cancel = afterResponsive(systemClock, timeoutMs, () => finish("nothing"));
+    const finish = (result: TcpProbeResult) => {
+      cancel();
+      socket.destroy();
+      resolve(result);
+    };
+    socket.once("connect", () => finish("accepted"));
+    socket.on("error", (error) => finish(errnoOf(error) === "ECONNREFUSED" ? "refused" : "nothing"));
+  });
+}
