@@ -4,10 +4,10 @@
  */
 import { AsyncQueue, type Deferred, deferred } from "../base/async.ts";
 import { shortId } from "../base/id.ts";
+import { familiar } from "../base/image-reference.ts";
 import { DockerfileError } from "../build/dockerfile/lines.ts";
 import { BuildFailure } from "../build/failure.ts";
 import type { BuildEvent, Builder, BuildRequest, BuildStep } from "../build/types.ts";
-import { familiar } from "../engine/images/references.ts";
 import type { Json } from "../engine/types.ts";
 
 /** What of a step that is not its turn yet is kept; more than that is for nobody. */

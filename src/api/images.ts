@@ -3,9 +3,9 @@ import { PassThrough } from "node:stream";
 import { invalid, notImplemented } from "../base/errors.ts";
 import { normalPlatform, type Platform, parsePlatform } from "../base/platform.ts";
 import { optional, str, struct } from "../base/go-json.ts";
+import { splitReference, withTag } from "../base/image-reference.ts";
 import { applyChanges } from "../build/plan/changes.ts";
 import { openUrl } from "../build/run/fetch.ts";
-import { parseReference, withTag } from "../engine/images/references.ts";
 import { containerConfig } from "../engine/request-schemas.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
@@ -50,7 +50,7 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
     const reference = tag.includes(":") ? `${image}@${tag}` : withTag(image, tag);
     const auth = registryAuth(request.headers["x-registry-auth"]);
     const options = { ...(auth && { auth }), ...(platform && { platform }), signal: request.signal };
-    const { tag: own, digest } = parseReference(reference);
+    const { tag: own, digest } = splitReference(reference);
     const items = own || digest ? engine.images.pull(reference, options) : engine.images.pullAll(reference, options);
     return jsonStream(items, { patient: true });
   }

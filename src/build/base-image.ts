@@ -1,9 +1,8 @@
 /** Base images: those that are here, or what a registry has. */
 import { messageOf, notFound } from "../base/errors.ts";
-import { familiar, withDefaultTag } from "../engine/images/references.ts";
 import { normalPlatform, runsOn } from "../base/platform.ts";
+import { familiar, normalise, withDefaultTag } from "../base/image-reference.ts";
 import { sha256 } from "../runtime/images/content.ts";
-import { normalise } from "../runtime/images/reference.ts";
 import type { Image, Progress } from "../runtime/types.ts";
 import { formatPlatform, host as hostPlatform, type Platform } from "./plan/platform.ts";
 import type { ImagePlace, PlanOptions } from "./plan/plan.ts";

@@ -7,7 +7,7 @@ import { invalid, messageOf } from "../base/errors.ts";
 import { hexId } from "../base/id.ts";
 import type { Logger } from "../base/log.ts";
 import { removeTree, removeTreeLater } from "../base/storage/remove-tree.ts";
-import { withDefaultTag } from "../engine/images/references.ts";
+import { withDefaultTag } from "../base/image-reference.ts";
 import type { Engine } from "../engine/types.ts";
 import type { LayerWork } from "../runtime/types.ts";
 import { factsOf } from "./attest/build-inputs.ts";

@@ -2,8 +2,8 @@
 import { AsyncQueue, Emitter } from "../base/async.ts";
 import type { Clock } from "../base/time/clock.ts";
 import { invalid } from "../base/errors.ts";
+import { familiar, splitReference } from "../base/image-reference.ts";
 import { exact, labels, prefix } from "./filters.ts";
-import { familiar, parseReference } from "./images/references.ts";
 import { parseTimestamp } from "./time.ts";
 import type { EngineEvent, Events, Filters, Json } from "./types.ts";
 
@@ -98,7 +98,7 @@ export function matchesEvent(event: EngineEvent, filters: Filters): boolean {
 
 function repositoryOf(name: string): string {
   try {
-    return familiar(parseReference(name).repository);
+    return familiar(splitReference(name).repository);
   } catch {
     return name;
   }

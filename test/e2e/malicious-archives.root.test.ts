@@ -179,7 +179,10 @@ test("load: archives that do not hold what they say", async () => {
       /links to itself|too many links/,
     ],
     "a manifest of another kind": [await image({ layers, manifest: { Config: 5 } }), /./],
-    "a name in capitals": [await image({ layers, tags: ["BAD:1"] }), /repository name must be lowercase/],
+    "a name in capitals": [
+      await image({ layers, tags: ["BAD:1"] }),
+      /repository name (\(library\/BAD\) )?must be lowercase/,
+    ],
     "a name without a tag": [await image({ layers, tags: ["bare"] }), /invalid tag "bare"/],
     "a name with a digest": [await image({ layers, tags: [`a@${sha(layer)}`] }), /invalid tag "a@sha256/],
     "another system": [await image({ layers, config: { os: "windows" } }), /cannot load windows image on linux/],

@@ -3,7 +3,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { BytesMessageSchema } from "#proto/docker/buildkit/ssh_pb.js";
 import { invalid, notFound, notImplemented } from "../../base/errors.ts";
 import { num, optional, str, struct } from "../../base/go-json.ts";
-import { parseReference } from "../../engine/images/references.ts";
+import { splitReference } from "../../base/image-reference.ts";
 import type { Images } from "../../engine/types.ts";
 import { parseBool } from "../../engine/values.ts";
 import { registryOf } from "../base-image.ts";
@@ -128,7 +128,7 @@ export async function pushImage(
   client: BuildClient,
   full: string,
 ): Promise<{ digest: string; size: number } | undefined> {
-  const { repository, tag } = parseReference(full);
+  const { repository, tag } = splitReference(full);
   const auth = await client.registryAuth?.(registryOf(full));
   const { signal, tell } = job;
   const step = `pushing ${full}`;

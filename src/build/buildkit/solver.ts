@@ -3,7 +3,7 @@ import type { Readable } from "node:stream";
 import { invalid, notFound, notImplemented } from "../../base/errors.ts";
 import type { Engine, Images } from "../../engine/types.ts";
 import { parseBool } from "../../engine/values.ts";
-import { normalise } from "../../runtime/images/reference.ts";
+import { normalise } from "../../base/image-reference.ts";
 import type { ImageStore } from "../../runtime/types.ts";
 import { isSplit } from "../builtin-args.ts";
 import type { Builder, BuildRequest, BuiltImage, Files } from "../types.ts";

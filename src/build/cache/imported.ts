@@ -2,7 +2,7 @@
 import { messageOf } from "../../base/errors.ts";
 import { registryOf } from "../base-image.ts";
 import { normalPlatform, type Platform, runsOn } from "../../base/platform.ts";
-import { withDefaultTag } from "../../engine/images/references.ts";
+import { withDefaultTag } from "../../base/image-reference.ts";
 import type { BuildJob } from "../run/host.ts";
 import type { CacheSource } from "../types.ts";
 import { importCache } from "./remote.ts";

@@ -1,5 +1,5 @@
 /** Finds in a Dockerfile what BuildKit's checks find, in its words. Pure. */
-import { parseReference } from "../../runtime/images/reference.ts";
+import { parseReference } from "../../base/image-reference.ts";
 import type { DockerfileCommand, ParsedDockerfile, Stage, Written } from "./commands.ts";
 import { commentsAbove } from "./comments.ts";
 import type { Instruction } from "./lines.ts";

@@ -1,5 +1,5 @@
 /** Which `--build-context` replaces a stage or an image. Pure. */
-import { normalise } from "../../runtime/images/reference.ts";
+import { normalise } from "../../base/image-reference.ts";
 import type { Context } from "../types.ts";
 import { formatPlatform, type Platform, parsePlatform } from "./platform.ts";
 

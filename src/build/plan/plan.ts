@@ -4,7 +4,7 @@
  */
 import { posix } from "node:path";
 import { invalid, messageOf } from "../../base/errors.ts";
-import { parseReference } from "../../runtime/images/reference.ts";
+import { parseReference } from "../../base/image-reference.ts";
 import type { DockerfileCommand, ParsedDockerfile, Stage, Written } from "../dockerfile/commands.ts";
 import { DockerfileError, readDockerfile } from "../dockerfile/lines.ts";
 import { hint, nearest } from "../dockerfile/suggest.ts";

@@ -1,5 +1,6 @@
 /** `docker commit`: the configuration of a container, with what the client changes, becomes that of an image. */
 import { notFound } from "../../base/errors.ts";
+import { familiar, withDefaultTag, withTag } from "../../base/image-reference.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
 import { emitContainer } from "../containers/event-attributes.ts";
 import type { Container } from "../containers/container.ts";
@@ -7,7 +8,6 @@ import { hasExited, reach, withProcess } from "../containers/lifecycle/exit-race
 import type { EngineContext } from "../context.ts";
 import type { ContainerConfig } from "../request-schemas.ts";
 import type { CommitRequest } from "../types.ts";
-import { familiar, withDefaultTag, withTag } from "./references.ts";
 
 export async function commit(ctx: EngineContext, request: CommitRequest): Promise<{ Id: string }> {
   const container = ctx.registry.get(request.container);

@@ -1,9 +1,9 @@
 /** `docker history`: what made an image, newest first, with the bytes that each step added. Pure. */
+import { familiar } from "../../base/image-reference.ts";
 import { chainIds } from "../../runtime/images/manifest.ts";
 import type { Image } from "../../runtime/types.ts";
 import { parseRfc3339 } from "../time.ts";
 import type { Json } from "../types.ts";
-import { familiar } from "./references.ts";
 
 const seconds = (date: string): number => Math.floor((parseRfc3339(date) ?? 0) / 1000);
 

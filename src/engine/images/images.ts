@@ -2,6 +2,7 @@
 import { invalid, notFound } from "../../base/errors.ts";
 import { safeRegExp } from "../../base/safe-regexp.ts";
 import { type Platform, parsePlatform } from "../../base/platform.ts";
+import { familiar, splitReference, withDefaultTag, withTag } from "../../base/image-reference.ts";
 import type { Image, Progress, RemovedPart } from "../../runtime/types.ts";
 import type { Container } from "../containers/container.ts";
 import type { EngineContext } from "../context.ts";
@@ -14,7 +15,6 @@ import { historyOf, sharedSizes } from "./history.ts";
 import { manifestsOf } from "./manifests.ts";
 import { requirePlatform } from "./platforms.ts";
 import { push } from "./push.ts";
-import { familiar, parseReference, withDefaultTag, withTag } from "./references.ts";
 import { progressStream } from "./progress-stream.ts";
 
 const uses = ({ record }: Container, imageId: string): boolean =>
@@ -176,7 +176,7 @@ export function createImages(ctx: EngineContext): Images {
     async tag(ref, repo, tag) {
       const image = await get(ctx, ref);
       const target = withDefaultTag(withTag(repo, tag));
-      if (parseReference(target).digest) throw invalid("refusing to create a tag with a digest reference");
+      if (splitReference(target).digest) throw invalid("refusing to create a tag with a digest reference");
       await store.tag(ref, target);
       emit(ctx, "tag", image.id, target, image);
     },

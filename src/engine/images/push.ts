@@ -1,14 +1,14 @@
 /** `docker push`: one tag, or all of a repository. */
+import { splitReference } from "../../base/image-reference.ts";
 import type { Progress } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { Json, PushRequest } from "../types.ts";
 import { requirePlatform } from "./platforms.ts";
-import { parseReference } from "./references.ts";
 import { progressStream } from "./progress-stream.ts";
 
 /** Progress documents as the CLI draws them, and a last one with digest and size for each tag. */
 export async function* push(ctx: EngineContext, request: PushRequest): AsyncGenerator<Json> {
-  const { repository, tag: own } = parseReference(request.name);
+  const { repository, tag: own } = splitReference(request.name);
   yield { status: `The push refers to repository [${withDomain(repository)}]` };
   for (const { tag, reference } of await tagsOf(ctx, repository, request.tag || own)) {
     const { auth, signal, platform } = request;

@@ -11,11 +11,11 @@ import {
   TaskState,
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
+import { familiar, splitReference } from "../../base/image-reference.ts";
 import { isSkeinNode } from "../../swarm/manager/control/roles.ts";
 import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import { isOver, isDesiredRunning, stateOf } from "../../swarm/manager/tasks.ts";
 import { serviceStatuses, taskError } from "../../swarm/service-status.ts";
-import { familiar, parseReference } from "../images/references.ts";
 import type { NetworkRow, NodeRow, PortRow, ServiceRow, TaskRow } from "./types.ts";
 
 const STACK = "com.docker.stack.namespace";
@@ -46,7 +46,7 @@ function imageOf({ spec }: { readonly spec?: Task["spec"] }): string {
   if (spec?.runtime.case !== "container") return "";
   const [plain = ""] = spec.runtime.value.image.split("@");
   try {
-    const reference = parseReference(plain);
+    const reference = splitReference(plain);
     return familiar(reference.repository) + (reference.tag ? `:${reference.tag}` : "");
   } catch {
     return plain;

@@ -7,7 +7,7 @@ import type { RegistryClient } from "../registry/client.ts";
 import type { Distribution } from "../types.ts";
 import { parseIndex, parseManifest, parsePlatform } from "./manifest.ts";
 import { type PullOptions, reach } from "./pull.ts";
-import type { Reference } from "./reference.ts";
+import type { Reference } from "../../base/image-reference.ts";
 
 /** A client waits for this before it creates anything, and goes on without it. */
 const PATIENCE_MS = 10_000;

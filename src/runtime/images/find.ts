@@ -2,7 +2,7 @@
 import { invalid } from "../../base/errors.ts";
 import { memoize } from "../../base/collections/memo.ts";
 import type { Image } from "../types.ts";
-import { familiar, normalise, parseReference, repositoryOf } from "./reference.ts";
+import { familiar, normalise, parseReference, repositoryOf } from "../../base/image-reference.ts";
 
 interface Found<T extends Image> {
   readonly image: T;

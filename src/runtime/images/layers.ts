@@ -35,7 +35,7 @@ import { archiveLayer } from "./layer-diff.ts";
 import { sendIndex, takeLayer } from "./remote-content.ts";
 import { chainIds } from "./manifest.ts";
 import type { Records } from "./records.ts";
-import { normalise } from "./reference.ts";
+import { normalise } from "../../base/image-reference.ts";
 import { writeIndex } from "./multi-platform.ts";
 import { viewOf } from "./view.ts";
 import { writeBytes } from "./write.ts";

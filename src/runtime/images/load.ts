@@ -15,7 +15,7 @@ import { type Descriptor, gcLabels, sha256 } from "./content.ts";
 import { indexFor } from "./index-subset.ts";
 import { type Manifest, mediaTypes, parseConfig, parseIndex, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
-import { normalise, parseReference } from "./reference.ts";
+import { normalise, parseReference } from "../../base/image-reference.ts";
 import { storeIndex } from "./multi-platform.ts";
 import type { Compression } from "./sniff.ts";
 import { compressionIn, unpack } from "./unpack.ts";

@@ -14,7 +14,7 @@ import { readBytes } from "./content.ts";
 import { choose } from "./remote-content.ts";
 import { chainIds, type ManifestDescriptor, parseConfig, parseManifest } from "./manifest.ts";
 import type { Records } from "./records.ts";
-import { familiar, fullName, type Reference, repositoryOf } from "./reference.ts";
+import { familiar, fullName, type Reference, repositoryOf } from "../../base/image-reference.ts";
 import { unpack } from "./unpack.ts";
 import { writeBlob } from "./write.ts";
 

@@ -12,7 +12,7 @@ import { type Descriptor, readBlob, readBytes, sha256 } from "./content.ts";
 import { type Manifest, type ManifestDescriptor, mediaTypes, parseManifest } from "./manifest.ts";
 import { isCompressed, knownCompressed, LayerCompression, withOthers } from "./compressed-layers.ts";
 import type { Records, StoredImage } from "./records.ts";
-import { parseReference, type Reference, repositoryOf } from "./reference.ts";
+import { parseReference, type Reference, repositoryOf } from "../../base/image-reference.ts";
 import { membersOf } from "./multi-platform.ts";
 
 /** Bytes between two lines of progress. */

@@ -10,7 +10,7 @@ import { hasBlob, putBlob, putManifest } from "../registry/upload.ts";
 import type { BlobSink, BlobSource, Layer, RegistryAuth } from "../types.ts";
 import { type Descriptor, readBlob, readBytes } from "./content.ts";
 import { parseIndex, parseManifest } from "./manifest.ts";
-import { parseReference } from "./reference.ts";
+import { parseReference } from "../../base/image-reference.ts";
 import { membersOf } from "./multi-platform.ts";
 import { unpack } from "./unpack.ts";
 import { writeBlob } from "./write.ts";

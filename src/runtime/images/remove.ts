@@ -3,7 +3,7 @@ import { conflict } from "../../base/errors.ts";
 import { shortId } from "../../base/id.ts";
 import type { Image, RemovedPart } from "../types.ts";
 import { chainIds } from "./manifest.ts";
-import { familiar, parseReference, repositoryOf } from "./reference.ts";
+import { familiar, parseReference, repositoryOf } from "../../base/image-reference.ts";
 
 export interface Removal {
   /** Full names whose records go. */

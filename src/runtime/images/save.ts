@@ -8,7 +8,7 @@ import type { Containerd } from "../containerd/client.ts";
 import { type Descriptor, readBlob, readBytes, requireLayers } from "./content.ts";
 import { mediaTypes, parseManifest } from "./manifest.ts";
 import type { StoredImage } from "./records.ts";
-import { familiar } from "./reference.ts";
+import { familiar } from "../../base/image-reference.ts";
 import { membersOf } from "./multi-platform.ts";
 
 /** An image, and the full name by which it was asked for, if by name. */

@@ -39,7 +39,7 @@ import { mediaTypes } from "./manifest.ts";
 import { pullImage, tagsOf, takeImage } from "./pull.ts";
 import { pushImage } from "./push.ts";
 import { Records, type StoredImage } from "./records.ts";
-import { familiar, normalise, parseReference } from "./reference.ts";
+import { familiar, normalise, parseReference } from "../../base/image-reference.ts";
 import { LayerUsers, planRemoval, removalList } from "./remove.ts";
 import { saveArchive } from "./save.ts";
 import { imageFor, storeIndex, membersOf, othersOf } from "./multi-platform.ts";

@@ -6,7 +6,7 @@ import { pushAll } from "../../base/collections/list.ts";
 import { backoffDelay } from "../../base/time/backoff.ts";
 import { sha256 } from "../images/content.ts";
 import { mediaTypes } from "../images/manifest.ts";
-import { digestPattern, familiar, type Reference, repositoryOf } from "../images/reference.ts";
+import { digestPattern, familiar, type Reference, repositoryOf } from "../../base/image-reference.ts";
 import type { BlobDownload } from "../types.ts";
 import { apiRootOf, type ConnectionOptions, RegistryConnection, type RegistryRequest } from "./connection.ts";
 import { bodyOf, type Response } from "./http.ts";

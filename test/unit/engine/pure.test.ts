@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { parseDuration } from "../../../src/base/time/duration.ts";
+import { familiar, splitReference, withDefaultTag } from "../../../src/base/image-reference.ts";
 import { applyChanges } from "../../../src/build/plan/changes.ts";
 import { fromFile } from "../../../src/daemon/config-file.ts";
 import { readSettings } from "../../../src/daemon/settings.ts";
@@ -20,7 +21,6 @@ import { securityOptions } from "../../../src/engine/containers/config/validate.
 import { createEvents, matchesEvent } from "../../../src/engine/events.ts";
 import { labels, pattern, withoutLabels } from "../../../src/engine/filters.ts";
 import { matchesReference } from "../../../src/engine/images/images.ts";
-import { familiar, parseReference, withDefaultTag } from "../../../src/engine/images/references.ts";
 import { containerConfig, hostConfig } from "../../../src/engine/request-schemas.ts";
 import { humanDuration, parseRfc3339, parseTimestamp, rfc3339Nano } from "../../../src/engine/time.ts";
 import { parseSize } from "../../../src/engine/values.ts";
@@ -155,10 +155,10 @@ test("filters", () => {
 test("image references", () => {
   assert.equal(familiar("docker.io/library/alpine:latest"), "alpine:latest");
   assert.equal(familiar("docker.io/a/b:1"), "a/b:1");
-  assert.deepEqual(parseReference("localhost:5000/a/b:c"), { repository: "localhost:5000/a/b", tag: "c", digest: "" });
+  assert.deepEqual(splitReference("localhost:5000/a/b:c"), { repository: "localhost:5000/a/b", tag: "c", digest: "" });
   assert.equal(withDefaultTag("localhost:5000/a"), "localhost:5000/a:latest");
-  assert.throws(() => parseReference("UP"), /must be lowercase/);
-  assert.throws(() => parseReference("a b"), /invalid reference format/);
+  assert.throws(() => splitReference("UP"), /must be lowercase/);
+  assert.throws(() => splitReference("a b"), /invalid reference format/);
   assert.equal(matchesReference("a/b:1", "a/*"), true);
   assert.equal(matchesReference("a/b/c:1", "a/*"), false);
   assert.equal(matchesReference("host:5000/a/b@sha256:12", "host:5000/a/b"), true);

@@ -4,7 +4,7 @@ import { createServer } from "node:http";
 import { after, before, test } from "node:test";
 import { inspectDistribution } from "../../../src/runtime/images/distribution.ts";
 import { mediaTypes } from "../../../src/runtime/images/manifest.ts";
-import { parseReference } from "../../../src/runtime/images/reference.ts";
+import { parseReference } from "../../../src/base/image-reference.ts";
 
 const digestOf = (text: string) => `sha256:${createHash("sha256").update(text).digest("hex")}`;
 const config = '{"architecture":"arm64","os":"linux","variant":"v8","rootfs":{"type":"layers","diff_ids":[]}}';

@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { parseTrees } from "../../../src/kernel/process/cgroup.ts";
 import { containerdConfig, ownPaths } from "../../../src/runtime/containerd/config.ts";
 import { chainIds, parseManifest } from "../../../src/runtime/images/manifest.ts";
-import { familiar, normalise, parseReference } from "../../../src/runtime/images/reference.ts";
+import { familiar, normalise, parseReference } from "../../../src/base/image-reference.ts";
 import { planRemoval } from "../../../src/runtime/images/remove.ts";
 import { compressionOf, sniff } from "../../../src/runtime/images/sniff.ts";
 import { parseChallenge } from "../../../src/runtime/registry/auth-challenge.ts";
@@ -46,7 +46,7 @@ test("references: Docker's defaults, and what is no reference", () => {
   ]) {
     assert.throws(() => normalise(bad), { code: "invalid" }, bad);
   }
-  assert.throws(() => normalise("Alpine"), /repository name must be lowercase/);
+  assert.throws(() => normalise("Alpine"), /repository name \(library\/Alpine\) must be lowercase/);
 });
 
 const image = (id: string, references: string[], layers: string[], repoDigests: string[] = []): Image => ({

@@ -11,7 +11,7 @@ import { connect } from "node:tls";
 import { registryAuth as apiAuth } from "../../../src/api/images.ts";
 import { registryAuth as taskAuth } from "../../../src/engine/swarm/task-io.ts";
 import { mediaTypes } from "../../../src/runtime/images/manifest.ts";
-import { parseReference } from "../../../src/runtime/images/reference.ts";
+import { parseReference } from "../../../src/base/image-reference.ts";
 import { useProxies } from "../../../src/runtime/registry/agents.ts";
 import { secureContextFor } from "../../../src/runtime/registry/certificates.ts";
 import { mergeScopes, parseChallenge } from "../../../src/runtime/registry/auth-challenge.ts";

@@ -4,7 +4,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from "node:net";
 import { Readable } from "node:stream";
 import { test } from "node:test";
-import { parseReference } from "../../../src/runtime/images/reference.ts";
+import { parseReference } from "../../../src/base/image-reference.ts";
 import { RegistryClient } from "../../../src/runtime/registry/client.ts";
 import { hasBlob, mountBlob, putBlob } from "../../../src/runtime/registry/upload.ts";
 

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { test } from "node:test";
 import { readSettings } from "../../../src/daemon/settings.ts";
-import { parseReference } from "../../../src/runtime/images/reference.ts";
+import { parseReference } from "../../../src/base/image-reference.ts";
 import { RegistryClient } from "../../../src/runtime/registry/client.ts";
 import { isInsecure, noRules, parseRules } from "../../../src/runtime/registry/registry-config.ts";
 

@@ -28,6 +28,7 @@ import {
 import { invalid, messageOf } from "../../../base/errors.ts";
 import { type PublishedPortSpec, publishProblem } from "../../../base/net/publish-labels.ts";
 import { rpcText } from "../../../base/grpc/rpc-error.ts";
+import { isImageReference } from "../../../base/image-reference.ts";
 import { checkTemplates } from "../../templates.ts";
 import { serviceLabelProblem } from "../../labels.ts";
 import type { Reader } from "../../store/memory.ts";
@@ -69,15 +70,6 @@ export function checkFileName(annotations: Annotations | undefined): string {
     );
   }
   return name;
-}
-
-/** A name with optional host, tag and digest; 64 hexadecimal digits alone are an image's id and name no repository. */
-function isImageReference(image: string): boolean {
-  const part = "[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*";
-  const host = "(?:[A-Za-z0-9](?:[A-Za-z0-9-.]*[A-Za-z0-9])?|\\[[0-9a-fA-F:]+\\])(?::[0-9]+)?/";
-  const digest = "@[A-Za-z][A-Za-z0-9+._-]*:[0-9a-fA-F]{32,}";
-  const reference = new RegExp(`^(?:${host})?${part}(?:/${part})*(?::\\w[\\w.-]{0,127})?(?:${digest})?$`);
-  return reference.test(image) && !/^[0-9a-f]{64}$/.test(image);
 }
 
 function checkHealth(health: HealthConfig | undefined): void {
