@@ -11,18 +11,22 @@ export interface BackoffPolicy {
   readonly maxMs: number;
   /** How much the limit grows with each failure. Default: 2. */
   readonly factor?: number;
+  /** Added to the limit after each multiplication, as in SwarmKit's agent. Default: 0. */
+  readonly stepMs?: number;
   /** The largest fraction by which a delay is shortened at random: 0 for exact delays, 1 for "full jitter". Default: 0.25. */
   readonly jitter?: number;
 }
 
 const DEFAULT_JITTER = 0.25;
-/** Keeps the power finite after any number of failures. */
-const MAX_EXPONENT = 64;
+/** Keeps the limit finite after any number of failures. */
+const MAX_STEPS = 64;
 
 /** The delay before retry number `attempt`, counted from 0. `random` returns a number from 0 to 1; without it there is no jitter. */
 export function backoffDelay(policy: BackoffPolicy, attempt: number, random?: () => number): number {
-  const { firstMs, maxMs, factor = 2, jitter = DEFAULT_JITTER } = policy;
-  const limit = Math.min(firstMs * factor ** Math.min(attempt, MAX_EXPONENT), maxMs);
+  const { firstMs, maxMs, factor = 2, stepMs = 0, jitter = DEFAULT_JITTER } = policy;
+  let limit = firstMs;
+  for (let step = 0; step < Math.min(attempt, MAX_STEPS); step++) limit = limit * factor + stepMs;
+  limit = Math.min(limit, maxMs);
   return random ? limit * (1 - jitter + jitter * random()) : limit;
 }
 

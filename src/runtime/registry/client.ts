@@ -24,7 +24,6 @@ const tagsAnswer = z.object({ tags: z.array(z.string()).nullish() });
 
 /** How often a broken download is taken up again where it broke off, unless it is said. */
 const ATTEMPTS = 5;
-/** Before the first time; doubled each time. */
 const resumeBackoff = { firstMs: 100, maxMs: 10_000 };
 
 export interface FetchedManifest {

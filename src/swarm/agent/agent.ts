@@ -25,7 +25,7 @@ import { Worker } from "./worker.ts";
 
 /** The host describes itself anew this often; a change is told by a new session. */
 const DESCRIBE_MS = 20_000;
-const sessionBackoff = { firstMs: 100, maxMs: 8_000, jitter: 1 };
+const sessionBackoff = { firstMs: 100, maxMs: 8_000, stepMs: 100, jitter: 1 };
 
 export interface AgentOptions {
   readonly nodeId: string;

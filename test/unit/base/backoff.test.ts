@@ -10,6 +10,7 @@ test("delays grow by the factor up to the maximum", () => {
   const delays = [0, 1, 2, 3, 4, 5_000].map((attempt) => backoffDelay(policy, attempt));
   assert.deepEqual(delays, [100, 200, 400, 800, 1_000, 1_000]);
   assert.equal(backoffDelay({ ...policy, factor: 1.5 }, 2), 225);
+  assert.equal(backoffDelay({ ...policy, stepMs: 100 }, 2), 700);
   assert.equal(backoffDelay({ ...policy, firstMs: 0 }, 5_000), 0);
 });
 
