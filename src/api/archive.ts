@@ -10,9 +10,9 @@ const statHeader = (stat: Json) => ({
   "X-Docker-Container-Path-Stat": Buffer.from(JSON.stringify(stat)).toString("base64"),
 });
 
-function wanted(path: string): string {
+function checkedPath(path: string): string {
   if (path === "") throw invalid("missing path");
-  if (path.includes("\0")) throw invalid("invalid path: it has a null byte");
+  if (path.includes("\0")) throw invalid("invalid path: contains a null byte");
   return path;
 }
 
@@ -20,15 +20,15 @@ export function archiveRoutes(engine: Engine): ApiRoute[] {
   const { containers } = engine;
   return [
     route("HEAD", "/containers/:name*/archive", async ({ params, query }) => {
-      const stat = await containers.archiveStat(params.name, wanted(query.string("path")));
+      const stat = await containers.archiveStat(params.name, checkedPath(query.string("path")));
       return bytes("application/octet-stream", Readable.from([]), statHeader(stat));
     }),
     route("GET", "/containers/:name*/archive", async ({ params, query }) => {
-      const { stat, body } = await containers.archiveGet(params.name, wanted(query.string("path")));
+      const { stat, body } = await containers.archiveGet(params.name, checkedPath(query.string("path")));
       return bytes("application/x-tar", body, statHeader(stat));
     }),
     route("PUT", "/containers/:name*/archive", async ({ params, query, body }) => {
-      await containers.archivePut(params.name, wanted(query.string("path")), body, {
+      await containers.archivePut(params.name, checkedPath(query.string("path")), body, {
         noOverwriteDirNonDir: query.bool("noOverwriteDirNonDir"),
         copyUidGid: query.bool("copyUIDGID"),
       });

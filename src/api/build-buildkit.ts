@@ -1,13 +1,14 @@
 /**
- * `POST /build?version=2`: BuildKit by one request, as `docker build` up to 20.10 asks for it. Its parameters become the
- * frontend's attributes; files and logins come over the client's session, an archive by a second request of the same build.
+ * `POST /build?version=2`: a BuildKit build in a single request, as `docker build` up to 20.10 sends it. Query
+ * parameters become frontend attributes. Files and credentials arrive over the client's session, and a context archive
+ * in a second request with the same build ID.
  */
 import type { Readable } from "node:stream";
 import { finished } from "node:stream/promises";
 import { type Deferred, deferred } from "../base/async.ts";
 import { notFound } from "../base/errors.ts";
-import { hexId } from "../base/id.ts";
 import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
+import { hexId } from "../base/id.ts";
 import type { Buildkit, BuildkitBuild } from "../build/buildkit/buildkit.ts";
 import type { Json } from "../engine/types.ts";
 import { empty, jsonStream, type Reply } from "./http/reply.ts";
@@ -29,7 +30,10 @@ export function buildkitBuilds(buildkit: Buildkit) {
     if (remote === "") return body;
     if (remote !== UPLOAD) return undefined;
     const id = query.string("buildid");
-    const timer = setTimeout(() => upload(id).reject(notFound("the build's archive did not come")), WAIT_MS);
+    const timer = setTimeout(
+      () => upload(id).reject(notFound("timed out waiting for the build context upload")),
+      WAIT_MS,
+    );
     try {
       return await upload(id).promise;
     } finally {
@@ -39,10 +43,10 @@ export function buildkitBuilds(buildkit: Buildkit) {
   };
   const askedOf = async (request: ApiRequest) => {
     const session = request.query.string("session");
-    // Nothing is refused sooner: the command line waits for ever if its build ends before it serves on its session.
+    // Validation waits for the session: the CLI hangs if its build fails before it has started serving the session.
     if (session !== "") await buildkit.sessionAnswered(session);
     const archive = await archiveOf(request);
-    return { ...wholeBuildOf(request.query), archive };
+    return { ...buildFromQuery(request.query), archive };
   };
   return {
     async build(request: ApiRequest): Promise<Reply> {
@@ -64,7 +68,7 @@ export function buildkitBuilds(buildkit: Buildkit) {
           for await (const event of buildkit.build({ ...asked, signal: AbortSignal.any([signal, over.signal]) })) {
             if ("image" in event) {
               yield { id: "moby.image.id", aux: { ID: event.image } };
-              // All that `docker build -q` prints.
+              // The image ID is the only output of `docker build -q`.
               if (query.bool("q")) yield { stream: `${event.image}\n` };
             } else yield { id: "moby.buildkit.trace", aux: Buffer.from(event.status).toString("base64") };
           }
@@ -81,7 +85,7 @@ export function buildkitBuilds(buildkit: Buildkit) {
 const outputs = list(struct({ Type: str, Attrs: dict(str) }));
 const ulimits = list(struct({ Name: str, Soft: int, Hard: int }));
 
-function wholeBuildOf(query: Query): Omit<BuildkitBuild, "archive" | "signal"> {
+function buildFromQuery(query: Query): Omit<BuildkitBuild, "archive" | "signal"> {
   const [network, remote, shmSize] = [query.string("networkmode"), query.string("remote"), query.string("shmsize")];
   const named = (prefix: string, values: Readonly<Record<string, string | undefined>>) =>
     Object.entries(values).flatMap(([name, value]) => (value === undefined ? [] : [[prefix + name, value] as const]));

@@ -1,6 +1,6 @@
 /**
- * The classic builder's lines: "Step 2/5 : RUN make", what the command says, "Successfully built …". Stages are built side by
- * side, and told one after the other, in the order of the Dockerfile.
+ * Formats build events as classic builder output: "Step 2/5 : RUN make", the command's output, "Successfully built …".
+ * Stages run in parallel, but their output is printed sequentially, in Dockerfile order.
  */
 import { AsyncQueue, type Deferred, deferred } from "../base/async.ts";
 import { shortId } from "../base/id.ts";
@@ -10,11 +10,11 @@ import { BuildFailure } from "../build/failure.ts";
 import type { BuildEvent, Builder, BuildRequest, BuildStep } from "../build/types.ts";
 import type { Json } from "../engine/types.ts";
 
-/** What of a step that is not its turn yet is kept; more than that is for nobody. */
-const HELD = 2 * 1024 * 1024;
+/** Maximum bytes buffered for a step that is waiting to be printed. Further output is dropped. */
+const MAX_BUFFERED_BYTES = 2 * 1024 * 1024;
 
-/** Documents, of 64 KiB at most, that a client may be behind before the commands are held up for it. */
-const BEHIND = 32;
+/** Backpressure threshold: commands block once this many documents (up to 64 KiB each) are queued for the client. */
+const MAX_QUEUED_DOCUMENTS = 32;
 
 const line = (stream: string): Json => ({ stream });
 const short = (id: string): string => shortId(id.replace("sha256:", ""));
@@ -28,7 +28,7 @@ export async function* buildLines(
   const lines = new Lines((document) => quiet || queue.push(document));
   let caughtUp: Deferred<void> | undefined;
   const room = () => {
-    if (queue.length > BEHIND) caughtUp ??= deferred();
+    if (queue.length > MAX_QUEUED_DOCUMENTS) caughtUp ??= deferred();
     return caughtUp?.promise;
   };
   builder
@@ -64,7 +64,7 @@ export async function* buildLines(
   }
 }
 
-interface Held {
+interface BufferedStep {
   readonly step: BuildStep;
   readonly lines: Json[];
   size: number;
@@ -73,14 +73,14 @@ interface Held {
 }
 
 class Lines {
-  readonly #say: (document: Json) => void;
-  readonly #steps = new Map<string, Held>();
-  /** In the order of the Dockerfile; the first is the one that is told. */
-  #waiting: Held[] = [];
-  #begun: Held | undefined;
+  readonly #print: (document: Json) => void;
+  readonly #steps = new Map<string, BufferedStep>();
+  /** Steps in Dockerfile order. The first one is currently being printed. */
+  #waiting: BufferedStep[] = [];
+  #begun: BufferedStep | undefined;
 
   constructor(say: (document: Json) => void) {
-    this.#say = say;
+    this.#print = say;
   }
 
   add(event: BuildEvent): void {
@@ -88,78 +88,78 @@ class Lines {
       case "steps":
         for (const step of event.steps) {
           if (!step.instruction) continue;
-          const held: Held = { step, lines: [], size: 0, ended: false };
+          const held: BufferedStep = { step, lines: [], size: 0, ended: false };
           this.#steps.set(step.id, held);
           this.#waiting.push(held);
         }
-        this.#go();
+        this.#advance();
         return;
       case "container": {
         const held = this.#steps.get(event.step);
         if (held) held.container = event.id;
-        this.#tell(event.step, line(` ---> Running in ${shortId(event.id)}\n`));
+        this.#output(event.step, line(` ---> Running in ${shortId(event.id)}\n`));
         return;
       }
       case "output": {
         const text = Buffer.from(event.data).toString("utf8");
-        this.#tell(event.step, line(event.stream === "stderr" ? `\u001b[91m${text}\u001b[0m` : text));
+        this.#output(event.step, line(event.stream === "stderr" ? `\u001b[91m${text}\u001b[0m` : text));
         return;
       }
       case "progress": {
         const { id, action, current, total } = event;
-        // Of base images; the context is the client's own business.
+        // Only base image progress is printed; the client reports the context transfer itself.
         if (this.#steps.has(event.step) || action === "transferring context") return;
         const status = action.charAt(0).toUpperCase() + action.slice(1);
-        this.#say({ status, id, progressDetail: total > 0 ? { current, total } : {} });
+        this.#print({ status, id, progressDetail: total > 0 ? { current, total } : {} });
         return;
       }
       case "ended": {
         const held = this.#steps.get(event.step);
         if (!held) return;
-        if (event.cached && !event.image) this.#tell(event.step, line(" ---> Using cache\n"));
+        if (event.cached && !event.image) this.#output(event.step, line(" ---> Using cache\n"));
         if (held.container)
-          this.#tell(event.step, line(`Removing intermediate container ${shortId(held.container)}\n`));
-        if (event.image) this.#tell(event.step, line(` ---> ${short(event.image)}\n`));
+          this.#output(event.step, line(`Removing intermediate container ${shortId(held.container)}\n`));
+        if (event.image) this.#output(event.step, line(` ---> ${short(event.image)}\n`));
         held.ended = true;
-        this.#go();
+        this.#advance();
         return;
       }
       case "warning":
-        this.#say(line(`[Warning] ${event.text}\n`));
+        this.#print(line(`[Warning] ${event.text}\n`));
         return;
       case "started":
         return;
     }
   }
 
-  #tell(step: string, document: Json): void {
+  #output(step: string, document: Json): void {
     const held = this.#steps.get(step);
     if (!held) return;
     if (held === this.#begun) {
-      this.#say(document);
+      this.#print(document);
       return;
     }
     held.size += JSON.stringify(document).length;
-    if (held.size <= HELD) held.lines.push(document);
+    if (held.size <= MAX_BUFFERED_BYTES) held.lines.push(document);
   }
 
-  /** Tells the steps whose turn it is. */
-  #go(): void {
+  /** Prints the steps at the head of the queue. */
+  #advance(): void {
     for (let [first] = this.#waiting; first; [first] = this.#waiting) {
       if (this.#begun !== first) {
         const { index, total, text } = first.step.instruction ?? { index: 0, total: 0, text: "" };
-        this.#say(line(`Step ${index}/${total} : ${text}\n`));
+        this.#print(line(`Step ${index}/${total} : ${text}\n`));
         this.#begun = first;
-        for (const document of first.lines.splice(0)) this.#say(document);
+        for (const document of first.lines.splice(0)) this.#print(document);
       }
       if (!first.ended) return;
       this.#waiting.shift();
     }
   }
 
-  /** What was said by steps that nobody waits for any more, an error among them. */
+  /** Flushes the buffered output of the remaining steps, which may include an error. */
   end(): void {
-    for (const { lines } of this.#waiting) for (const document of lines.splice(0)) this.#say(document);
+    for (const { lines } of this.#waiting) for (const document of lines.splice(0)) this.#print(document);
     this.#waiting = [];
   }
 }

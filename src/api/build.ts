@@ -1,12 +1,15 @@
-/** /build: the classic door to the builder. What its client sends becomes a `BuildRequest`; `build-classic-output.ts` tells it what goes on. */
+/**
+ * /build: the classic builder's endpoint. Converts the request to a `BuildRequest`; `build-classic-output.ts` formats
+ * the progress.
+ */
 import { invalid } from "../base/errors.ts";
 import { dict, int, list, optional, str, struct } from "../base/go-json.ts";
 import type { Buildkit } from "../build/buildkit/buildkit.ts";
 import type { Builder, BuildLimits, BuildRequest, CacheRecord, Context } from "../build/types.ts";
 import type { Json } from "../engine/types.ts";
 import type { RegistryAuth } from "../runtime/types.ts";
-import { buildLines } from "./build-classic-output.ts";
 import { buildkitBuilds } from "./build-buildkit.ts";
+import { buildLines } from "./build-classic-output.ts";
 import { empty, json, jsonStream, type Reply } from "./http/reply.ts";
 import { type ApiRequest, asJson, type Query } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
@@ -22,7 +25,7 @@ export function buildRoutes(builder: Builder, buildkit: Buildkit): ApiRoute[] {
       const removed = await builder.cache.prune({
         all: query.bool("all"),
         filters: query.filters(),
-        // The first is the name of the second before 1.48.
+        // `reserved-space` was called `keep-storage` before API 1.48.
         keepBytes: bytes("keep-storage") || bytes("reserved-space"),
         maxUsedBytes: bytes("max-used-space"),
         minFreeBytes: bytes("min-free-space"),
@@ -45,7 +48,7 @@ export function buildRoutes(builder: Builder, buildkit: Buildkit): ApiRoute[] {
 export const cacheDocument = (record: CacheRecord): Json => ({
   ID: record.id,
   Parents: record.parents,
-  // The same for clients before 1.42.
+  // Clients before API 1.42 read this field instead.
   Parent: record.parents[0] ?? "",
   Type: record.kind,
   Description: record.description,
@@ -76,7 +79,7 @@ function build(builder: Builder, request: ApiRequest): Reply {
     noCache: query.bool("nocache"),
     pull: query.bool("pull"),
     network: query.string("networkmode"),
-    // Whoever may use this socket may start such containers as well.
+    // A client with access to this socket can already start containers on the host network.
     allow: ["network.host"],
     extraHosts: query
       .all("extrahosts")
@@ -129,7 +132,7 @@ const authShape = dict(
   struct({ username: str, password: str, identitytoken: str, registrytoken: str, serveraddress: str, auth: str }),
 );
 
-/** Logins by registry, as the header X-Registry-Config has them. What cannot be read is none. */
+/** Parses the X-Registry-Config header into credentials by registry. A malformed header yields none. */
 function registryAuths(header: string | string[] | undefined): Map<string, RegistryAuth> {
   const auths = new Map<string, RegistryAuth>();
   if (typeof header !== "string" || header === "") return auths;

@@ -1,4 +1,4 @@
-/** /grpc and /session: connections that go over to BuildKit's protocol. */
+/** /grpc and /session: upgrades connections to BuildKit's gRPC protocol. */
 import type { Buildkit } from "../build/buildkit/buildkit.ts";
 import { sessionOptionsOf } from "../build/buildkit/sessions.ts";
 import { upgrade } from "./http/reply.ts";

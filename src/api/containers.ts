@@ -1,6 +1,6 @@
 /** /containers: create, lifecycle, inspection. Streams are in `streams.ts`, execs in `exec.ts`. */
 import { invalid, notImplemented } from "../base/errors.ts";
-import { optional, type Decoder, struct } from "../base/go-json.ts";
+import { type Decoder, optional, struct } from "../base/go-json.ts";
 import {
   containerConfig,
   type HostConfig,
@@ -15,7 +15,7 @@ import type { ApiRequest } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 import { containerSince152 } from "./removed-fields.ts";
 
-/** The configuration lies at the top of the body, beside HostConfig and NetworkingConfig. */
+/** The container configuration is at the top level of the body, next to HostConfig and NetworkingConfig. */
 const createBody: Decoder<{
   config: ReturnType<typeof containerConfig>;
   hostConfig: HostConfig;
@@ -42,9 +42,9 @@ const updateBody = struct({
 
 async function readUpdate(request: ApiRequest): Promise<Partial<HostConfig>> {
   const counts = (name: string, value: unknown) => {
-    // Before 1.40 clients sent 0 for "as it was".
+    // Before API 1.40, clients sent 0 to mean "unchanged".
     if (name === "PidsLimit" && !request.atLeast("1.40")) return false;
-    // Before 1.55 they sent [] for it.
+    // Before API 1.55, they sent [] to mean "unchanged".
     const isEmptyList = Array.isArray(value) && value.length === 0;
     return value !== undefined && !(isEmptyList && !request.optsInto("1.55"));
   };
@@ -65,8 +65,8 @@ const stopOptions = ({ query }: ApiRequest) => ({
 });
 
 /**
- * The status line goes out at once, so that `docker run` knows that it waits before it starts; the document follows at
- * the exit.
+ * Sends the status line immediately, so that `docker run` knows the wait is registered before it starts the container.
+ * The body follows when the container exits.
  */
 function waitReply(engine: Engine, request: ApiRequest<"name">): Reply {
   const condition = waitCondition(request.query.string("condition"));
@@ -96,7 +96,7 @@ export function containerRoutes(engine: Engine): ApiRoute[] {
       const body = await request.json(createBody);
       const name = request.query.string("name");
       const platform = request.query.string("platform");
-      // Before 1.40 the memory of every container could be shared.
+      // Before API 1.40, the default IPC mode was "shareable".
       const ipc = !request.atLeast("1.40") && body.hostConfig.IpcMode === "" ? { IpcMode: "shareable" } : {};
       const hostConfig = { ...body.hostConfig, ...ipc };
       const flatReadOnly = !request.atLeast("1.44");

@@ -1,6 +1,7 @@
 /** `GET /system/df`: lists of objects before API 1.52, totals per type from then on. */
-import { createYielder } from "../base/yield.ts";
+
 import { bool, int, str, struct } from "../base/go-json.ts";
+import { createYielder } from "../base/yield.ts";
 import type { Builder } from "../build/types.ts";
 import type { Engine, Json } from "../engine/types.ts";
 import { cacheDocument } from "./build.ts";
@@ -10,7 +11,7 @@ import { sizesAsOf } from "./images.ts";
 interface Share {
   readonly active: boolean;
   readonly size: number;
-  /** What a prune would free of it, unless it is active. */
+  /** Bytes that a prune would free, unless the object is active. */
   readonly own: number;
 }
 
@@ -84,13 +85,13 @@ export async function diskUsage(engine: Engine, builder: Builder, request: ApiRe
   const verbose = request.query.bool("verbose");
   // Docker 29 sends the lists at every version unless `verbose` is set, although its changelog says otherwise.
   const document: Json = verbose ? {} : { ...lists };
-  const breathe = createYielder(request.signal);
+  const maybeYield = createYielder(request.signal);
   for (const [type, list, totals, share] of kinds) {
     const items = lists[list];
     if (!wants(type) || !Array.isArray(items)) continue;
     const shares: Share[] = [];
     for (const item of items) {
-      await breathe();
+      await maybeYield();
       // Containers are listed as documents that are built on demand.
       shares.push(share(item.toJSON?.() ?? item));
     }

@@ -1,4 +1,4 @@
-/** /distribution: what a registry says of an image. Clients pin services by it. */
+/** /distribution: returns an image's descriptor from its registry. Clients use it to pin service images to a digest. */
 import type { Engine } from "../engine/types.ts";
 import { json } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";

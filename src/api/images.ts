@@ -1,9 +1,9 @@
 /** /images. */
 import { PassThrough } from "node:stream";
 import { invalid, notImplemented } from "../base/errors.ts";
-import { normalPlatform, type Platform, parsePlatform } from "../base/platform.ts";
 import { optional, str, struct } from "../base/go-json.ts";
 import { splitReference, withTag } from "../base/image-reference.ts";
+import { normalPlatform, type Platform, parsePlatform } from "../base/platform.ts";
 import { applyChanges } from "../build/plan/changes.ts";
 import { openUrl } from "../build/run/fetch.ts";
 import { containerConfig } from "../engine/request-schemas.ts";
@@ -55,7 +55,7 @@ function createImage(engine: Engine, request: ApiRequest): Reply {
     return jsonStream(items, { patient: true });
   }
   const source = query.string("fromSrc");
-  if (source === "") throw invalid("fromImage or fromSrc is needed");
+  if (source === "") throw invalid("fromImage or fromSrc is required");
   const repo = query.string("repo");
   const tag = query.string("tag");
   const message = query.string("message");
@@ -92,7 +92,9 @@ function save(engine: Engine, names: string[], platforms: readonly Platform[]): 
 
 const ociPlatform = struct({ os: str, architecture: str, variant: str });
 
-/** A platform as the routes of images have it: OCI's in JSON. The words of the other routes are taken as well. */
+/**
+ * Parses a platform parameter. Image routes use OCI's JSON form; the "os/arch" form of other routes is accepted too.
+ */
 function platformOf(text: string): Platform | undefined {
   if (text === "") return undefined;
   if (!text.trimStart().startsWith("{")) return parsePlatform(text);
@@ -121,19 +123,20 @@ async function saveAll(engine: Engine, request: ApiRequest, names: string[]): Pr
   return save(engine, await engine.images.toSave(names, platforms), platforms);
 }
 
-/** Fields that later versions of the API dropped go to the clients that may read them. */
+/** Adds the fields that later API versions removed, for clients of older versions. */
 function asOf(version: string, document: Json): Json {
   const { Container, VirtualSize, ...rest } = document;
   return {
     ...rest,
-    // Gone since 1.45, but Compose 1 asks for it by any version, and dies without it when it makes a container anew.
+    // Removed in API 1.45, but Compose 1 reads it at every version and crashes without it when it recreates a
+    // container.
     ContainerConfig: rest.Config,
     ...(compareVersions(version, "1.44") < 0 && { VirtualSize }),
     ...(compareVersions(version, "1.45") < 0 && { Container }),
   };
 }
 
-/** An entry of a list of images; "VirtualSize" has meant the same as "Size" for long. */
+/** Adapts an image list entry to the API version. "VirtualSize" has long been equal to "Size". */
 export const sizesAsOf = (version: string, image: Json): Json => ({
   ...image,
   ...(compareVersions(version, "1.44") < 0 && { VirtualSize: image.Size }),

@@ -1,4 +1,4 @@
-/** The Engine API put together: one file per resource, no logic of its own. Start reading here. */
+/** Assembles the Engine API from one route file per resource. Start reading here. */
 import type { Server } from "node:http";
 import { forbidden } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -34,12 +34,12 @@ export interface ApiOptions {
   readonly buildkit: Buildkit;
   readonly log: Logger;
   readonly interfaces: () => HostInterface[];
-  /** The address or interface that `swarm init` advertises where it names none. */
+  /** The address or interface that `swarm init` advertises if the request names none. */
   readonly advertise?: string | undefined;
   readonly tls?: ApiTlsFiles | undefined;
 }
 
-/** Every route, the more special patterns first. */
+/** Returns all routes, the more specific patterns first. */
 export function apiRoutes({
   engine,
   builder,
@@ -50,7 +50,7 @@ export function apiRoutes({
   return [
     ...unsupportedRoutes,
     ...systemRoutes(engine, builder),
-    // Streams and execs before containers: `:name*` takes slashes, and the more special pattern must win.
+    // Streams and execs precede containers: `:name*` matches slashes, and the more specific pattern must win.
     ...streamRoutes(engine),
     ...execRoutes(engine),
     ...archiveRoutes(engine),
@@ -72,7 +72,7 @@ export function apiRoutes({
   ];
 }
 
-/** What managers may ask of a host from elsewhere: to look, and for terminals. They can start anything there anyway. */
+/** Routes that managers may call remotely: reads and exec. Managers can already start any workload on the node. */
 const remote = [
   /^GET \/skein\/v1\/(?:status|networks|gossip|services|ports|trace|watch)(?:\/|$)/,
   /^GET \/containers\/(?:json|[^/]+\/(?:json|logs|stats|top))$/,
@@ -84,14 +84,14 @@ const remote = [
 const refuseOthers = (exec: boolean) => (request: ApiRequest) => {
   const { method, path } = request;
   if (!exec && /^POST \/(?:containers\/[^/]+\/)?exec(?:\/|$)/.test(`${method} ${path}`)) {
-    throw forbidden("this node refuses terminals and commands from elsewhere: it runs with --no-remote-exec");
+    throw forbidden("remote exec is disabled on this node by --no-remote-exec");
   }
   if (!remote.some((allowed) => allowed.test(`${method} ${path}`))) {
-    throw forbidden(`${method} ${path} is answered on this node's own socket only`);
+    throw forbidden(`${method} ${path} is only available on this node's local socket`);
   }
 };
 
-/** `isRemote`: for what comes by way of the managers; `exec`: also commands in containers. */
+/** `isRemote` restricts the API to the routes for requests relayed by managers; `exec` also allows exec there. */
 export function createApi(
   { engine, builder, buildkit, log, interfaces, tls }: ApiOptions,
   { isRemote = false, exec = true } = {},

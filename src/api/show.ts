@@ -1,4 +1,4 @@
-/** /skein/v1: the inside of this engine, read-only. What Docker has no call for; `skein show` is its client. */
+/** /skein/v1: read-only views of engine internals that Docker's API lacks. `skein show` is the client. */
 import type { Engine } from "../engine/types.ts";
 import { json } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";

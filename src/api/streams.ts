@@ -1,4 +1,4 @@
-/** Attach and logs: output as raw bytes where there is a terminal, as stdcopy frames where not. */
+/** Attach and logs. Output is raw with a terminal and stdcopy frames without one. */
 import { invalid } from "../base/errors.ts";
 import { detailsText } from "../engine/logs/attributes.ts";
 import { parseTimestamp } from "../engine/time.ts";
@@ -9,7 +9,7 @@ import type { ApiRequest, Query } from "./http/request.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 import { frameHeader, frames, withStreamedErrors } from "./http/stdcopy.ts";
 
-/** Since 1.42 the type of a stream tells whether it is framed. */
+/** Since API 1.42, the content type indicates whether the stream is multiplexed. */
 function streamType(request: ApiRequest, tty: boolean): string {
   return !tty && request.atLeast("1.42") ? MULTIPLEXED_STREAM : RAW_STREAM;
 }
@@ -27,7 +27,7 @@ export function sessionReply(request: ApiRequest, session: AttachSession): Reply
   return hijack(streamType(request, session.tty), (stream) => session.run(ioOver(stream, session.tty)));
 }
 
-/** `since` and `until` of logs: unix seconds or a date; 0 and absent are no bound. */
+/** Parses `since` or `until` as Unix seconds or a date. 0 and absent mean no bound. */
 function bound(query: Query, name: string): number | undefined {
   const text = query.string(name);
   if (text === "" || text === "0") return undefined;
@@ -36,7 +36,7 @@ function bound(query: Query, name: string): number | undefined {
 
 export function tailOf(text: string): number | undefined {
   if (text === "" || text === "all") return undefined;
-  // As dockerd: what is not a number means all.
+  // As in dockerd, a non-numeric value means all lines.
   return /^\d+$/.test(text) ? Number(text) : undefined;
 }
 
@@ -107,7 +107,7 @@ export function streamRoutes(engine: Engine): ApiRoute[] {
     ),
     route("GET", "/containers/:name*/attach/ws", (request) => {
       const session = containers.attach(request.params.name, attachOptions(request));
-      // One stream of messages: nothing tells stdout from stderr.
+      // WebSocket has a single message stream, so stdout and stderr are merged.
       return webSocket(request.atLeast("1.28"), (stream) => session.run(ioOver(stream, true)));
     }),
   ];

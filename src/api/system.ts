@@ -11,7 +11,7 @@ import { compareVersions } from "./http/version.ts";
 
 const credentials = struct({ username: str, password: str, serveraddress: str, identitytoken: str });
 
-/** What the kernel says of a switch that newer versions do not tell of any more. */
+/** Reads a boolean sysctl that only older API versions report. */
 function isOn(name: string): boolean {
   try {
     return readFileSync(`/proc/sys/net/bridge/${name}`, "utf8").trim() === "1";
@@ -20,7 +20,7 @@ function isOn(name: string): boolean {
   }
 }
 
-/** Fields that later versions of the API dropped go to the clients that may read them. */
+/** Adds the fields that later API versions removed, for clients of older versions. */
 function infoAsOf(version: string, info: Json): Json {
   const before = (limit: string) => compareVersions(version, limit) < 0;
   const { FirewallBackend, ...older } = info;
@@ -33,7 +33,7 @@ function infoAsOf(version: string, info: Json): Json {
     ...(before("1.42") && { KernelMemory: false, KernelMemoryTCP: false }),
     ...(before("1.25") && {
       ExecutionDriver: "<not supported>",
-      // In its first form: names alone.
+      // The original format lists only names.
       SecurityOptions: (info.SecurityOptions as string[]).map((option) => option.replace(/^name=([^,]*).*$/, "$1")),
     }),
   };
@@ -43,7 +43,8 @@ export function systemRoutes(engine: Engine, builder: Builder): ApiRoute[] {
   return [
     route("GET", "/_ping", () => text("OK")),
     route("HEAD", "/_ping", () => {
-      // The command line's first word: an `exec` follows sooner than the kernel would be ready for it.
+      // Every CLI command starts with a ping. An `exec` may follow sooner than the kernel could prepare for it on
+      // demand.
       setImmediate(() => engine.runtime.expectExec());
       return text("");
     }),

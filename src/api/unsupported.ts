@@ -1,7 +1,9 @@
-/** What Docker's API has and Skein has not: 501 by name instead of "page not found". */
+/**
+ * Docker routes that Skein does not implement. They return a 501 that names the feature instead of "page not found".
+ */
 import { notFound, notImplemented } from "../base/errors.ts";
 import { json } from "./http/reply.ts";
-import { type Method, type ApiRoute, route } from "./http/router.ts";
+import { type ApiRoute, type Method, route } from "./http/router.ts";
 
 const refuse = (method: Method, pattern: string, what: string): ApiRoute =>
   route(method, pattern, () => {

@@ -7,21 +7,21 @@ import type { WatchLine } from "../engine/watch/types.ts";
 import { empty, json, jsonStream } from "./http/reply.ts";
 import { type ApiRoute, route } from "./http/router.ts";
 
-const happening = struct({ type: str, action: str, id: str, attributes: dict(str) });
-/** A kept event is a line that people read. */
+const eventBody = struct({ type: str, action: str, id: str, attributes: dict(str) });
+/** Stored events are meant to be read by people, so their size is limited. */
 const MAX_EVENT = 4_096;
 
 export function watchRoutes({ history, watch }: Engine): ApiRoute[] {
   return [
     route("GET", "/skein/v1/events", async ({ query }) => {
       const [before, limit] = [query.int("before") ?? 0, query.int("limit") ?? 200];
-      if (limit < 1 || limit > MAX_EVENTS_RETURNED) throw invalid(`limit: 1 to ${MAX_EVENTS_RETURNED}`);
+      if (limit < 1 || limit > MAX_EVENTS_RETURNED) throw invalid(`limit must be between 1 and ${MAX_EVENTS_RETURNED}`);
       return json(await history.read({ about: query.string("about"), before, limit }));
     }),
     route("POST", "/skein/v1/events", async (request) => {
-      const event = await request.json(happening, { required: true });
-      if (event.type === "" || event.action === "") throw invalid("an event needs a type and an action");
-      if (JSON.stringify(event).length > MAX_EVENT) throw invalid(`an event has at most ${MAX_EVENT} characters`);
+      const event = await request.json(eventBody, { required: true });
+      if (event.type === "" || event.action === "") throw invalid("event type and action are required");
+      if (JSON.stringify(event).length > MAX_EVENT) throw invalid(`event is longer than ${MAX_EVENT} characters`);
       history.add(event);
       return empty(201);
     }),

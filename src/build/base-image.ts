@@ -1,11 +1,11 @@
-/** Base images: those that are here, or what a registry has. */
+/** Resolves base images from the local store or a registry. */
 import { messageOf, notFound } from "../base/errors.ts";
 import { normalPlatform, runsOn } from "../base/platform.ts";
 import { familiar, normalise, withDefaultTag } from "../base/image-reference.ts";
 import { sha256 } from "../runtime/images/content.ts";
 import type { Image, Progress } from "../runtime/types.ts";
-import { formatPlatform, host as hostPlatform, type Platform } from "./plan/platform.ts";
 import type { ImagePlace, PlanOptions } from "./plan/plan.ts";
+import { formatPlatform, host as hostPlatform, type Platform } from "./plan/platform.ts";
 import { stepId } from "./plan/stage.ts";
 import type { FoundImage } from "./plan/types.ts";
 import type { BuildJob } from "./run/host.ts";
@@ -14,8 +14,8 @@ import type { BuiltImage } from "./types.ts";
 type ImageJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
 
 /**
- * Finds each image once for all plans of a build. `guests` gets those that are here for this build only: they came with the
- * client, and nobody else has a name for them.
+ * Resolves each image once for all plans of a build. `guests` collects temporary images: untagged ones that were
+ * imported from the client for this build only.
  */
 export function imageFinder(job: ImageJob, guests: Set<string>): PlanOptions["image"] {
   const found = new Map<string, Promise<FoundImage>>();
@@ -73,10 +73,10 @@ async function findImage(
       if (!before.has(id)) guests.add(id);
       const taken = await images.find(id);
       if (taken) return taken;
-      throw new Error(`${called} was taken from the client and is not here`);
+      throw new Error(`${called} was imported from the client but is missing from the image store`);
     }
     const here = request.pull ? undefined : await images.find(place.reference, platform);
-    const fits = here && (fitting(here, platform) || !asked(job, platform));
+    const fits = here && (fitting(here, platform) || !isPlatformRequested(job, platform));
     return fits ? here : await pull(job, step, place.reference, platform);
   };
   try {
@@ -92,11 +92,11 @@ async function findImage(
 const fitting = (image: Image, { os, architecture }: Platform): boolean =>
   image.os === os && image.architecture === architecture;
 
-/** An image of another platform is taken as it is unless one was asked for. */
-const asked = ({ request }: ImageJob, platform: Platform): boolean =>
+/** An image of another platform is accepted unless a platform was requested. */
+const isPlatformRequested = ({ request }: ImageJob, platform: Platform): boolean =>
   request.platforms.length > 0 || formatPlatform(platform) !== formatPlatform(hostPlatform());
 
-/** With its registry. */
+/** Returns the reference including its registry. */
 function shownAs(reference: string): string {
   try {
     return normalise(reference);
@@ -105,7 +105,7 @@ function shownAs(reference: string): string {
   }
 }
 
-/** As logins name it. */
+/** Returns the registry host by which credentials are looked up. */
 export function registryOf(name: string): string {
   const [first = "", ...rest] = name.split("/");
   return rest.length > 0 && (/[.:]/.test(first) || first === "localhost") ? first : "docker.io";
@@ -123,13 +123,13 @@ async function pull(job: ImageJob, step: string, reference: string, platform: Pl
   };
   const options = { platform: formatPlatform(platform), signal, ...(auth && { auth }) };
   if (!runsOn(hostPlatform(), platform)) {
-    // Its name stays with the image that runs here.
+    // The tag stays on the image for this host's platform.
     const id = await host.engine.runtime.images.pull(name, { ...options, onProgress, unnamed: true });
     const found = await host.engine.runtime.images.find(id);
     if (found) return found;
   }
   for await (const progress of host.engine.images.pull(name, options)) onProgress(progress);
   const found = await host.engine.runtime.images.find(name);
-  if (!found) throw new Error(`${familiar(name)} was pulled and is not here`);
+  if (!found) throw new Error(`${familiar(name)} was pulled but is missing from the image store`);
   return found;
 }

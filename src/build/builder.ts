@@ -1,4 +1,4 @@
-/** The builder put together: reads the Dockerfile, plans, lets the plan be carried out and makes the image. Start reading here. */
+/** The builder: parses the Dockerfile, plans the build, executes the plan and creates the image. Start reading here. */
 
 import { mkdirSync, statfsSync } from "node:fs";
 import { join, posix } from "node:path";
@@ -14,12 +14,12 @@ import { factsOf } from "./attest/build-inputs.ts";
 import { imageFinder } from "./base-image.ts";
 import { builtinArgs } from "./builtin-args.ts";
 import { buildCache } from "./cache/cache.ts";
-import { defaultEviction } from "./cache/eviction.ts";
 import { CacheMounts } from "./cache/cache-mounts.ts";
+import { ContextCache } from "./cache/context-cache.ts";
+import { defaultEviction } from "./cache/eviction.ts";
+import { importedSteps } from "./cache/imported.ts";
 import type { ImportedRecord } from "./cache/inline.ts";
 import { isUncached } from "./cache/keys.ts";
-import { importedSteps } from "./cache/imported.ts";
-import { ContextCache } from "./cache/context-cache.ts";
 import { StepRecords } from "./cache/records.ts";
 import { type CheckJob, checkAll, checkOptionsOf, findings, problemOf, violation } from "./check.ts";
 import { Contexts, filesOf, ignoredIn, usedBy } from "./context.ts";
@@ -52,12 +52,12 @@ import type {
   Files,
 } from "./types.ts";
 
-/** How long the cache is left alone after it was looked through. */
-const TIDY_MS = 600_000;
+/** Minimum interval between garbage collections of the cache. */
+const GC_INTERVAL_MS = 600_000;
 
 export interface BuilderOptions {
   readonly engine: Engine;
-  /** The engine's own. */
+  /** The engine's data root. */
   readonly root: string;
   readonly run: string;
   readonly log: Logger;
@@ -72,7 +72,7 @@ export async function createBuilder({
   cacheLimits = { cleared: true },
 }: BuilderOptions): Promise<Builder> {
   const paths = { root: join(root, "build"), run: join(run, "build") };
-  // What an earlier daemon was in the middle of.
+  // Clean up after builds that a previous daemon left unfinished.
   clearMounts(paths.run);
   for (const dir of [paths.run, join(paths.root, "work")]) removeTree(dir);
   for (const dir of [paths.run, paths.root]) mkdirSync(dir, { recursive: true, mode: 0o700 });
@@ -84,14 +84,14 @@ export async function createBuilder({
   const mirrors = new ContextCache(join(paths.root, "contexts"), host.now);
   const cache = buildCache(host, records, directories, mirrors);
   let tidied = host.now();
-  /** The cache grows with every build, and nobody need prune it. */
-  const tidy = () => {
-    if (!cacheLimits.cleared || host.now() - tidied < TIDY_MS) return;
+  /** Garbage-collects the cache, which grows with every build, so that users need not prune it. */
+  const collectGarbage = () => {
+    if (!cacheLimits.cleared || host.now() - tidied < GC_INTERVAL_MS) return;
     tidied = host.now();
     const { blocks, bsize } = statfsSync(paths.root);
     cache.prune({ ...defaultEviction(blocks * bsize), ...cacheLimits }).then(
-      (gone) => gone.length > 0 && log.info("old records of the build cache are removed", { records: gone.length }),
-      (error) => log.warn("the build cache is not tidied", { error: messageOf(error) }),
+      (gone) => gone.length > 0 && log.info("removed old build cache records", { records: gone.length }),
+      (error) => log.warn("failed to garbage-collect the build cache", { error: messageOf(error) }),
     );
   };
   const during = async <T>(
@@ -116,7 +116,7 @@ export async function createBuilder({
       return await Promise.race([done, ready.promise]);
     } finally {
       await removeTreeLater(dir);
-      tidy();
+      collectGarbage();
     }
   };
   return {
@@ -140,7 +140,7 @@ class Build {
   readonly #host: BuildHost;
   readonly #caches: ConstructorParameters<typeof Execution>[1];
   readonly #request: BuildRequest;
-  readonly #tell: (event: BuildEvent) => void;
+  readonly #emit: (event: BuildEvent) => void;
   readonly #work: LayerWork;
   readonly #over: AbortController;
   readonly #signal: AbortSignal;
@@ -158,7 +158,7 @@ class Build {
     this.#host = host;
     this.#caches = caches;
     this.#request = request;
-    this.#tell = tell;
+    this.#emit = tell;
     this.#work = work;
     this.#over = over;
     this.#signal = AbortSignal.any([request.signal, over.signal]);
@@ -167,7 +167,7 @@ class Build {
 
   readonly #directory = (): string => {
     const path = join(this.#dir, hexId().slice(0, 12));
-    // Steps of any user may mount it. What lies above keeps those of the host out.
+    // Steps may mount this directory as any user. Its parent directory keeps host users out.
     mkdirSync(path, { recursive: true, mode: 0o755 });
     return path;
   };
@@ -177,7 +177,7 @@ class Build {
       request: this.#request,
       host: this.#host,
       signal: this.#signal,
-      tell: this.#tell,
+      tell: this.#emit,
       directory: this.#directory,
       work: this.#work,
     };
@@ -188,7 +188,7 @@ class Build {
     return { parsed: parseDockerfile(text), text, ignored: await ignored };
   }
 
-  /** For questions that are answered for one platform. */
+  /** The platform for subrequests, which only cover one. */
   get #platform(): Platform {
     const [asked] = this.#request.platforms;
     return asked === undefined ? hostPlatform() : parsePlatform(asked);
@@ -205,7 +205,7 @@ class Build {
       return { findings: [], error: problemOf(error) };
     }
     const guests = new Set<string>();
-    await using _ = { [Symbol.asyncDispose]: () => this.#sendAway(guests) };
+    await using _ = { [Symbol.asyncDispose]: () => this.#removeTemporaryImages(guests) };
     const image = imageFinder(this.#common, guests);
     return await checkAll({ parsed, text, ignored: await ignored, platform: this.#platform, request }, image);
   }
@@ -214,7 +214,7 @@ class Build {
     const request = this.#request;
     const { parsed, text, ignored } = await this.#source();
     const guests = new Set<string>();
-    await using _ = { [Symbol.asyncDispose]: () => this.#sendAway(guests) };
+    await using _ = { [Symbol.asyncDispose]: () => this.#removeTemporaryImages(guests) };
     const image = imageFinder(this.#common, guests);
     const platform = this.#platform;
     const plan = await planBuild(parsed, { request, platform, image });
@@ -227,13 +227,13 @@ class Build {
     return targetsOf(await this.#source());
   }
 
-  /** Warns of what the checks find, as BuildKit does with every build; a Dockerfile may ask to fail by it. */
+  /** Emits lint warnings, as BuildKit does for every build. A Dockerfile can make them fatal. */
   #inspect(job: CheckJob, plans: readonly BuildPlan[]): void {
     const stages = new Map(plans.flatMap((plan) => plan.stages).map((stage) => [stage.index, stage]));
     const found = findings(job, [...stages.values()]);
     for (const { rule, detail, first } of found) {
       const text = `${rule}: ${detail} (line ${first})`;
-      this.#tell({ kind: "warning", text, line: first, detail: [aboutRule(rule)], url: addressOf(rule) });
+      this.#emit({ kind: "warning", text, line: first, detail: [aboutRule(rule)], url: addressOf(rule) });
     }
     if (found.length === 0 || !checkOptionsOf(job).fail) return;
     throw invalid(violation(found));
@@ -251,7 +251,7 @@ class Build {
     const platforms = request.platforms.length > 0 ? request.platforms.map(parsePlatform) : [hostPlatform()];
     const several = platforms.length > 1;
     const guests = new Set<string>();
-    await using _ = { [Symbol.asyncDispose]: () => this.#sendAway(guests) };
+    await using _ = { [Symbol.asyncDispose]: () => this.#removeTemporaryImages(guests) };
     const image = imageFinder(common, guests);
     const plans = await Promise.all(
       platforms.map((platform) => planBuild(parsed, { request, platform, several, image })),
@@ -260,21 +260,21 @@ class Build {
     for (const plan of plans) this.#announce(plan);
     const [platform = hostPlatform()] = platforms;
     if (!request.everyStep) this.#inspect({ parsed, text, ignored, platform, request }, plans);
-    else for (const one of parsed.warnings) this.#tell({ kind: "warning", text: one.text, line: one.line, detail: [] });
+    else for (const one of parsed.warnings) this.#emit({ kind: "warning", text: one.text, line: one.line, detail: [] });
     await this.#emptyCacheMounts(plans);
     await using contexts = new Contexts(common, request, usedBy(plans), { files: main, ignored });
-    const made = await together(plans.map((plan) => this.#make(plan, contexts, common)));
+    const made = await allFinished(plans.map((plan) => this.#execute(plan, contexts, common)));
     const unused = (plans[0]?.unused ?? []).filter((name) => plans.every((plan) => plan.unused.includes(name)));
     if (unused.length > 0) {
       const names = unused.map((name) => JSON.stringify(name)).join(" ");
-      this.#tell({ kind: "warning", text: `One or more build-args [${names}] were not consumed`, detail: [] });
+      this.#emit({ kind: "warning", text: `One or more build-args [${names}] were not consumed`, detail: [] });
     }
     const dockerfile = { path: request.dockerfile.path, text };
     const facts = factsOf(request, plans, { dockerfile, startedAt, endedAt: this.#host.now() });
     return await results(common, made, facts);
   }
 
-  /** Stages that go without the cache go without what their cache mounts hold. One that another build uses stays. */
+  /** Clears the cache mounts of stages that are built without the cache, except those that another build is using. */
   async #emptyCacheMounts(plans: readonly BuildPlan[]): Promise<void> {
     const request = this.#request;
     const names = plans
@@ -286,8 +286,8 @@ class Build {
     for (const { id, name } of directories.list()) if (names.includes(withoutSeed(name))) await directories.remove(id);
   }
 
-  /** Layers that a result stands on stay with it. */
-  async #sendAway(guests: ReadonlySet<string>): Promise<void> {
+  /** Removes the build's temporary images. Layers that a result is based on are retained. */
+  async #removeTemporaryImages(guests: ReadonlySet<string>): Promise<void> {
     const { images } = this.#host.engine.runtime;
     for (const id of guests) {
       const named = (await images.find(id))?.references.length;
@@ -295,8 +295,8 @@ class Build {
     }
   }
 
-  /** Carries out one plan. */
-  async #make(plan: BuildPlan, contexts: Contexts, common: Common): Promise<TargetResult> {
+  /** Executes one plan. */
+  async #execute(plan: BuildPlan, contexts: Contexts, common: Common): Promise<TargetResult> {
     const job: BuildJob = {
       ...common,
       cancel: (reason) => this.#over.abort(reason),
@@ -313,14 +313,17 @@ class Build {
         return { id: chain, tree, known: () => undefined };
       },
     };
-    const lent = await this.#lent(common, plan);
+    const lent = await this.#importCache(common, plan);
     const execution = new Execution(job, this.#caches, lent);
     const made = await execution.run(plan);
     return { target: plan.target, platform: plan.platform, made, stages: await execution.stages() };
   }
 
-  /** Steps of the images that the client names; what cannot be had is shown and costs only time. */
-  async #lent(job: Parameters<typeof importedSteps>[0], { platform }: BuildPlan): Promise<Map<string, ImportedRecord>> {
+  /** Imports cache records from the `--cache-from` sources. A source that fails is reported and skipped. */
+  async #importCache(
+    job: Parameters<typeof importedSteps>[0],
+    { platform }: BuildPlan,
+  ): Promise<Map<string, ImportedRecord>> {
     const lent = new Map<string, ImportedRecord>();
     for (const source of this.#request.cacheFrom) {
       const name = source.kind === "image" ? source.reference : source.name;
@@ -328,17 +331,20 @@ class Build {
         for (const [key, record] of await importedSteps(job, source, platform)) lent.set(key, record);
       } catch (error) {
         this.#signal.throwIfAborted();
-        this.#host.log.debug("no cache from elsewhere", { name, error: messageOf(error) });
+        this.#host.log.debug("failed to import the build cache", { name, error: messageOf(error) });
       }
     }
     return lent;
   }
 
-  /** The Dockerfile, and what its context leaves out: a .dockerignore of its own goes before that of all. */
+  /**
+   * Reads the Dockerfile and the ignore patterns. A Dockerfile-specific .dockerignore takes precedence over the
+   * context's.
+   */
   async #dockerfile(main: Files): Promise<{ text: string; ignored: Promise<readonly string[]> }> {
     const { path, files = main } = this.#request.dockerfile;
     const options = { limit: MAX_DOCKERFILE, signal: this.#signal };
-    // Each question is a way to the client and back.
+    // Each read is a round trip to the client, so they run concurrently.
     const [bytes, own] = await Promise.all([files.read(path, options), files.read(`${path}.dockerignore`, options)]);
     const found = bytes ?? (path === "Dockerfile" ? await files.read("dockerfile", options) : undefined);
     if (found === undefined) {
@@ -368,14 +374,14 @@ class Build {
       instruction: { index: index + 1, total: all.length, text: step.text },
     }));
     const { everyStep = false } = this.#request;
-    this.#tell({ kind: "steps", steps: steps.filter((_, index) => everyStep || all[index]?.work) });
+    this.#emit({ kind: "steps", steps: steps.filter((_, index) => everyStep || all[index]?.work) });
     const at = this.#host.now();
-    if (everyStep) for (const { id } of args) this.#tell({ kind: "ended", step: id, at, cached: false });
+    if (everyStep) for (const { id } of args) this.#emit({ kind: "ended", step: id, at, cached: false });
   }
 }
 
-/** Waits for all of them, also when one fails. */
-async function together<T>(work: readonly Promise<T>[]): Promise<T[]> {
+/** Like `Promise.all`, but waits for all promises even if one rejects. */
+async function allFinished<T>(work: readonly Promise<T>[]): Promise<T[]> {
   await Promise.allSettled(work);
   return await Promise.all(work);
 }

@@ -1,18 +1,18 @@
-/** Build arguments that speak to the builder itself, whether or not a Dockerfile declares them. Pure. */
+/** Built-in build arguments, which configure the builder whether or not a Dockerfile declares them. Pure. */
 import { invalid } from "../base/errors.ts";
 import { parseBool } from "../engine/values.ts";
 import type { BuildRequest } from "./types.ts";
 
 export interface BuiltinArgs {
-  /** Of RUN steps; undefined for the usual one. */
+  /** Hostname of RUN steps; undefined for the default. */
   readonly hostname: string | undefined;
-  /** Milliseconds: the time of the image and of its new steps. */
+  /** Timestamp of the image and its new steps, in milliseconds. */
   readonly epoch: number | undefined;
-  /** Cache mounts of different namespaces are different ones. */
+  /** Cache mounts are not shared between namespaces. */
   readonly cacheNamespace: string;
-  /** Of a context that is a repository. */
+  /** Whether a git context retains its .git directory. */
   readonly keepGitDir: boolean;
-  /** The result has the form of one for several platforms in any case. */
+  /** Produce a multi-platform result even for a single platform. */
   readonly multiPlatform: boolean;
 }
 

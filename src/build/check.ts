@@ -1,14 +1,14 @@
-/** BuildKit's checks over a Dockerfile, with what its stages stand on. */
+/** Runs BuildKit's Dockerfile checks, taking the base of each stage into account. */
 import { messageOf } from "../base/errors.ts";
 import { formatPlatform } from "../base/platform.ts";
 import { checkDockerfile, type DockerfileFinding, type StageBase } from "./dockerfile/check.ts";
 import type { ParsedDockerfile } from "./dockerfile/commands.ts";
 import { DockerfileError } from "./dockerfile/lines.ts";
 import { type CheckOptions, readCheckOptions } from "./dockerfile/rules.ts";
-import { Patterns } from "./files/patterns.ts";
 import { rawOf } from "./files/byte-paths.ts";
-import { DEFAULT_PATH, draftOf } from "./plan/image-config.ts";
+import { Patterns } from "./files/patterns.ts";
 import { defaultArgsOf, globalArgsOf } from "./plan/globals.ts";
+import { DEFAULT_PATH, draftOf } from "./plan/image-config.ts";
 import { type PlanOptions, planBuild } from "./plan/plan.ts";
 import type { Platform } from "./plan/platform.ts";
 import type { StagePlan } from "./plan/types.ts";
@@ -24,11 +24,11 @@ export interface CheckJob {
 
 const ARGUMENT = "BUILDKIT_DOCKERFILE_CHECK";
 
-/** What the Dockerfile and the client want checked. */
+/** Returns the check options from the Dockerfile and the client. */
 export const checkOptionsOf = ({ parsed, request }: Pick<CheckJob, "parsed" | "request">): CheckOptions =>
   readCheckOptions(request.buildArgs.get(ARGUMENT) ?? parsed.check ?? "");
 
-/** `stages`: those that are looked into. */
+/** `stages` are the stages to check. */
 export function findings(job: CheckJob, stages: readonly StagePlan[]): DockerfileFinding[] {
   const { parsed, text, platform, request } = job;
   const { wanted } = checkOptionsOf(job);
@@ -37,18 +37,18 @@ export function findings(job: CheckJob, stages: readonly StagePlan[]): Dockerfil
     ...{ parsed, text },
     globals: globalArgsOf(parsed, platform, request.target, (name) => request.buildArgs.get(name)),
     defaults: defaultArgsOf(parsed, platform, request.target),
-    grounds: new Map(stages.map((stage) => [stage.index, groundOf(parsed, stage, platform)])),
+    grounds: new Map(stages.map((stage) => [stage.index, stageBaseOf(parsed, stage, platform)])),
     given: (name) => request.buildArgs.get(name),
     ignores: job.ignored.length === 0 ? undefined : (path) => isIgnored(patterns, path),
   });
   return found.filter(({ rule }) => wanted(rule));
 }
 
-/** What a Dockerfile that wants no finding fails with. */
+/** Returns the error message for a Dockerfile whose findings are fatal. */
 export const violation = (found: readonly DockerfileFinding[]): string =>
   `lint violation found for rules: ${[...new Set(found.map(({ rule }) => rule))].join(", ")}`;
 
-function groundOf(parsed: ParsedDockerfile, { base, index }: StagePlan, platform: Platform): StageBase {
+function stageBaseOf(parsed: ParsedDockerfile, { base, index }: StagePlan, platform: Platform): StageBase {
   if (base.kind === "stage") return { stage: base.stage.index };
   if (base.kind === "nothing") return { variables: new Map([["PATH", DEFAULT_PATH]]), shell: false };
   const { config } = draftOf(base.image.config);
@@ -77,7 +77,10 @@ export const problemOf = (error: unknown): NonNullable<CheckReport["error"]> => 
   line: error instanceof DockerfileError ? error.line : 0,
 });
 
-/** `docker build --check`: all stages, where no target is named; what a build would fail with is part of the report. */
+/**
+ * Implements `docker build --check`. Without a target, all stages are checked. An error that would fail the build is
+ * part of the report.
+ */
 export async function checkAll(job: CheckJob, image: PlanOptions["image"]): Promise<CheckReport> {
   const { parsed, platform, request } = job;
   const targets = request.target === "" ? parsed.stages.map((_, index) => String(index)) : [request.target];

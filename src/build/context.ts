@@ -1,10 +1,10 @@
-/** The contexts of one build: each is fetched once, when the first step needs it. */
+/** The contexts of one build. Each is fetched once, when a step first needs it. */
 
 import type { Readable } from "node:stream";
 import { messageOf, notFound } from "../base/errors.ts";
 import { decodeText } from "./dockerfile/encoding.ts";
-import { ignoreLines } from "./files/patterns.ts";
 import { rawOf, shown } from "./files/byte-paths.ts";
+import { ignoreLines } from "./files/patterns.ts";
 import { Tree } from "./files/tree.ts";
 import { gitOf } from "./plan/git-url.ts";
 import { stepId } from "./plan/stage.ts";
@@ -19,13 +19,13 @@ const MAX_IGNORE = 1024 * 1024;
 
 type ContextJob = Pick<BuildJob, "signal" | "directory" | "tell" | "host" | "request">;
 
-/** Files of a context that somebody else has: a repository, an archive by HTTP. */
+/** Returns the files of a context, fetching a git repository or HTTP archive if necessary. */
 export async function filesOf(context: Context, job: ContextJob, keepGitDir = false): Promise<Files> {
   if (context.kind === "files") return context.files;
   if (context.kind === "archive") return tarFiles(context.archive, job.directory());
-  if (context.kind === "image") throw notFound(`image ${context.reference} is no build context`);
-  if (context.kind === "layout") throw notFound(`image ${context.digest} is no build context`);
-  if (context.kind === "built") throw notFound("the result of a build is no build context");
+  if (context.kind === "image") throw notFound(`image ${context.reference} cannot be used as a build context`);
+  if (context.kind === "layout") throw notFound(`image ${context.digest} cannot be used as a build context`);
+  if (context.kind === "built") throw notFound("the result of a build cannot be used as a build context");
   const { url } = context;
   if (!gitOf(url)) {
     const { file, name, archive } = await downloaded(job, url);
@@ -55,7 +55,7 @@ async function downloaded(
   return { file, name, archive: await openArchive(node, job.signal) };
 }
 
-/** Files that lie on this host already. */
+/** Wraps files that are already on this host. */
 export function treeFiles(tree: Tree): Files {
   return {
     read: async (path, { limit }) => tree.read(path, limit),
@@ -65,7 +65,7 @@ export function treeFiles(tree: Tree): Files {
 
 type UsedPaths = BuildPlan["used"];
 
-/** What several plans take of each context. */
+/** Merges the context paths that several plans use. */
 export function usedBy(plans: readonly BuildPlan[]): UsedPaths {
   const used = new Map<string, readonly string[] | undefined>();
   for (const [name, paths] of plans.flatMap((plan) => [...plan.used])) {

@@ -1,15 +1,15 @@
 /**
- * Carries out a plan: stages side by side, each of them one step after the other, only those that somebody waits for. A step
- * that was done before is looked up, by what it stands on and what it takes.
+ * Executes a plan. Stages run in parallel and on demand, and the steps of a stage run in sequence. Each step is first
+ * looked up in the cache by its parent and its inputs.
  */
 import { messageOf } from "../base/errors.ts";
 import type { Platform } from "../base/platform.ts";
 import type { Layer } from "../runtime/types.ts";
 import type { CacheMounts } from "./cache/cache-mounts.ts";
+import { ChainKeys, type LayerConsumer, layerConsumersIn } from "./cache/chain-keys.ts";
 import type { DoneStep, ImportedRecord } from "./cache/inline.ts";
 import { hasFiles, isUncached, keyOf } from "./cache/keys.ts";
 import { lacksSetgid } from "./cache/outdated.ts";
-import { ChainKeys, type LayerConsumer, layerConsumersIn } from "./cache/chain-keys.ts";
 import type { StepRecord, StepRecords } from "./cache/records.ts";
 import { literally } from "./files/patterns.ts";
 import { isSeeded } from "./plan/mounts.ts";
@@ -21,19 +21,19 @@ import { type RunEnvironment, runStep } from "./run/run.ts";
 /** The files of a stage, up to one of its steps. */
 export interface StepResult extends RunEnvironment {
   readonly layers: readonly Layer[];
-  /** When each step wrote its layer, by its place in the history; undefined for one that wrote nothing. */
+  /** When each step wrote its layer, by history index; undefined if it wrote none. */
   readonly written: ReadonlyMap<number, number | undefined>;
-  /** For those who take their cache from the image. */
+  /** Metadata for the inline cache. */
   readonly steps: readonly DoneStep[];
 }
 
-/** A target as it was made, for one platform. */
+/** A built target for one platform. */
 export interface TargetResult {
   readonly target: StagePlan;
-  /** Of the image. */
+  /** The image's platform. */
   readonly platform: Platform;
   readonly made: StepResult;
-  /** Each stage that was made for it, itself too. */
+  /** All stages that were built for the target, including the target itself. */
   readonly stages: readonly StepResult[];
 }
 
@@ -47,14 +47,14 @@ export class Execution {
   readonly #caches: Caches;
   readonly #stages = new Map<StagePlan, Promise<StepResult>>();
   readonly #used = new Set<StepRecord>();
-  readonly #kept: Promise<void>[] = [];
-  readonly #lent: ReadonlyMap<string, ImportedRecord>;
+  readonly #cacheWrites: Promise<void>[] = [];
+  readonly #imported: ReadonlyMap<string, ImportedRecord>;
   readonly #gathered = new Map<LayerConsumer, Promise<Gathered>>();
   readonly #recipes: ChainKeys;
 
-  /** `lent`: what images that the client names have of steps, by key. */
-  constructor(job: BuildJob, caches: Caches, lent: ReadonlyMap<string, ImportedRecord>) {
-    this.#lent = lent;
+  /** `imported` has the records from `--cache-from`, by key. */
+  constructor(job: BuildJob, caches: Caches, imported: ReadonlyMap<string, ImportedRecord>) {
+    this.#imported = imported;
     this.#job = job;
     this.#caches = caches;
     this.#recipes = new ChainKeys(job.request, async (taker) => (await this.#gather(taker)).digest);
@@ -64,21 +64,21 @@ export class Execution {
     const letGo = this.#caches.records.hold(this.#used);
     try {
       const made = await this.stage(target);
-      for (const spared of stages.filter((stage) => !this.#stages.has(stage))) this.#tellCached(spared);
+      for (const spared of stages.filter((stage) => !this.#stages.has(stage))) this.#emitCached(spared);
       return made;
     } catch (error) {
       this.#job.cancel(error);
       throw error;
     } finally {
-      // Nothing goes on behind the build's back; also not what is begun meanwhile.
+      // Wait for all work, including work that starts meanwhile, so that nothing outlives the build.
       for (const all of [this.#stages, this.#gathered]) for (const one of all.values()) await one.catch(() => {});
-      await Promise.all(this.#kept);
+      await Promise.all(this.#cacheWrites);
       this.#caches.records.used([...this.#used], this.#job.host.now());
       letGo();
     }
   }
 
-  /** All stages that were made. */
+  /** Returns all stages that were built. */
   async stages(): Promise<readonly StepResult[]> {
     return await Promise.all(this.#stages.values());
   }
@@ -94,7 +94,7 @@ export class Execution {
 
   async #make(stage: StagePlan): Promise<StepResult> {
     for (const step of stage.steps.filter((one) => neededBy(one).length > 0)) {
-      if (this.#maySpare && (await this.#lentAs(stage, step))) continue;
+      if (this.#maySkipStages && (await this.#importedRecord(stage, step))) continue;
       for (const other of neededBy(step)) this.stage(other).catch(() => {});
     }
     let made = await this.#base(stage);
@@ -105,20 +105,20 @@ export class Execution {
     return made;
   }
 
-  /** Whether a stage may stay unmade, where the steps that take from it are lent. */
-  get #maySpare(): boolean {
+  /** Whether a stage may be skipped if the steps that read from it are in the imported cache. */
+  get #maySkipStages(): boolean {
     const { everyStep, cacheTo = [] } = this.#job.request;
-    return this.#lent.size > 0 && !everyStep && !cacheTo.some(({ whole }) => whole);
+    return this.#imported.size > 0 && !everyStep && !cacheTo.some(({ whole }) => whole);
   }
 
-  async #lentAs(stage: StagePlan, step: StepPlan): Promise<ImportedRecord | undefined> {
-    return this.#lent.get((await this.#recipes.of(stage, step)) ?? "");
+  async #importedRecord(stage: StagePlan, step: StepPlan): Promise<ImportedRecord | undefined> {
+    return this.#imported.get((await this.#recipes.of(stage, step)) ?? "");
   }
 
-  #tellCached({ base, from, steps }: StagePlan): void {
+  #emitCached({ base, from, steps }: StagePlan): void {
     for (const step of [...(base.kind === "image" ? [from] : []), ...steps.filter(({ work }) => work)]) {
-      this.#tell(step, "started");
-      this.#tell(step, "ended", { cached: true });
+      this.#emit(step, "started");
+      this.#emit(step, "ended", { cached: true });
     }
   }
 
@@ -129,14 +129,14 @@ export class Execution {
       this.#mention(from);
       return before;
     }
-    this.#tell(from, "started");
+    this.#emit(from, "started");
     const { chain, layers, id } = base.image;
     await this.#job.work.use(chain);
-    this.#tell(from, "ended", { cached: true, image: id });
+    this.#emit(from, "ended", { cached: true, image: id });
     return { chain, layers, diffIds: layers.map(({ diffId }) => diffId), written: new Map(), steps: [] };
   }
 
-  #tell(
+  #emit(
     { id }: StepPlan,
     kind: "started" | "ended",
     result: { cached?: boolean; error?: string; image?: string } = {},
@@ -146,11 +146,11 @@ export class Execution {
     else this.#job.tell({ kind, step: id, at, cached: false, ...result });
   }
 
-  /** Of a step that writes nothing only some want to hear. */
+  /** Reports a step that writes no layer, if the client wants those. */
   #mention(step: StepPlan): void {
     if (!this.#job.request.everyStep) return;
-    this.#tell(step, "started");
-    this.#tell(step, "ended");
+    this.#emit(step, "started");
+    this.#emit(step, "ended");
   }
 
   async #step(stage: StagePlan, step: StepPlan, below: StepResult): Promise<StepResult> {
@@ -160,23 +160,23 @@ export class Execution {
       return below;
     }
     const { inlineCache, cacheTo = [] } = this.#job.request;
-    const hasRecipe = neededBy(step).length > 0 && (this.#maySpare || inlineCache || cacheTo.length > 0);
+    const hasRecipe = neededBy(step).length > 0 && (this.#maySkipStages || inlineCache || cacheTo.length > 0);
     const recipe = hasRecipe ? await this.#recipes.of(stage, step) : undefined;
-    const isLent = recipe !== undefined && this.#maySpare && this.#lent.get(recipe)?.parent === below.chain;
-    const lent = isLent ? await this.#borrow(recipe, work) : undefined;
-    // The time that others take is not this step's.
-    const inputs = lent ? [] : await this.#inputs(work);
-    this.#tell(step, "started");
+    const isLent = recipe !== undefined && this.#maySkipStages && this.#imported.get(recipe)?.parent === below.chain;
+    const imported = isLent ? await this.#borrow(recipe, work) : undefined;
+    // Time spent waiting for other stages does not count towards this step.
+    const inputs = imported ? [] : await this.#inputs(work);
+    this.#emit(step, "started");
     try {
-      const { record, cached } = lent
-        ? { record: lent, cached: true }
+      const { record, cached } = imported
+        ? { record: imported, cached: true }
         : await this.#done(stage, step, work, inputs, below);
-      this.#tell(step, "ended", { cached });
+      this.#emit(step, "ended", { cached });
       const written = new Map(below.written);
       if (step.entry !== undefined) written.set(step.entry, record.layer && record.createdAt);
       const layers = record.layer ? [...below.layers, record.layer] : below.layers;
       const done = {
-        // Not the keys that a record has gained since: the same steps are to give the same image.
+        // Omit aliases that the record gained later, so that the same steps produce the same image.
         keys: [record.id, ...record.keys.slice(0, 1)],
         ...{ layers: layers.length, wrote: record.layer !== undefined },
         ...{ description: step.description, at: record.createdAt, ...(recipe && { recipe }) },
@@ -186,12 +186,12 @@ export class Execution {
         steps: [...below.steps, done],
       };
     } catch (error) {
-      this.#tell(step, "ended", { error: messageOf(error) });
+      this.#emit(step, "ended", { error: messageOf(error) });
       throw error;
     }
   }
 
-  /** The record of a step: an old one, or that of what is done now. */
+  /** Returns the step's cached record, or runs the step and records it. */
   async #done(
     stage: StagePlan,
     step: StepPlan,
@@ -224,8 +224,8 @@ export class Execution {
           if (!isNameless) records.alias(same, first);
           return { record: same, cached: true };
         }
-        const lent = fresh ? undefined : await this.#borrow(second, work);
-        if (lent) return { record: lent, cached: true };
+        const imported = fresh ? undefined : await this.#borrow(second, work);
+        if (imported) return { record: imported, cached: true };
         if (isNameless) keys.shift();
         keys.push(second);
       }
@@ -233,14 +233,16 @@ export class Execution {
       const createdAt = host.now();
       const about = { parent: below.chain, description: step.description, createdAt };
       const kept = records.add(keys, made, about);
-      this.#kept.push(kept.catch((error) => host.log.warn("a step is not cached", { error: messageOf(error) })));
+      this.#cacheWrites.push(
+        kept.catch((error) => host.log.warn("failed to cache a build step", { error: messageOf(error) })),
+      );
       const [id = "", ...more] = keys;
       const record = { id, keys: more, chain: made.chain, createdAt, ...(made.layer && { layer: made.layer }) };
       return { record, cached: false };
     });
   }
 
-  /** The build has a record from now on; one whose layers are gone is none. */
+  /** Pins a record for this build. Returns undefined if its layers are missing. */
   async #take(record: StepRecord | undefined, work: Work): Promise<StepRecord | undefined> {
     if (!record) return undefined;
     this.#used.add(record);
@@ -253,17 +255,17 @@ export class Execution {
   }
 
   async #borrow(key: string, work: Work): Promise<ImportedRecord | undefined> {
-    const lent = this.#lent.get(key);
+    const imported = this.#imported.get(key);
     try {
-      await lent?.fetch?.(this.#job.work);
+      await imported?.fetch?.(this.#job.work);
     } catch (error) {
       this.#job.signal.throwIfAborted();
-      this.#job.host.log.debug("a step's layer is not taken from elsewhere", { error: messageOf(error) });
+      this.#job.host.log.debug("failed to import a cached layer", { error: messageOf(error) });
       return undefined;
     }
-    if (!lent || !(await this.#job.host.engine.runtime.layers.has(lent.chain))) return undefined;
-    await this.#job.work.use(lent.chain);
-    return (await this.#isOutdated(lent, work)) ? undefined : lent;
+    if (!imported || !(await this.#job.host.engine.runtime.layers.has(imported.chain))) return undefined;
+    await this.#job.work.use(imported.chain);
+    return (await this.#isOutdated(imported, work)) ? undefined : imported;
   }
 
   #isOutdated(record: StepRecord | ImportedRecord, work: Work): Promise<boolean> {
@@ -278,8 +280,8 @@ export class Execution {
   }
 
   /**
-   * What a step takes from elsewhere, by the names of whole trees: that is known without reading a file. Mounts of a context, which
-   * has no name, and those that are to be `read` count by their files.
+   * Returns a step's inputs as IDs of whole trees, which requires reading no files. Mounts of a context, which has no
+   * such ID, and mounts selected by `read` are identified by a digest of their files.
    */
   async #inputs(work: Work, read?: (mount: PlannedMount) => boolean): Promise<string[]> {
     if (work.kind === "copy") {
@@ -310,7 +312,10 @@ export class Execution {
   }
 }
 
-/** A stage may change and leave what is mounted of it as it is. Not where that is a whole image: reading it would cost more than it saves. */
+/**
+ * A stage may change without changing the mounted path, so a digest can save a rebuild. For a whole image, hashing
+ * costs more than it saves.
+ */
 const isWorthReading = ({ origin, source }: PlannedMount): boolean =>
   origin.kind === "stage" && (origin.stage.base.kind === "nothing" || /[^./]/.test(source));
 

@@ -1,8 +1,8 @@
-/** A command of a RUN step that ended badly: each protocol has words of its own for it. */
+/** A RUN command that failed. Each build protocol formats this error differently. */
 import { SkeinError } from "../base/errors.ts";
 
 export class BuildFailure extends SkeinError {
-  /** The step, as told in events. */
+  /** The step's ID in build events. */
   readonly step: string;
   readonly command: readonly string[];
   readonly exitCode: number;
@@ -14,10 +14,10 @@ export class BuildFailure extends SkeinError {
     command: readonly string[];
     exitCode: number;
     lines: { first: number; last: number };
-    /** What is known of the reason. */
+    /** The cause, if known. */
     why?: string;
   }) {
-    // BuildKit's; the classic builder says it in `api/build.ts`.
+    // This is BuildKit's message; `api/build-classic-output.ts` has the classic builder's.
     super(
       "internal",
       `process ${JSON.stringify(given.command.join(" "))} did not complete successfully: exit code: ${given.exitCode}${given.why ? `: ${given.why}` : ""}`,

@@ -5,8 +5,8 @@ import type { TargetResult } from "./execute.ts";
 import type { BuildRequest } from "./types.ts";
 
 /**
- * Times are those at which the layers were written, so that a build of which all was there before gives the same image.
- * An instruction without a layer has the time of what is below it. SOURCE_DATE_EPOCH stands for all of them.
+ * Timestamps are those at which the layers were written, so a fully cached build produces the same image. An
+ * instruction without a layer inherits the previous timestamp. SOURCE_DATE_EPOCH overrides all of them.
  */
 export function imageConfig({ target: { draft }, platform, made }: TargetResult, request: BuildRequest): Uint8Array {
   const { epoch } = builtinArgs(request);
@@ -28,7 +28,7 @@ export function imageConfig({ target: { draft }, platform, made }: TargetResult,
   // Clients send labels in random order, and the image's id is the digest of this document.
   const labels = Object.entries(request.labels).sort(([a], [b]) => (a < b ? -1 : 1));
   const all = { ...config.Labels, ...Object.fromEntries(labels) };
-  // With recipes a change in another stage gives another image, also where the same files come of it.
+  // With recipes, a change in another stage changes the image ID even if the resulting files are the same.
   const steps = made.steps.map((step) => ({
     ...step,
     at: epoch ?? step.at,

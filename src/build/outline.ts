@@ -1,11 +1,14 @@
-/** What a Dockerfile can be asked without a build: the stages it has, and what one of them takes from whoever builds it. Pure. */
+/**
+ * Describes a Dockerfile without building it: its stages, and the arguments, secrets and SSH agents that a target uses.
+ * Pure.
+ */
 import type { ParsedDockerfile, Written } from "./dockerfile/commands.ts";
 import { commentsAbove, descriptionOf } from "./dockerfile/comments.ts";
 import { usageOf } from "./dockerfile/variable-refs.ts";
 import type { BuildPlan, StagePlan } from "./plan/types.ts";
 import type { BuildOutline, BuildTarget, OutlineArgument, OutlineMount } from "./types.ts";
 
-/** Both that the stages are read from. */
+/** The parsed Dockerfile and its text. */
 export interface OutlineSource {
   readonly parsed: ParsedDockerfile;
   readonly text: string;
@@ -20,7 +23,7 @@ export function targetsOf({ parsed, text }: OutlineSource): BuildTarget[] {
   }));
 }
 
-/** `globals`: arguments before the first FROM, by their values. */
+/** `globals` has the values of the arguments before the first FROM. */
 export function outlineOf(
   { parsed, text }: OutlineSource,
   { target, stages }: BuildPlan,
@@ -33,7 +36,7 @@ export function outlineOf(
     const description = descriptionOf(name, commentsAbove(lines, source.first));
     if (!args.has(name)) args.set(name, { name, value, description, line: source.first });
   };
-  /** An argument, and those that its value is made of. */
+  /** Records an argument and the arguments that its value references. */
   const noteGlobal = (name: string): void => {
     for (const declaration of parsed.args) {
       const found = declaration.args.find((one) => one.name === name);
@@ -46,7 +49,7 @@ export function outlineOf(
     for (const name of usageOf(where, parsed.token, globals).found) noteGlobal(name);
   };
   const [secrets, agents] = [new Map<string, OutlineMount>(), new Map<string, OutlineMount>()];
-  // What a later stage says goes before what those say that it is made of.
+  // Later stages take precedence over the stages that they depend on.
   for (const stage of [target, ...stages.filter((one) => one !== target).toReversed()]) {
     const written = parsed.stages[stage.index];
     for (const command of (written?.commands ?? []).toReversed()) {

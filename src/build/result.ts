@@ -1,4 +1,4 @@
-/** What a finished build gives: an image in the store or as an archive, or its files. */
+/** Produces the outputs of a finished build: an image in the store, an image archive, or files. */
 
 import { closeSync, constants, openSync, readdirSync } from "node:fs";
 import { join } from "node:path";
@@ -34,7 +34,7 @@ export async function results(job: ResultJob, made: readonly TargetResult[], fac
     const names = images.flatMap((output) => output.names.map(withDefaultTag));
     const all = [...names, ...(archive?.names ?? [])].map(normalise);
     const { id, manifest, index } = await makeImage(job, built, { names: [...new Set(all)], facts });
-    // What is so already waits for no disk.
+    // Skip tags that are already correct, to avoid waiting for the disk.
     for (const name of names) {
       const there = await store.find(name);
       if (there?.id !== id || there.indexes?.[normalise(name)] !== index) await host.engine.images.tag(id, name, "");
@@ -51,7 +51,7 @@ export async function results(job: ResultJob, made: readonly TargetResult[], fac
   return result;
 }
 
-/** `index`: its digest, where the image is one for several platforms. */
+/** `index` is the index digest of a multi-platform image. */
 async function makeImage(
   { work, request }: ResultJob,
   parts: readonly BuiltImage[],
@@ -75,7 +75,7 @@ async function makeImage(
   return { id, manifest: index, index: index.digest };
 }
 
-/** Mounted now, as long as the build holds the layers; who reads keeps the mount. */
+/** Mounts the result while the build still holds its layers. The caller owns the mount. */
 async function resultDirectory({ host }: ResultJob, all: readonly TargetResult[]): Promise<Mounted> {
   const trees = new Map<string, readonly string[]>();
   for (const { platform, made } of all) {
@@ -84,7 +84,7 @@ async function resultDirectory({ host }: ResultJob, all: readonly TargetResult[]
   return mountSeveral(host.paths.run, trees);
 }
 
-/** An image that is made for its archive only does not stay. */
+/** An image that was only created for the archive is removed afterwards. */
 function resultArchive({ host }: ResultJob, id: string, names: readonly string[], stays: boolean): Readable {
   const { images, runtime } = host.engine;
   return filled(async (out) => {

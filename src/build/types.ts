@@ -1,7 +1,7 @@
 /**
- * The door of the build room: one builder behind two protocols, the classic `POST /build` and BuildKit's own. A protocol
- * turns what its client says into a `BuildRequest` and what the builder tells into its own lines; what a Dockerfile means,
- * the cache and the images are here.
+ * Public interface of the build module. One builder serves two protocols, the classic `POST /build` and BuildKit's.
+ * Each protocol converts client requests to a `BuildRequest` and build events to its own output. The builder implements
+ * Dockerfile semantics, the cache and image creation.
  */
 import type { Duplex, Readable } from "node:stream";
 import type { Platform } from "../base/platform.ts";
@@ -9,24 +9,24 @@ import type { BaseImage, BlobSink, BlobSource, RegistryAuth } from "../runtime/t
 import type { DockerfileFinding } from "./dockerfile/check.ts";
 
 export interface ContextCopies {
-  /** `same`: what the files depend on; those who say the same meanwhile get the same tree. */
+  /** Singleflight: concurrent callers with the same `same` key get the same tree. */
   share(same: string, make: () => Promise<FileTree>): Promise<FileTree>;
-  /** A directory that nobody else uses, with what was there under this name before. */
+  /** Acquires a directory exclusively, with the content last stored under this name. */
   take(name: string): AsyncDisposable & { readonly dir: string };
 }
 
 export interface Builder extends AsyncDisposable {
   /**
-   * Resolves when all outputs are there. Rejects with a `SkeinError` in Docker's words; `BuildFailure` for a step that
-   * failed. When `signal` aborts, what runs is ended and nothing stays but the cache of steps that were done.
+   * Resolves when all outputs are ready. Rejects with a `SkeinError` that has Docker's message, or with `BuildFailure`
+   * for a failed step. Aborting `signal` stops running steps and leaves only the cache of finished ones.
    */
   build(request: BuildRequest, onEvent: (event: BuildEvent) => void): Promise<BuildResult>;
   readonly cache: BuildCache;
-  /** The part of the cache in which a protocol keeps its clients' directories. */
+  /** The cache of client directories, for use by the protocols. */
   readonly mirrors: ContextCopies;
-  /** `docker build --check`: looks, and builds nothing. Rejects where the Dockerfile cannot be read at all. */
+  /** `docker build --check`: lints without building. Rejects if the Dockerfile cannot be read. */
   check(request: BuildRequest, onEvent: (event: BuildEvent) => void): Promise<CheckReport>;
-  /** `--call=outline`: what the target takes from whoever builds it. */
+  /** `--call=outline`: the arguments, secrets and SSH agents that the target uses. */
   outline(request: BuildRequest, onEvent: (event: BuildEvent) => void): Promise<BuildOutline>;
   /** `--call=targets`: every stage. */
   targets(request: BuildRequest, onEvent: (event: BuildEvent) => void): Promise<readonly BuildTarget[]>;
@@ -34,18 +34,18 @@ export interface Builder extends AsyncDisposable {
 
 export interface CheckReport {
   readonly findings: readonly DockerfileFinding[];
-  /** What a build would fail with; line 0 where it has none. */
+  /** The error that a build would fail with. `line` is 0 if it has no location. */
   readonly error?: { readonly message: string; readonly line: number };
 }
 
-/** Lines are the Dockerfile's, from 1; texts are "" where there is none. */
+/** Line numbers are 1-based. Absent texts are "". */
 export interface BuildTarget {
   readonly name: string;
   readonly description: string;
   readonly base: string;
   readonly platform: string;
   readonly line: number;
-  /** It is built where no target is named. */
+  /** Whether this is the default target. */
   readonly last: boolean;
 }
 
@@ -74,16 +74,15 @@ export interface OutlineMount {
 /** A tree of files that a client has. */
 export interface Files {
   /**
-   * One file by itself: the Dockerfile, its .dockerignore. Undefined where there is none; throws `invalid` for one of more
-   * than `limit` bytes. Links of the tree are followed inside it.
+   * Reads a single file, such as the Dockerfile or its .dockerignore. Returns undefined if it is missing, and throws
+   * `invalid` if it exceeds `limit` bytes. Symbolic links are resolved within the tree.
    */
   read(path: string, options: { readonly limit: number; readonly signal: AbortSignal }): Promise<Buffer | undefined>;
   /**
-   * The tree on this host's disk, below the engine's data root, without what `exclude` names. Asked for once per build, after
-   * `read`.
+   * Stores the tree below the engine's data root, without the paths in `exclude`. Called once per build, after `read`.
    */
   open(options: {
-    /** Paths (patterns as in COPY) that the build uses; absent for all. Others need not be there. */
+    /** The paths that the build uses, as COPY patterns; absent for all. Other paths may be omitted. */
     readonly only?: readonly string[];
     /** Lines of .dockerignore. */
     readonly exclude: readonly string[];
@@ -94,13 +93,12 @@ export interface Files {
 }
 
 /**
- * Files are linked into images, not copied: nobody writes into one of these files, or changes its owner, mode or times, as
- * long as it lies here or after. A newer one takes the place of an older one by `rename`. Disposing of it gives the
- * directory back.
+ * A context on disk. Its files are hard-linked into images, so their content, owner, mode and timestamps must never be
+ * modified, even later. Replace a file with `rename` instead. Disposing releases the directory.
  */
 export interface FileTree extends AsyncDisposable {
   readonly dir: string;
-  /** The sha256 ("sha256:…") of a file's content, where whoever wrote it has it already. */
+  /** Returns the digest ("sha256:…") of a file's content, if it was computed while the file was written. */
   digestOf?(path: string): string | undefined;
 }
 
@@ -121,11 +119,11 @@ export interface BuiltImage extends Omit<BaseImage, "manifest"> {
   readonly platform: Platform;
 }
 
-/** What only the client can give, asked for when a step needs it. Absent methods: the protocol has no such thing. */
+/** Resources that steps request from the client on demand. A method is absent if the protocol does not support it. */
 export interface BuildClient {
   /** `host` as in references: "docker.io", "localhost:5000". */
   registryAuth?(host: string): Promise<RegistryAuth | undefined>;
-  /** Undefined for an id that the client was not given. */
+  /** Returns undefined if the client has no secret with this ID. */
   secret?(id: string): Promise<Uint8Array | undefined>;
   /** A new connection to the agent that the client forwards under `id` ("default"); undefined where it forwards none. */
   sshAgent?(id: string): Promise<Duplex | undefined>;
@@ -134,38 +132,41 @@ export interface BuildClient {
 export type BuildOutput =
   /** In the engine's own store, under `names` ("app", "registry:5000/app:1"); none for a dangling one. */
   | { readonly kind: "image"; readonly names: readonly string[] }
-  /** The files of the result, to be taken by `BuildResult.files`. */
+  /** The result's files as an archive, in `BuildResult.files`. */
   | { readonly kind: "files" }
-  /** The same where they lie, in `BuildResult.directory`. */
+  /** The result's files in place, in `BuildResult.directory`. */
   | { readonly kind: "directory" }
-  /** The image as `docker save` writes it, an OCI layout too, in `BuildResult.archive`. The store keeps none for it. */
+  /**
+   * The image in `docker save` format, which is also an OCI layout, in `BuildResult.archive`. It is not kept in the
+   * store.
+   */
   | { readonly kind: "archive"; readonly names: readonly string[] };
 
 export type CacheSource =
-  /** An image, or a cache that was put under its name. */
+  /** An image, or a cache that was exported under this reference. */
   | { readonly kind: "image"; readonly reference: string }
   | { readonly kind: "elsewhere"; readonly name: string; readonly digest: string; readonly source: BlobSource };
 
 export interface CacheTarget {
-  /** As it is shown. */
+  /** The display name. */
   readonly name: string;
-  /** All stages, or the result's alone. */
+  /** Export all stages instead of only the result's. */
   readonly whole: boolean;
-  /** The build is good without it. */
+  /** An export failure does not fail the build. */
   readonly ignoreErrors: boolean;
   readonly open: () => Promise<BlobSink>;
 }
 
-/** `--provenance`: what an image is to tell of its making. */
+/** `--provenance`: options for the provenance attestation. */
 export interface Provenance {
   /** "min" leaves out build arguments, labels and the Dockerfile. */
   readonly mode: "min" | "max";
-  /** Of SLSA. */
+  /** The SLSA version. */
   readonly version: "v0.2" | "v1";
-  /** "" where the client names none. */
+  /** The builder ID; "" if the client set none. */
   readonly builder: string;
   readonly reproducible: boolean;
-  /** What the client asked for, in BuildKit's words. */
+  /** The request's frontend attributes. */
   readonly arguments: Readonly<Record<string, string>>;
   /** "source" and "revision" of the repository that the client builds from. */
   readonly vcs: Readonly<Record<string, string>>;
@@ -183,22 +184,22 @@ export interface BuildRequest {
   readonly client: BuildClient;
   /** "" for the last stage. A name or a number. */
   readonly target: string;
-  /** `undefined`: the client's variable of that name was not set, and the Dockerfile's default counts. */
+  /** A value of `undefined` means that the client's variable was unset, so the Dockerfile's default applies. */
   readonly buildArgs: ReadonlyMap<string, string | undefined>;
   readonly labels: Readonly<Record<string, string>>;
-  /** "linux/amd64"; none for this host's. Of several the image is an index. */
+  /** Platforms such as "linux/amd64"; empty for the host's. Several platforms produce an image index. */
   readonly platforms: readonly string[];
-  /** Whose steps may be taken over. One that cannot be had is told of and does no harm. */
+  /** Sources to import cache from. An unavailable source is reported and skipped. */
   readonly cacheFrom: readonly CacheSource[];
-  /** Where the steps of this build are put, beside this host's own cache. */
+  /** Targets to export the cache to, in addition to the local cache. */
   readonly cacheTo?: readonly CacheTarget[];
-  /** The image is meant as a cache: it also tells what spares a later build the stages that it copied from. */
+  /** Also store recipes in the image, so that a later build can skip the stages that it copied from. */
   readonly inlineCache?: boolean;
-  /** No step is taken from the cache: all, or those of the stages named here. */
+  /** Disables the cache for all stages, or for the named ones. */
   readonly noCache: boolean | readonly string[];
-  /** Base images are asked for anew at their registries. */
+  /** Always resolve base images at their registries. */
   readonly pull: boolean;
-  /** Of RUN steps that name none: "", "default", "host", "none", a network's name, "container:NAME". */
+  /** The default network of RUN steps: "", "default", "host", "none", a network name or "container:NAME". */
   readonly network: string;
   /** `--allow`: "network.host", "security.insecure". */
   readonly allow: readonly string[];
@@ -206,18 +207,18 @@ export interface BuildRequest {
   readonly extraHosts: readonly string[];
   readonly limits: BuildLimits;
   readonly outputs: readonly BuildOutput[];
-  /** Images get it beside them, in their index. */
+  /** Adds a provenance attestation to the image index. */
   readonly provenance?: Provenance;
-  /** Every instruction of the target's stages is told as a step, as the classic builder does; else those that do something. */
+  /** Report every instruction as a step, as the classic builder does, instead of only those that do work. */
   readonly everyStep?: boolean;
-  /** Asked after output of a command, which waits for what it gives: where a client is behind, until it has caught up. */
+  /** Backpressure hook, called after command output. The command blocks until the returned promise resolves. */
   readonly room?: () => Promise<void> | undefined;
   /** The layers of `BuildResult.built` are retained until this settles, also without an image that has them. */
   readonly retainUntil?: Promise<unknown>;
   readonly signal: AbortSignal;
 }
 
-/** What RUN steps may use. */
+/** Resource limits for RUN steps. */
 export interface BuildLimits {
   readonly shmSize?: number;
   readonly ulimits?: readonly { name: string; soft: number; hard: number }[];
@@ -231,33 +232,33 @@ export interface BuildLimits {
   readonly cpusetMems?: string;
 }
 
-/** One step, in BuildKit's words a vertex. */
+/** One step, which BuildKit calls a vertex. */
 export interface BuildStep {
   /** "sha256:…": the same for the same step of the same build. */
   readonly id: string;
   /** As BuildKit shows it: "[build 2/5] RUN make", "[internal] load build context". */
   readonly name: string;
-  /** Steps that it stands on. */
+  /** IDs of the steps that it depends on. */
   readonly inputs: readonly string[];
-  /** Of an instruction: its place among all of the stages that are built, from 1, and its text on one line. */
+  /** For an instruction: its 1-based position among all instructions that are built, and its text on one line. */
   readonly instruction?: { readonly index: number; readonly total: number; readonly text: string };
 }
 
 /** Times are milliseconds since the epoch. */
 export type BuildEvent =
-  /** Each step is told once, before all else of it; those of a Dockerfile all at once. */
+  /** Announces steps before any other event about them. A Dockerfile's steps are announced together. */
   | { readonly kind: "steps"; readonly steps: readonly BuildStep[] }
   | { readonly kind: "started"; readonly step: string; readonly at: number }
   | {
       readonly kind: "ended";
       readonly step: string;
       readonly at: number;
-      /** Its result was there already. */
+      /** The result came from the cache. */
       readonly cached: boolean;
       readonly error?: string;
-      /** Id of the image that a FROM found. */
+      /** ID of the image that FROM resolved to. */
       readonly image?: string;
-      /** Id of the container that a RUN had. */
+      /** ID of the container that ran a RUN step. */
       readonly container?: string;
     }
   | { readonly kind: "container"; readonly step: string; readonly id: string }
@@ -268,7 +269,7 @@ export type BuildEvent =
       readonly data: Uint8Array;
       readonly at: number;
     }
-  /** Something that is transferred: a layer, the context. `id` is unique in its step. */
+  /** Progress of a transfer, such as a layer or the context. `id` is unique within its step. */
   | {
       readonly kind: "progress";
       readonly step: string;
@@ -276,7 +277,7 @@ export type BuildEvent =
       /** "transferring context", "extracting" … */
       readonly action: string;
       readonly current: number;
-      /** 0 where nobody knows. */
+      /** 0 if unknown. */
       readonly total: number;
       readonly startedAt: number;
       readonly endedAt?: number;
@@ -287,16 +288,16 @@ export type BuildEvent =
       readonly text: string;
       readonly detail: readonly string[];
       readonly url?: string;
-      /** Of the Dockerfile, from 1. */
+      /** The 1-based Dockerfile line. */
       readonly line?: number;
     };
 
 export interface BuildResult {
   /** For builds that use this one as a context. */
   readonly built: readonly BuiltImage[];
-  /** Of the last cache that was put elsewhere. */
+  /** The descriptor of the last exported cache. */
   readonly cache?: { readonly mediaType: string; readonly digest: string; readonly size: number };
-  /** Where an output is an image. */
+  /** Set if an output is an image. */
   readonly image?: {
     /** The digest of its configuration. */
     readonly id: string;
@@ -304,15 +305,15 @@ export interface BuildResult {
     /** Full names. */
     readonly names: readonly string[];
   };
-  /** An archive of the result's files, where an output asked for them. To be read, or destroyed, once. */
+  /** An archive of the result's files, if requested. The caller must read or destroy it, once. */
   readonly files?: Readable;
-  /** To be read, or destroyed, once. */
+  /** The caller must read or destroy it, once. */
   readonly archive?: Readable;
-  /** Where the result's files can be read until it is given back: a subdirectory for each platform, such as "linux_amd64". */
+  /** The result's files, readable until disposed, with one subdirectory per platform, such as "linux_amd64". */
   readonly directory?: Disposable & { readonly path: string };
 }
 
-/** What the cache holds of one step, or one `--mount=type=cache`. */
+/** The cache entry of one step or one `--mount=type=cache`. */
 export interface CacheRecord {
   readonly id: string;
   readonly parents: readonly string[];
@@ -325,24 +326,24 @@ export interface CacheRecord {
   readonly usageCount: number;
   /** A build uses it now. */
   readonly inUse: boolean;
-  /** An image has it as well: pruning it frees nothing. */
+  /** An image also uses the layer, so pruning the record frees no space. */
   readonly shared: boolean;
 }
 
-/** How large the cache may grow by itself; what is not said is as with Docker's. */
+/** Limits for automatic garbage collection. Unset values have Docker's defaults. */
 export interface CacheLimits extends Pick<PruneOptions, "keepBytes" | "maxUsedBytes" | "minFreeBytes"> {
-  /** False: nothing goes that is not pruned by hand. */
+  /** False disables automatic garbage collection. */
   readonly cleared: boolean;
 }
 
 export interface PruneOptions {
-  /** Also what images and frequent builds would find useful. */
+  /** Also prune records that images share or frequent builds would reuse. */
   readonly all: boolean;
   /** Docker's filters: until, id, parent, type, description, inuse, shared, private; unknown ones are refused. */
   readonly filters: ReadonlyMap<string, readonly string[]>;
   /**
-   * How much goes, the least recently used first: until no more than `maxUsedBytes` are left and `minFreeBytes` of the disk are
-   * free, but never below `keepBytes`. With none of them all goes; 0 is none.
+   * Records are pruned in LRU order until at most `maxUsedBytes` remain and `minFreeBytes` of the disk are free, but
+   * never below `keepBytes`. If none is set, everything is pruned. 0 means unset.
    */
   readonly keepBytes?: number;
   readonly maxUsedBytes?: number;
@@ -351,6 +352,6 @@ export interface PruneOptions {
 
 export interface BuildCache {
   list(): Promise<readonly CacheRecord[]>;
-  /** Gives what was removed. What a build uses stays. */
+  /** Returns the removed records. Records in use are not removed. */
   prune(options: PruneOptions): Promise<readonly CacheRecord[]>;
 }

@@ -1,8 +1,8 @@
-/** One node's gossip put together: transport, memberlist, networkdb, bootstrap. */
+/** Assembles one node's gossip stack: transport, memberlist, networkdb and bootstrap. */
 import { randomBytes } from "node:crypto";
 import { Emitter } from "../base/async.ts";
-import { type Clock, systemClock } from "../base/time/clock.ts";
 import { messageOf } from "../base/errors.ts";
+import { type Clock, systemClock } from "../base/time/clock.ts";
 import { keyRing } from "./keys.ts";
 import { type MemberlistConfig, skeinConfig } from "./memberlist/config.ts";
 import { Counters } from "./memberlist/counters.ts";
@@ -26,8 +26,8 @@ import type {
 const DEFAULT_PORT = 7946;
 
 /**
- * Starts a node: binds the port, listens and answers at once. It joins others when told of some by `setBootstrap`.
- * Rejects when the port is taken or the keys are unusable. `config` differs from ours only in tests.
+ * Starts a node, which binds the port and responds to peers immediately. It joins a cluster once `setBootstrap`
+ * provides addresses. Rejects if the port is in use or the keys are invalid. Only tests override `config`.
  */
 export async function createGossip(options: GossipOptions, config: MemberlistConfig = skeinConfig): Promise<Gossip> {
   const keyring = new Keyring(keyRing(options.keys));
@@ -68,7 +68,7 @@ class Node implements Gossip {
     this.#transport = transport;
     const log = options.log.with({ gossip: this.name });
     const counters = this.#counters;
-    const onError = (error: unknown) => log.error("a gossip listener failed", { error: messageOf(error) });
+    const onError = (error: unknown) => log.error("gossip listener failed", { error: messageOf(error) });
     this.#tables = new Emitter(onError);
     this.#nodes = new Emitter(onError);
     this.#messages = new Emitter(onError);
@@ -199,7 +199,7 @@ class Node implements Gossip {
     return this.#leaving;
   }
 
-  /** Stops without a word to the others, as a crash would. */
+  /** Stops without notifying peers, like a crash. */
   [Symbol.asyncDispose](): Promise<void> {
     this.#closing ??= (async () => {
       this.#cancelBootstrap();

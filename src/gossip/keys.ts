@@ -1,19 +1,19 @@
-/** Docker's rules for the keys of gossip. */
+/** Docker's rules for gossip encryption keys. */
 import { createHash } from "node:crypto";
 import { invalid } from "../base/errors.ts";
 import type { GossipKey } from "./types.ts";
 
-/** The ring of a swarm has three keys: one going, one in use, one coming. */
+/** A swarm's keyring has three keys: the previous, the primary and the next. */
 const MAX_KEYS = 3;
 
 /**
- * The ring in memberlist's order. The second oldest key is used to send: nodes that are one rotation apart in
- * either direction still understand each other.
+ * Returns the keyring in memberlist's order. The second oldest key is the primary, so nodes that are one rotation apart
+ * in either direction can still decrypt each other's messages.
  */
 export function keyRing(keys: readonly GossipKey[]): Uint8Array[] {
   if (keys.length === 0 || keys.length > MAX_KEYS) throw invalid(`invalid number of gossip keys: ${keys.length}`);
   for (const { key } of keys) {
-    if (![16, 24, 32].includes(key.length)) throw invalid(`invalid size of gossip key: ${key.length}`);
+    if (![16, 24, 32].includes(key.length)) throw invalid(`invalid gossip key size: ${key.length}`);
   }
   const [first, second, ...rest] = byAge(keys).map(({ key }) => key);
   return [second, first, ...rest].filter((key) => key !== undefined);
@@ -22,12 +22,12 @@ export function keyRing(keys: readonly GossipKey[]): Uint8Array[] {
 const byAge = (keys: readonly GossipKey[]): GossipKey[] =>
   keys.toSorted((a, b) => (a.lamportTime < b.lamportTime ? -1 : a.lamportTime > b.lamportTime ? 1 : 0));
 
-/** A key as it may be shown. */
+/** A description of a key that is safe to display. */
 export interface KeyId {
-  /** The same on every node that has the key, and nothing that leads back to it. */
+  /** A fingerprint that is the same on every node and does not reveal the key. */
   readonly id: string;
   readonly lamportTime: bigint;
-  /** Sending uses this one; the others are only read with. */
+  /** True for the primary key, which encrypts. The others only decrypt. */
   readonly sends: boolean;
 }
 

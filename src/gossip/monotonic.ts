@@ -1,4 +1,4 @@
 import { type Clock, systemClock } from "../base/time/clock.ts";
 
-/** The machine's timers with a clock that nobody sets: all times in this room are differences. */
+/** System timers with a monotonic clock. The gossip module only uses time differences. */
 export const monotonicClock: Clock = { ...systemClock, now: () => performance.now() };

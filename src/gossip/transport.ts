@@ -1,4 +1,7 @@
-/** Packets on UDP and streams on TCP, same port, with bounds on what strangers may hold open. */
+/**
+ * Gossip transport: UDP packets and TCP streams on the same port, with limits on the connections that unauthenticated
+ * peers can hold open.
+ */
 import { createSocket, type Socket as UdpSocket } from "node:dgram";
 import { once } from "node:events";
 import { createConnection, createServer, isIPv6, type Server, type Socket } from "node:net";
@@ -7,12 +10,12 @@ import { systemClock } from "../base/time/clock.ts";
 import type { GossipStream, Transport } from "./types.ts";
 
 const MAX_CONNECTIONS = 256;
-/** An accepted connection may stay silent, or last, for so long at most. */
+/** Maximum idle time and total duration of an accepted connection. */
 const CONNECTION_TIMEOUT_MS = 15_000;
 const RECEIVE_BUFFER = 2 << 20;
 
 export interface SocketTransport extends Transport {
-  /** Errors of sending and receiving so far. */
+  /** Number of send and receive errors so far. */
   readonly errors: () => number;
 }
 
@@ -40,7 +43,7 @@ export async function openTransport(
   try {
     udp.setRecvBufferSize(RECEIVE_BUFFER);
   } catch {
-    // The kernel's own limit stays.
+    // The kernel's default buffer size remains in effect.
   }
   return new Sockets(udp, server, address, bound.port, clock);
 }
@@ -131,7 +134,7 @@ class Sockets implements SocketTransport {
   }
 }
 
-/** Reads exactly as much as asked for; what was not asked for waits in the kernel. */
+/** Reads exactly the requested number of bytes. Unread data stays in the kernel's socket buffer. */
 class SocketStream implements GossipStream {
   readonly #socket: Socket;
 
@@ -186,7 +189,7 @@ class SocketStream implements GossipStream {
   }
 
   close(): void {
-    // What was written still goes out; a peer that does not read it is cut by the connection's time-out.
+    // Buffered data is still flushed. The connection timeout disconnects a peer that does not read it.
     this.#socket.end();
     this.#socket.resume();
   }

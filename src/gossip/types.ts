@@ -1,9 +1,10 @@
 /**
- * The door of the gossip room: a cluster of nodes (memberlist) and on it tables per network (networkdb).
- * Wire facts: memberlist and libnetwork's networkdb as Docker uses them, TCP+UDP 7946.
+ * Public interface of the gossip module: cluster membership (memberlist) and per-network tables on top of it
+ * (networkdb). It is wire-compatible with Docker's memberlist and libnetwork networkdb, on TCP and UDP port 7946.
  */
-import type { Clock } from "../base/time/clock.ts";
+
 import type { Logger } from "../base/log.ts";
+import type { Clock } from "../base/time/clock.ts";
 
 /** A swarm bootstrap key (`docker.swarmkit.v1.EncryptionKey`, subsystem "networking:gossip"). */
 export interface GossipKey {
@@ -12,7 +13,7 @@ export interface GossipKey {
   readonly lamportTime: bigint;
 }
 
-/** How packets and streams travel; real sockets in production, an in-memory network in tests. */
+/** Carries packets and streams: real sockets in production, an in-memory network in tests. */
 export interface Transport extends AsyncDisposable {
   readonly address: string;
   readonly port: number;
@@ -45,8 +46,9 @@ export interface TableEvent {
 }
 
 /**
- * Liveness of another node. "suspect" comes before "failed" and may be taken back by "alive". "replaced": another name
- * came up at its address; it was restarted, its entries go, and what is still true of them comes again by the new name.
+ * Liveness of another node. "suspect" precedes "failed" and may be reverted by "alive". "replaced" means that the node
+ * restarted under another name at the same address: its entries are dropped, and those still valid return under the new
+ * name.
  */
 export interface NodeEvent {
   readonly kind: "join" | "alive" | "suspect" | "failed" | "left" | "replaced";
@@ -54,13 +56,13 @@ export interface NodeEvent {
   readonly address: string;
 }
 
-/** A node as it is known here, for people who look. */
+/** A member's state, for diagnostics. */
 export interface GossipMember {
   readonly name: string;
   readonly address: string;
   readonly port: number;
   readonly state: "alive" | "suspect" | "dead" | "left";
-  /** Grows each time the node takes back a suspicion. */
+  /** Incremented each time the node refutes a suspicion. */
   readonly incarnation: number;
   /** Milliseconds since `state` changed. */
   readonly sinceMs: number;
@@ -81,7 +83,9 @@ export interface Gossip extends AsyncDisposable {
   /** 12 hex characters, new at every start. */
   readonly name: string;
   readonly address: string;
-  /** Addresses ("host" or "host:port") of nodes to join; kept and retried until one answers, then re-checked. */
+  /**
+   * Sets the addresses ("host" or "host:port") to join. They are retried until one responds, and monitored afterwards.
+   */
   setBootstrap(addresses: string[]): void;
   /** Replaces the key ring by Docker's rules (primary = second smallest Lamport time). */
   setKeys(keys: GossipKey[]): void;
@@ -94,16 +98,16 @@ export interface Gossip extends AsyncDisposable {
   entries(table: string, networkId: string): TableEntry[];
   /** Members of the cluster, or of one network; this node included. */
   peers(networkId?: string): { name: string; address: string }[];
-  /** Everybody that is known, those included that are suspected, dead or gone but not yet forgotten. */
+  /** Returns all known nodes, including suspect, dead and departed ones that have not been reaped. */
   members(): GossipMember[];
-  /** Whether tables of a network were exchanged with this member since it came: what it has is known here. */
+  /**
+   * Returns whether a network's tables were synced with this member since it joined, so that its entries are known
+   * locally.
+   */
   synced(peer: string, networkId: string): boolean;
   onTable(listener: (event: TableEvent) => void): () => void;
   onNode(listener: (event: NodeEvent) => void): () => void;
-  /**
-   * A word to one node, in one packet that may be lost. Only for nodes that are known to be ours: others count it as
-   * malformed.
-   */
+  /** Sends one unreliable packet to one node. Only for Skein nodes; Docker nodes count it as malformed. */
   send(peer: string, payload: Uint8Array): void;
   onMessage(listener: (payload: Uint8Array, peer: string) => void): () => void;
   /** Dropped and malformed packets by reason, queue lengths, health score. */

@@ -157,7 +157,7 @@ test("a host may refuse terminals to the others, and the page says why", async (
   await page.goto(`http://127.0.0.1:${console.port}/nodes/worker-1`);
   const row = page.getByRole("row", { name: /closed/ });
   await row.getByRole("button", { name: "Terminal in closed" }).click();
-  await page.getByText("this node refuses terminals and commands from elsewhere").waitFor();
+  await page.getByText("remote exec is disabled on this node").waitFor();
   assert.equal(await lab.ok("worker-1", "exec", "closed", "echo", "own"), "own", `on its own socket, ${socket}`);
   await row.getByRole("link", { name: /Logs/ }).click();
   await page.getByText("in here").waitFor();

@@ -306,7 +306,7 @@ test("a step for another architecture says that there is no emulator", skipContr
   for (const [, build] of clients) {
     const { code, stderr } = await attempt(build(["--platform", "linux/s390x", dir]));
     assert.notEqual(code, 0);
-    assert.match(stderr, /does not run programs for linux\/s390x: no emulator is registered/);
+    assert.match(stderr, /cannot run programs for linux\/s390x: no emulator is registered/);
   }
 });
 

@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } f
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { childrenOf, terminate, type ProcessRef, processRef, startDetached } from "../../src/base/process/process.ts";
+import { childrenOf, type ProcessRef, processRef, startDetached, terminate } from "../../src/base/process/process.ts";
 import { hasFeature } from "../../src/kernel/feature.ts";
 import { dockerCli } from "../../src/lab/docker.ts";
 import { daemonCommand, inside, startDaemon } from "../../src/lab/host.ts";
@@ -621,7 +621,7 @@ describe("the API on TCP", () => {
     assert.ok(state.daemon && (await terminate(state.daemon, "SIGTERM", 15_000)));
     const refused = await lab.in("host", ...daemonCommand(host), "--host", `tcp://${own}:2375`);
     assert.equal(refused.code, 78, "by which systemd knows not to try again");
-    assert.match(refused.stderr, /root on this host; on TCP it is served with --tlsverify only/);
+    assert.match(refused.stderr, /root on this host; TCP requires --tlsverify/);
 
     const file = join(dir, "skeind.json");
     const { ca, cert, key } = ours.server;

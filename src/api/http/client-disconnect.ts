@@ -1,15 +1,18 @@
-/** How a client leaves before its answer is whole. */
+/** Detects that a client disconnected before its response was complete. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
 
 export interface ClientDisconnect {
-  /** The client has ended its side. Mostly it has gone, which cannot be told from that: nothing is waited for on its behalf. */
+  /**
+   * The client half-closed the connection. This is indistinguishable from a disconnect, so handlers stop waiting on its
+   * behalf.
+   */
   readonly left: AbortSignal;
-  /** Nothing reaches it any more. */
+  /** The connection is fully closed. */
   readonly closed: AbortSignal;
 }
 
-/** `upgraded`: there the end of the client's side is the end of stdin. */
+/** On an `upgraded` connection, a half-close only means the end of stdin. */
 export function clientDisconnectOf(
   { socket }: IncomingMessage,
   response: ServerResponse,
@@ -17,7 +20,7 @@ export function clientDisconnectOf(
 ): ClientDisconnect {
   const [left, closed] = [new AbortController(), new AbortController()];
   const leave = () => {
-    if (!response.writableFinished) left.abort(new Error("the client went away"));
+    if (!response.writableFinished) left.abort(new Error("client disconnected"));
   };
   const close = () => {
     socket.off("end", leave);

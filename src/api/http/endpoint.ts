@@ -1,9 +1,9 @@
-/** Where the API is served: unix sockets, and TCP with certificates on both sides. */
+/** API listen addresses: Unix sockets, and TCP with mutual TLS. */
 import { isIP } from "node:net";
 import { invalid } from "../../base/errors.ts";
 import { formatHostPort, isPort, splitHostPort } from "../../base/net/host-port.ts";
 
-/** Paths of PEM files. `ca` has signed the clients that are let in. */
+/** Paths of PEM files. Client certificates must be signed by `ca`. */
 export interface ApiTlsFiles {
   readonly ca: string;
   readonly cert: string;
@@ -24,7 +24,7 @@ export function shownEndpoint(endpoint: ApiEndpoint): string {
   return `tcp://${formatHostPort(endpoint)}`;
 }
 
-/** One `--host`. Without TLS files TCP is refused: whoever reaches the API is root on this host. */
+/** Parses one `--host`. TCP without TLS is refused, because API access is equivalent to root on this host. */
 export function parseEndpoint(text: string, tls: ApiTlsFiles | undefined): ApiEndpoint {
   const scheme = /^([a-z]+):\/\//.exec(text)?.[1] ?? "unix";
   const rest = text.replace(/^[a-z]+:\/\//, "");
@@ -34,7 +34,7 @@ export function parseEndpoint(text: string, tls: ApiTlsFiles | undefined): ApiEn
     case "tcp": {
       if (!tls) {
         throw invalid(
-          `--host ${text}: who reaches the API is root on this host; on TCP it is served with --tlsverify only (and --tlscacert, --tlscert, --tlskey)`,
+          `--host ${text}: API access grants root on this host; TCP requires --tlsverify (with --tlscacert, --tlscert and --tlskey)`,
         );
       }
       const address = splitHostPort(rest.replace(/\/$/, ""));
@@ -45,22 +45,22 @@ export function parseEndpoint(text: string, tls: ApiTlsFiles | undefined): ApiEn
         address.host.includes("/") ||
         (rest.startsWith("[") && isIP(address.host) !== 6)
       ) {
-        throw invalid(`invalid bind address (${text}): want tcp://ADDRESS:PORT`);
+        throw invalid(`invalid bind address (${text}): expected tcp://ADDRESS:PORT`);
       }
       return { kind: "tcp", host: address.host || "0.0.0.0", port, tls };
     }
     case "fd":
       throw invalid(
-        `--host ${text}: systemd opens no socket for skeind: name its path, such as unix:///run/docker.sock`,
+        `--host ${text}: systemd socket activation is not supported; specify the socket path, such as unix:///run/docker.sock`,
       );
     default:
-      throw invalid(`--host ${text}: unix:// and tcp:// are served, ${scheme}:// is not`);
+      throw invalid(`--host ${text}: ${scheme}:// is not supported; use unix:// or tcp://`);
   }
 }
 
 function socketPath(path: string): string {
   if (!path.startsWith("/")) throw invalid(`--host must be an absolute path: ${path}`);
   if (Buffer.byteLength(path) > MAX_SOCKET_PATH)
-    throw invalid(`--host: the path of a socket has at most ${MAX_SOCKET_PATH} bytes: ${path}`);
+    throw invalid(`--host: socket path is longer than ${MAX_SOCKET_PATH} bytes: ${path}`);
   return path;
 }

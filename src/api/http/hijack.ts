@@ -1,13 +1,13 @@
 /**
- * A connection that left HTTP (attach, exec): the client's bytes are stdin, ours are output.
+ * Hijacked connections (attach, exec): the client sends stdin and the server sends output, without HTTP framing.
  *
  *   client                        server
  *   POST …/attach, Upgrade: tcp →
- *                               ← 101 UPGRADED, Upgrade: tcp      (or 200 OK where no upgrade was asked for)
+ *                               ← 101 UPGRADED, Upgrade: tcp      (or 200 OK if no upgrade was requested)
  *   stdin bytes, half-close     →
  *                               ← raw bytes (TTY) or stdcopy frames, close
  *
- * Only a client that sends its input as the request's body stays in HTTP, and is answered in chunks.
+ * A client that sends its input as the request body stays on HTTP and gets a chunked response.
  */
 import { once } from "node:events";
 import { type IncomingMessage, type OutgoingHttpHeaders, ServerResponse } from "node:http";
@@ -15,9 +15,12 @@ import { type Duplex, Readable, type Writable } from "node:stream";
 import { finished } from "node:stream/promises";
 
 export interface Hijacked {
-  /** What the client sends; ends when it half-closes. */
+  /** Data from the client. The stream ends when the client half-closes. */
   readonly input: Readable;
-  /** Sends bytes, in one piece; resolves when there is room for more. Rejects never: after the client has gone it does nothing. */
+  /**
+   * Sends the parts in one write and resolves when the buffer has drained. Never rejects: it is a no-op after a
+   * disconnect.
+   */
   write(...parts: Uint8Array[]): Promise<void>;
   /** Aborted when the connection is gone. */
   readonly signal: AbortSignal;
@@ -30,7 +33,7 @@ export function hijackedOver(input: Readable, output: Writable, signal: AbortSig
     signal,
     async write(...parts) {
       if (signal.aborted || output.destroyed || output.writableEnded) return;
-      // An answer in chunks that is corked does not tell when its connection is full.
+      // A corked chunked response does not signal backpressure.
       if (output instanceof ServerResponse) output.write(Buffer.concat(parts));
       else {
         output.cork();
@@ -42,12 +45,14 @@ export function hijackedOver(input: Readable, output: Writable, signal: AbortSig
   };
 }
 
-/** Resolves when there is room for more, or the client has gone: `signal` tells that to whoever must know. */
+/**
+ * Resolves when the output has drained or the client has disconnected. Callers check `signal` to distinguish the two.
+ */
 export async function drained(output: Writable, signal: AbortSignal): Promise<void> {
   await once(output, "drain", { signal }).catch(() => {});
 }
 
-/** The last of HTTP. `headers`: those of every answer. */
+/** Returns the HTTP response head that precedes the raw stream. `headers` are the headers common to all responses. */
 export function hijackHead(request: IncomingMessage, contentType: string, headers: OutgoingHttpHeaders): string {
   if (/^tcp$/i.test(request.headers.upgrade ?? "")) {
     return `HTTP/1.1 101 UPGRADED\r\nContent-Type: ${contentType}\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n`;
@@ -57,8 +62,8 @@ export function hijackHead(request: IncomingMessage, contentType: string, header
 }
 
 /**
- * The connection of a request that Node has not handed over; undefined where its body is input. A body of JSON is none: some
- * clients repeat their options in it.
+ * Takes over the socket of a request that Node did not treat as an upgrade. Returns undefined if the request body is
+ * stdin. A JSON body is not stdin: some clients repeat their options there.
  */
 export async function takeOver(request: IncomingMessage): Promise<Duplex | undefined> {
   const { headers, socket } = request;
@@ -70,7 +75,9 @@ export async function takeOver(request: IncomingMessage): Promise<Duplex | undef
   return takenFromParser(socket);
 }
 
-/** Node's parser reads a connection itself until somebody listens to it, and is one of the listeners then. */
+/**
+ * Node's HTTP parser reads the socket directly until a data listener is added; from then on it is an ordinary listener.
+ */
 export const takenFromParser = (socket: Duplex): Duplex =>
   socket
     .on("data", () => {})

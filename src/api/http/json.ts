@@ -1,37 +1,40 @@
-/** Large documents as JSON, a piece at a time, so that other requests are answered in between. */
+/** Serializes large JSON documents incrementally, yielding to the event loop so that other requests are served. */
 import { createYielder } from "../../base/yield.ts";
 
 /** Longer lists are written entry by entry. */
-const LONG = 64;
-/** Bytes that are handed on together. */
-const PIECE = 64 * 1024;
+const MAX_INLINE_ITEMS = 64;
+/** Size of one output chunk in bytes. */
+const CHUNK_BYTES = 64 * 1024;
 
-/** The document with a newline, as `JSON.stringify` would write it. */
+/** Returns the same bytes as `JSON.stringify`, plus a newline. */
 export async function jsonBytes(value: unknown, signal?: AbortSignal): Promise<Buffer[]> {
-  const breathe = createYielder(signal);
+  const maybeYield = createYielder(signal);
   const parts: Buffer[] = [];
   let text = "";
   for (const piece of pieces(value)) {
     text += piece;
-    if (text.length < PIECE) continue;
+    if (text.length < CHUNK_BYTES) continue;
     parts.push(Buffer.from(text));
     text = "";
-    await breathe();
+    await maybeYield();
   }
   return [...parts, Buffer.from(`${text}\n`)];
 }
 
 function* pieces(value: unknown): Generator<string> {
-  if (Array.isArray(value) && value.length > LONG) {
+  if (Array.isArray(value) && value.length > MAX_INLINE_ITEMS) {
     for (const [index, item] of value.entries()) yield `${index ? "," : "["}${JSON.stringify(item) ?? "null"}`;
     yield "]";
     return;
   }
-  if (!isPlain(value) || !Object.values(value).some((entry) => Array.isArray(entry) && entry.length > LONG)) {
+  if (
+    !isPlain(value) ||
+    !Object.values(value).some((entry) => Array.isArray(entry) && entry.length > MAX_INLINE_ITEMS)
+  ) {
     yield JSON.stringify(value) ?? "null";
     return;
   }
-  // Such as the answer of `system df`: a few long lists.
+  // An object with a few long lists, such as the `system df` response.
   let sign = "{";
   for (const [name, entry] of Object.entries(value)) {
     if (JSON.stringify(Array.isArray(entry) ? [] : entry) === undefined) continue;

@@ -1,7 +1,8 @@
 /**
- * Requests whose lines end in LF alone, as people write them for `nc` and `socat`, and as Go takes them. Node's parser has no
- * switch for that but the one that lets everything pass. So a connection whose first head it has refused for it gets a second
- * one, through which that head comes mended. What follows the head is passed on as it is.
+ * Accepts requests with bare LF line endings, as written by hand for `nc` and `socat` and accepted by Go. Node's only
+ * option for this is `insecureHTTPParser`, which disables the other checks too. Instead, when the parser rejects the
+ * first request head for this reason, the connection is handed to a second parser with the head converted to CRLF. The
+ * body passes through unchanged.
  */
 import type { Server } from "node:http";
 import { Socket } from "node:net";
@@ -11,7 +12,7 @@ import { takenFromParser } from "./hijack.ts";
 const headEnd = /\n\r?\n/;
 const taken = new WeakSet<Duplex>();
 
-/** For `clientError`. True where the connection is served from here, from now on or already. */
+/** Handles `clientError`. Returns true if this module serves the connection, now or already. */
 export function acceptLfRequest(server: Server, error: Error, socket: Duplex, maxHead: number): boolean {
   if (taken.has(socket)) return true;
   const { rawPacket } = error as Error & { rawPacket?: Buffer };
@@ -20,25 +21,25 @@ export function acceptLfRequest(server: Server, error: Error, socket: Duplex, ma
   taken.add(socket);
   takenFromParser(socket).removeAllListeners("end");
   const [ours, theirs] = duplexPair();
-  const mended = mendHead(maxHead);
-  mended.write(rawPacket);
+  const normalized = normalizeHead(maxHead);
+  normalized.write(rawPacket);
   ours.on("error", () => socket.destroy());
-  socket.pipe(mended).pipe(ours).pipe(socket);
+  socket.pipe(normalized).pipe(ours).pipe(socket);
   socket.once("close", () => theirs.destroy());
   theirs.once("close", () => (theirs.writableFinished ? socket.destroySoon() : socket.destroy()));
   server.emit("connection", theirs);
   return true;
 }
 
-/** Not a request that was understood, with nonsense behind it: that has been served. */
+/** Returns false for a valid request followed by garbage, because that request has already been served. */
 function hasBareHead(text: string): boolean {
   const end = headEnd.exec(text);
   const head = end ? text.slice(0, end.index + end[0].length) : text;
   return /^[A-Z]+ \S+ HTTP\/1\.[01]\r?\n/.test(head) && /(?<!\r)\n/.test(head);
 }
 
-/** One request only: to find the next head, the body would have to be understood. */
-function mendHead(maxHead: number): Transform {
+/** Converts only one request, because finding the next head would require parsing the body. */
+function normalizeHead(maxHead: number): Transform {
   let held: string | undefined = "";
   let searched = 0;
   return new Transform({
@@ -52,7 +53,7 @@ function mendHead(maxHead: number): Transform {
         return done();
       }
       held = undefined;
-      // One that is too long is the parser's to refuse.
+      // The parser rejects a head that is too long.
       const cut = end ? searched + end.index + 1 : text.length;
       const rest = end ? `Connection: close\r\n\r\n${text.slice(cut + end[0].length - 1)}` : "";
       done(null, Buffer.from(text.slice(0, cut).replace(/\r?\n/g, "\r\n") + rest, "latin1"));

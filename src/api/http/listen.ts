@@ -4,7 +4,7 @@ import { connect } from "node:net";
 import { dirname } from "node:path";
 import { conflict, errnoOf, invalid } from "../../base/errors.ts";
 
-/** As dockerd's. A client in Go that finds the queue full does not wait, it fails. */
+/** Same as dockerd. A Go client fails instead of waiting when the accept queue is full. */
 const BACKLOG = 4096;
 
 /** Group id of `docker` in an /etc/group text, if there is such a group. */
@@ -16,7 +16,7 @@ export function groupId(groupFile: string, name: string): number | undefined {
   return undefined;
 }
 
-/** True when somebody answers on the socket. */
+/** Returns true if a process accepts connections on the socket. */
 function alive(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const probe = connect(path);
@@ -28,10 +28,10 @@ function alive(path: string): Promise<boolean> {
   });
 }
 
-/** Throws when the path cannot become our socket: something else is there, or a living daemon listens on it. */
+/** Throws if the path is not a socket or a running daemon listens on it. */
 export async function assertFree(path: string): Promise<void> {
   try {
-    if (!lstatSync(path).isSocket()) throw conflict(`${path} is there and is not a socket`);
+    if (!lstatSync(path).isSocket()) throw conflict(`${path} exists and is not a socket`);
   } catch (error) {
     if (errnoOf(error) === "ENOENT") return;
     throw error;
@@ -40,16 +40,16 @@ export async function assertFree(path: string): Promise<void> {
 }
 
 /**
- * Listens on a unix socket, mode 0660, for a group by name or number: docker where it exists, "" for root alone. A socket file left by a dead daemon is replaced;
- * one with a living daemon behind it is refused.
+ * Listens on a Unix socket with mode 0660. `group` is a name or number; it defaults to docker if that group exists, and
+ * "" means root only. A stale socket file is replaced; one that a running daemon listens on is refused.
  */
 export async function listenUnix(server: Server, path: string, group = "docker"): Promise<void> {
   const gid = readGroup(group);
-  if (gid === undefined && !["", "docker"].includes(group)) throw invalid(`--group ${group}: there is no such group`);
+  if (gid === undefined && !["", "docker"].includes(group)) throw invalid(`--group ${group}: no such group`);
   mkdirSync(dirname(path), { recursive: true });
   await assertFree(path);
   rmSync(path, { force: true });
-  // Nobody but root may connect before the mode is set.
+  // Only root may connect until the mode is set.
   const mask = process.umask(0o177);
   try {
     await new Promise<void>((resolve, reject) => {

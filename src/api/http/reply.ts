@@ -1,4 +1,4 @@
-/** What a handler answers: a value, not a side effect; `server.ts` puts it on the wire. */
+/** Responses as values. Handlers return a `Reply`, and `server.ts` writes it to the connection. */
 import type { Duplex, Readable } from "node:stream";
 import type { Hijacked } from "./hijack.ts";
 
@@ -7,16 +7,16 @@ export type Reply =
   | { kind: "json"; status: number; value: unknown }
   | { kind: "text"; status: number; text: string }
   /**
-   * One JSON document per item, sent as it comes. An error ends the stream with Docker's error object; with `patient`
-   * the status waits for the first document, so that an error before it has a status of its own.
+   * Streams one JSON document per item. An error ends the stream with Docker's error object. With `patient`, the status
+   * line is deferred until the first document, so an earlier error gets its own status code.
    */
   | { kind: "jsonStream"; items: AsyncIterable<unknown>; contentType: string; patient: boolean }
   | { kind: "bytes"; contentType: string; body: Readable | AsyncIterable<Uint8Array>; headers?: Record<string, string> }
-  /** The connection leaves HTTP: 101 where the client asked for an upgrade, 200 and a raw body where not. */
+  /** Hijacks the connection: 101 if the client requested an upgrade, otherwise 200 and a raw body. */
   | { kind: "hijack"; contentType: string; run: (stream: Hijacked) => Promise<void> }
-  /** The connection goes over to another protocol, for which the client must have asked; whoever runs it keeps the socket. */
+  /** Upgrades to another protocol, which the client must have requested. `run` takes ownership of the socket. */
   | { kind: "upgrade"; protocol: string; run: (socket: Duplex) => Promise<void> | void }
-  /** The same over WebSocket, as binary or text messages. */
+  /** Like `hijack`, but over WebSocket, with binary or text messages. */
   | { kind: "webSocket"; binary: boolean; run: (stream: Hijacked) => Promise<void> };
 
 export const empty = (status = 204): Reply => ({ kind: "empty", status });

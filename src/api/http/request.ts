@@ -5,10 +5,10 @@ import type { Decoder } from "../../base/go-json.ts";
 import type { Filters } from "../../engine/types.ts";
 import { compareVersions } from "./version.ts";
 
-/** Bodies that are parsed whole are bounded, beyond any file of variables; archives are streamed. */
+/** Limit for bodies that are parsed in memory, well above any env file. Archives are streamed and not limited. */
 export const MAX_JSON_BODY = 16 * 1024 * 1024;
 
-/** One request of a client, parsed as far as its route knows. */
+/** A client request with its route parameters. */
 export class ApiRequest<P extends string = string> {
   readonly method: string;
   readonly path: string;
@@ -18,9 +18,9 @@ export class ApiRequest<P extends string = string> {
   readonly params: Readonly<Record<P, string>>;
   readonly query: Query;
   readonly headers: IncomingHttpHeaders;
-  /** The request's body as it comes (archives); `json()` reads it whole. */
+  /** The request body as a stream, for archives. `json()` reads all of it. */
   readonly body: Readable;
-  /** Aborted when the client goes away before the answer is complete. */
+  /** Aborted when the client disconnects before the response is complete. */
   readonly signal: AbortSignal;
 
   constructor(init: {
@@ -58,7 +58,7 @@ export class ApiRequest<P extends string = string> {
     return this.#versioned && this.atLeast(version);
   }
 
-  /** The body as one JSON document of this shape. An empty body is the zero value, unless one is `required`. */
+  /** Decodes the body as one JSON document. An empty body yields the zero value, unless a body is `required`. */
   async json<T>(shape: Decoder<T>, { required = false } = {}): Promise<T> {
     const raw = await readAll(this.body, MAX_JSON_BODY);
     if (raw.length === 0 && required) throw invalid("got EOF while reading request body");
@@ -93,7 +93,7 @@ async function readAll(stream: Readable, limit: number): Promise<Buffer> {
   return Buffer.concat(parts);
 }
 
-/** Query parameters with Docker's way of reading them. */
+/** Query parameters, parsed by Docker's rules. */
 export class Query {
   readonly raw: URLSearchParams;
 
@@ -113,7 +113,7 @@ export class Query {
     return this.raw.getAll(name);
   }
 
-  /** Docker's: absent, "", "0", "no", "false" and "none" are false, all else is true. */
+  /** As in Docker, absent, "", "0", "no", "false" and "none" are false, and anything else is true. */
   bool(name: string): boolean {
     const value = this.string(name).trim().toLowerCase();
     return !["", "0", "no", "false", "none"].includes(value);
@@ -138,7 +138,7 @@ export class Query {
   }
 }
 
-/** A parameter that is JSON; absent and "null" are nothing. */
+/** Decodes a JSON parameter. An absent parameter and "null" yield the zero value. */
 export function asJson<T>(query: Query, name: string, shape: (value: unknown, path: string) => T): T {
   const text = query.string(name);
   return shape(text === "" ? undefined : parseJson(text), name);

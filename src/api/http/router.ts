@@ -26,7 +26,7 @@ export function route<const P extends string>(
   pattern: P,
   handle: (request: ApiRequest<ParamsOf<P>>) => Promise<Reply> | Reply,
 ): ApiRoute {
-  // The router fills `params` from this same pattern, so that the narrower view is true.
+  // The router fills `params` from the same pattern, so the narrower type is sound.
   return { method, pattern, handle: handle as ApiRoute["handle"] };
 }
 
@@ -67,7 +67,10 @@ export class Router {
     return this;
   }
 
-  /** The first route that fits, or undefined: Docker answers both "no such page" and "wrong method" with 404. */
+  /**
+   * Returns the first matching route, or undefined. Docker responds with 404 to both an unknown path and a wrong
+   * method.
+   */
   match(method: string, path: string): Match | undefined {
     for (const { route: found, regexp, names } of this.#byMethod.get(method) ?? []) {
       const hit = regexp.exec(path);

@@ -1,19 +1,19 @@
 /**
- * The HTTP server: requests in, `Reply` values out. Knows routing, versions, errors, streaming and hijacking, nothing of
- * containers. Connections that ask for `Upgrade: tcp` come by Node's upgrade event with their body unparsed.
+ * The HTTP server. It handles routing, API versions, errors, streaming and hijacking, and knows nothing about
+ * containers. Requests with `Upgrade: tcp` arrive through Node's upgrade event with their body unparsed.
  */
 import { type IncomingMessage, type Server, ServerResponse } from "node:http";
 import { type Duplex, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { firstFailure, invalid, messageOf, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, status as grpcStatus } from "../../base/grpc/grpc.ts";
-import type { Logger } from "../../base/log.ts";
 import { rpcErrorText } from "../../base/grpc/rpc-error.ts";
-import { acceptLfRequest } from "./lf-requests.ts";
+import type { Logger } from "../../base/log.ts";
+import { type ClientDisconnect, clientDisconnectOf } from "./client-disconnect.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
 import { drained, hijackedOver, hijackHead, noInput, takeOver } from "./hijack.ts";
 import { jsonBytes } from "./json.ts";
-import { type ClientDisconnect, clientDisconnectOf } from "./client-disconnect.ts";
+import { acceptLfRequest } from "./lf-requests.ts";
 import { refuseForeignPages } from "./origin.ts";
 import type { Reply } from "./reply.ts";
 import { ApiRequest } from "./request.ts";
@@ -26,15 +26,15 @@ import { acceptWebSocket, hijackedWebSocket, wantsWebSocket } from "./websocket.
 export interface HttpOptions {
   readonly router: Router;
   readonly log: Logger;
-  /** Headers of every answer, computed per request (Swarm state). */
+  /** Headers added to every response, computed per request (swarm state). */
   readonly headers?: () => Record<string, string>;
-  /** Looks at each request before its handler; throws to refuse it. */
+  /** Runs before each request's handler and throws to refuse the request. */
   readonly admit?: (request: ApiRequest) => void;
-  /** Speak TLS, with clients that this CA has signed. */
+  /** Enables TLS and requires client certificates signed by this CA. */
   readonly tls?: ApiTlsFiles | undefined;
 }
 
-/** With the headers, as Go has it: a build brings its arguments there, and the credentials of all registries. */
+/** Limit for the URL and headers together, as in Go. A build sends its arguments and all registry credentials there. */
 const MAX_URL = 1024 * 1024;
 /** How long a client may take to close a connection whose output has ended. */
 const LINGER_MS = 5_000;
@@ -42,7 +42,7 @@ const LINGER_MS = 5_000;
 export function createHttpServer(options: HttpOptions): Server {
   const server = httpServer(
     {
-      // Only attach, exec and BuildKit leave HTTP; any other request for h2c is answered as plain HTTP.
+      // Only attach, exec and BuildKit upgrade the connection; any other h2c request is served as plain HTTP.
       shouldUpgradeCallback: (request) =>
         /^tcp$/i.test(request.headers.upgrade ?? "") ||
         wantsWebSocket(request) ||
@@ -55,7 +55,7 @@ export function createHttpServer(options: HttpOptions): Server {
     options.tls,
   );
   server.timeout = 0;
-  // A client that has no more to say is answered all the same, as `nc` and `socat` expect. Node has no other word for it.
+  // A client that half-closes still gets its response, as `nc` and `socat` expect. Node has no public option for this.
   Object.assign(server, { httpAllowHalfOpen: true });
   server.on("request", (request: IncomingMessage, response: ServerResponse) => {
     void serve(options, request, request, response, undefined);
@@ -78,7 +78,7 @@ export function createHttpServer(options: HttpOptions): Server {
 const badRequest = (error: unknown): string =>
   `HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n${messageOf(error)}\n`;
 
-/** One request from its line to the end of its answer. Never rejects. */
+/** Serves one request until its response is complete. Never rejects. */
 async function serve(
   options: HttpOptions,
   message: IncomingMessage,
@@ -92,11 +92,11 @@ async function serve(
     for (const [name, value] of Object.entries(options.headers?.() ?? {})) response.setHeader(name, value);
     response.setHeader("Api-Version", MAX_API);
     refuseForeignPages(message);
-    const { request, match } = understand(options.router, message, body, leaving.left);
+    const { request, match } = parseRequest(options.router, message, body, leaving.left);
     options.admit?.(request);
     await send(await match.route.handle(request), response, message, socket, leaving);
   } catch (thrown) {
-    const error = whereUnreached(firstFailure(thrown));
+    const error = classifyUnreachable(firstFailure(thrown));
     if (leaving.closed.aborted || (leaving.left.aborted && !(error instanceof SkeinError))) {
       response.destroy();
       return;
@@ -108,22 +108,22 @@ async function serve(
   }
 }
 
-/** A part of the engine that could not be reached is no fault of the request, nor of the code. */
-const whereUnreached = (error: unknown): unknown =>
+/** An unreachable engine component is neither a client error nor a bug. */
+const classifyUnreachable = (error: unknown): unknown =>
   grpcCodeOf(error) === grpcStatus.UNAVAILABLE ? unavailable(rpcErrorText(error)) : error;
 
 function stackOf(error: unknown): string {
   return error instanceof Error ? (error.stack ?? error.message) : String(error);
 }
 
-function understand(
+function parseRequest(
   router: Router,
   message: IncomingMessage,
   body: Readable,
   signal: AbortSignal,
 ): { request: ApiRequest; match: Match } {
   const method = message.method ?? "GET";
-  // Proxies may send the whole address.
+  // Proxies may send an absolute URL.
   const target = (message.url ?? "/").replace(/^https?:\/\/[^/?]*/i, "");
   const mark = target.indexOf("?");
   const { version, path, versioned } = splitVersion(mark < 0 ? target : target.slice(0, mark));
@@ -144,7 +144,7 @@ function understand(
   return { request, match };
 }
 
-/** Gives the answer to the wire of an upgraded socket: the response object is bound to it only when HTTP is spoken. */
+/** Attaches the response object to an upgraded socket. This is only done when the reply is plain HTTP. */
 function bind(response: ServerResponse, socket: Duplex | undefined): void {
   if (!socket) return;
   // @types/node wants a net.Socket; the code uses only what every Duplex has.
@@ -205,7 +205,7 @@ async function send(
       return;
     case "webSocket": {
       const client = await acceptWebSocket(message, socket).catch(async (error) => {
-        // What waits for its client is let go.
+        // Run the handler with an aborted signal, so that it releases whatever waits for the client.
         await reply.run({ input: noInput(), signal: AbortSignal.abort(), write: async () => {} });
         throw error;
       });
@@ -254,11 +254,11 @@ async function sendHijack(
   upgraded: Duplex | undefined,
   { left, closed }: ClientDisconnect,
 ): Promise<void> {
-  // Where that fails the client has gone, and what waits for it is let go below.
+  // A failure here means that the client disconnected; the handler is released below.
   const socket = upgraded ?? (await takeOver(message).catch(() => undefined));
   if (socket) {
     socket.write(hijackHead(message, reply.contentType, response.getHeaders()));
-    // On a unix socket this fails where the client has gone, and not only ended its input.
+    // On a Unix socket, an empty write fails if the client closed the connection rather than half-closed it.
     socket.once("end", () => socket.writable && socket.write(Buffer.alloc(0)));
     try {
       await reply.run(hijackedOver(socket, socket, closed));
@@ -274,8 +274,8 @@ async function sendHijack(
 }
 
 /**
- * Sends what is left, and takes what the client still sends until it closes its side as well: to close on bytes that nobody has
- * read resets the connection, which the client takes for a failure. One that never closes must not keep the socket.
+ * Lingering close: flushes the output and discards input until the client closes too. Closing with unread data resets
+ * the connection, which the client treats as a failure. A timeout covers clients that never close.
  */
 function finish(socket: Duplex): void {
   socket.resume();

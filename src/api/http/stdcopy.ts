@@ -15,7 +15,7 @@ interface Piece {
 
 export const frame = (stream: Piece["stream"], data: Uint8Array): Buffer => frames([{ stream, data }]);
 
-/** What goes before so many bytes. */
+/** Returns the header of a frame with `length` payload bytes. */
 export function frameHeader(stream: Piece["stream"], length: number): Buffer {
   const out = Buffer.allocUnsafe(HEADER);
   putHeader(out, 0, stream, length);
@@ -38,17 +38,20 @@ export function frames(pieces: readonly Piece[]): Buffer {
   return out;
 }
 
-/** What ends logs early is told in them, as Docker does: their status is sent, and a broken connection says nothing. */
+/**
+ * Reports an error inside the log stream, as Docker does: the status is already sent, and closing the connection would
+ * hide the cause.
+ */
 export async function* withStreamedErrors(parts: AsyncIterable<Uint8Array>, tty: boolean): AsyncGenerator<Uint8Array> {
   try {
     yield* parts;
   } catch (error) {
-    const words = Buffer.from(`Error grabbing logs: ${rpcErrorText(error)}\n`);
-    yield tty ? words : frame("error", words);
+    const message = Buffer.from(`Error grabbing logs: ${rpcErrorText(error)}\n`);
+    yield tty ? message : frame("error", message);
   }
 }
 
-/** Splits a multiplexed byte stream back into pieces; keeps an incomplete tail until more comes. */
+/** Splits a multiplexed byte stream into frames, buffering an incomplete frame until more data arrives. */
 export function createUnframer(): (chunk: Uint8Array) => { stream: StdStream; data: Buffer }[] {
   let rest: Buffer = Buffer.alloc(0);
   return (chunk) => {

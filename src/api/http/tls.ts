@@ -1,12 +1,12 @@
 /**
- * The API on TCP: TLS with certificates on both sides, nothing else.
+ * Serves the API on TCP, with mutual TLS only.
  *
- *   connection -> first byte 0x16 (a TLS record)? -> handshake, client's certificate signed by our CA -> HTTP
- *                 anything else: the words that Docker has for a plain client, in plain text
+ *   connection -> first byte 0x16 (a TLS record)? -> handshake, client certificate signed by our CA -> HTTP
+ *                 anything else: Docker's error for plain HTTP clients, in plaintext
  *
- * A client without a certificate, or with somebody else's, is disconnected in the handshake: no byte of HTTP is read.
+ * A client without a certificate from our CA is disconnected during the handshake, before any HTTP is read.
  *
- * The listener is our own, because Node's for `https` neither shows the first byte nor leaves sockets half-open.
+ * The listener is custom because Node's `https` listener neither exposes the first byte nor allows half-open sockets.
  */
 import { readFileSync } from "node:fs";
 import { createServer, type Server as HttpServer } from "node:http";
@@ -14,24 +14,24 @@ import { createServer as createTlsServer, type ServerOptions, type Server as Tls
 import { createServer as createNetServer, type Server as NetServer, type Socket } from "node:net";
 import { createSecureContext, type TLSSocket } from "node:tls";
 import { errnoOf, invalid, messageOf, unavailable } from "../../base/errors.ts";
-import { keepAlive } from "../../base/net/keep-alive.ts";
 import type { Logger } from "../../base/log.ts";
+import { keepAlive } from "../../base/net/keep-alive.ts";
 import type { ApiTlsFiles } from "./endpoint.ts";
 
 const TLS_RECORD = 0x16;
-/** For the first byte and for the handshake. */
+/** Timeout for the first byte and for the handshake. */
 const HANDSHAKE_MS = 10_000;
 const PLAIN_REFUSAL =
   "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n" +
   "Client sent an HTTP request to an HTTPS server.\n";
 
-/** Reads the three files, and finds out now whether they fit together. */
+/** Reads the three files and verifies that they match, so that errors surface at startup. */
 export function tlsOptions(files: ApiTlsFiles): ServerOptions {
   const read = (what: string, path: string): Buffer => {
     try {
       return readFileSync(path);
     } catch (error) {
-      throw invalid(`cannot read the ${what} of the API: ${messageOf(error)}`);
+      throw invalid(`failed to read the API ${what}: ${messageOf(error)}`);
     }
   };
   const ca = read("CA certificate", files.ca);
@@ -40,7 +40,7 @@ export function tlsOptions(files: ApiTlsFiles): ServerOptions {
   try {
     createSecureContext({ ca, cert, key });
   } catch (error) {
-    throw invalid(`${files.cert}, ${files.key} and ${files.ca} are of no use for TLS: ${messageOf(error)}`);
+    throw invalid(`failed to configure TLS with ${files.cert}, ${files.key} and ${files.ca}: ${messageOf(error)}`);
   }
   return { ca, cert, key, requestCert: true, rejectUnauthorized: true, minVersion: "TLSv1.2" };
 }
@@ -56,11 +56,11 @@ export async function listenTls(
   log: Logger,
 ): Promise<TlsFront> {
   const open = new Set<Socket>();
-  // Half-open: attach and exec go on with their output after the client's input has ended.
+  // Attach and exec keep sending output after the client has closed its input.
   const front = createNetServer({ allowHalfOpen: true, noDelay: true }, (socket) => {
     open.add(keepAlive(socket));
     socket.on("close", () => open.delete(socket));
-    // The connection's errors are the TLS socket's to tell, once there is one.
+    // The TLS socket reports connection errors once it exists.
     socket.on("error", () => socket.destroy());
     socket.setTimeout(HANDSHAKE_MS, () => socket.destroy());
     socket.once("readable", () => receive(socket));
@@ -81,7 +81,7 @@ export async function listenTls(
     server.emit("connection", socket);
   };
   server.on("tlsClientError", (error: Error, socket: TLSSocket) => {
-    log.warn("refused a client of the API", { client: socket.remoteAddress, error: messageOf(error) });
+    log.warn("API client failed the TLS handshake", { client: socket.remoteAddress, error: messageOf(error) });
     socket.destroy();
   });
   await listening(front, address);
@@ -103,12 +103,12 @@ async function listening(front: NetServer, { host, port }: { host: string; port:
   try {
     await ready.promise;
   } catch (error) {
-    throw unavailable(`cannot listen on ${host}:${port}: ${errnoOf(error) ?? messageOf(error)}`);
+    throw unavailable(`failed to listen on ${host}:${port}: ${errnoOf(error) ?? messageOf(error)}`);
   }
   front.off("error", ready.reject);
 }
 
-/** A server of HTTP over plain connections or, with files, over TLS. It listens nowhere yet. */
+/** Creates an HTTP server, or an HTTPS server if `tls` is given. It does not listen yet. */
 export function httpServer(options: ServerOptions, tls: ApiTlsFiles | undefined): HttpServer {
   return tls
     ? createTlsServer({ ...options, ...tlsOptions(tls), handshakeTimeout: HANDSHAKE_MS })

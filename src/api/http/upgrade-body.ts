@@ -1,4 +1,4 @@
-/** The body of a request whose connection was handed over for an upgrade: Node has not read it. What follows it is stdin. */
+/** Reads the body of an upgrade request, which Node leaves unparsed. Data after the body is stdin. */
 import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
 import { type Duplex, Readable } from "node:stream";
@@ -6,10 +6,13 @@ import { invalid } from "../../base/errors.ts";
 import { MAX_JSON_BODY } from "./request.ts";
 
 const NO_CHUNKS = Buffer.from("0\r\n\r\n");
-/** Of a chunk's size with its extensions. */
+/** Maximum length of a chunk size line, including extensions. */
 const MAX_LINE = 4096;
 
-/** `head`: what came with the headers. Chunks are read only when they are asked for: some clients announce them and send stdin. */
+/**
+ * `head` is the data that arrived with the headers. Chunks are read lazily, because some clients announce chunked
+ * encoding and then send stdin.
+ */
 export async function upgradeBody({ headers }: IncomingMessage, socket: Duplex, head: Buffer): Promise<Readable> {
   const isChunked = headers["transfer-encoding"] !== undefined;
   if (isChunked && head.equals(NO_CHUNKS)) return Readable.from([]);
@@ -23,7 +26,7 @@ export async function upgradeBody({ headers }: IncomingMessage, socket: Duplex, 
 async function* chunks(socket: Duplex): AsyncGenerator<Buffer> {
   for (;;) {
     const size = Number.parseInt(/^[0-9a-f]+(?=;|$)/i.exec(await line(socket))?.[0] ?? "", 16);
-    if (!(size <= MAX_JSON_BODY)) throw invalid("invalid size of a chunk");
+    if (!(size <= MAX_JSON_BODY)) throw invalid("invalid chunk size");
     const data = await take(socket, size);
     if ((await line(socket)) !== "") throw invalid("malformed chunked encoding");
     if (size === 0) return;
@@ -46,7 +49,8 @@ async function take(socket: Duplex, length: number): Promise<Buffer> {
   while (have < length) {
     const chunk: Buffer | null = socket.read();
     if (chunk === null) {
-      if (socket.readableEnded || socket.destroyed) throw invalid("the client left before its request was complete");
+      if (socket.readableEnded || socket.destroyed)
+        throw invalid("client disconnected before its request was complete");
       const over = new AbortController();
       const events = ["readable", "end", "close"].map((event) => once(socket, event, { signal: over.signal }));
       await Promise.race(events).finally(() => over.abort());

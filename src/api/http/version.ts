@@ -1,9 +1,9 @@
 import { invalid } from "../../base/errors.ts";
 
-/** The newest and oldest Engine API spoken here. CLI 29 speaks up to 1.55. */
+/** The newest and oldest supported Engine API versions. CLI 29 supports up to 1.55. */
 export const MAX_API = "1.55";
 export const MIN_API = "1.24";
-/** The release of Docker Engine whose API this is: what clients compare with the versions they support. */
+/** The Docker Engine release that has this API. Clients compare it with the releases that they support. */
 export const DOCKER_RELEASE = "29.7.2";
 
 /** Compares "1.9" and "1.24" as versions: negative, zero or positive. */
@@ -20,7 +20,7 @@ export function splitVersion(path: string): { version: string; path: string; ver
   return { version: match[1], path: match[2], versioned: true };
 }
 
-/** Throws Docker's words for a client that is too old or too new. */
+/** Throws Docker's error for a client that is too old or too new. */
 export function checkVersion(version: string): void {
   if (compareVersions(version, MIN_API) < 0) {
     throw invalid(

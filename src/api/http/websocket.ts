@@ -1,6 +1,6 @@
 /**
- * Attach over WebSocket, for clients that are no more than a browser: the process's bytes as messages, both ways, raw
- * even without a terminal. A WebSocket has no half-close: the client's closing is the end of its input and of the session.
+ * Attach over WebSocket, for browser clients. Messages carry raw bytes in both directions, even without a terminal.
+ * WebSocket has no half-close, so a close by the client ends both its input and the session.
  */
 import type { IncomingMessage } from "node:http";
 import { type Duplex, Readable } from "node:stream";
@@ -8,21 +8,20 @@ import { type WebSocket, WebSocketServer } from "ws";
 import { invalid } from "../../base/errors.ts";
 import type { Hijacked } from "./hijack.ts";
 
-/** Bytes of one message from a client. */
+/** Maximum size of a client message in bytes. */
 const MAX_MESSAGE = 1024 * 1024;
-/** Bytes that may wait for a client before its process is held up. */
-const HIGH = 64 * 1024;
+/** High-water mark: above this many buffered bytes, backpressure is applied to the process. */
+const HIGH_WATER_MARK = 64 * 1024;
 
 const server = new WebSocketServer({ noServer: true, clientTracking: false, maxPayload: MAX_MESSAGE });
 
 export const wantsWebSocket = (request: IncomingMessage): boolean => /^websocket$/i.test(request.headers.upgrade ?? "");
 
-/** Shakes hands on a socket that was handed over; a client that does it wrongly gets its 400 here. */
+/** Performs the WebSocket handshake on an upgraded socket. An invalid handshake gets a 400. */
 export async function acceptWebSocket(request: IncomingMessage, socket: Duplex | undefined): Promise<WebSocket> {
-  if (!socket || !wantsWebSocket(request))
-    throw invalid("this is spoken over WebSocket: the request must ask for an upgrade");
+  if (!socket || !wantsWebSocket(request)) throw invalid("this endpoint requires a WebSocket upgrade");
   return await new Promise((resolve, reject) => {
-    socket.once("close", () => reject(new Error("the client went away")));
+    socket.once("close", () => reject(new Error("client disconnected")));
     server.handleUpgrade(request, socket, Buffer.alloc(0), resolve);
   });
 }
@@ -34,7 +33,7 @@ export function hijackedWebSocket(socket: WebSocket, binary: boolean, signal: Ab
     if (!input.destroyed && !input.push(data)) socket.pause();
   });
   socket.on("close", () => input.push(null));
-  // It is followed by the connection's end, which whoever reads must know, and no more.
+  // A close event follows every error, and readers only need that.
   socket.on("error", () => {});
   return {
     input,
@@ -44,7 +43,7 @@ export function hijackedWebSocket(socket: WebSocket, binary: boolean, signal: Ab
       return new Promise((resolve) => {
         const sent = () => resolve();
         socket.send(Buffer.concat(parts), { binary }, sent);
-        if (socket.bufferedAmount < HIGH) resolve();
+        if (socket.bufferedAmount < HIGH_WATER_MARK) resolve();
       });
     },
   };

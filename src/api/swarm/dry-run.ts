@@ -1,13 +1,13 @@
-/** /skein/v1: what a change of a service or node would do, and the way to a single node. */
+/** /skein/v1: dry runs of service and node updates, and tunnels to a single node's API. */
 import type { PlanView } from "../../engine/inspect/types.ts";
 import type { Preview } from "../../swarm/types.ts";
 import { json, type Reply, upgrade } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNode, findService, nodeName, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import { nodeSpec, nodeSpecToProto } from "./convert/node.ts";
+import { controlOf, findNode, findService, nodeName, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import { readSpec } from "./services.ts";
 
-/** A change of ten thousand tasks is told by its numbers; so many are named. */
+/** Maximum number of steps listed. Beyond that, a large change is only reported as counts. */
 const MAX_STEPS = 500;
 
 function previewReply(api: SwarmApi, preview: Preview): Reply {
@@ -24,7 +24,7 @@ function previewReply(api: SwarmApi, preview: Preview): Reply {
     counts,
     ...(leaveVolumes > 0 && { leaveVolumes }),
     nowhere: preview.steps.filter(({ why }) => why !== "").length,
-    // Those without a place first: they are why somebody looks.
+    // Unschedulable tasks come first, because they matter most to the user.
     steps: preview.steps
       .toSorted((a, b) => Number(b.why !== "") - Number(a.why !== "") || Number(!a.warning) - Number(!b.warning))
       .slice(0, MAX_STEPS)
@@ -65,7 +65,7 @@ export function planRoutes(api: SwarmApi): ApiRoute[] {
       return upgrade("tcp", (here) => {
         here.on("error", () => there.destroy());
         here.once("close", () => there.destroy());
-        // What has ended well is still on its way to the client.
+        // After a clean end, buffered data may still be in flight to the client.
         there.once("close", () => there.readableEnded || here.destroy());
         here.pipe(there).pipe(here);
       });

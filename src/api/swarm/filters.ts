@@ -1,8 +1,8 @@
-/** Filters of the swarm's lists: names and ids match by prefix, labels by key or key=value. */
+/** Filters for swarm lists: names and IDs match by prefix, labels by key or key=value. */
 import { invalid } from "../../base/errors.ts";
 import type { Filters } from "../../engine/types.ts";
 
-/** Refuses filters that a list does not know, with Docker's words. */
+/** Rejects unknown filters with Docker's error. */
 export function accept(filters: Filters, known: readonly string[]): void {
   for (const name of filters.keys()) if (!known.includes(name)) throw invalid(`invalid filter '${name}'`);
 }
@@ -22,7 +22,7 @@ export function byValue(filters: Filters, name: string, candidate: string): bool
   return wanted.length === 0 || wanted.includes(candidate);
 }
 
-/** Every label is there; a label without a value matches any. */
+/** All labels must be present. A label without a value matches any value. */
 export function byLabels(filters: Filters, name: string, have: Readonly<Record<string, string>> | undefined): boolean {
   return values(filters, name).every((wanted) => {
     const equals = wanted.indexOf("=");
@@ -33,7 +33,7 @@ export function byLabels(filters: Filters, name: string, have: Readonly<Record<s
   });
 }
 
-/** One of the enum's words; unknown ones are refused. */
+/** Matches an enum by name and rejects unknown names. */
 export function byEnum(
   filters: Filters,
   name: string,

@@ -1,25 +1,28 @@
-/** Every route of the swarm. */
+/** Assembles the swarm routes. */
 import { sleepWhile, systemClock } from "../../base/time/clock.ts";
 import type { SwarmNode } from "../../swarm/types.ts";
 import type { ApiRoute } from "../http/router.ts";
-import type { SwarmApi } from "./lookup.ts";
-import { caughtUp } from "./read-barrier.ts";
-import { nodeRoutes } from "./nodes.ts";
 import { planRoutes } from "./dry-run.ts";
-import { releaseRoutes } from "./release.ts";
 import { searchRoutes } from "./log-search.ts";
+import type { SwarmApi } from "./lookup.ts";
+import { nodeRoutes } from "./nodes.ts";
+import { caughtUp } from "./read-barrier.ts";
+import { releaseRoutes } from "./release.ts";
 import { configRoutes, secretRoutes } from "./secrets.ts";
 import { serviceRoutes } from "./services.ts";
 import { swarmRoutes } from "./swarm.ts";
 import { taskRoutes } from "./tasks.ts";
 
+export { swarmHeader, swarmInfo } from "./info.ts";
 export type { SwarmApi } from "./lookup.ts";
 export { currentIfPossible } from "./read-barrier.ts";
-export { swarmHeader, swarmInfo } from "./info.ts";
 
 const PREPARING_MS = 15_000;
-/** About this node itself: they are the way out when the quorum is lost. */
-const ownMatters = new Set(["/swarm/init", "/swarm/join", "/swarm/leave", "/swarm/unlock"]);
+/**
+ * Routes that manage this node's membership. They must work without a quorum, because they are how one recovers from
+ * its loss.
+ */
+const membershipRoutes = new Set(["/swarm/init", "/swarm/join", "/swarm/leave", "/swarm/unlock"]);
 
 /** Routes of /swarm, /nodes, /services, /tasks, /secrets, /configs. */
 export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
@@ -38,15 +41,15 @@ export function allSwarmRoutes(api: SwarmApi): ApiRoute[] {
     ...route,
     handle: async (request) => {
       await prepared(api.node(), request.signal);
-      if (!ownMatters.has(route.pattern)) await caughtUp(api.node());
+      if (!membershipRoutes.has(route.pattern)) await caughtUp(api.node());
       return route.handle(request);
     },
   }));
 }
 
 /**
- * A manager that was started a moment ago answers when it knows, and not that it is none. The socket is open by then for
- * the sake of the containers.
+ * Waits until the swarm node has initialized, so that a manager that has just started does not report that it is not a
+ * manager. The socket opens earlier to serve container requests.
  */
 async function prepared(node: SwarmNode | undefined, signal: AbortSignal): Promise<void> {
   if (!node) return;

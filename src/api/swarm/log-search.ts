@@ -1,4 +1,7 @@
-/** `GET /skein/v1/logs`: lines of any set of services, nodes and tasks, a JSON document each, searched where they are. */
+/**
+ * `GET /skein/v1/logs`: streams log lines of any set of services, nodes and tasks, one JSON document each. The nodes
+ * apply the search.
+ */
 import type { LogMessage } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
 import { invalid } from "../../base/errors.ts";
@@ -6,8 +9,8 @@ import { grpcMessageOf } from "../../base/grpc/grpc.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { jsonStream } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNode, findService, findTask, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
 import { logOptions } from "./logs.ts";
+import { controlOf, findNode, findService, findTask, nodeName, type SwarmApi, swarmRoute } from "./lookup.ts";
 
 const MAX_SEARCH = 256;
 
@@ -17,7 +20,7 @@ export function searchRoutes(api: SwarmApi): ApiRoute[] {
       const control = controlOf(api);
       const { query } = request;
       const search = query.string("search");
-      if (search.length > MAX_SEARCH) throw invalid(`search for at most ${MAX_SEARCH} characters`);
+      if (search.length > MAX_SEARCH) throw invalid(`search text is longer than ${MAX_SEARCH} characters`);
       const options = { ...logOptions(request, Date.now()), search };
       const selector = {
         serviceIds: query.all("service").map((ref) => findService(control, ref).id),
@@ -25,17 +28,17 @@ export function searchRoutes(api: SwarmApi): ApiRoute[] {
         taskIds: query.all("task").map((ref) => findTask(control, ref).id),
       };
       if (Object.values(selector).every((ids) => ids.length === 0))
-        throw invalid("whose logs? service=, node= or task=");
+        throw invalid("at least one of service=, node= and task= is required");
       return jsonStream(documents(control, control.logs(selector, options, request.signal)));
     }),
   ];
 }
 
-async function* documents(control: ControlApi, parcels: AsyncIterable<LogMessage[]>): AsyncIterable<unknown> {
+async function* documents(control: ControlApi, batches: AsyncIterable<LogMessage[]>): AsyncIterable<unknown> {
   try {
-    for await (const messages of parcels) for (const message of messages) yield documentOf(control, message);
+    for await (const messages of batches) for (const message of messages) yield documentOf(control, message);
   } catch (error) {
-    // A node that is away is no reason to lose the others' lines.
+    // An unreachable node only causes a warning, so that the other nodes' lines are still returned.
     yield { warning: grpcMessageOf(error) };
   }
 }

@@ -1,4 +1,4 @@
-/** Logs of services and tasks: lines of many containers, each told apart by its details, in one stream. */
+/** Service and task logs: merges the lines of many containers into one stream, each labeled with its origin. */
 import { create } from "@bufbuild/protobuf";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import {
@@ -51,7 +51,7 @@ function fixedTime(time: Timestamp | undefined): string {
 
 const PREFIX = "com.docker.swarm";
 
-/** "key=value,…" sorted by key, each part escaped as in a query; where the line comes from has the last word. */
+/** Returns "key=value,…", sorted by key and query-escaped. The line's origin overrides attributes of the same name. */
 function detailsOf(message: LogMessage): string {
   const details = new Map(message.attrs.map((attr) => [attr.key, attr.value]));
   details.set(`${PREFIX}.node.id`, message.context?.nodeId ?? "");
@@ -92,7 +92,7 @@ async function* lines(
   shown: { timestamps: boolean; details: boolean },
   tty: boolean,
 ): AsyncIterable<Uint8Array> {
-  // The command line always asks for details, and most lines have those of the one before.
+  // The CLI always requests details, and most lines have the same details as the previous line.
   let last: { message: LogMessage; details: Buffer } | undefined;
   const lineOf = (message: LogMessage): Uint8Array => {
     const head: Uint8Array[] = shown.timestamps ? [Buffer.from(`${fixedTime(message.timestamp)} `)] : [];

@@ -1,21 +1,21 @@
-/** How routes reach the swarm, and find its objects by name, id or id prefix as Docker does. */
+/** Gives routes access to the swarm, and finds objects by name, ID or ID prefix as Docker does. */
 import type { Config, Network, Node, Secret, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ErrorCode, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import type { ControlApi, SwarmNode } from "../../swarm/types.ts";
 import type { Reply } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
-import { type Method, type ParamsOf, type ApiRoute, route } from "../http/router.ts";
+import { type ApiRoute, type Method, type ParamsOf, route } from "../http/router.ts";
 
-/** What the swarm's routes need of the host. */
+/** Host dependencies of the swarm routes. */
 export interface SwarmApi {
-  /** This host's part in a swarm. */
+  /** This host's swarm node. */
   readonly node: () => SwarmNode | undefined;
   /** Interfaces of the host, for `swarm init` and `join`. */
   readonly interfaces: () => import("../../engine/swarm/address.ts").HostInterface[];
-  /** What `swarm init` tells other nodes where it names no address: an address or an interface. */
+  /** The address or interface that `swarm init` advertises if the request names none. */
   readonly advertise?: string | undefined;
-  /** A network of this host by name or id: to tell why a service cannot use it. */
+  /** Finds a local network by name or ID, to explain why a service cannot use it. */
   readonly localNetwork: (ref: string) => { name: string; driver: string; scope: string } | undefined;
 }
 
@@ -42,7 +42,7 @@ const httpCodes: ReadonlyMap<status, ErrorCode> = new Map([
   [status.UNAVAILABLE, "unavailable"],
 ]);
 
-/** What a manager answered over gRPC (a follower forwards to its leader) as an error of the API. */
+/** Converts a manager's gRPC error (followers forward requests to the leader) to an API error. */
 function apiError(error: unknown): unknown {
   if (error instanceof SkeinError) return error;
   const code = grpcCodeOf(error);
@@ -69,11 +69,11 @@ interface Named {
   readonly id: string;
 }
 
-/** Full id, else full name, else id prefix; several of a kind are an error. */
+/** Matches by full ID, then full name, then ID prefix. Several matches at one level are an error. */
 function find<T extends Named>(
   kind: string,
   ref: string,
-  /** Without going through all: by its id, and by its name where no two have one. */
+  /** Indexed lookup by ID, and by name for kinds whose names are unique. */
   exactly: (ref: string) => T | undefined,
   all: () => T[],
   /** In order of precedence. */
@@ -96,7 +96,7 @@ const specName = (object: { spec?: { annotations?: { name: string } | undefined 
 
 export const nodeHostname = (node: Node): string => node.description?.hostname ?? "";
 
-/** A node's own name, which is its host's unless it was given one. */
+/** Returns the node's name, which defaults to its hostname. */
 export const nodeName = (node: Node): string => specName(node) || nodeHostname(node);
 
 /** `<service>.<slot or node>.<id>`. */

@@ -3,9 +3,9 @@ import { NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNode, nodeHostname, nodeName, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import { nodeSpec, nodeSpecToProto, nodeToJson } from "./convert/node.ts";
 import { accept, byEnum, byLabels, byPrefix } from "./filters.ts";
+import { controlOf, findNode, nodeHostname, nodeName, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 
 const knownFilters = ["name", "id", "label", "role", "membership", "node.label"];
 
@@ -43,7 +43,7 @@ export function nodeRoutes(api: SwarmApi): ApiRoute[] {
       const control = controlOf(api);
       const node = findNode(control, request.params.id);
       const spec = nodeSpecToProto(body);
-      // What Docker's API cannot say stays as it is.
+      // Docker's API has no membership field, so the current value is preserved.
       if (node.spec) spec.membership = node.spec.membership;
       await control.updateNode(node.id, version, spec);
       return empty(200);

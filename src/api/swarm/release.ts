@@ -1,4 +1,7 @@
-/** `POST /skein/v1/services/ID/release?slot=N`: a slot that stays with its volumes may start on another node. */
+/**
+ * `POST /skein/v1/services/ID/release?slot=N`: unpins a slot from the node that has its volumes, so that it may start
+ * on another node.
+ */
 import type { VolumePin } from "#proto/docker/swarmkit/objects_pb.js";
 import { invalid } from "../../base/errors.ts";
 import type { ReleaseView } from "../../engine/inspect/types.ts";

@@ -1,11 +1,10 @@
-/** /secrets and /configs: the same life, but a config's data can be read again. */
+/** /secrets and /configs. They have the same lifecycle, but only a config's data can be read back. */
 import type { Annotations } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../base/errors.ts";
 import type { Filters } from "../../engine/types.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findConfig, findSecret, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import {
   configSpec,
   configSpecToProto,
@@ -15,6 +14,7 @@ import {
   secretToJson,
 } from "./convert/secret.ts";
 import { accept, byLabels, byPrefix, byValue } from "./filters.ts";
+import { controlOf, findConfig, findSecret, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 
 function matches(
   filters: Filters,

@@ -10,13 +10,13 @@ import type { ControlApi } from "../../swarm/types.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRequest } from "../http/request.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNetwork, findService, parseBool, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import { type ServiceSpecJson, serviceSpec, serviceSpecToProto, serviceToJson } from "./convert/service.ts";
 import { accept, byLabels, byPrefix, byValue } from "./filters.ts";
 import { logsReply } from "./logs.ts";
+import { controlOf, findNetwork, findService, parseBool, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import { forVersion } from "./versions.ts";
 
-const modeWords = {
+const modeNames = {
   replicated: "replicated",
   global: "global",
   replicatedJob: "replicated-job",
@@ -32,12 +32,12 @@ function listServices(control: ControlApi, filters: Filters): Service[] {
       byPrefix(filters, "name", service.spec?.annotations?.name ?? "") &&
       byPrefix(filters, "id", service.id) &&
       byLabels(filters, "label", service.spec?.annotations?.labels) &&
-      byValue(filters, "mode", mode ? modeWords[mode] : "")
+      byValue(filters, "mode", mode ? modeNames[mode] : "")
     );
   });
 }
 
-/** Names of networks become ids. A network of this host only is refused with Docker's reason. */
+/** Resolves network names to IDs. A local-scope network is refused with Docker's error. */
 function resolveNetworks(api: SwarmApi, control: ControlApi, spec: ServiceSpecJson): void {
   const own = spec.TaskTemplate.Networks;
   for (const attachment of own.length ? own : spec.Networks) {
@@ -68,14 +68,14 @@ const containerOf = (service: Service, which: "spec" | "previousSpec"): Containe
   return runtime?.case === "container" ? runtime.value : undefined;
 };
 
-/** The credentials an update goes on with when it brings none. */
-function keptAuth(service: Service, from: string): string {
+/** Returns the stored credentials to use for an update that sends none. */
+function storedAuth(service: Service, from: string): string {
   if (from !== "" && from !== "spec" && from !== "previous-spec") throw invalid("unsupported registryAuthFrom value");
   if (from === "previous-spec" && !service.previousSpec) throw invalid("service does not have a previous spec");
   return containerOf(service, from === "previous-spec" ? "previousSpec" : "spec")?.pullOptions?.registryAuth ?? "";
 }
 
-/** Clients before 1.30 leave the pinning of images to the daemon, and are told when that was not possible. */
+/** Clients before API 1.30 expect the daemon to pin images to a digest, and get a warning if it did not. */
 function pinWarnings(request: ApiRequest, image: string): string[] {
   if (request.atLeast("1.30") || image.includes("@sha256:")) return [];
   return [
@@ -134,7 +134,7 @@ export function serviceRoutes(api: SwarmApi): ApiRoute[] {
       const version = versionOf(request, "service");
       const { spec, container } = await readSpec(api, control, request, request.params.id);
       const service = findService(control, request.params.id);
-      setAuth(container, auth(request) || keptAuth(service, request.query.string("registryAuthFrom")));
+      setAuth(container, auth(request) || storedAuth(service, request.query.string("registryAuthFrom")));
       const rollback = request.query.string("rollback");
       if (!["", "none", "previous"].includes(rollback)) throw invalid(`unrecognized rollback option ${rollback}`);
       const warnings = pinWarnings(request, container.image);

@@ -1,4 +1,4 @@
-/** /swarm: the swarm as a whole, and this host's way in and out of it. */
+/** /swarm: inspects and updates the cluster, and lets this host create, join or leave one. */
 import { clone } from "@bufbuild/protobuf";
 import { ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid, unavailable } from "../../base/errors.ts";
@@ -6,7 +6,6 @@ import { resolveInit, resolveJoin } from "../../engine/swarm/address.ts";
 import { checkAddressPools, checkDataPathPort } from "../../engine/swarm/pool.ts";
 import { empty, json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, nodeOf, parseBool, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 import {
   checkSwarmName,
   defaultClusterSpec,
@@ -18,11 +17,12 @@ import {
   unlockRequest,
 } from "./convert/cluster.ts";
 import { availabilityOf } from "./convert/node.ts";
+import { controlOf, nodeOf, parseBool, type SwarmApi, swarmRoute, versionOf } from "./lookup.ts";
 
 const ALREADY =
   'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.';
 
-/** In a swarm, or on the way into one, is no time for another. */
+/** Throws if this node is already in a swarm or is joining one. */
 function refuseWhenIn(api: SwarmApi): void {
   if (nodeOf(api).local().state !== "inactive") throw unavailable(ALREADY);
 }
@@ -88,7 +88,7 @@ export function swarmRoutes(api: SwarmApi): ApiRoute[] {
       const control = controlOf(api);
       const current = control.cluster().spec;
       if (!current) throw invalid("the cluster has no spec");
-      // What an update does not name falls back to SwarmKit's defaults; labels are replaced, not merged.
+      // Omitted fields fall back to SwarmKit's defaults. Labels are replaced, not merged.
       const base = defaultClusterSpec();
       base.acceptancePolicy = clone(ClusterSpecSchema, current).acceptancePolicy;
       await control.updateCluster(version, mergeSwarmSpec(body, base), rotation);

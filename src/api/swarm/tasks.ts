@@ -6,26 +6,26 @@ import { isDirty } from "../../swarm/manager/orchestrator/task.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import { json } from "../http/reply.ts";
 import type { ApiRoute } from "../http/router.ts";
-import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute, taskName } from "./lookup.ts";
 import { taskToJson } from "./convert/task.ts";
 import { accept, byEnum, byLabels, byPrefix, values } from "./filters.ts";
 import { logsReply } from "./logs.ts";
+import { controlOf, findNode, findService, findTask, type SwarmApi, swarmRoute, taskName } from "./lookup.ts";
 
 const knownFilters = ["name", "id", "label", "service", "node", "desired-state", "_up-to-date", "runtime"];
 
-/** Runs what its service asks for now, under whatever version of the spec it was made. */
+/** Returns whether the task matches its service's current spec, regardless of the spec version that created it. */
 function isUpToDate(control: ControlApi, task: Task): boolean {
   const service = control.service(task.serviceId);
   return service !== undefined && !isDirty(service, task, control.node(task.nodeId));
 }
 
-/** Tasks that pass Docker's filters; names of services and nodes in them are resolved. */
+/** Lists the tasks that match Docker's filters. Service and node names in filters are resolved to IDs. */
 function listTasks(control: ControlApi, filters: Filters): Task[] {
   accept(filters, knownFilters);
   const services = new Set(values(filters, "service").map((ref) => findService(control, ref).id));
   const nodes = new Set(values(filters, "node").map((ref) => findNode(control, ref).id));
   const upToDate = values(filters, "_up-to-date").length > 0;
-  // What stands for a container of a user on an overlay network is listed only when it is asked for.
+  // Network attachment tasks (standalone containers on overlay networks) are only listed on request.
   const runtimes = values(filters, "runtime").length > 0 ? values(filters, "runtime") : ["container"];
   return control.tasks().filter(
     (task) =>
@@ -34,7 +34,7 @@ function listTasks(control: ControlApi, filters: Filters): Task[] {
       (nodes.size === 0 || nodes.has(task.nodeId)) &&
       byPrefix(filters, "name", taskName(task)) &&
       byPrefix(filters, "id", task.id) &&
-      // A service's labels are those of its tasks too: `docker stack ps` asks by them.
+      // Tasks also match their service's labels, which `docker stack ps` filters by.
       byLabels(filters, "label", { ...task.serviceAnnotations?.labels, ...task.annotations?.labels }) &&
       byEnum(filters, "desired-state", TaskState, task.desiredState) &&
       (!upToDate || isUpToDate(control, task)),

@@ -1,4 +1,4 @@
-/** What clients of older API versions cannot have meant: fields that came later are dropped, as Docker drops them. */
+/** Drops spec fields that are newer than the client's API version, as Docker does. */
 import type { ApiRequest } from "../http/request.ts";
 import type { ServiceSpecJson } from "./convert/service.ts";
 

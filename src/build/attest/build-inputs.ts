@@ -1,4 +1,4 @@
-/** What went into a build, gathered from its plans. Pure but for the build's name. */
+/** Collects a build's inputs from its plans, for provenance. Pure, except for generating the build ID. */
 import { hexId } from "../../base/id.ts";
 import { isRemote } from "../plan/stage.ts";
 import type { BuildPlan, FoundImage, StagePlan } from "../plan/types.ts";
@@ -21,7 +21,7 @@ export function factsOf(
     ...known,
     id: hexId().slice(0, 25),
     materials: [...materials, ...remotes],
-    // What was fetched is known by its address only.
+    // Remote sources are only known by URL, not by digest.
     complete: locals.length === 0 && context.kind !== "archive" && context.kind !== "remote" && remotes.length === 0,
     locals,
     context: context.kind === "remote" ? { uri: withoutLogin(context.url) } : undefined,
@@ -45,5 +45,5 @@ function materialOf({ reference, manifest, platform }: FoundImage): Material {
   return { uri: packageUrl(reference, platform), digest: { [algorithm]: hex } };
 }
 
-/** An address as everybody may see it. */
+/** Strips credentials from a URL. */
 const withoutLogin = (url: string): string => url.replace(/^(\w+:\/\/)[^/@]*@/, "$1");

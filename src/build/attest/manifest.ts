@@ -1,11 +1,14 @@
-/** What is said of an image goes beside it into its index: a manifest that no engine runs, with the statements as its layers. */
+/**
+ * Creates the attestation manifest that accompanies an image in its index. It is not runnable, and its layers are
+ * in-toto statements.
+ */
 import { sha256 } from "../../runtime/images/content.ts";
 import { mediaTypes } from "../../runtime/images/manifest.ts";
 import type { IndexEntry, LayerWork } from "../../runtime/types.ts";
 
 const STATEMENT = "application/vnd.in-toto+json";
-/** For programs that look for an image to run. */
-const nowhere = { os: "unknown", architecture: "unknown", variant: "" };
+/** This platform keeps runtimes from selecting the manifest. */
+const unknownPlatform = { os: "unknown", architecture: "unknown", variant: "" };
 
 export async function attestationOf(
   work: Pick<LayerWork, "document">,
@@ -14,7 +17,7 @@ export async function attestationOf(
 ): Promise<IndexEntry> {
   const layer = await work.document(STATEMENT, bytes);
   const rootfs = { type: "layers", diff_ids: [sha256(bytes)] };
-  const document = { architecture: nowhere.architecture, os: nowhere.os, config: {}, rootfs };
+  const document = { architecture: unknownPlatform.architecture, os: unknownPlatform.os, config: {}, rootfs };
   const config = await work.document(mediaTypes.ociConfig, Buffer.from(JSON.stringify(document)));
   const manifest = {
     schemaVersion: 2,
@@ -28,7 +31,7 @@ export async function attestationOf(
   ]);
   return {
     manifest: written,
-    platform: nowhere,
+    platform: unknownPlatform,
     annotations: {
       "vnd.docker.reference.digest": image.digest,
       "vnd.docker.reference.type": "attestation-manifest",

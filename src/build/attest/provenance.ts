@@ -1,6 +1,6 @@
 /**
- * How an image came to be, as BuildKit tells it: an in-toto statement with a SLSA predicate. BuildKit's own definition of the
- * build is left out, for there is none here; the Dockerfile itself takes its place. Pure.
+ * Generates provenance in BuildKit's format: an in-toto statement with a SLSA predicate. Skein has no LLB definition,
+ * so the statement contains the Dockerfile instead. Pure.
  */
 import { formatPlatform, hostPlatform, type Platform } from "../../base/platform.ts";
 import type { Provenance } from "../types.ts";
@@ -10,25 +10,25 @@ export interface Material {
   readonly digest?: Readonly<Record<string, string>>;
 }
 
-/** What a build knows of itself when it is done. */
+/** Facts about a finished build. */
 export interface BuildFacts {
-  /** Of this build alone. */
+  /** Unique per build. */
   readonly id: string;
   /** Milliseconds since the epoch. */
   readonly startedAt: number;
   readonly endedAt: number;
   readonly materials: readonly Material[];
-  /** All that went in is among the materials: nothing came from the client's directories. */
+  /** The materials list all inputs: nothing came from the client's directories. */
   readonly complete: boolean;
-  /** Directories of the client, "context" and others. */
+  /** Names of the client's directories, such as "context". */
   readonly locals: readonly string[];
-  /** A repository or an archive that was the context. */
+  /** The repository or archive that was used as the context. */
   readonly context: Material | undefined;
   readonly dockerfile: { readonly path: string; readonly text: string };
 }
 
 export interface Subject {
-  /** Full names of the image; none for one that has none. */
+  /** Fully qualified image names; empty for an untagged image. */
   readonly names: readonly string[];
   readonly platform: Platform;
   readonly manifest: string;
@@ -41,9 +41,9 @@ interface Statement {
 
 const hidden = /^(?:build-arg|label):/;
 
-export function provenanceOf(subject: Subject, asked: Provenance, facts: BuildFacts): Statement {
-  const whole = asked.mode === "max";
-  const given = Object.entries(asked.arguments);
+export function provenanceOf(subject: Subject, options: Provenance, facts: BuildFacts): Statement {
+  const whole = options.mode === "max";
+  const given = Object.entries(options.arguments);
   const args = Object.fromEntries(given.filter(([name]) => whole || !hidden.test(name)));
   const request = {
     frontend: "dockerfile.v0",
@@ -51,17 +51,17 @@ export function provenanceOf(subject: Subject, asked: Provenance, facts: BuildFa
     ...(facts.locals.length > 0 && { locals: facts.locals.map((name) => ({ name })) }),
   };
   const about = {
-    ...(Object.keys(asked.vcs).length > 0 && { vcs: asked.vcs }),
+    ...(Object.keys(options.vcs).length > 0 && { vcs: options.vcs }),
     ...(whole && { source: { infos: [sourceOf(facts)] } }),
   };
   const known = {
-    ...{ request, about, asked, facts, platform: formatPlatform(hostPlatform()) },
+    ...{ request, about, options: options, facts, platform: formatPlatform(hostPlatform()) },
     all: whole || given.every(([name]) => !hidden.test(name)),
   };
   const [predicateType, predicate] =
-    asked.version === "v1"
-      ? ["https://slsa.dev/provenance/v1", newForm(known)]
-      : ["https://slsa.dev/provenance/v0.2", oldForm(known)];
+    options.version === "v1"
+      ? ["https://slsa.dev/provenance/v1", predicateV1(known)]
+      : ["https://slsa.dev/provenance/v0.2", predicateV02(known)];
   const [algorithm = "", hex = ""] = subject.manifest.split(":");
   const statement = {
     _type: "https://in-toto.io/Statement/v0.1",
@@ -78,10 +78,10 @@ export function provenanceOf(subject: Subject, asked: Provenance, facts: BuildFa
 interface Known {
   readonly request: object;
   readonly about: object;
-  readonly asked: Provenance;
+  readonly options: Provenance;
   readonly facts: BuildFacts;
   readonly platform: string;
-  /** The request is told whole. */
+  /** Whether the full request is included. */
   readonly all: boolean;
 }
 
@@ -94,8 +94,8 @@ const sourceOf = ({ dockerfile: { path, text } }: BuildFacts) => ({
 const time = (at: number): string => new Date(at).toISOString();
 
 /** SLSA 0.2. */
-const oldForm = ({ request, about, asked, facts, platform, all }: Known) => ({
-  builder: { id: asked.builder },
+const predicateV02 = ({ request, about, options: options, facts, platform, all }: Known) => ({
+  builder: { id: options.builder },
   buildType: "https://mobyproject.org/buildkit@v1",
   ...(facts.materials.length > 0 && { materials: facts.materials }),
   invocation: {
@@ -108,13 +108,13 @@ const oldForm = ({ request, about, asked, facts, platform, all }: Known) => ({
     buildStartedOn: time(facts.startedAt),
     buildFinishedOn: time(facts.endedAt),
     completeness: { parameters: all, environment: true, materials: facts.complete },
-    reproducible: asked.reproducible,
+    reproducible: options.reproducible,
     "https://mobyproject.org/buildkit@v1#metadata": about,
   },
 });
 
 /** SLSA 1. */
-const newForm = ({ request, about, asked, facts, platform, all }: Known) => ({
+const predicateV1 = ({ request, about, options: options, facts, platform, all }: Known) => ({
   buildDefinition: {
     buildType: "https://github.com/moby/buildkit/blob/master/docs/attestations/slsa-definitions.md",
     externalParameters: { configSource: { ...facts.context, path: facts.dockerfile.path }, request },
@@ -122,14 +122,14 @@ const newForm = ({ request, about, asked, facts, platform, all }: Known) => ({
     ...(facts.materials.length > 0 && { resolvedDependencies: facts.materials }),
   },
   runDetails: {
-    builder: { id: asked.builder },
+    builder: { id: options.builder },
     metadata: {
       invocationId: facts.id,
       startedOn: time(facts.startedAt),
       finishedOn: time(facts.endedAt),
       buildkit_metadata: about,
       buildkit_completeness: { request: all, resolvedDependencies: facts.complete },
-      ...(asked.reproducible && { buildkit_reproducible: true }),
+      ...(options.reproducible && { buildkit_reproducible: true }),
     },
   },
 });

@@ -1,4 +1,4 @@
-/** The attributes of the frontend `dockerfile.v0`, read into what the builder wants. Pure. */
+/** Converts the attributes of the `dockerfile.v0` frontend to builder options. Pure. */
 import { invalid, notImplemented } from "../../base/errors.ts";
 import { csv } from "../plan/mounts.ts";
 import type { BuildLimits, Provenance } from "../types.ts";
@@ -16,7 +16,7 @@ export function attributesOf(attributes: FrontendAttributes, prefix: string): Ma
 
 const listOf = (text = ""): string[] => text.split(",").filter(Boolean);
 
-/** Everything of a request that needs no session. */
+/** Returns the parts of a build request that do not need a session. */
 export function optionsOf(attributes: FrontendAttributes) {
   refuse(attributes);
   const noCache = attributes["no-cache"];
@@ -35,7 +35,7 @@ export function optionsOf(attributes: FrontendAttributes) {
   };
 }
 
-/** Attributes that say what a build argument says. */
+/** Attributes that are aliases of built-in build arguments. */
 const builtinsIn = (attributes: FrontendAttributes): [string, string][] =>
   Object.entries({ hostname: "BUILDKIT_SANDBOX_HOSTNAME", "multi-platform": "BUILDKIT_MULTI_PLATFORM" }).flatMap(
     ([attribute, name]) => (attributes[attribute] ? [[name, attributes[attribute]]] : []),
@@ -50,7 +50,7 @@ function refuse(attributes: FrontendAttributes): void {
   }
 }
 
-/** What is asked for of each kind of attestation, by flags or by build arguments. */
+/** Returns the options of each attestation type, from flags or build arguments. */
 const attestations = (attributes: FrontendAttributes): Map<string, string> =>
   new Map(
     [...attributesOf(attributes, "build-arg:BUILDKIT_ATTEST_"), ...attributesOf(attributes, "attest:")].map(
@@ -60,8 +60,8 @@ const attestations = (attributes: FrontendAttributes): Map<string, string> =>
 
 const isOff = (text: string): boolean => csv(text).some((field) => /^disabled=(?:1|t|true)$/i.test(field));
 
-/** Attributes that say where the build runs, or what is known otherwise. */
-const ofThisHost =
+/** Attributes that describe the build host or duplicate other information. */
+const hostSpecific =
   /^(?:cgroup-parent|image-resolve-mode|platform|cache-imports|context|contextkey|filename|attest:.*)$/;
 
 function provenanceIn(attributes: FrontendAttributes): Provenance | undefined {
@@ -70,8 +70,8 @@ function provenanceIn(attributes: FrontendAttributes): Provenance | undefined {
   const said = new Map(
     csv(text).map((field) => [field.split("=", 1)[0] ?? "", field.replace(/^[^=]*=?/, "")] as const),
   );
-  // buildx asks for it unasked, for stores that keep it for nothing: ours does not.
-  if (truth(said.get("inline-only"))) return undefined;
+  // buildx requests this by default, for image stores that retain attestations at no cost. Skein's does not.
+  if (isTrue(said.get("inline-only"))) return undefined;
   const mode = said.get("mode") ?? "max";
   if (mode !== "min" && mode !== "max" && mode !== "full") throw invalid(`invalid mode ${JSON.stringify(mode)}`);
   const version = said.get("version") ?? "v0.2";
@@ -80,18 +80,18 @@ function provenanceIn(attributes: FrontendAttributes): Provenance | undefined {
   for (const name of said.keys()) {
     if (name !== "" && !others.includes(name)) throw notImplemented(`${name} of provenance attestations`);
   }
-  const args = Object.entries(attributes).filter(([name]) => !ofThisHost.test(name) && !name.startsWith("vcs:"));
+  const args = Object.entries(attributes).filter(([name]) => !hostSpecific.test(name) && !name.startsWith("vcs:"));
   return {
     mode: mode === "min" ? "min" : "max",
     version,
     builder: said.get("builder-id") ?? "",
-    reproducible: truth(said.get("reproducible")),
+    reproducible: isTrue(said.get("reproducible")),
     arguments: Object.fromEntries(args),
     vcs: Object.fromEntries(attributesOf(attributes, "vcs:")),
   };
 }
 
-const truth = (text = ""): boolean => /^(?:1|t|true)$/i.test(text);
+const isTrue = (text = ""): boolean => /^(?:1|t|true)$/i.test(text);
 
 function limitsOf(attributes: FrontendAttributes): BuildLimits {
   const { "shm-size": shm, "cgroup-parent": cgroupParent } = attributes;

@@ -1,4 +1,4 @@
-/** BuildKit's protocol put together: the services on connections that left HTTP. Start reading here. */
+/** Assembles BuildKit's gRPC services on upgraded connections. Start reading here. */
 import type { Duplex, Readable } from "node:stream";
 import { toBinary } from "@bufbuild/protobuf";
 import { Control, StatusResponseSchema } from "#proto/docker/buildkit/control_pb.js";
@@ -11,7 +11,7 @@ import type { Builder } from "../types.ts";
 import type { FrontendAttributes } from "./attributes.ts";
 import { controlService } from "./control.ts";
 import { gatewayService } from "./gateway.ts";
-import { type SolveOrder, SolveJob, Jobs } from "./job.ts";
+import { Jobs, SolveJob, type SolveOrder } from "./job.ts";
 import { type SessionOptions, Sessions } from "./sessions.ts";
 import { Solver } from "./solver.ts";
 
@@ -21,25 +21,25 @@ export interface BuildkitOptions {
   readonly log: Logger;
 }
 
-/** A build by one request, as `docker build` asked for it when it had no connection for BuildKit yet. */
+/** A build in a single HTTP request, as `docker build` sent it before it had a gRPC connection to BuildKit. */
 export interface BuildkitBuild extends SolveOrder {
   readonly attributes: FrontendAttributes;
   readonly archive: Readable | undefined;
   readonly signal: AbortSignal;
 }
 
-/** An encoded `StatusResponse`, or the image in the end. */
+/** An encoded `StatusResponse`, or the final image ID. */
 export type BuildkitEvent = { readonly status: Uint8Array } | { readonly image: string };
 
 export interface Buildkit extends Disposable {
   build(build: BuildkitBuild): AsyncIterable<BuildkitEvent>;
-  /** Serves a connection on which the client asks. */
+  /** Serves a connection on which the client calls the daemon. */
   serve(socket: Duplex): void;
-  /** Takes a connection on which the client answers; resolves when it has gone. */
+  /** Registers a connection on which the daemon calls the client. Resolves when it closes. */
   session(socket: Duplex, options: SessionOptions): Promise<void>;
-  /** Throws where a session of this name is open. */
+  /** Throws if a session with this ID is open. */
   checkSession(id: string): void;
-  /** Resolves when the client serves on the session of this name; rejects where it does not within seconds. */
+  /** Resolves once the client serves this session. Rejects after a few seconds. */
   sessionAnswered(name: string): Promise<void>;
 }
 

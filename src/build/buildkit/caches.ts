@@ -1,4 +1,4 @@
-/** `--cache-from` and `--cache-to`: where the cache is besides this host, as clients say it. */
+/** Parses `--cache-from` and `--cache-to` entries into external cache sources and targets. */
 import { invalid, notImplemented } from "../../base/errors.ts";
 import { dict, list, str, struct } from "../../base/go-json.ts";
 import type { ImageStore } from "../../runtime/types.ts";
@@ -34,7 +34,7 @@ export function cacheSourcesOf(
   ];
 }
 
-/** Options that say what is so here in any case, or nothing that matters here. */
+/** Options that are handled, match Skein's behaviour anyway, or are irrelevant here. */
 const known = new Set(["ref", "dest", "mode", "ignore-error", "tag", "reset", "image-manifest", "oci-mediatypes"]);
 
 export function cacheTargetsOf(
@@ -48,7 +48,7 @@ export function cacheTargetsOf(
 ): CacheTarget[] {
   const { images, client, session, signal } = options;
   return exports.flatMap(({ type, attrs }): CacheTarget[] => {
-    // Every image tells its steps.
+    // Every image already contains inline cache metadata.
     if (type === "inline") return [];
     if (type !== "registry" && type !== "local") throw notImplemented(`the cache exporter ${type}`);
     const { mode = "min", ref = "", dest = "" } = attrs;

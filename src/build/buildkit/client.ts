@@ -1,4 +1,4 @@
-/** What only the client can give, asked for on its session. */
+/** Requests credentials, secrets, SSH agent connections and uploads from the client over its session. */
 
 import { Duplex } from "node:stream";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
@@ -35,16 +35,16 @@ export function sessionClient({ channel }: BuildSession): BuildClient {
   };
 }
 
-/** An archive that the client was given as a stream. */
+/** Opens an archive that the client received as a stream. */
 export function uploadOf({ channel }: BuildSession, url: URL, signal: AbortSignal): Duplex {
   const metadata = { urlpath: url.pathname, urlhost: url.host };
   return duplexOver(channel.call(pathOf(Upload.method.pull), { signal, metadata }));
 }
 
-/** Undefined where the answer is one of these codes: the client has no such thing. */
-async function unless<T>(none: readonly status[], answer: Promise<T>): Promise<T | undefined> {
+/** Returns undefined if the call fails with one of these codes, which mean that the client does not have the item. */
+async function unless<T>(none: readonly status[], response: Promise<T>): Promise<T | undefined> {
   try {
-    return await answer;
+    return await response;
   } catch (error) {
     const code = grpcCodeOf(error);
     if (code !== undefined && none.includes(code)) return undefined;
@@ -52,7 +52,7 @@ async function unless<T>(none: readonly status[], answer: Promise<T>): Promise<T
   }
 }
 
-/** Bytes over a call whose messages are bytes; those of ssh and of uploads look the same. */
+/** Wraps a streaming call of byte messages as a Duplex. SSH and upload messages have the same format. */
 function duplexOver(call: DuplexCall): Duplex {
   const messages = call.received();
   return new Duplex({

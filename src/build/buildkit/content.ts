@@ -1,4 +1,4 @@
-/** Directories of the client with images in them (OCI layouts), which it serves as a containerd content store. */
+/** Accesses the client's OCI layout directories, which it serves as a containerd content store. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
   Content,
@@ -16,8 +16,8 @@ import { chunked } from "../../runtime/images/write.ts";
 import type { BlobSink, BlobSource } from "../../runtime/types.ts";
 import type { BuildSession } from "./sessions.ts";
 
-/** Clients take messages of 4 MiB at most. */
-const PIECE = 1024 * 1024;
+/** Clients accept messages of at most 4 MiB. */
+const CHUNK_BYTES = 1024 * 1024;
 const MAX_DOCUMENT = 32 * 1024 * 1024;
 
 /** `store`: "oci:ID" for a context, "local:DIRECTORY" for a cache. */
@@ -62,7 +62,7 @@ export function contentOf({ channel }: BuildSession, store: string, signal: Abor
         ),
       );
     let offset = 0;
-    for await (const data of chunked(source, PIECE)) {
+    for await (const data of chunked(source, CHUNK_BYTES)) {
       await say(WriteAction.WRITE, offset, data);
       offset += data.length;
     }
@@ -85,7 +85,7 @@ export function contentOf({ channel }: BuildSession, store: string, signal: Abor
         parts.push(part);
       }
       const bytes = Buffer.concat(parts);
-      if (sha256(bytes) !== digest) throw notFound(`the content of ${digest} has another digest`);
+      if (sha256(bytes) !== digest) throw notFound(`the content of ${digest} does not match its digest`);
       const { mediaType } = JSON.parse(bytes.toString("utf8")) as { mediaType?: unknown };
       return { bytes, digest, mediaType: typeof mediaType === "string" ? mediaType : mediaTypes.ociManifest };
     },

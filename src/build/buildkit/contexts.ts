@@ -1,10 +1,10 @@
-/** Where a build's files come from, as the frontend's attributes say it: the client's directories, URLs, images. */
+/** Resolves frontend attributes to build contexts: client directories, URLs and images. */
 import { posix } from "node:path";
 import type { Readable } from "node:stream";
 import { invalid } from "../../base/errors.ts";
 import { decodeText } from "../dockerfile/encoding.ts";
 import type { BuildEvent, BuildRequest, BuiltImage, Context, Files } from "../types.ts";
-import { type FrontendAttributes, attributesOf } from "./attributes.ts";
+import { attributesOf, type FrontendAttributes } from "./attributes.ts";
 import { uploadOf } from "./client.ts";
 import { contentOf } from "./content.ts";
 import type { SourceText } from "./failure.ts";
@@ -13,16 +13,16 @@ import { withTransferProgress } from "./transfer-progress.ts";
 
 export interface ContextOptions {
   readonly attributes: FrontendAttributes;
-  /** A directory of the client, by its name. */
+  /** Opens a client directory by name. */
   readonly local: (name: string) => Promise<Files>;
   readonly session: BuildSession | undefined;
-  /** The context, where it came with the request. */
+  /** The context archive, if it was sent with the request. */
   readonly archive: Readable | undefined;
-  /** Images that other builds made, by the name of the input. */
+  /** Results of other builds, by input name. */
   readonly inputs: ReadonlyMap<string, readonly BuiltImage[]>;
   readonly signal: AbortSignal;
   readonly tell: (event: BuildEvent) => void;
-  /** Told what the Dockerfile says. */
+  /** Called with the Dockerfile's text. */
   readonly onSource: (source: SourceText) => void;
 }
 
@@ -93,7 +93,7 @@ async function namedContext(
   }
 }
 
-/** Tells when the Dockerfile is fetched; one written small is found as well. */
+/** Reports loading the Dockerfile as a step, and falls back to the lowercase file name. */
 function sourceFiles(files: Files, dockerfile: string, { tell, onSource }: ContextOptions): Files {
   const name = `[internal] load build definition from ${dockerfile}`;
   return {

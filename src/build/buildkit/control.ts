@@ -1,4 +1,4 @@
-/** `moby.buildkit.v1.Control`: builds and what is told of them, the worker, the cache. */
+/** Implements `moby.buildkit.v1.Control`: builds, their status streams, the worker list and the cache. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Control, SolveRequest } from "#proto/docker/buildkit/control_pb.js";
 import { notImplemented } from "../../base/errors.ts";
@@ -6,7 +6,7 @@ import { GrpcError, status } from "../../base/grpc/grpc.ts";
 import type { Handlers } from "../../base/grpc/grpc-server.ts";
 import type { Engine } from "../../engine/types.ts";
 import type { BuildCache, CacheRecord } from "../types.ts";
-import { type SolveOrder, SolveJob, type Jobs } from "./job.ts";
+import { type Jobs, SolveJob, type SolveOrder } from "./job.ts";
 import type { Sessions } from "./sessions.ts";
 import type { Solver } from "./solver.ts";
 import { tunnelSession } from "./tunnel.ts";
@@ -24,7 +24,7 @@ export function controlService({ engine, cache, jobs, sessions, solver }: Contro
   return {
     async solve(request, { signal }) {
       refuse(request);
-      const job = new SolveJob(askedOf(request), signal);
+      const job = new SolveJob(orderOf(request), signal);
       using _ = jobs.add(job);
       if (request.frontend !== "") {
         const { response } = await solver.solve(job, {
@@ -33,7 +33,7 @@ export function controlService({ engine, cache, jobs, sessions, solver }: Contro
         });
         return { exporterResponse: { ...response } };
       }
-      // The client asks for the rest over the gateway's service, and says there when it is done.
+      // The client drives the rest of the build through the gateway service, and signals completion there.
       const gone = new Promise<never>((_, reject) =>
         signal.addEventListener("abort", () => reject(new GrpcError(status.CANCELLED, "context canceled")), {
           once: true,
@@ -67,10 +67,10 @@ export function controlService({ engine, cache, jobs, sessions, solver }: Contro
     },
     session: (received, context) => tunnelSession(sessions, received, context),
     listenBuildHistory: () => {
-      throw new GrpcError(status.UNIMPLEMENTED, "skein does not support the history of builds yet");
+      throw new GrpcError(status.UNIMPLEMENTED, "skein does not support build history");
     },
     updateBuildHistory: () => {
-      throw new GrpcError(status.UNIMPLEMENTED, "skein does not support the history of builds yet");
+      throw new GrpcError(status.UNIMPLEMENTED, "skein does not support build history");
     },
   };
 }
@@ -80,7 +80,7 @@ function refuse(request: SolveRequest): void {
   if (request.sourcePolicy) throw notImplemented("source policies");
 }
 
-function askedOf(request: SolveRequest): SolveOrder {
+function orderOf(request: SolveRequest): SolveOrder {
   const { ref, session, entitlements, exporter, exporterAttrs } = request;
   const old = exporter === "" ? [] : [{ type: exporter, attrs: exporterAttrs }];
   const cacheExports = request.cache?.exports ?? [];
@@ -98,7 +98,7 @@ const usageOf = (record: CacheRecord) => ({
   inUse: record.inUse,
   size: BigInt(record.size),
   parents: [...record.parents],
-  // A file's time has a fraction, of which no whole number of nanoseconds comes.
+  // File times have fractional milliseconds, which do not convert to integer nanoseconds.
   createdAt: timestampFromMs(Math.floor(record.createdAt)),
   lastUsedAt: timestampFromMs(Math.floor(record.lastUsedAt)),
   usageCount: BigInt(record.usageCount),

@@ -1,6 +1,6 @@
 /**
- * A finished result in the words of BuildKit's low-level builder: a client that builds one target on another takes the first
- * one's result and gives it back with the second request, as it is.
+ * Represents a finished result as an LLB definition. A client that builds one target on top of another passes the first
+ * result's definition back unchanged in its second request.
  */
 
 import { createHash } from "node:crypto";
@@ -16,7 +16,7 @@ export function definitionOf(id: string): Definition {
   return create(DefinitionSchema, { def: [source, result], metadata: { [digest]: {} } });
 }
 
-/** The id in a definition made here; undefined for any other one. */
+/** Returns the ID in a definition from `definitionOf`, or undefined for any other definition. */
 export function resultIdOf({ def }: Definition): string | undefined {
   const [source, ...more] = def.map((bytes) => fromBinary(OpSchema, bytes)).filter(({ op }) => op.case !== undefined);
   if (source?.op.case !== "source" || more.length > 0) return undefined;

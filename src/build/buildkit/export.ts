@@ -1,4 +1,4 @@
-/** Results on their way: what BuildKit says of an image that is made, and files that the client writes. */
+/** BuildKit exporters: reports image exports, pushes images and sends files to the client. */
 import { create, toBinary } from "@bufbuild/protobuf";
 import { BytesMessageSchema } from "#proto/docker/buildkit/ssh_pb.js";
 import { invalid, notFound, notImplemented } from "../../base/errors.ts";
@@ -8,7 +8,7 @@ import type { Images } from "../../engine/types.ts";
 import { parseBool } from "../../engine/values.ts";
 import { registryOf } from "../base-image.ts";
 import { exportedTree } from "../files/platforms.ts";
-import type { BuildResult, BuildClient, BuildOutput } from "../types.ts";
+import type { BuildClient, BuildOutput, BuildResult } from "../types.ts";
 import type { Exporter, SolveJob } from "./job.ts";
 import type { BuildSession } from "./sessions.ts";
 import { send } from "./sync/send.ts";
@@ -18,10 +18,10 @@ const METHOD = "/moby.filesync.v1.FileSend/DiffCopy";
 
 const namesOf = (text = ""): string[] => [...new Set(text.split(",").filter(Boolean))];
 
-const truth = (text = ""): boolean => /^(?:1|t|true)$/i.test(text);
+const isTrue = (text = ""): boolean => /^(?:1|t|true)$/i.test(text);
 
 export const isPushed = ({ type, attrs }: Exporter): boolean =>
-  (type === "moby" || type === "image") && truth(attrs.push);
+  (type === "moby" || type === "image") && isTrue(attrs.push);
 
 /**
  * Refuses the options that Docker honours and Skein lacks. Docker ignores unknown ones, and its default image store ignores those
@@ -31,7 +31,7 @@ function check({ type, attrs }: Exporter): void {
   const isArchive = type === "oci" || type === "docker";
   const isImage = type === "moby" || type === "image";
   const lacks = (name: string, value: string): boolean => {
-    if (name === "tar") return isArchive && !truth(value);
+    if (name === "tar") return isArchive && !isTrue(value);
     if (value === "" || value === "false") return false;
     if (/^annotation[-.[]/.test(name)) return isArchive || isImage;
     if (name === "push-by-digest") return isImage;
@@ -51,7 +51,7 @@ function platformSplit({ "platform-split": text }: Exporter["attrs"]): boolean |
   return value;
 }
 
-/** What the builder is asked for, of exporters as the worker of Docker's engine has them. */
+/** Converts exporters, as Docker's built-in worker defines them, to build outputs. */
 export function outputsOf(exporters: readonly Exporter[]): BuildOutput[] {
   const streams = exporters.filter(({ type }) => type === "oci" || type === "docker");
   const tars = exporters.filter(({ type }) => type === "tar");
@@ -66,7 +66,7 @@ export function outputsOf(exporters: readonly Exporter[]): BuildOutput[] {
   });
 }
 
-/** Sends the files to the client that wants them. */
+/** Sends the result's files to the client. */
 export async function exportFiles(
   job: SolveJob,
   result: BuildResult,
@@ -83,16 +83,16 @@ export async function exportFiles(
     const call = session.channel.call(METHOD, { signal: job.signal, metadata });
     const archive = type === "tar" ? result.files : result.archive;
     if (tree) {
-      await withTransferProgress(job.tell, "exporting to client directory", "copying files", (told) =>
-        send(call, tree, told),
+      await withTransferProgress(job.tell, "exporting to client directory", "copying files", (progress) =>
+        send(call, tree, progress),
       );
     } else if (archive) {
       const step = type === "tar" ? "exporting to client tarball" : `exporting to ${type} image format`;
-      await withTransferProgress(job.tell, step, "sending tarball", async (told) => {
+      await withTransferProgress(job.tell, step, "sending tarball", async (progress) => {
         let sent = 0;
         for await (const data of archive) {
           sent += data.length;
-          told(sent);
+          progress(sent);
           await call.write(toBinary(BytesMessageSchema, create(BytesMessageSchema, { data })));
         }
         call.end();
@@ -102,7 +102,7 @@ export async function exportFiles(
   }
 }
 
-/** An image is in the engine's store when the builder is done; its clients want to hear of it. */
+/** Reports the export steps that clients expect. The image is already in the store when the builder finishes. */
 export function reportImageExport({ tell }: SolveJob, id: string, names: readonly string[]): void {
   const step = "exporting to image";
   const at = Date.now();
@@ -121,7 +121,10 @@ const pushed = struct({
   aux: optional(struct({ Digest: str, Size: num })),
 });
 
-/** As `docker push` does it, with the login that the client has. Gives what the registry has it by. */
+/**
+ * Pushes like `docker push`, with the client's credentials. Returns the descriptor under which the registry has the
+ * image.
+ */
 export async function pushImage(
   job: SolveJob,
   images: Images,

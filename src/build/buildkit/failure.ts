@@ -1,4 +1,4 @@
-/** A failed build as BuildKit's clients want to hear it: with the place in the Dockerfile, which they show. */
+/** Converts a build failure to BuildKit's gRPC error, with the Dockerfile location that clients display. */
 import { create, toBinary } from "@bufbuild/protobuf";
 import { StatusSchema } from "#proto/docker/buildkit/status_pb.js";
 import { messageOf } from "../../base/errors.ts";
@@ -6,7 +6,7 @@ import { GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
 import { DockerfileError } from "../dockerfile/lines.ts";
 import { BuildFailure } from "../failure.ts";
 
-/** The Dockerfile of a build, as far as it was read. */
+/** The Dockerfile of a build, if it has been read. */
 export interface SourceText {
   readonly name: string;
   readonly text: string;
@@ -17,9 +17,9 @@ interface Lines {
   readonly last: number;
 }
 
-/** Lines around the place that clients may show. */
-const AROUND = 6;
-/** Headers carry it. */
+/** Number of context lines that clients may display around the location. */
+const CONTEXT_LINES = 6;
+/** The source is sent in headers, so its size is limited. */
 const MAX_SOURCE = 16 * 1024;
 
 export function failureOf(error: unknown, source: SourceText | undefined): GrpcError {
@@ -35,7 +35,9 @@ export function failureOf(error: unknown, source: SourceText | undefined): GrpcE
 /** Go's JSON of `errdefs.Source`. */
 function sourceDetail({ name, text }: SourceText, { first, last }: Lines) {
   const all = text.split("\n");
-  const shown = all.map((line, index) => (index + 1 >= first - AROUND && index < last + AROUND ? line : ""));
+  const shown = all.map((line, index) =>
+    index + 1 >= first - CONTEXT_LINES && index < last + CONTEXT_LINES ? line : "",
+  );
   const data = Buffer.from(shown.join("\n"));
   const ranges = Array.from({ length: last - first + 1 }, (_, index) => ({
     start: { line: first + index },

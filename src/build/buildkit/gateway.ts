@@ -1,4 +1,7 @@
-/** `moby.buildkit.v1.frontend.LLBBridge`: buildx asks for its builds here, inside a `Control.Solve` that waits for their end. */
+/**
+ * Implements `moby.buildkit.v1.frontend.LLBBridge`. buildx requests its builds here while an enclosing `Control.Solve`
+ * call waits for them.
+ */
 import type { LLBBridge } from "#proto/docker/buildkit/gateway_pb.js";
 import { notFound, notImplemented } from "../../base/errors.ts";
 import { GrpcError, status } from "../../base/grpc/grpc.ts";
@@ -11,10 +14,13 @@ import type { Jobs, SolveJob } from "./job.ts";
 import type { Solved, Solver } from "./solver.ts";
 import { workerOf } from "./worker.ts";
 
-/** Older clients end a build before they start those that depend on it. Its layers are then in the cache. */
+/**
+ * How long a result stays available. Older clients finish a build before they start those that depend on it; its layers
+ * are then in the cache.
+ */
 const OFFER_MS = 600_000;
 
-/** What this gateway can do, by the names that clients ask for. */
+/** The capability IDs that this gateway advertises. */
 const gatewayCaps = [
   ...["solve.base", "return", "returnmap", "proto.refarray", "reference.output", "frontend.inputs"],
   ...["gateway.solve.metadata", "frontend.caps", "gateway.solve.evaluate", "gateway.evaluate"],
@@ -33,7 +39,7 @@ export interface GatewayOptions {
 
 export function gatewayService({ engine, jobs, solver }: GatewayOptions): Handlers<typeof LLBBridge> {
   const results = new WeakMap<SolveJob, Solved>();
-  /** What other builds may use as a context, by a random id. */
+  /** Results that other builds may use as a context, by random ID. */
   const offered = new Map<string, readonly BuiltImage[]>();
   const jobOf = async ({ metadata }: CallContext): Promise<SolveJob> => {
     const [id] = metadata.get("buildkit-controlapi-buildid");
@@ -88,7 +94,7 @@ export function gatewayService({ engine, jobs, solver }: GatewayOptions): Handle
         throw error;
       }
     },
-    // What is solved is there.
+    // Results are never lazy, so there is nothing to evaluate.
     evaluate: () => ({}),
     async return({ error }, context) {
       const job = await jobOf(context);

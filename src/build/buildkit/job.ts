@@ -1,4 +1,4 @@
-/** One build as its client sees it: its request, what is told of it, and how it ends. */
+/** A build as its client sees it: the request, the status stream and the outcome. */
 import type { StatusResponse } from "#proto/docker/buildkit/control_pb.js";
 import { type Deferred, deferred } from "../../base/async.ts";
 import { notFound } from "../../base/errors.ts";
@@ -6,7 +6,7 @@ import type { BuildEvent } from "../types.ts";
 import type { CacheEntry } from "./caches.ts";
 import { StatusLines } from "./status.ts";
 
-/** A client asks for the status of a build, and for its gateway, beside the build itself. */
+/** A client's status and gateway calls race with the call that starts the build. */
 const WAIT_MS = 3000;
 
 export interface Exporter {
@@ -14,7 +14,7 @@ export interface Exporter {
   readonly attrs: Readonly<Record<string, string>>;
 }
 
-/** What `Control.Solve` says of a build. */
+/** The build parameters from `Control.Solve`. */
 export interface SolveOrder {
   readonly ref: string;
   readonly session: string;
@@ -26,13 +26,13 @@ export interface SolveOrder {
 
 export class SolveJob {
   readonly asked: SolveOrder;
-  /** Aborted when the client goes, or the engine stops. */
+  /** Aborted when the client disconnects or the engine stops. */
   readonly signal: AbortSignal;
-  /** What the client of the gateway says in the end. */
+  /** Resolves with the metadata that the gateway client returns when it is done. */
   readonly returned: Deferred<Readonly<Record<string, string>>> = deferred();
   readonly ended: Deferred<void> = deferred();
   readonly #lines: StatusLines;
-  readonly #told: StatusResponse[] = [];
+  readonly #history: StatusResponse[] = [];
   #more: Deferred<void> = deferred();
   #over = false;
 
@@ -46,7 +46,7 @@ export class SolveJob {
   readonly tell = (event: BuildEvent): void => {
     const line = this.#lines.add(event);
     if (!line) return;
-    this.#told.push(line);
+    this.#history.push(line);
     this.#wake();
   };
 
@@ -62,11 +62,11 @@ export class SolveJob {
     more.resolve();
   }
 
-  /** All that is told of the build, from its begin to its end. */
+  /** Streams all status updates of the build from its start. */
   async *status(signal: AbortSignal): AsyncGenerator<StatusResponse> {
     const gone = new Promise<void>((resolve) => signal.addEventListener("abort", () => resolve(), { once: true }));
     for (let at = 0; !signal.aborted; ) {
-      const line = this.#told[at];
+      const line = this.#history[at];
       if (line) {
         at++;
         yield line;
@@ -87,7 +87,7 @@ export class Jobs {
     return {
       [Symbol.dispose]: () => {
         job.end();
-        // Whoever asks for the status a moment too late gets it all the same.
+        // Retain the job briefly for a status call that arrives late.
         setTimeout(() => this.#jobs.get(ref) === job && this.#jobs.delete(ref), WAIT_MS).unref();
       },
     };

@@ -1,21 +1,21 @@
-/** Clients that wait to be asked: each has opened a connection (`POST /session`) on which it serves. */
+/** Client sessions: connections (`POST /session`) on which the client is the gRPC server. */
 import type { Duplex } from "node:stream";
 import { type Deferred, deferred } from "../../base/async.ts";
 import { conflict, notFound } from "../../base/errors.ts";
 import { DuplexChannel } from "../../base/grpc/grpc-duplex.ts";
 
-/** A client opens its session beside its request: whichever comes first. */
+/** A client opens its session concurrently with its build request, so either may arrive first. */
 const WAIT_MS = 5000;
 
 export interface SessionOptions {
   readonly id: string;
-  /** The same for the same directory of the same client, also the next time. */
+  /** Stable across builds for the same directory on the same client. */
   readonly sharedKey: string;
   /** "/moby.filesync.v1.FileSync/DiffCopy" and so on. */
   readonly methods: readonly string[];
 }
 
-/** As a client says it in headers, whichever way its connection comes. */
+/** Parses the session headers, which are the same for direct and tunneled connections. */
 export function sessionOptionsOf(header: (name: string) => string): SessionOptions {
   return {
     id: header("x-docker-expose-session-uuid"),
@@ -33,12 +33,12 @@ export class Sessions implements Disposable {
   readonly #sessions = new Map<string, BuildSession>();
   readonly #waiting = new Map<string, Set<Deferred<BuildSession>>>();
 
-  /** Throws where there is one of that name; to be asked before the connection is taken over. */
+  /** Throws if a session with this ID exists. Call it before upgrading the connection. */
   check(id: string): void {
     if (this.#sessions.has(id)) throw conflict(`session ${id} already exists`);
   }
 
-  /** Resolves when the client has gone. */
+  /** Resolves when the client disconnects. */
   async serve(socket: Duplex, options: SessionOptions): Promise<void> {
     const { id } = options;
     this.check(id);
@@ -55,7 +55,9 @@ export class Sessions implements Disposable {
     this.#sessions.delete(id);
   }
 
-  /** The session of a name, which may have a prefix that tells builds apart; waits until it has come and answered. */
+  /**
+   * Waits until the named session is connected and responding. The name may have a prefix that distinguishes builds.
+   */
   async get(name: string): Promise<BuildSession> {
     const id = /^[^:]*:(.+)$/.exec(name)?.[1] ?? name;
     const waiting = deferred<BuildSession>();

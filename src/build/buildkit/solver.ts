@@ -1,4 +1,4 @@
-/** Carries out one request for a build: from the frontend's attributes to the results where the client wants them. */
+/** Executes one solve request: converts frontend attributes to a build and exports its results. */
 import type { Readable } from "node:stream";
 import { invalid, notFound, notImplemented } from "../../base/errors.ts";
 import type { Engine, Images } from "../../engine/types.ts";
@@ -15,26 +15,26 @@ import { exportFiles, isPushed, outputsOf, pushImage, reportImageExport } from "
 import { failureOf, type SourceText } from "./failure.ts";
 import type { SolveJob } from "./job.ts";
 import type { Sessions } from "./sessions.ts";
-import { type SubrequestResult, handleSubrequest } from "./subrequests.ts";
+import { handleSubrequest, type SubrequestResult } from "./subrequests.ts";
 import { sessionFiles } from "./sync/files.ts";
 
 export interface Solving {
   readonly frontend: string;
   readonly attributes: FrontendAttributes;
-  /** Images that other builds made, by name. */
+  /** Results of other builds, by name. */
   readonly inputs?: ReadonlyMap<string, readonly BuiltImage[]>;
-  /** Until then the client may use the result in other builds. */
+  /** The client may use the result in other builds until this resolves. */
   readonly retainUntil?: Promise<void>;
-  /** The context, where it came with the request. */
+  /** The context archive, if it was sent with the request. */
   readonly archive?: Readable | undefined;
 }
 
 export interface Solved {
-  /** What clients write into `--metadata-file`. */
+  /** The metadata that clients write to `--metadata-file`. */
   readonly response: Readonly<Record<string, string>>;
   readonly image?: string;
   readonly built?: readonly BuiltImage[];
-  /** To a question about the Dockerfile. */
+  /** The result of a subrequest. */
   readonly answer?: SubrequestResult;
 }
 
@@ -51,7 +51,7 @@ export class Solver {
     this.#sessions = sessions;
   }
 
-  /** Rejects with a `GrpcError` that tells the place in the Dockerfile. */
+  /** Rejects with a `GrpcError` that includes the Dockerfile location. */
   async solve(job: SolveJob, solving: Solving): Promise<Solved> {
     let source: SourceText | undefined;
     try {
@@ -136,7 +136,9 @@ export class Solver {
   }
 }
 
-/** `# syntax=` and BUILDKIT_SYNTAX name images of the frontend; all of Docker's mean the Dockerfile that is built here. */
+/**
+ * `# syntax=` and BUILDKIT_SYNTAX name frontend images. All of Docker's Dockerfile frontends map to the built-in one.
+ */
 function checkFrontend(frontend: string, { source = "" }: FrontendAttributes): void {
   if (frontend === "dockerfile.v0") return;
   if (frontend !== "gateway.v0") throw notFound(`frontend ${frontend} not found`);

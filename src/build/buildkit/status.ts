@@ -1,14 +1,14 @@
-/** What the builder tells, in BuildKit's words: vertexes, their progress and their output. */
+/** Converts builder events to BuildKit status updates: vertexes, their progress and their logs. */
 import { createHash } from "node:crypto";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { type StatusResponse, StatusResponseSchema, type VertexSchema } from "#proto/docker/buildkit/control_pb.js";
 import type { BuildEvent, BuildStep } from "../types.ts";
 
-/** As much of a step's output is kept and told. */
+/** Maximum output that is retained and sent per step. */
 const LOG_LIMIT = 2 * 1024 * 1024;
-/** Progress is told no more often. */
-const PACE_MS = 100;
+/** Minimum interval between progress updates. */
+const PROGRESS_INTERVAL_MS = 100;
 const CLIPPED = "[output clipped, log limit 2MiB reached]\n";
 
 type Progress = Extract<BuildEvent, { kind: "progress" }>;
@@ -18,9 +18,9 @@ interface Vertex {
   readonly step: BuildStep;
   started?: Timestamp;
   logged: number;
-  /** What is on its way, by id. */
+  /** Transfers in progress, by ID. */
   readonly open: Map<string, Progress>;
-  toldAt: number;
+  reportedAt: number;
 }
 
 const statusOf = ({ id, action, current, total, startedAt }: Progress) => ({
@@ -31,10 +31,12 @@ const statusOf = ({ id, action, current, total, startedAt }: Progress) => ({
 export class StatusLines {
   readonly #build: string;
   readonly #vertexes = new Map<string, Vertex>();
-  /** Warnings of the Dockerfile belong to the step that read it. */
+  /** Dockerfile warnings are attached to the step that loaded the Dockerfile. */
   #source = "";
 
-  /** `build`: its name. Clients show several builds at once, and take vertexes of one digest for the same. */
+  /**
+   * `build` is the build's name. Clients display several builds at once and merge vertexes that have the same digest.
+   */
   constructor(build: string) {
     this.#build = build;
   }
@@ -53,17 +55,17 @@ export class StatusLines {
       case "steps":
         return {
           vertexes: event.steps.map((step) => {
-            const vertex = { digest: this.#digestOf(step.id), step, logged: 0, open: new Map(), toldAt: 0 };
+            const vertex = { digest: this.#digestOf(step.id), step, logged: 0, open: new Map(), reportedAt: 0 };
             this.#vertexes.set(step.id, vertex);
             if (this.#source === "") this.#source = step.id;
-            return this.#told(vertex);
+            return this.#toMessage(vertex);
           }),
         };
       case "started": {
         const vertex = this.#vertexes.get(event.step);
         if (!vertex) return undefined;
         vertex.started = timestampFromMs(event.at);
-        return { vertexes: [this.#told(vertex)] };
+        return { vertexes: [this.#toMessage(vertex)] };
       }
       case "ended": {
         const vertex = this.#vertexes.get(event.step);
@@ -71,12 +73,12 @@ export class StatusLines {
         const completed = timestampFromMs(event.at);
         vertex.started ??= completed;
         const { error = "" } = event;
-        // An image that was there is no step that was done before.
+        // A base image that is already present does not count as a cached step.
         const cached = event.cached && event.image === undefined;
         const open = [...vertex.open.values()];
         vertex.open.clear();
         return {
-          vertexes: [{ ...this.#told(vertex), completed, cached, error }],
+          vertexes: [{ ...this.#toMessage(vertex), completed, cached, error }],
           statuses: open.map((progress) => ({
             ...statusOf(progress),
             vertex: vertex.digest,
@@ -101,8 +103,8 @@ export class StatusLines {
         if (endedAt === undefined) vertex.open.set(id, event);
         else vertex.open.delete(id);
         const now = Date.now();
-        if (endedAt === undefined && now - vertex.toldAt < PACE_MS) return undefined;
-        vertex.toldAt = now;
+        if (endedAt === undefined && now - vertex.reportedAt < PROGRESS_INTERVAL_MS) return undefined;
+        vertex.reportedAt = now;
         const timestamp = timestampFromMs(endedAt ?? now);
         const ended = endedAt === undefined ? {} : { completed: timestamp };
         return { statuses: [{ ...statusOf(event), vertex: vertex.digest, timestamp, ...ended }] };
@@ -123,7 +125,7 @@ export class StatusLines {
         return undefined;
     }
   }
-  #told({ digest, step, started }: Vertex): MessageInitShape<typeof VertexSchema> {
+  #toMessage({ digest, step, started }: Vertex): MessageInitShape<typeof VertexSchema> {
     const inputs = step.inputs.map((input) => this.#digestOf(input));
     return { digest, name: step.name, inputs, ...(started && { started }) };
   }

@@ -1,7 +1,7 @@
-/** What clients ask of a Dockerfile besides building it (`--check`, `--call`), as answers of BuildKit's frontend. */
+/** Frontend subrequests (`--check`, `--call`): queries about a Dockerfile that do not build it. */
 import { invalid } from "../../base/errors.ts";
 import { aboutRule, addressOf } from "../dockerfile/rules.ts";
-import type { Builder, BuildEvent, BuildOutline, BuildRequest, BuildTarget, CheckReport } from "../types.ts";
+import type { BuildEvent, Builder, BuildOutline, BuildRequest, BuildTarget, CheckReport } from "../types.ts";
 import type { SourceText } from "./failure.ts";
 
 const VERSION = "1.0.0";
@@ -19,47 +19,47 @@ const described = [
   { name: DESCRIBE, description: "List available subrequest types", opts: null },
 ];
 
-interface Question {
+interface Subrequest {
   readonly builder: Builder;
   readonly request: BuildRequest;
   readonly tell: (event: BuildEvent) => void;
-  /** What was read meanwhile. */
+  /** Returns the Dockerfile, once it has been read. */
   readonly source: () => SourceText | undefined;
 }
 
-const answers: Record<string, (question: Question) => Promise<SubrequestResult>> = {
+const handlers: Record<string, (subrequest: Subrequest) => Promise<SubrequestResult>> = {
   "frontend.lint": async ({ builder, request, tell, source }) =>
-    lintAnswer(await builder.check(request, tell), source()),
+    lintResult(await builder.check(request, tell), source()),
   "frontend.outline": async ({ builder, request, tell, source }) =>
-    outlineAnswer(await builder.outline(request, tell), source()),
+    outlineResult(await builder.outline(request, tell), source()),
   "frontend.targets": async ({ builder, request, tell, source }) =>
-    targetsAnswer(await builder.targets(request, tell), source()),
-  [DESCRIBE]: async () => describeAnswer(),
+    targetsResult(await builder.targets(request, tell), source()),
+  [DESCRIBE]: async () => describeResult(),
 };
 
-/** The answer to a request that is none for an image; refused where there is no such request. */
-export function handleSubrequest(name: string): (question: Question) => Promise<SubrequestResult> {
-  const answer = Object.hasOwn(answers, name) ? answers[name] : undefined;
-  if (!answer) throw invalid(`unsupported request ${name}`);
-  return answer;
+/** Returns the handler of a subrequest. Throws if the name is unknown. */
+export function handleSubrequest(name: string): (subrequest: Subrequest) => Promise<SubrequestResult> {
+  const handler = Object.hasOwn(handlers, name) ? handlers[name] : undefined;
+  if (!handler) throw invalid(`unsupported request ${name}`);
+  return handler;
 }
 
-function describeAnswer(): SubrequestResult {
+function describeResult(): SubrequestResult {
   const fields = ["result.json", "result.txt"].map((name) => ({ name, description: "" }));
   const all = described.map(({ name, description, opts }) => ({
     ...{ name, version: VERSION, type: "rpc", description, opts, inputs: null, metadata: fields, refs: null },
   }));
   const rows = described.map(({ name, description }) => [name.replace(/^frontend\./, ""), VERSION, description]);
-  return answerOf(all, table([["NAME", "VERSION", "DESCRIPTION"], ...rows], 1));
+  return resultOf(all, table([["NAME", "VERSION", "DESCRIPTION"], ...rows], 1));
 }
 
-const answerOf = (document: unknown, text: string): SubrequestResult => ({
+const resultOf = (document: unknown, text: string): SubrequestResult => ({
   "result.json": JSON.stringify(document, null, 2),
   "result.txt": text,
   version: VERSION,
 });
 
-/** As Go's tabwriter lays columns out. */
+/** Aligns columns like Go's tabwriter. */
 function table(rows: readonly (readonly string[])[], gap: number): string {
   const widths = (rows[0] ?? []).map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0)) + gap);
   const line = (row: readonly string[]) =>
@@ -78,11 +78,11 @@ const locationOf = (first: number, last = first) =>
         })),
       };
 const sourcesOf = (source: SourceText | undefined) => [Buffer.from(source?.text ?? "").toString("base64")];
-/** Go leaves out what is empty. */
+/** Drops empty fields, like Go's omitempty. */
 const filled = (fields: Readonly<Record<string, string | boolean>>) =>
   Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== "" && value !== false));
 
-function outlineAnswer(
+function outlineResult(
   { name, description, args, secrets, agents }: BuildOutline,
   source?: SourceText,
 ): SubrequestResult {
@@ -121,10 +121,10 @@ function outlineAnswer(
     ...shown("SECRET", secrets),
     ...shown("SSH", agents),
   ];
-  return answerOf(document, parts.join("\n"));
+  return resultOf(document, parts.join("\n"));
 }
 
-function targetsAnswer(targets: readonly BuildTarget[], source?: SourceText): SubrequestResult {
+function targetsResult(targets: readonly BuildTarget[], source?: SourceText): SubrequestResult {
   const document = {
     targets: targets.map(({ name, description, last, base, platform, line }) => ({
       ...filled({ name, default: last, description, base, platform }),
@@ -136,10 +136,10 @@ function targetsAnswer(targets: readonly BuildTarget[], source?: SourceText): Su
     last ? (name === "" ? "(default)" : `${name} (default)`) : name,
     description,
   ]);
-  return answerOf(document, table([["TARGET", "DESCRIPTION"], ...rows], 1));
+  return resultOf(document, table([["TARGET", "DESCRIPTION"], ...rows], 1));
 }
 
-function lintAnswer({ findings, error }: CheckReport, source: SourceText | undefined): SubrequestResult {
+function lintResult({ findings, error }: CheckReport, source: SourceText | undefined): SubrequestResult {
   const warnings = findings.map(({ rule, detail, first, last }) => ({
     ruleName: rule,
     description: aboutRule(rule),
@@ -157,7 +157,7 @@ function lintAnswer({ findings, error }: CheckReport, source: SourceText | undef
     ({ ruleName, url, detail }) => `\nWARNING: ${ruleName}${url ? ` - ${url}` : ""}\n${detail}\n`,
   );
   return {
-    ...answerOf(document, shown.join("")),
+    ...resultOf(document, shown.join("")),
     "result.statuscode": findings.length > 0 || error ? "1" : "0",
   };
 }

@@ -1,4 +1,4 @@
-/** A transfer between client and engine, told as a step of its own. */
+/** Reports a transfer between client and engine as a separate build step. */
 import { messageOf } from "../../base/errors.ts";
 import type { BuildEvent } from "../types.ts";
 

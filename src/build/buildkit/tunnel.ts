@@ -1,8 +1,8 @@
-/** A session's connection inside a call: buildx opens those that several builds share this way. */
+/** Tunnels a session connection through a gRPC call. buildx does this for sessions that several builds share. */
 import { addAbortSignal, Readable } from "node:stream";
 import { pipeline } from "node:stream/promises";
-import { connectionPair } from "../../base/net/connection-pair.ts";
 import type { CallContext } from "../../base/grpc/grpc-server.ts";
+import { connectionPair } from "../../base/net/connection-pair.ts";
 import { type Sessions, sessionOptionsOf } from "./sessions.ts";
 
 interface Bytes {

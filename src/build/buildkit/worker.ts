@@ -1,11 +1,11 @@
-/** Who builds, as clients look for it. */
+/** Describes the BuildKit worker to clients. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { BuildkitVersionSchema, WorkerRecordSchema } from "#proto/docker/buildkit/worker_pb.js";
 import type { Engine } from "../../engine/types.ts";
 import { SNAPSHOTTER } from "../../runtime/containerd/client.ts";
 import { host } from "../plan/platform.ts";
 
-/** The version of the protocol that is spoken here, by which clients choose what they ask for. */
+/** The BuildKit version to report. Clients select features by it. */
 export const buildkitVersion: MessageInitShape<typeof BuildkitVersionSchema> = {
   package: "github.com/moby/buildkit",
   version: "v0.25.2-skein",
@@ -18,7 +18,7 @@ export async function workerOf(engine: Engine): Promise<MessageInitShape<typeof 
   return {
     id: String(id),
     labels: {
-      // Images are kept as containerd has them: clients may ask for archives, and leave pushing to us.
+      // This label signals a containerd image store, so clients may request archives and let the daemon push.
       "org.mobyproject.buildkit.worker.snapshotter": SNAPSHOTTER,
       ...(gateway && { "org.mobyproject.buildkit.worker.moby.host-gateway-ip": gateway }),
     },

@@ -1,11 +1,11 @@
-/** Directories that `RUN --mount=type=cache` keeps from build to build. */
+/** Manages the directories that `RUN --mount=type=cache` persists between builds. */
 
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync, utimesSync } from "node:fs";
 import { join } from "node:path";
 import { deferred } from "../../base/async.ts";
-import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
 import { hexId } from "../../base/id.ts";
+import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
 import { removeTree, removeTreeLater } from "../../base/storage/remove-tree.ts";
 import type { RunMount } from "../plan/mounts.ts";
 
@@ -18,14 +18,14 @@ export interface StoredCacheMount {
 }
 
 export interface CacheMount extends StoredCacheMount {
-  /** What the Dockerfile calls it. */
+  /** The cache ID in the Dockerfile. */
   readonly name: string;
 }
 
 interface Use {
   readonly sharing: RunMount["sharing"];
   readonly over: Promise<void>;
-  /** That of its step, which must not wait for itself. */
+  /** Identifies the step, which must not deadlock on its own lock. */
   readonly undo: AsyncDisposableStack;
 }
 
@@ -36,13 +36,13 @@ export class CacheMounts {
   constructor(root: string) {
     this.#root = root;
     mkdirSync(root, { recursive: true, mode: 0o700 });
-    // Made, and no build got as far as to use it; or half removed.
+    // Remove directories that were never used or only partly removed.
     for (const entry of readdirSync(root)) if (!existsSync(join(root, entry, "name"))) removeTree(join(root, entry));
   }
 
   /**
-   * The directory of a name, from now until `undo` runs. "locked": nobody else has it meanwhile; "private": whoever comes
-   * while it is used gets another one. `fresh`: nothing is in it yet.
+   * Acquires a cache directory until `undo` runs. "locked" is exclusive; with "private", a concurrent user gets another
+   * directory. `fresh` means that the directory is still empty.
    */
   async take(
     name: string,
@@ -91,10 +91,10 @@ export class CacheMounts {
     });
   }
 
-  /** Gives false for one that is used. */
+  /** Returns false if the directory is in use. */
   async remove(id: string): Promise<boolean> {
     if (this.#uses.has(id)) return false;
-    // A build that comes meanwhile gets a new one.
+    // Rename first, so that a concurrent build gets a new directory.
     const gone = join(this.#root, hexId());
     rmSync(join(this.#root, id, "name"), { force: true });
     if (existsSync(join(this.#root, id))) renameSync(join(this.#root, id), gone);

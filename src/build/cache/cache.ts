@@ -4,9 +4,9 @@ import { statfsSync } from "node:fs";
 import { layerSize } from "../../runtime/layer-size.ts";
 import type { BuildHost } from "../run/host.ts";
 import type { BuildCache, CacheRecord } from "../types.ts";
-import { choose } from "./eviction.ts";
 import type { CacheMounts, StoredCacheMount } from "./cache-mounts.ts";
 import type { ContextCache } from "./context-cache.ts";
+import { choose } from "./eviction.ts";
 import type { StepRecords } from "./records.ts";
 
 export function buildCache(
@@ -38,8 +38,8 @@ export function buildCache(
         };
       }),
       ...(await Promise.all([
-        ...directories.list().map(({ name, ...kept }) => recordOf(kept, "exec.cachemount", `cached mount ${name}`)),
-        ...mirrors.list().map((kept) => recordOf(kept, "source.local", "local source for context")),
+        ...directories.list().map(({ name, ...stored }) => recordOf(stored, "exec.cachemount", `cached mount ${name}`)),
+        ...mirrors.list().map((stored) => recordOf(stored, "source.local", "local source for context")),
       ])),
     ];
   };
@@ -61,9 +61,9 @@ export function buildCache(
 }
 
 async function recordOf(
-  { path, ...kept }: StoredCacheMount,
+  { path, ...stored }: StoredCacheMount,
   kind: CacheRecord["kind"],
   description: string,
 ): Promise<CacheRecord> {
-  return { ...kept, kind, description, size: await layerSize(path), parents: [], usageCount: 1, shared: false };
+  return { ...stored, kind, description, size: await layerSize(path), parents: [], usageCount: 1, shared: false };
 }

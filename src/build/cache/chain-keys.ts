@@ -1,13 +1,14 @@
 /**
- * The recipe of a step: one key for all that leads to it, known before anything runs. An image has no layers of the stages that it
- * copied from. By their recipes a build that takes its cache from the image finds the steps that copied, and need not make those stages.
+ * Computes a step's recipe: a key over everything that leads to the step, known before anything runs. An image does not
+ * contain the layers of the stages that it copied from. Recipes let a build that imports the image's cache match the
+ * copying steps without building those stages.
  */
 import { isSeeded } from "../plan/mounts.ts";
 import type { CopyWork, Origin, PlannedMount, StagePlan, StepPlan, Work } from "../plan/types.ts";
 import type { BuildRequest } from "../types.ts";
 import { hasFiles, isUncached, keyOf } from "./keys.ts";
 
-/** What of a step takes files from elsewhere. */
+/** A part of a step that reads files from a context, image or other stage. */
 export type LayerConsumer = CopyWork | PlannedMount;
 
 export function layerConsumersIn(work: Work | undefined): LayerConsumer[] {
@@ -17,16 +18,19 @@ export function layerConsumersIn(work: Work | undefined): LayerConsumer[] {
 
 export class ChainKeys {
   readonly #request: BuildRequest;
-  readonly #digestOf: (taker: LayerConsumer) => Promise<string>;
+  readonly #digestOf: (consumer: LayerConsumer) => Promise<string>;
   readonly #known = new Map<StepPlan, Promise<string | undefined>>();
 
-  /** `digestOf`: of the files that are taken from a context. */
-  constructor(request: BuildRequest, digestOf: (taker: LayerConsumer) => Promise<string>) {
+  /** `digestOf` returns the digest of the files that are read from a context. */
+  constructor(request: BuildRequest, digestOf: (consumer: LayerConsumer) => Promise<string>) {
     this.#request = request;
     this.#digestOf = digestOf;
   }
 
-  /** Undefined where a stage on the way is to be made in any case, or files cannot be had: their step tells why. */
+  /**
+   * Returns undefined if a preceding stage must be rebuilt anyway, or if files are unavailable; their step reports that
+   * error.
+   */
   async of(stage: StagePlan, last = stage.steps.at(-1)): Promise<string | undefined> {
     const done = last && this.#known.get(last);
     if (done) return await done;
@@ -45,9 +49,9 @@ export class ChainKeys {
   async #after(before: string, work: Work | undefined): Promise<string | undefined> {
     if (!work) return before;
     const inputs = ["recipe"];
-    for (const taker of layerConsumersIn(work)) {
-      const isFiles = "sources" in taker ? hasFiles(taker) : taker.origin.kind === "context";
-      const input = isFiles ? await this.#digestOf(taker) : await this.#ofOrigin(taker.origin);
+    for (const consumer of layerConsumersIn(work)) {
+      const isFiles = "sources" in consumer ? hasFiles(consumer) : consumer.origin.kind === "context";
+      const input = isFiles ? await this.#digestOf(consumer) : await this.#ofOrigin(consumer.origin);
       if (input === undefined) return undefined;
       inputs.push(input);
     }

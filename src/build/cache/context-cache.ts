@@ -1,6 +1,6 @@
 /**
- * The mirrors of clients' directories. One is changed by one build at a time and stays as it is while a build uses it; builds of
- * one session that want the same files share them.
+ * Caches mirrors of clients' directories. Only one build updates a mirror at a time, and it does not change while in
+ * use. Builds of one session that need the same files share a mirror.
  */
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readdirSync, renameSync, statSync } from "node:fs";
@@ -10,8 +10,8 @@ import { removeTree, removeTreeLater } from "../../base/storage/remove-tree.ts";
 import type { ContextCopies, FileTree } from "../types.ts";
 import type { StoredCacheMount } from "./cache-mounts.ts";
 
-/** As BuildKit's own: what nobody used for two days goes. */
-const KEPT_MS = 48 * 3_600_000;
+/** As in BuildKit, mirrors that are unused for two days are removed. */
+const RETENTION_MS = 48 * 3_600_000;
 
 const GONE = "gone-";
 
@@ -63,7 +63,7 @@ export class ContextCache implements ContextCopies {
         dir,
         [Symbol.asyncDispose]: async () => {
           this.#busy.delete(id);
-          // The second of a kind was for two builds at once.
+          // Additional mirrors only exist for concurrent builds.
           if (place > 0) await this.remove(id);
           await this.#collect();
         },
@@ -80,7 +80,10 @@ export class ContextCache implements ContextCopies {
     });
   }
 
-  /** Gives false for one that is used, or gone. Under another name first: half a mirror must never be taken for one. */
+  /**
+   * Returns false if the mirror is in use or missing. It is renamed first, so that a partly deleted mirror is never
+   * reused.
+   */
   async remove(id: string): Promise<boolean> {
     const dir = join(this.#root, id);
     if (this.#busy.has(id) || !existsSync(dir)) return false;
@@ -91,7 +94,7 @@ export class ContextCache implements ContextCopies {
   }
 
   async #collect(): Promise<void> {
-    const old = this.list().filter(({ lastUsedAt }) => lastUsedAt < this.#now() - KEPT_MS);
+    const old = this.list().filter(({ lastUsedAt }) => lastUsedAt < this.#now() - RETENTION_MS);
     for (const { id } of old) await this.remove(id);
   }
 }

@@ -1,18 +1,18 @@
-/** Which records of the build cache go. Pure. */
+/** Selects the build cache records to evict. Pure. */
 import { invalid } from "../../base/errors.ts";
 import { parseDuration } from "../../base/time/duration.ts";
 import type { CacheRecord, PruneOptions } from "../types.ts";
 
-/** What the cache may have of a disk without being asked: what Docker's has. */
+/** Docker's default limits for the cache's share of the disk. */
 export const defaultEviction = (disk: number): PruneOptions => ({
   ...{ all: false, filters: new Map() },
   ...{ keepBytes: disk * 0.1, maxUsedBytes: disk * 0.6, minFreeBytes: disk * 0.2 },
 });
 
-/** What a record takes up that nobody else has. */
+/** Returns the bytes that only this record uses. */
 const own = ({ shared, size }: CacheRecord): number => (shared ? 0 : size);
 
-/** The least recently used first, until as little is left as was asked for. */
+/** Selects records in LRU order until the remaining size meets the limits. */
 export function choose(
   records: readonly CacheRecord[],
   options: PruneOptions,
@@ -32,7 +32,7 @@ export function choose(
     });
 }
 
-/** Undefined where nothing was said of it. */
+/** Returns undefined if no limit is set. */
 function bytesToKeep(used: number, free: number, options: PruneOptions): number | undefined {
   const { keepBytes = 0, maxUsedBytes = 0, minFreeBytes = 0 } = options;
   if (keepBytes <= 0 && maxUsedBytes <= 0 && minFreeBytes <= 0) return undefined;
@@ -65,7 +65,7 @@ function testOf(name: string, value: string, now: number): (record: CacheRecord)
       return ({ shared }) => shared === truth;
     case "private":
       return ({ shared }) => shared !== truth;
-    // No record has a label; `docker system prune` passes these on from its other parts.
+    // Records have no labels, but `docker system prune` passes its label filters to the build cache too.
     case "label":
       return () => false;
     case "label!":

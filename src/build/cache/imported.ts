@@ -1,17 +1,17 @@
-/** The steps that a build may take over from what its client names, told as a step of its own. */
+/** Imports cache records from a `--cache-from` source, and reports that as a separate build step. */
 import { messageOf } from "../../base/errors.ts";
-import { registryOf } from "../base-image.ts";
 import { normalPlatform, type Platform, runsOn } from "../../base/platform.ts";
 import { withDefaultTag } from "../../base/image-reference.ts";
+import { registryOf } from "../base-image.ts";
 import type { BuildJob } from "../run/host.ts";
 import type { CacheSource } from "../types.ts";
-import { importCache } from "./remote.ts";
 import { type ImportedRecord, inlineCacheRecords } from "./inline.ts";
+import { importCache } from "./remote.ts";
 
-type LendingJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
+type ImportJob = Pick<BuildJob, "host" | "request" | "signal" | "tell" | "work">;
 
 export async function importedSteps(
-  job: LendingJob,
+  job: ImportJob,
   source: CacheSource,
   platform: Platform,
 ): Promise<ReadonlyMap<string, ImportedRecord>> {
@@ -21,9 +21,9 @@ export async function importedSteps(
   tell({ kind: "steps", steps: [{ id: step, name: step, inputs: [] }] });
   tell({ kind: "started", step, at: host.now() });
   try {
-    const lent = await find(job, source, platform);
+    const imported = await find(job, source, platform);
     tell({ kind: "ended", step, at: host.now(), cached: false });
-    return lent;
+    return imported;
   } catch (error) {
     tell({ kind: "ended", step, at: host.now(), cached: false, error: messageOf(error) });
     throw error;
@@ -31,16 +31,16 @@ export async function importedSteps(
 }
 
 async function find(
-  { host, request, signal, work }: LendingJob,
+  { host, request, signal, work }: ImportJob,
   source: CacheSource,
   platform: Platform,
 ): Promise<ReadonlyMap<string, ImportedRecord>> {
   if (source.kind === "elsewhere") return await importCache(source.source, source.digest);
   const { images } = host.engine.runtime;
   const here = request.pull ? undefined : await images.find(source.reference, platform);
-  const lent = here && runsOn(platform, normalPlatform(here)) && inlineCacheRecords(await work.base(here.id));
-  // One that was made elsewhere says nothing of its steps; there may be a cache of that name.
-  if (lent && lent.size > 0) return lent;
+  const imported = here && runsOn(platform, normalPlatform(here)) && inlineCacheRecords(await work.base(here.id));
+  // An image from another builder has no Skein cache metadata, but the registry may have a cache under that name.
+  if (imported && imported.size > 0) return imported;
   const name = withDefaultTag(source.reference);
   const auth = await request.client.registryAuth?.(registryOf(name));
   const there = await images.source(name, { signal, ...(auth && { auth }) });

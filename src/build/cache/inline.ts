@@ -1,22 +1,22 @@
 /**
- * What an image says of the steps that made it, in its own configuration. An engine that is told to take its cache from the image
- * (`--cache-from`) finds them there: keys are made of contents only, and mean the same on every host.
+ * Inline cache: metadata in an image's configuration about the steps that built it, which `--cache-from` reads. Keys
+ * depend only on content, so they are valid on every host.
  */
 import * as z from "zod";
 import { chainIds } from "../../runtime/images/manifest.ts";
 import type { BaseImage, LayerWork } from "../../runtime/types.ts";
 import type { StepRecord } from "./records.ts";
 
-/** One step, from the lowest on. */
+/** One step. Steps are listed from the lowest layer up. */
 export interface DoneStep {
   readonly keys: readonly string[];
-  /** Layers of the image with this step's, if it wrote one. */
+  /** Number of image layers after this step. */
   readonly layers: number;
   readonly wrote: boolean;
   readonly description: string;
   /** Milliseconds since the epoch. */
   readonly at: number;
-  /** Of a step that takes from other stages (`chain-keys.ts`). */
+  /** Set for a step that reads from other stages (`chain-keys.ts`). */
   readonly recipe?: string | undefined;
 }
 
@@ -41,11 +41,11 @@ export function stepsOf(config: Uint8Array): readonly DoneStep[] {
   return read.success ? read.data["skein.cache.v1"] : [];
 }
 
-/** A step as the cache has it, but of an image: only the build that names the image believes it. */
+/** A cache record imported from an image. Only the build that named the image trusts it. */
 export interface ImportedRecord extends Pick<StepRecord, "id" | "keys" | "chain" | "layer" | "createdAt"> {
-  /** The chain that it stands on. */
+  /** The parent layer chain. */
   readonly parent: string;
-  /** Brings its layer here, from where the image is. */
+  /** Downloads the step's layer from the image's source. */
   readonly fetch?: (work: LayerWork) => Promise<void>;
 }
 

@@ -1,4 +1,4 @@
-/** The key of a step: what it stands on, what it does and what it takes. Pure. */
+/** Computes a step's cache key from its parent, its operation and its inputs. Pure. */
 import { createHash } from "node:crypto";
 import { builtinArgs } from "../builtin-args.ts";
 import type { CopyWork, RunWork, StagePlan, Work } from "../plan/types.ts";
@@ -8,7 +8,7 @@ import { revisionOf } from "./outdated.ts";
 export const isUncached = ({ noCache }: BuildRequest, { name }: StagePlan): boolean =>
   typeof noCache === "boolean" ? noCache : noCache.includes(name);
 
-/** A context has no name that tells of its files. */
+/** Unlike an image, a context has no ID that identifies its content. */
 export const hasFiles = ({ origin, sources }: CopyWork): boolean => origin.kind === "context" && sources.length > 0;
 
 export function keyOf(parent: string, work: Work, inputs: readonly string[], request: BuildRequest): string {
@@ -28,11 +28,11 @@ function copyKey(copy: CopyWork): object {
   return { ...work, origin: origin.kind, ...revisionOf(copy) };
 }
 
-/** Clients send what they keep in maps in random order. */
+/** Clients send map entries in random order. */
 const sortedBy = <T>(items: readonly T[], name: (item: T) => string): T[] =>
   items.toSorted((a, b) => Buffer.compare(Buffer.from(name(a)), Buffer.from(name(b))));
 
-/** What the client says of all RUN steps makes other steps of them. */
+/** Returns the request options that affect all RUN steps and are therefore part of their keys. */
 function surroundings(request: BuildRequest): object[] {
   const { network, extraHosts, limits } = request;
   const { shmSize, ulimits, cgroupParent } = limits;

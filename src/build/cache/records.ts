@@ -1,18 +1,18 @@
 /**
- * What steps have made, by what they were made of. A record names a chain of layers, which the runtime keeps under the
- * record's id until that is pruned; a record whose layers are gone is no record.
+ * Stores step results by cache key. A record refers to a layer chain, which the runtime retains under the record's ID
+ * until it is pruned. A record whose layers are missing is invalid.
  */
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
 import { KeyedMutex } from "../../base/async.ts";
 import { messageOf } from "../../base/errors.ts";
+import type { Logger } from "../../base/log.ts";
 import { readFileIfAny, writeFileAtomicNoSync } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
-import type { Logger } from "../../base/log.ts";
 import type { CommittedLayer, Layers } from "../../runtime/types.ts";
 
-/** A daemon that is killed forgets what was used in so short a time. */
+/** Delay before last-use times are saved. A daemon that is killed loses at most this much. */
 const SAVE_MS = 2000;
 
 const layer = z.object({
@@ -25,7 +25,7 @@ const shape = z.object({
   id: z.string().regex(/^[0-9a-f]{64}$/),
   /** Other keys that lead to the same result. */
   keys: z.array(z.string()),
-  /** The chain that the step stood on. */
+  /** The parent layer chain. */
   parent: z.string(),
   chain: z.string(),
   layer: layer.optional(),
@@ -45,11 +45,11 @@ export class StepRecords {
   readonly #byId = new Map<string, StepRecord>();
   readonly #byKey = new Map<string, StepRecord>();
   readonly #held = new Set<ReadonlySet<StepRecord>>();
-  readonly #whole = new WeakSet<StepRecord>();
-  /** Those of which the last use is not on the disk yet. */
+  readonly #verified = new WeakSet<StepRecord>();
+  /** Records whose last-use time is not saved yet. */
   readonly #used = new Set<StepRecord>();
-  /** By id: a record that comes has its layers kept under the same name as the one that goes. */
-  readonly #keeping = new KeyedMutex();
+  /** Locks by record ID, because a new record retains its layers under the same name as the one being removed. */
+  readonly #locks = new KeyedMutex();
   #saving: NodeJS.Timeout | undefined;
 
   constructor(dir: string, layers: Layers, log: Logger) {
@@ -59,7 +59,7 @@ export class StepRecords {
     mkdirSync(dir, { recursive: true, mode: 0o700 });
   }
 
-  /** Brings records and layers together: what only one of them has was half made or half removed. */
+  /** Reconciles records with layers. Either one without the other is left over from an interrupted create or remove. */
   async load(): Promise<void> {
     const kept = new Set(await this.#layers.kept());
     for (const file of readdirSync(this.#dir)) {
@@ -74,7 +74,7 @@ export class StepRecords {
     try {
       return shape.parse(parseDocument("build step", readFileIfAny(join(this.#dir, file)) ?? ""));
     } catch (error) {
-      this.#log.warn("a record of the build cache cannot be read", { file, error: messageOf(error) });
+      this.#log.warn("failed to read a build cache record", { file, error: messageOf(error) });
       return undefined;
     }
   }
@@ -84,7 +84,7 @@ export class StepRecords {
     for (const key of [record.id, ...record.keys]) this.#byKey.set(key, record);
   }
 
-  /** Keeps records from being pruned until what it gives is called. */
+  /** Protects records from pruning until the returned function is called. */
   hold(records: ReadonlySet<StepRecord>): () => void {
     this.#held.add(records);
     return () => this.#held.delete(records);
@@ -94,11 +94,14 @@ export class StepRecords {
     return [...this.#held].some((records) => records.has(record));
   }
 
-  /** Whether its layers are here. Asked once: they are kept for it until it is pruned. */
+  /**
+   * Returns whether the record's layers exist. This is checked once, because they are retained until the record is
+   * pruned.
+   */
   async isWhole(record: StepRecord): Promise<boolean> {
-    if (this.#whole.has(record)) return true;
+    if (this.#verified.has(record)) return true;
     if (!(await this.#layers.has(record.chain))) return false;
-    this.#whole.add(record);
+    this.#verified.add(record);
     return true;
   }
 
@@ -121,7 +124,7 @@ export class StepRecords {
       ...{ version: 1, id, keys: more, chain, size, ...(one && { layer: one }) },
       ...{ ...about, lastUsedAt: about.createdAt, usageCount: 0 },
     };
-    await this.#keeping.run(id, async () => {
+    await this.#locks.run(id, async () => {
       const before = this.#byId.get(id);
       if (before && this.#forget(before)) await this.#layers.release(id);
       await this.#layers.keep(id, chain, one);
@@ -130,7 +133,7 @@ export class StepRecords {
     });
   }
 
-  /** Another way to the same result. */
+  /** Adds another key for the same result. */
   alias(record: StepRecord, key: string): void {
     if (record.id === key || record.keys.includes(key)) return;
     record.keys.push(key);
@@ -145,7 +148,7 @@ export class StepRecords {
       record.usageCount++;
       this.#used.add(record);
     }
-    // A file takes the place of an older one when the disk has it: no build waits for that.
+    // Saving is deferred, because an atomic replace waits for the disk and builds should not.
     this.#saving ??= setTimeout(() => this.saveUse(), SAVE_MS).unref();
   }
 
@@ -161,10 +164,10 @@ export class StepRecords {
   }
 
   async remove(record: StepRecord): Promise<void> {
-    if (this.#forget(record)) await this.#keeping.run(record.id, () => this.#layers.release(record.id));
+    if (this.#forget(record)) await this.#locks.run(record.id, () => this.#layers.release(record.id));
   }
 
-  /** False where it is gone, or a build has come to use it. */
+  /** Returns false if the record is missing or a build has started using it. */
   async prune(id: string): Promise<boolean> {
     const record = this.#byId.get(id);
     if (!record || this.inUse(record)) return false;
@@ -172,7 +175,7 @@ export class StepRecords {
     return true;
   }
 
-  /** False where it has gone already: another may have its id by now. */
+  /** Returns false if the record was already removed; another record may have its ID by now. */
   #forget(record: StepRecord): boolean {
     if (this.#byId.get(record.id) !== record) return false;
     this.#byId.delete(record.id);

@@ -1,7 +1,6 @@
 /**
- * The build cache outside this host: in a repository of a registry, or in a directory of the client. It is an index of images,
- * one for each stage, and each of them tells its steps as every image made here does (`inline.ts`). Of what lies there only
- * the layers are fetched that a build uses.
+ * Imports and exports the build cache in a registry or a client directory. The cache is an index with one image per
+ * stage, each with inline cache metadata (`inline.ts`). Only the layers that a build uses are downloaded.
  */
 import { invalid, messageOf } from "../../base/errors.ts";
 import { sha256 } from "../../runtime/images/content.ts";
@@ -12,10 +11,10 @@ import type { BuildJob } from "../run/host.ts";
 import type { CacheTarget } from "../types.ts";
 import { cacheNote, type ImportedRecord, inlineCacheRecords } from "./inline.ts";
 
-/** A configuration has no more. */
+/** Maximum size of an image configuration. */
 const MAX_CONFIG = 32 * 1024 * 1024;
 
-/** The steps that are told of below a digest, by each of their keys. */
+/** Returns the cache records under a digest, indexed by each of their keys. */
 export async function importCache(source: BlobSource, digest: string): Promise<ReadonlyMap<string, ImportedRecord>> {
   const { bytes } = await source.manifest(digest);
   const lent = new Map<string, ImportedRecord>();
@@ -50,17 +49,17 @@ async function documentOf(source: BlobSource, { digest, size }: { digest: string
   let length = 0;
   for await (const part of source.blob(digest, size)) {
     length += part.length;
-    if (length > size) throw invalid(`the configuration ${digest} is larger than it says`);
+    if (length > size) throw invalid(`the configuration ${digest} exceeds its declared size`);
     parts.push(part);
   }
   const bytes = Buffer.concat(parts);
-  if (sha256(bytes) !== digest) throw invalid(`the content of ${digest} has another digest`);
+  if (sha256(bytes) !== digest) throw invalid(`the content of ${digest} does not match its digest`);
   return bytes;
 }
 
 type CacheJob = Pick<BuildJob, "work" | "host" | "tell">;
 
-/** Puts the steps of a build there; gives the digest of it all. */
+/** Exports a build's steps and returns the descriptor of the cache index. */
 export async function exportCache(
   { work, host, tell }: CacheJob,
   all: readonly TargetResult[],

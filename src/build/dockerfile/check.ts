@@ -1,11 +1,11 @@
-/** Finds in a Dockerfile what BuildKit's checks find, in its words. Pure. */
+/** Implements BuildKit's Dockerfile lint rules, with its messages. Pure. */
 import { parseReference } from "../../base/image-reference.ts";
 import type { DockerfileCommand, ParsedDockerfile, Stage, Written } from "./commands.ts";
 import { commentsAbove } from "./comments.ts";
 import type { Instruction } from "./lines.ts";
-import { hint, nearest } from "./suggest.ts";
 import { quotedWords } from "./parse.ts";
 import type { RuleName } from "./rules.ts";
+import { hint, nearest } from "./suggest.ts";
 import { usageOf } from "./variable-refs.ts";
 
 export interface DockerfileFinding {
@@ -16,30 +16,30 @@ export interface DockerfileFinding {
   readonly last: number;
 }
 
-interface OwnGround {
+interface StageState {
   readonly variables: ReadonlyMap<string, string>;
   /** Arguments that have no value. */
   readonly declared?: ReadonlySet<string>;
-  /** It has had a WORKDIR. */
+  /** Whether a WORKDIR has been set. */
   readonly placed?: boolean;
-  /** The image names the shell of its commands. */
+  /** Whether the image sets a shell. */
   readonly shell: boolean;
-  /** "linux/arm64" of its image, and what the build wants. */
+  /** The base image's platform, such as "linux/arm64", and the build's. */
   readonly platforms?: { readonly image: string; readonly wanted: string };
 }
 
-/** What a stage begins with: what its image has, or an earlier stage in the end. */
-export type StageBase = OwnGround | { readonly stage: number };
+/** The initial state of a stage: its base image's, or the final state of an earlier stage. */
+export type StageBase = StageState | { readonly stage: number };
 
 export interface CheckedFile {
   readonly parsed: ParsedDockerfile;
   readonly text: string;
-  /** Before the first FROM: by name, with the client's arguments and without them. */
+  /** Global arguments by name, with and without the client's values. */
   readonly globals: ReadonlyMap<string, string>;
   readonly defaults: ReadonlyMap<string, string>;
   /** The client's value of an argument. */
   readonly given: (name: string) => string | undefined;
-  /** By the stage's place; only stages that the build needs are looked into. */
+  /** By stage index. Only the stages that the build needs are checked. */
   readonly grounds: ReadonlyMap<number, StageBase>;
   /** Undefined where there is no .dockerignore. */
   readonly ignores: ((path: string) => boolean) | undefined;
@@ -158,7 +158,7 @@ function isReference(text: string): boolean {
   }
 }
 
-/** The comment above an instruction describes what that defines, beginning with its name. */
+/** A comment above an instruction must start with the name that the instruction defines. */
 function checkDescription(
   { text }: CheckedFile,
   source: Instruction,
@@ -176,21 +176,21 @@ function checkDescription(
 
 const secret = /(?:_|^)(?:apikey|auth|credentials?|key|password|pword|passwd|secret|token)(?:_|$)/i;
 const harmless = /(?:_|^)public(?:_|$)/i;
-const ofScanners = new Set(["BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"]);
+const scannerArgs = new Set(["BUILDKIT_SBOM_SCAN_CONTEXT", "BUILDKIT_SBOM_SCAN_STAGE"]);
 
 class StageCheck {
   readonly #file: CheckedFile;
   readonly #report: Report;
-  readonly #ground: OwnGround;
+  readonly #initial: StageState;
   readonly #known: Map<string, string>;
   readonly #declared: Set<string>;
   readonly #once = new Map<string, Instruction>();
   #shell: boolean;
   #placed: boolean;
 
-  constructor(file: CheckedFile, ground: OwnGround, report: Report) {
+  constructor(file: CheckedFile, ground: StageState, report: Report) {
     this.#file = file;
-    this.#ground = ground;
+    this.#initial = ground;
     this.#report = report;
     this.#known = new Map(ground.variables);
     this.#declared = new Set(ground.declared);
@@ -198,13 +198,13 @@ class StageCheck {
     this.#placed = ground.placed ?? false;
   }
 
-  /** What a stage that goes on from this one begins with. */
-  get end(): OwnGround {
+  /** The initial state of a stage that is based on this one. */
+  get end(): StageState {
     return { variables: this.#known, declared: this.#declared, placed: this.#placed, shell: this.#shell };
   }
 
   all({ base, source, commands }: Stage): void {
-    const { platforms } = this.#ground;
+    const { platforms } = this.#initial;
     if (platforms && platforms.image !== platforms.wanted) {
       const detail =
         `Base image ${base} was pulled with platform "${platforms.image}", ` +
@@ -286,7 +286,7 @@ class StageCheck {
     const { token } = this.#file.parsed;
     for (const word of wordsOf(command)) {
       for (const name of usageOf(word, token, this.#known).missing) {
-        if (ofScanners.has(name) || this.#declared.has(name)) continue;
+        if (scannerArgs.has(name) || this.#declared.has(name)) continue;
         const detail = `Usage of undefined variable '$${name}'${hint(nearest(name, [...this.#known.keys()]), "$")}`;
         this.#report("UndefinedVar", detail, command.source);
       }
@@ -306,7 +306,7 @@ class StageCheck {
     this.#report("SecretsUsedInArgOrEnv", detail, source);
   }
 
-  /** The one that has no effect is told of. */
+  /** Reports the earlier instruction, which has no effect. */
   #only(source: Instruction): void {
     const kind = source.keyword.toUpperCase();
     const before = this.#once.get(kind);
@@ -338,7 +338,7 @@ class StageCheck {
   }
 }
 
-/** The words in which variables are put. */
+/** Returns the words that are subject to variable expansion. */
 function wordsOf(command: Command): readonly string[] {
   switch (command.kind) {
     case "env":

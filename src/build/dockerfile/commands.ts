@@ -1,4 +1,4 @@
-/** The instructions of a Dockerfile by their meaning, before any variable is put in. */
+/** Parsed Dockerfile instructions, before variable expansion. */
 import type { HereDocument, Instruction } from "./lines.ts";
 
 export interface NamedValue {
@@ -6,7 +6,7 @@ export interface NamedValue {
   readonly value: string;
 }
 
-/** CMD, ENTRYPOINT, RUN: words as they are, or one line for the shell. */
+/** The command of CMD, ENTRYPOINT or RUN, in exec form or shell form. */
 export interface CommandLine {
   readonly shell: boolean;
   readonly args: readonly string[];
@@ -15,7 +15,7 @@ export interface CommandLine {
 export interface Run extends CommandLine {
   readonly kind: "run";
   readonly documents: readonly HereDocument[];
-  /** Options of --mount as they are written: variables count in them. */
+  /** Raw --mount options. Variables in them are expanded later. */
   readonly mounts: readonly string[];
   readonly network: "default" | "none" | "host";
   readonly security: "sandbox" | "insecure";
@@ -36,7 +36,7 @@ export interface Copy {
   readonly exclude: readonly string[];
   readonly checksum: string;
   readonly keepGitDir: boolean | undefined;
-  /** Archives are unpacked; absent: as the instruction does it. */
+  /** Whether to unpack archives; undefined for the instruction's default. */
   readonly unpack: boolean | undefined;
 }
 
@@ -66,9 +66,9 @@ export interface Written {
 }
 
 export interface Stage extends Written {
-  /** What FROM names, variables and all. */
+  /** The FROM argument, unexpanded. */
   readonly base: string;
-  /** "" where it has none. */
+  /** "" for an unnamed stage. */
   readonly name: string;
   readonly platform: string;
   readonly commands: readonly (DockerfileCommand & Written)[];
@@ -77,7 +77,7 @@ export interface Stage extends Written {
 export interface ParsedDockerfile {
   readonly token: string;
   readonly syntax: string | undefined;
-  /** What "# check=" says. */
+  /** The value of the "# check=" directive. */
   readonly check: string | undefined;
   /** ARG before the first FROM. */
   readonly args: readonly (Extract<DockerfileCommand, { kind: "arg" }> & Written)[];

@@ -1,6 +1,6 @@
-/** What a Dockerfile's comments say of what they stand above: "# NAME what it is for". Pure. */
+/** Extracts descriptions from Dockerfile comments of the form "# NAME description". Pure. */
 
-/** The comments above a line (from 1), first to last, whatever lines are empty between them; what a directive says is none. */
+/** Returns the comments above a line (1-based) in order, skipping blank lines and parser directives. */
 export function commentsAbove(lines: readonly string[], line: number): string[] {
   const comments: string[] = [];
   for (let at = line - 2; at >= 0; at--) {
@@ -12,7 +12,7 @@ export function commentsAbove(lines: readonly string[], line: number): string[] 
   return comments;
 }
 
-/** "" where none of them begins with the name. */
+/** Returns "" if no comment starts with the name. */
 export function descriptionOf(name: string, comments: readonly string[]): string {
   const found = name === "" ? undefined : comments.find((comment) => comment.startsWith(`${name} `));
   return found?.slice(name.length + 1) ?? "";

@@ -1,4 +1,4 @@
-/** Variables and quotes in the words of a Dockerfile, by the rules of BuildKit, which are nearly those of a shell. Pure. */
+/** Variable expansion and quote removal by BuildKit's rules, which closely follow the shell's. Pure. */
 import { invalid, messageOf } from "../../base/errors.ts";
 import { safeRegExp } from "../../base/safe-regexp.ts";
 
@@ -6,21 +6,21 @@ export type Variables = (name: string) => string | undefined;
 
 export interface ExpandOptions {
   readonly token: string;
-  /** Quotes and what escapes stay in the text. */
+  /** Preserve quotes and escape characters. */
   readonly keepQuotes?: boolean;
   readonly keepEscapes?: boolean;
-  /** Variables that are not set stay as they are written. */
+  /** Leave unset variables unexpanded. */
   readonly keepUnset?: boolean;
-  /** Quotes mean nothing: the text is a file's. */
+  /** Treat quotes as ordinary characters, as in file content. */
   readonly plainQuotes?: boolean;
 }
 
-/** One word: blanks stay. */
+/** Expands the text as one word, preserving whitespace. */
 export function expandWord(text: string, variables: Variables, options: ExpandOptions): string {
   return expand(text, variables, options).text;
 }
 
-/** Split at blanks that are not quoted, those of values included. */
+/** Expands the text and splits it at unquoted whitespace, including whitespace in values. */
 export function expandWords(text: string, variables: Variables, options: ExpandOptions): string[] {
   return expand(text, variables, options).words;
 }
@@ -46,7 +46,7 @@ class Words {
   readonly #words: string[] = [];
   #word = "";
 
-  /** Blanks end a word. */
+  /** Appends text in which whitespace separates words. */
   loose(text: string): void {
     for (const char of text) {
       if (!blank.test(char)) this.#word += char;
@@ -90,7 +90,7 @@ class Expansion {
     return this.#text[this.#at++] ?? "";
   }
 
-  /** Reads up to `stop`, which is taken, or to the end. */
+  /** Reads through `stop`, or to the end of the text. */
   until(stop: string | undefined, keepEscapes: boolean): Expanded {
     const outside = this.#keepEscapes;
     this.#keepEscapes = keepEscapes;
@@ -113,7 +113,7 @@ class Expansion {
     return { text, words: words.all() };
   }
 
-  /** The next piece, and whether blanks in it end a word. */
+  /** Returns the next token, and whether whitespace in it separates words. */
   #part(char: string, quotes: boolean, keepEscapes: boolean): [text: string, loose: boolean] {
     if (char === "$") return [this.#dollar(), true];
     if (quotes && (char === "'" || char === '"')) return [this.#quoted(char), false];
@@ -224,7 +224,7 @@ class Expansion {
 
 const global = (pattern: RegExp): RegExp => new RegExp(pattern.source, `${pattern.flags}g`);
 
-/** A shell's pattern without brackets; its wildcards take as much as they can, or as little. */
+/** Converts a shell pattern without bracket expressions to a greedy or lazy regular expression. */
 function globOf(pattern: string, longest: boolean, anchor = ""): RegExp {
   let source = anchor;
   for (let at = 0; at < pattern.length; at++) {
@@ -243,14 +243,14 @@ function globOf(pattern: string, longest: boolean, anchor = ""): RegExp {
   return safeRegExp(source);
 }
 
-/** What ${value#pattern} (from the front) and ${value%pattern} (from the end) leave. */
+/** Implements prefix removal (${value#pattern}) and suffix removal (${value%pattern}). */
 function trimmed(value: string, pattern: string, from: "#" | "%" | string, longest: boolean): string {
   if (from === "#") return value.replace(globOf(pattern, longest, "^"), "");
-  // The shortest at the end is found from the end: both are turned round, escapes kept whole.
-  const turned = (pattern.match(/\\[\s\S]|[\s\S]/gu) ?? []).reverse().join("");
+  // The shortest suffix is matched by reversing both the value and the pattern, with escape sequences kept intact.
+  const reversedPattern = (pattern.match(/\\[\s\S]|[\s\S]/gu) ?? []).reverse().join("");
   const rest = [...value]
     .reverse()
     .join("")
-    .replace(globOf(turned, longest, "^"), "");
+    .replace(globOf(reversedPattern, longest, "^"), "");
   return [...rest].reverse().join("");
 }

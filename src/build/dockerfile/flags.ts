@@ -1,10 +1,10 @@
-/** Options of an instruction ("--chown=…"), each known by its name and kind. Pure. */
+/** Parses instruction flags ("--chown=…") by name and type. Pure. */
 import { invalid } from "../../base/errors.ts";
 
 type Kind = "text" | "texts" | "switch";
 type Value<K extends Kind> = K extends "text" ? string : K extends "texts" ? string[] : boolean | undefined;
 
-/** Gives each of `known` a value: "", none or undefined where it is not there. */
+/** Returns a value for each flag in `known`. An absent flag is "", [] or undefined, depending on its type. */
 export function readFlags<K extends Record<string, Kind>>(
   flags: readonly string[],
   known: K,
@@ -35,6 +35,6 @@ export function readFlags<K extends Record<string, Kind>>(
     if (Array.isArray(before)) before.push(value);
     else out[name] = value;
   }
-  // Filled above for each name by its kind.
+  // The loop above set each name to a value of its type.
   return out as { [N in keyof K]: Value<K[N]> };
 }

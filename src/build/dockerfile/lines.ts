@@ -1,6 +1,6 @@
 /**
- * A Dockerfile as its instructions: parser directives, lines that go on, comments between them, here-documents. The rules
- * are BuildKit's (`frontend/dockerfile/parser`), its messages too. Pure.
+ * Splits a Dockerfile into instructions, handling parser directives, line continuations, comments and here-documents.
+ * The rules and messages are BuildKit's (`frontend/dockerfile/parser`). Pure.
  */
 import { invalid, SkeinError } from "../../base/errors.ts";
 import { encodingProblem } from "./encoding.ts";
@@ -8,9 +8,9 @@ import { expandWords } from "./expand.ts";
 
 export interface HereDocument {
   readonly name: string;
-  /** Variables in it count: its name is not quoted. */
+  /** Whether variables are expanded, which is the case if the delimiter is unquoted. */
   readonly expand: boolean;
-  /** Leading tabs go. */
+  /** Whether leading tabs are stripped. */
   readonly chomp: boolean;
   readonly content: string;
 }
@@ -23,7 +23,7 @@ export interface Instruction {
   /** What follows the flags, on one line. */
   readonly rest: string;
   readonly documents: readonly HereDocument[];
-  /** The whole, on one line, without here-documents. */
+  /** The whole instruction on one line, without here-documents. */
   readonly text: string;
   /** Lines, from 1. */
   readonly first: number;
@@ -32,17 +32,17 @@ export interface Instruction {
 
 export interface Dockerfile {
   readonly token: string;
-  /** What "# syntax=" names. */
+  /** The value of the "# syntax=" directive. */
   readonly syntax: string | undefined;
-  /** What "# check=" says. */
+  /** The value of the "# check=" directive. */
   readonly check: string | undefined;
   readonly instructions: readonly Instruction[];
   readonly warnings: readonly { readonly text: string; readonly line: number }[];
 }
 
-/** More than any person writes, and little enough to be read at once. */
+/** Larger than any handwritten Dockerfile, and small enough to read into memory. */
 export const MAX_DOCKERFILE = 4 * 1024 * 1024;
-/** BuildKit's. */
+/** BuildKit's line length limit. */
 const MAX_LINE = 65_535;
 
 const directive = /^#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.+?)\s*$/;
@@ -52,7 +52,7 @@ export const fieldsOf = (text: string): string[] => text.split(blanks).filter(Bo
 
 const isComment = (line: string): boolean => /^\s*#/.test(line);
 
-/** What is wrong with one line of a Dockerfile. */
+/** An error at a line of a Dockerfile. */
 export class DockerfileError extends SkeinError {
   readonly line: number;
 
@@ -61,13 +61,13 @@ export class DockerfileError extends SkeinError {
     this.line = line;
   }
 
-  /** For who is shown no place beside the message. */
+  /** The error with its line in the message, for clients that display no source location. */
   get placed(): SkeinError {
     return /^dockerfile parse error/.test(this.message) ? this : parseError(this.line, this.message);
   }
 }
 
-/** Of a line that cannot be read. */
+/** Creates the error for a line that cannot be parsed. */
 export const parseError = (line: number, message: string) =>
   new DockerfileError(line, `dockerfile parse error on line ${line}: ${message}`);
 
@@ -90,7 +90,7 @@ export function readDockerfile(source: string): Dockerfile {
       const cut = goesOn(line);
       parts.push(cut ?? line);
       if (cut === undefined) break;
-      // Comments and empty lines in between are none of the command's.
+      // Comments and blank lines inside a continuation are not part of the instruction.
       while (at < lines.length && (isComment(lines[at] ?? "") || (lines[at] ?? "").trim() === "")) {
         empty ||= !isComment(lines[at] ?? "");
         at++;
@@ -129,7 +129,7 @@ function checkEncoding(line: number, text: string): void {
 
 function directives(lines: readonly string[]): Pick<Dockerfile, "token" | "syntax" | "check"> {
   const found = new Map<string, string>();
-  // A first line "#!/usr/bin/env …" is for the shell.
+  // Skip a shebang line.
   const from = lines[0]?.startsWith("#!") ? 1 : 0;
   for (const [index, line] of lines.slice(from).entries()) {
     const [, name = "", value = ""] = directive.exec(line.trimStart()) ?? [];
@@ -145,7 +145,10 @@ function directives(lines: readonly string[]): Pick<Dockerfile, "token" | "synta
   return { token: found.get("escape") ?? "\\", syntax: first("syntax"), check: first("check") };
 }
 
-/** Gives the line without the token at its end, by which it goes on; undefined where there is none, or it is escaped. */
+/**
+ * Returns a function that strips the continuation token from a line, or returns undefined if the token is absent or
+ * escaped.
+ */
 function continuation(token: string): (line: string) => string | undefined {
   return (line) => {
     const bare = line.replace(/[ \t]+$/, "");
@@ -190,7 +193,7 @@ export function split(text: string, token: string): Head {
   return { keyword, flags, rest: args.slice(at).trim() };
 }
 
-/** The here-documents that an instruction begins. Only RUN, COPY and ADD have any, and none in the form of a JSON list. */
+/** Returns the here-documents that an instruction opens. Only RUN, COPY and ADD have them, and not in JSON form. */
 function heads({ keyword, rest }: Head, text: string): Omit<HereDocument, "content">[] {
   if (!text.includes("<<")) return [];
   const inner = /^onbuild$/i.test(keyword) ? split(rest, "\\") : { keyword, rest };
@@ -216,7 +219,7 @@ export function hereDocument(word: string): Omit<HereDocument, "content"> | unde
 
 export const chomped = (content: string): string => content.replace(/^\t+/gm, "");
 
-/** The strings of a JSON list; undefined where the text is none. */
+/** Parses a JSON array of strings. Returns undefined if the text is not a JSON array. */
 export function jsonList(text: string): string[] | undefined {
   if (!text.trimStart().startsWith("[")) return undefined;
   let value: unknown;

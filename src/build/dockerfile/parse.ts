@@ -1,10 +1,10 @@
-/** From the text of a Dockerfile to its stages. What it says wrong is told in BuildKit's words, with its line. Pure. */
+/** Parses a Dockerfile into stages. Errors have BuildKit's messages and a line number. Pure. */
 import { invalid, messageOf } from "../../base/errors.ts";
 import { parseDuration } from "../../base/time/duration.ts";
 import type {
-  DockerfileCommand,
   CommandLine,
   Copy,
+  DockerfileCommand,
   Healthcheck,
   NamedValue,
   ParsedDockerfile,
@@ -118,7 +118,7 @@ function commandLine({ rest }: Pick<Instruction, "rest">): CommandLine {
   return list ? { shell: false, args: list } : { shell: true, args: rest === "" ? [] : [rest] };
 }
 
-/** Words whose quotes stay: variables are put in later. */
+/** Splits text into words and preserves quotes, because variables are expanded later. */
 export function quotedWords(text: string, token: string): string[] {
   const words: string[] = [];
   let word: string | undefined;
@@ -141,7 +141,7 @@ export function quotedWords(text: string, token: string): string[] {
   return words;
 }
 
-/** "ENV name=value …", or "ENV name value" of old. */
+/** Parses "ENV name=value …" or the legacy "ENV name value". */
 function pairsOf(source: Instruction, token: string): NamedValue[] {
   const command = source.keyword.toUpperCase();
   const words = atLeastOne(source, quotedWords(source.rest, token));
@@ -238,12 +238,12 @@ function onbuildOf(source: Instruction): DockerfileCommand {
   if (trigger === "") throw invalid("ONBUILD requires at least one argument");
   if (trigger === "ONBUILD") throw invalid("Chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed");
   if (trigger === "FROM" || trigger === "MAINTAINER") throw invalid(`${trigger} isn't allowed as an ONBUILD trigger`);
-  // Kept as text, to be read by the build that it belongs to.
+  // The trigger is stored as text and parsed by the build that runs it.
   const whole = source.text.replace(/^\s*onbuild\s*/i, "");
   return { kind: "onbuild", value: [whole, ...documents.map(({ content, name }) => content + name)].join("\n") };
 }
 
-/** Nanoseconds of an option of HEALTHCHECK; 0 where it is not there. */
+/** Parses a HEALTHCHECK duration into nanoseconds; 0 if it is absent. */
 function duration(name: string, text: string): number {
   if (text === "") return 0;
   const ms = parseDuration(text);

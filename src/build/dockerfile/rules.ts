@@ -1,4 +1,4 @@
-/** BuildKit's checks of Dockerfiles: their names, what they are about, and where to read more. */
+/** BuildKit's Dockerfile lint rules: names, descriptions and documentation URLs. */
 import { invalid } from "../../base/errors.ts";
 
 const ROOT = "https://docs.docker.com/go/dockerfile/rule/";
@@ -35,12 +35,12 @@ const checks = {
 
 export type RuleName = keyof typeof checks;
 
-/** Those that are made only when they are asked for. */
+/** Rules that only run when enabled explicitly. */
 const experimental: readonly string[] = ["CopyIgnoredFile", "InvalidDefinitionDescription"] satisfies RuleName[];
 
 export const aboutRule = (name: RuleName): string => checks[name];
 
-/** "JSONArgsRecommended" stands at "json-args-recommended". */
+/** Returns a rule's documentation URL: "JSONArgsRecommended" is at "json-args-recommended". */
 export const addressOf = (name: RuleName): string =>
   name === "InvalidBaseImagePlatform"
     ? ""
@@ -54,7 +54,9 @@ export interface CheckOptions {
 
 const known = ["skip", "error", "experimental"];
 
-/** What "# check=skip=…;error=true;experimental=…" says, and the build argument BUILDKIT_DOCKERFILE_CHECK in its place. */
+/**
+ * Parses "# check=skip=…;error=true;experimental=…", or the BUILDKIT_DOCKERFILE_CHECK build argument that overrides it.
+ */
 export function readCheckOptions(text: string): CheckOptions {
   const said = new Map<string, string>();
   for (const part of text.split(";").filter((one) => one.trim() !== "")) {

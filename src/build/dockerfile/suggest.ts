@@ -1,9 +1,9 @@
-/** Guesses at words that are spelled wrong. Pure. */
+/** Suggests corrections for misspelled words. Pure. */
 
 /** " (did you mean FROM?)" */
 export const hint = (name: string | undefined, sign = ""): string => (name ? ` (did you mean ${sign}${name}?)` : "");
 
-/** The word that somebody meant, as BuildKit guesses it: less than three letters away. */
+/** Returns the closest known word with an edit distance below three, as BuildKit does. */
 export function nearest(word: string, known: readonly string[]): string | undefined {
   if (known.includes(word)) return undefined;
   let [best, least]: [string | undefined, number] = [undefined, 3];

@@ -1,8 +1,8 @@
-/** Which variables a text asks for. Pure. */
+/** Finds the variables that a text references. Pure. */
 import { expandWord } from "./expand.ts";
 
 export interface Usage {
-  /** "" where the text cannot be read: the build tells of it. */
+  /** "" if the text cannot be expanded; the build reports that error. */
   readonly result: string;
   readonly found: ReadonlySet<string>;
   readonly missing: ReadonlySet<string>;

@@ -1,4 +1,6 @@
-/** Names of files are bytes, which need not be UTF-8: inside here a path is a string with one character per byte. */
+/**
+ * File names are bytes and need not be UTF-8, so paths are represented as Latin-1 strings with one character per byte.
+ */
 
 export type Raw = string;
 

@@ -1,14 +1,17 @@
-/** Digests of what a COPY takes: by names, modes, owners, attributes and contents. Times do not count: a touched file is the same one. */
+/**
+ * Computes the digest of a COPY's sources from names, modes, owners, extended attributes and contents. Timestamps are
+ * ignored.
+ */
 import { createHash, type Hash, hash } from "node:crypto";
 import { createReadStream, readFileSync, readlinkSync, type Stats } from "node:fs";
+import { createYielder } from "../../base/yield.ts";
 import { copiedAttributes } from "../../runtime/libc.ts";
-import { breather } from "./breath.ts";
-import type { Patterns } from "./patterns.ts";
 import { place, type Raw, rawOf } from "./byte-paths.ts";
+import type { Patterns } from "./patterns.ts";
 import type { Selected } from "./select.ts";
 import type { Node, Tree } from "./tree.ts";
 
-/** Read whole; larger ones as a stream. */
+/** Files up to this size are read whole; larger ones are streamed. */
 const SMALL = 1024 * 1024;
 
 export interface DigestOptions {
@@ -20,9 +23,9 @@ export interface DigestOptions {
 
 export async function digestOf(tree: Tree, selected: readonly Selected[], options: DigestOptions): Promise<string> {
   const total = createHash("sha256");
-  const breath = breather(options.signal);
+  const maybeYield = createYielder(options.signal);
   const add = async (target: Raw, path: Raw, node: Node, above?: readonly boolean[]): Promise<void> => {
-    await breath();
+    await maybeYield();
     const { stat } = node;
     total.update(headOf(target, node), "latin1");
     if (stat.isFile()) total.update(options.known(path) ?? (await contentOf(node, options.signal)));

@@ -1,6 +1,6 @@
 /**
- * One pattern of file names, matched character by character as in Go. It is no regular expression, because V8's linear engine
- * knows only UTF-16 code units and its usual one can take exponential time. Pure.
+ * Matches one glob pattern character by character, as Go does. It avoids regular expressions, because V8's linear
+ * engine only handles UTF-16 code units and its backtracking engine can take exponential time. Pure.
  */
 import { invalid } from "../../base/errors.ts";
 import { type Raw, rawOf } from "./byte-paths.ts";

@@ -1,38 +1,41 @@
 /**
- * Which files of a layer have names outside of it: what lies in a client's mirror, or in another layer, is linked into new ones,
- * and one image must not get a file twice that way.
+ * Finds the files of a layer that have hard links outside it. Files from a context mirror or another layer are
+ * hard-linked into new layers, and the same inode must not enter one image twice.
  */
 import { lstatSync, readdirSync } from "node:fs";
 import { place, type Raw } from "./byte-paths.ts";
 
-/** Layers that are known at once. */
-const MOST = 100;
-/** Looked for once in each layer: nobody but the builder gives a file of a layer another name. */
+/** Maximum number of cached layers. */
+const MAX_CACHED_LAYERS = 100;
+/** Each layer is scanned once, because only the builder creates links to its files. */
 const known = new Map<Raw, ReadonlySet<number>>();
-/** Layers that are looked through now. */
-const looking = new Set<{ readonly layer: Raw; changed: boolean }>();
+/** Scans in progress. */
+const scanning = new Set<{ readonly layer: Raw; changed: boolean }>();
 
-/** The numbers of their inodes. */
-export async function sharedFiles(layer: Raw, breath: () => Promise<void> | undefined): Promise<ReadonlySet<number>> {
+/** Returns the inode numbers of the layer's files that have outside links. */
+export async function sharedFiles(
+  layer: Raw,
+  maybeYield: () => Promise<void> | undefined,
+): Promise<ReadonlySet<number>> {
   const before = known.get(layer);
   if (before) return before;
   const look = { layer, changed: false };
-  looking.add(look);
+  scanning.add(look);
   try {
-    const found = await lookedThrough(layer, breath);
-    if (known.size >= MOST) known.clear();
+    const found = await scan(layer, maybeYield);
+    if (known.size >= MAX_CACHED_LAYERS) known.clear();
     if (!look.changed) known.set(layer, found);
     return found;
   } finally {
-    looking.delete(look);
+    scanning.delete(look);
   }
 }
 
-async function lookedThrough(layer: Raw, breath: () => Promise<void> | undefined): Promise<Set<number>> {
+async function scan(layer: Raw, maybeYield: () => Promise<void> | undefined): Promise<Set<number>> {
   const found = new Set<number>();
   const dirs = [layer];
   for (let dir = dirs.pop(); dir !== undefined; dir = dirs.pop()) {
-    await breath();
+    await maybeYield();
     for (const entry of readdirSync(place(dir), { encoding: "latin1", withFileTypes: true })) {
       const at = `${dir}/${entry.name}`;
       if (entry.isDirectory()) dirs.push(at);
@@ -44,8 +47,8 @@ async function lookedThrough(layer: Raw, breath: () => Promise<void> | undefined
   return found;
 }
 
-/** A file gets another name: what is known of its layer is no longer all. */
+/** Invalidates the cached scan of a layer when one of its files gets a new link. */
 export function recordHardlinks(at: Raw): void {
   for (const layer of known.keys()) if (at.startsWith(`${layer}/`)) known.delete(layer);
-  for (const look of looking) if (at.startsWith(`${look.layer}/`)) look.changed = true;
+  for (const look of scanning) if (at.startsWith(`${look.layer}/`)) look.changed = true;
 }

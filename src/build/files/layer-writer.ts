@@ -1,7 +1,7 @@
 /**
- * Puts files into an open layer. The layer is no image yet and nobody else writes to it, so it is written where it lies, not
- * through a mount: a file that keeps its owner and mode is linked, not copied. What a link of the image leads to is found by
- * the link's text (`Tree`), and every directory that is written into was seen to be one.
+ * Writes files into an open layer. The layer has no other writer, so it is written directly rather than through a
+ * mount, and a file that keeps its owner and mode is hard-linked instead of copied. Symbolic links in the image are
+ * resolved by `Tree`, and every directory that is written to has been verified to be a directory.
  */
 import {
   chmodSync,
@@ -20,17 +20,17 @@ import {
 } from "node:fs";
 import { posix } from "node:path";
 import { errnoOf, invalid } from "../../base/errors.ts";
+import { createYielder } from "../../base/yield.ts";
 import { copyAttributes, makeNode } from "../../runtime/libc.ts";
 import type { OpenLayer } from "../../runtime/types.ts";
-import { breather } from "./breath.ts";
-import type { Above, Patterns } from "./patterns.ts";
 import { place, type Raw, rawOf, shown } from "./byte-paths.ts";
-import type { Selected } from "./select.ts";
 import { recordHardlinks, sharedFiles } from "./hardlinks.ts";
+import type { Above, Patterns } from "./patterns.ts";
+import type { Selected } from "./select.ts";
 import { type Node, Tree } from "./tree.ts";
 
-/** Copying as many files takes no longer than looking through an image. */
-const FEW = 500;
+/** Copying this many files is no slower than scanning an image for hard links. */
+const MIN_FILES_FOR_SCAN = 500;
 
 export const SETGID = 0o2000;
 
@@ -40,11 +40,11 @@ export interface Owner {
 }
 
 export interface PutOptions {
-  /** Absent: each file keeps its own. */
+  /** Undefined preserves each file's owner. */
   readonly owner: Owner | undefined;
-  /** The mode that a file gets in place of its own. */
+  /** Overrides each file's mode. */
   readonly mode: ((stat: Stats) => number) | undefined;
-  /** Of the directories that are created on the way to the destination. */
+  /** Owner and mode of the parent directories that are created for the destination. */
   readonly made?: { readonly owner: Owner | undefined; readonly mode: number | undefined };
   readonly exclude: Patterns;
   readonly signal: AbortSignal;
@@ -56,16 +56,16 @@ export class LayerFileWriter {
   readonly #image: Tree;
   /** Directories that are in the layer itself. */
   readonly #made = new Set<Raw>([""]);
-  /** Those of them that the image below has not. */
+  /** The subset of those that the lower layers do not have. */
   readonly #fresh = new Set<Raw>();
   readonly #link: boolean;
   /** Inodes that were linked into this layer. */
   readonly #taken = new Set<number>();
-  /** Those that the image has and others too; unknown until it pays to look for them. */
+  /** Inodes that the image shares with others. Undefined until the scan is worth its cost. */
   #shared: readonly ReadonlySet<number>[] | undefined;
   #copied = 0;
 
-  /** `link: false` where somebody will write into the files. */
+  /** Pass `link: false` if the files will be modified. */
   constructor(layer: OpenLayer, { link = true } = {}) {
     this.#link = link;
     this.#upper = rawOf(layer.upper);
@@ -73,22 +73,22 @@ export class LayerFileWriter {
     this.#image = new Tree([layer.upper, ...layer.lower], true);
   }
 
-  /** Files of one COPY; `dest` is absolute, and a directory if it ends with a slash. */
+  /** Writes the files of one COPY. `dest` is absolute, and is a directory if it ends with a slash. */
   async put(tree: Tree, selected: readonly Selected[], dest: string, options: PutOptions): Promise<void> {
     for (const one of selected) await this.#put(tree, one, dest, options);
   }
 
   async #put(tree: Tree, selected: Selected, dest: string, options: PutOptions): Promise<void> {
-    const breath = breather(options.signal);
+    const maybeYield = createYielder(options.signal);
     const { exclude } = options;
     const { target, node, parents, itself = false } = selected;
-    /** Files that have several names in the source, by the first of them here. */
+    /** Maps hard-linked source files to their first path in this layer. */
     const names = new Map<string, Raw>();
-    /** Their times are those of the source when nothing is put into them any more: else no two builds give the same layer. */
+    /** Directory timestamps are restored after all entries are written, so that layers are reproducible. */
     const directories = new Map<Raw, Stats>();
     const contents = async (dir: Node, at: Raw, below: Raw, above: Above | undefined, make: () => void) => {
       for (const name of tree.names(dir)) {
-        await breath();
+        await maybeYield();
         const path = below === "" ? name : `${below}/${name}`;
         const excluded = exclude.match(path, above);
         const child = tree.child(dir, name);
@@ -97,12 +97,12 @@ export class LayerFileWriter {
         const place = at === "" ? name : `${at}/${name}`;
         if (!directory) {
           make();
-          if (this.#copied === FEW) await this.#look(breath);
+          if (this.#copied === MIN_FILES_FOR_SCAN) await this.#scanHardlinks(maybeYield);
           this.#file(place, child, options, names);
           continue;
         }
         let made = false;
-        // One that is left out is made for what is to be in it all the same.
+        // An excluded directory is still created if one of its entries is included.
         const enter = () => {
           if (made) return;
           make();
@@ -119,7 +119,7 @@ export class LayerFileWriter {
     for (const parent of above) this.#directory(posix.join(dir, parent.target), parent.node, options, false);
     const at = name === "" ? dir : posix.join(dir, name);
     if (!node.stat.isDirectory()) {
-      await breath();
+      await maybeYield();
       this.#file(at, node, options, names);
       return;
     }
@@ -129,11 +129,11 @@ export class LayerFileWriter {
       lutimesSync(this.#path(path), atimeMs / 1000, mtimeMs / 1000);
   }
 
-  /** A file by its text: a here-document, or something that was fetched. */
+  /** Writes a file from memory: a here-document or fetched content. */
   write(dest: string, name: string, data: string | Uint8Array, options: Omit<PutOptions, "exclude" | "signal">): void {
     const [dir, last] = this.#destination(dest, rawOf(name), undefined, false, options);
     const at = posix.join(dir, last);
-    this.#room(at);
+    this.#removeExisting(at);
     const path = this.#path(at);
     writeFileSync(path, data, { mode: 0o644, flag: "wx" });
     const stat = lstatSync(path);
@@ -142,19 +142,19 @@ export class LayerFileWriter {
     chmodSync(path, options.mode?.(stat) ?? 0o644);
   }
 
-  /** A directory with all above it; what is there stays as it is. Gives its path in the image. */
+  /** Creates a directory and its parents, leaving existing ones unchanged. Returns its path in the image. */
   directory(path: string, owner: Owner | undefined): Raw {
     return this.#make(this.#image.resolve(rawOf(path)).path, owner);
   }
 
-  /** No part of `path` is a link. */
+  /** `path` must not contain symbolic links. */
   #make(path: Raw, owner: Owner | undefined, mode = 0o755): Raw {
     let at: Raw = "";
     for (const part of path.split("/").filter(Boolean)) {
       const next = posix.join(at, part);
       const found = this.#image.find(next, false)?.node;
       if (found && !found.stat.isDirectory()) {
-        throw invalid(`cannot make directory /${shown(path)}: /${shown(next)} is a file`);
+        throw invalid(`cannot create directory /${shown(path)}: /${shown(next)} is a file`);
       }
       if (!found) {
         this.#enter(at);
@@ -175,7 +175,10 @@ export class LayerFileWriter {
     return place(`${this.#upper}/${at}`);
   }
 
-  /** Where something goes: the directory, which is made, and the name in it. `itself`: a directory keeps its name. */
+  /**
+   * Creates the destination directory and returns it with the name to use in it. With `itself`, a directory keeps its
+   * name.
+   */
   #destination(
     dest: string,
     target: Raw,
@@ -191,7 +194,7 @@ export class LayerFileWriter {
     return [this.#make(parentOf(path), made?.owner, made?.mode), posix.basename(path)];
   }
 
-  /** Makes sure that the layer itself has a directory of the image, with all that is to be said of it. */
+  /** Copies a directory of the image up into this layer, with its metadata. */
   #enter(dir: Raw): void {
     if (this.#made.has(dir)) return;
     this.#enter(parentOf(dir));
@@ -199,13 +202,13 @@ export class LayerFileWriter {
     if (!below?.stat.isDirectory()) throw invalid(`cannot copy to non-directory: /${shown(dir)}`);
     if (below.at !== `${this.#upper}/${dir}`) {
       mkdirSync(this.#path(dir), { mode: 0o700 });
-      this.#dress(dir, below, below.stat, below.stat.mode);
+      this.#applyMetadata(dir, below, below.stat, below.stat.mode);
     }
     this.#made.add(dir);
   }
 
-  /** Owner, mode, attributes and times, in the order in which one does not undo the other. */
-  #dress(at: Raw, from: Node, owner: Owner, mode: number): void {
+  /** Sets owner, mode, extended attributes and timestamps, in an order in which none resets another. */
+  #applyMetadata(at: Raw, from: Node, owner: Owner, mode: number): void {
     const path = this.#path(at);
     lchownSync(path, owner.uid, owner.gid);
     if (!from.stat.isSymbolicLink()) {
@@ -215,7 +218,7 @@ export class LayerFileWriter {
     lutimesSync(path, from.stat.atimeMs / 1000, from.stat.mtimeMs / 1000);
   }
 
-  /** One that is there gets what the new one has to say of itself, if that is wanted. */
+  /** Creates a directory. With `again`, an existing directory gets the source's metadata. */
   #directory(at: Raw, node: Node, { owner, mode }: PutOptions, again = true): void {
     const there = this.#image.find(at, false)?.node;
     if (there && !there.stat.isDirectory()) throw invalid(`cannot copy to non-directory: /${shown(at)}`);
@@ -227,12 +230,12 @@ export class LayerFileWriter {
       mkdirSync(this.#path(at), { mode: 0o700 });
       this.#fresh.add(at);
     }
-    this.#dress(at, node, owner ?? node.stat, mode?.(node.stat) ?? node.stat.mode);
+    this.#applyMetadata(at, node, owner ?? node.stat, mode?.(node.stat) ?? node.stat.mode);
     this.#made.add(at);
   }
 
-  /** What the layer has at the place of a file goes. */
-  #room(at: Raw): void {
+  /** Removes the layer's existing entry at a file's path. */
+  #removeExisting(at: Raw): void {
     const dir = parentOf(at);
     this.#enter(dir);
     const path = this.#path(at);
@@ -244,7 +247,7 @@ export class LayerFileWriter {
 
   #file(at: Raw, node: Node, { owner, mode }: PutOptions, names: Map<string, Raw>): void {
     const { stat } = node;
-    this.#room(at);
+    this.#removeExisting(at);
     const path = this.#path(at);
     const wanted = mode && !stat.isSymbolicLink() ? mode(stat) : stat.mode;
     const same =
@@ -262,20 +265,21 @@ export class LayerFileWriter {
     } else if (stat.isSymbolicLink()) symlinkSync(readlinkSync(place(node.at), { encoding: "buffer" }), path);
     else if (stat.isSocket()) return;
     else makeNode(path, stat.mode, stat.rdev);
-    this.#dress(at, node, owner ?? stat, wanted);
+    this.#applyMetadata(at, node, owner ?? stat, wanted);
   }
 
-  async #look(breath: () => Promise<void> | undefined): Promise<void> {
-    this.#shared ??= await Promise.all(this.#lower.map((layer) => sharedFiles(layer, breath)));
+  async #scanHardlinks(maybeYield: () => Promise<void> | undefined): Promise<void> {
+    this.#shared ??= await Promise.all(this.#lower.map((layer) => sharedFiles(layer, maybeYield)));
   }
 
   /**
-   * One file may have two names in the layers of an image only if it had them before: `mv a b` does nothing where both are
-   * the same file. So a file is linked once, and none that the image has already.
+   * Hard-links a file if that is safe. Two paths in an image may only share an inode if they did in the source, because
+   * `mv a b` does nothing when both are the same file. So each file is linked at most once, and never if the image
+   * already contains it.
    */
   #linked({ at }: Node, path: string | Buffer): boolean {
     if (this.#lower.some((layer) => at.startsWith(`${layer}/`))) return false;
-    // Asked now: another stage may have linked it a moment ago.
+    // Check now, because another stage may have just linked the file.
     const { ino, nlink } = lstatSync(place(at));
     const elsewhere = nlink > 1 && (this.#shared?.some((files) => files.has(ino)) ?? true);
     if (elsewhere || this.#taken.has(ino)) {
@@ -288,7 +292,7 @@ export class LayerFileWriter {
       recordHardlinks(at);
       return true;
     } catch (error) {
-      // Another file system, or one without links.
+      // The file is on another file system, or the file system has no hard links.
       if (["EXDEV", "EPERM", "EMLINK"].includes(errnoOf(error) ?? "")) return false;
       throw error;
     }

@@ -1,11 +1,11 @@
-/** Patterns of file names, as .dockerignore, `--exclude` and the sources of COPY have them. Pure. */
+/** File name patterns for .dockerignore, `--exclude` and COPY sources. Pure. */
 import { posix } from "node:path";
 import { invalid } from "../../base/errors.ts";
 import { encodingProblem } from "../dockerfile/encoding.ts";
-import { globMatcher } from "./glob.ts";
 import { type Raw, shown } from "./byte-paths.ts";
+import { globMatcher } from "./glob.ts";
 
-/** The lines of a .dockerignore that count. */
+/** Returns the patterns of a .dockerignore, without comments and blank lines. */
 export function ignoreLines(text: string): string[] {
   return text
     .replace(/^\uFEFF/, "")
@@ -31,12 +31,12 @@ interface Pattern {
   readonly test: (path: Raw) => boolean;
 }
 
-/** What each pattern says of the directory that is gone through: what holds for it holds for all below. */
+/** Each pattern's match result for the parent directory. A match applies to everything below it. */
 export type Above = readonly boolean[];
 
 export class Patterns {
   readonly #patterns: readonly Pattern[];
-  /** Whether something below an excluded directory may be taken all the same. */
+  /** Whether an exception pattern may include a path below an excluded directory. */
   readonly hasExceptions: boolean;
 
   constructor(lines: readonly string[]) {
@@ -56,7 +56,7 @@ export class Patterns {
     return this.#patterns.length === 0;
   }
 
-  /** Whether a path is meant. `above` is what was said of its directory; the last pattern that fits decides. */
+  /** Matches a path. `above` is the result for its parent directory. The last matching pattern wins. */
   match(path: Raw, above?: Above): { matched: boolean; above: Above } {
     let matched = false;
     const found = this.#patterns.map(({ not, test }, index) => {
@@ -70,8 +70,8 @@ export class Patterns {
 
 export const hasWildcards = (path: string): boolean => /[*?[]/.test(path.replace(/\\[\s\S]/g, ""));
 
-/** One part of a path, between slashes. */
+/** Returns a matcher for one path component. */
 export const partMatcher = (part: Raw): ((name: Raw) => boolean) => globMatcher(shown(part));
 
-/** The pattern that fits this path alone. */
+/** Escapes a path so that it only matches itself. */
 export const literally = (path: string): string => path.replace(/[*?[\\]/g, "\\$&");

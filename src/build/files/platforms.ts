@@ -1,4 +1,4 @@
-/** The files of a result as the client gets them: a directory for each platform, or all in one. */
+/** Lays out exported files: one directory per platform, or all platforms merged. */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { invalid } from "../../base/errors.ts";

@@ -1,21 +1,21 @@
-/** The files that the sources of one COPY or ADD name, and the names that they get below its destination. */
+/** Resolves the sources of one COPY or ADD to files and their paths below the destination. */
 import { posix } from "node:path";
 import { notFound } from "../../base/errors.ts";
-import { type Above, hasWildcards, Patterns, partMatcher } from "./patterns.ts";
 import { type Raw, rawOf, shown } from "./byte-paths.ts";
+import { type Above, hasWildcards, Patterns, partMatcher } from "./patterns.ts";
 import type { Node, Tree } from "./tree.ts";
 
 export interface Selected {
-  /** Below the destination, "" for the destination itself: a directory's contents go there. */
+  /** Path relative to the destination. "" is the destination itself, which receives a directory's contents. */
   readonly target: Raw;
   readonly node: Node;
-  /** In the tree, links followed. */
+  /** Path in the tree, with symbolic links resolved. */
   readonly path: Raw;
-  /** Directories above it that come with it (`--parents`), the uppermost first. */
+  /** Parent directories that are copied too (`--parents`), outermost first. */
   readonly parents: readonly { readonly target: Raw; readonly node: Node }[];
-  /** Of a directory: it comes itself, and not only what is in it. */
+  /** Copy the directory itself, not only its contents. */
   readonly itself?: boolean;
-  /** What `--exclude` says of its target, where that has directories of its own. */
+  /** The `--exclude` match state of the target, if it has parent directories. */
   readonly above?: Above;
 }
 
@@ -37,7 +37,7 @@ function plain(tree: Tree, source: string, exclude: readonly string[]): Selected
     return [{ target: nameFor(found.node, unescaped(path)), ...found, parents: [] }];
   }
   const excluded = new Patterns(exclude);
-  // Docker goes to any depth only with `--parents`.
+  // Docker only matches `**` recursively with `--parents`.
   const parts = path.split("/").map((part) => (part === "**" ? "*" : part));
   return matches(tree, parts).flatMap((found) => {
     const node = tree.find(found, true);
@@ -51,7 +51,7 @@ function plain(tree: Tree, source: string, exclude: readonly string[]): Selected
 const unescaped = (path: Raw): Raw => path.replace(/\\([\s\S])/g, "$1");
 const nameFor = (node: Node, path: Raw): Raw => (node.stat.isDirectory() ? "" : posix.basename(path));
 
-/** Paths that fit, part by part; `**` is any number of directories. */
+/** Returns the paths that match component by component. `**` matches any number of directories. */
 function matches(tree: Tree, parts: readonly Raw[], from: Raw = ""): Raw[] {
   const found = new Set<Raw>();
   const walk = (at: Raw, rest: readonly Raw[]): void => {
@@ -82,7 +82,7 @@ function matches(tree: Tree, parts: readonly Raw[], from: Raw = ""): Raw[] {
   return [...found].sort();
 }
 
-/** `--parents`: names keep their directories, from "/./" on where the source has one. */
+/** Implements `--parents`: files keep their directories, starting at "/./" if the source contains it. */
 function withParents(tree: Tree, source: string): Selected[] {
   const pivot = source.indexOf("/./");
   const top = pivot < 0 ? "" : rawOf(posix.resolve("/", source.slice(0, pivot))).slice(1);
@@ -97,7 +97,7 @@ function withParents(tree: Tree, source: string): Selected[] {
   return selected;
 }
 
-/** With `--parents` patterns speak of the paths that files keep. */
+/** With `--parents`, exclude patterns apply to the preserved paths. */
 function without(selected: readonly Selected[], exclude: readonly string[]): Selected[] {
   const excluded = new Patterns(exclude);
   return selected.flatMap((one) => {

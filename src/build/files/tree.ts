@@ -1,6 +1,6 @@
 /**
- * Files of a context, or of an image: directories that lie one above the other as overlay has them, read without mounting.
- * A link is never followed but by its text, and never out of the tree.
+ * Reads the files of a context or image from a stack of directories with overlayfs semantics, without mounting them.
+ * Symbolic links are resolved in user space and cannot escape the tree.
  */
 import { lstatSync, readdirSync, readFileSync, readlinkSync, type Stats } from "node:fs";
 import { invalid } from "../../base/errors.ts";
@@ -11,9 +11,9 @@ const MAX_LINKS = 40;
 
 export interface Node {
   readonly stat: Stats;
-  /** Where it lies on this host. */
+  /** The path on this host. */
   readonly at: Raw;
-  /** Of a directory: all that are merged into it, topmost first. */
+  /** For a directory, all directories that are merged into it, topmost first. */
   readonly layers: readonly Raw[];
 }
 
@@ -22,7 +22,7 @@ const isWhiteout = (stat: Stats): boolean => stat.isCharacterDevice() && stat.rd
 
 export class Tree {
   readonly root: Node;
-  /** Of an image: whiteouts mean something. */
+  /** True for an image, in which whiteouts apply. */
   readonly #merged: boolean;
 
   /** `directories`: topmost first, as text. */
@@ -53,7 +53,7 @@ export class Tree {
     return first && { stat: first, at: layers[0] ?? "", layers };
   }
 
-  /** Sorted, as every machine sorts bytes. */
+  /** Returns the entry names in byte order, independent of locale. */
   names(dir: Node): Raw[] {
     const [only, ...more] = dir.layers;
     if (only !== undefined && more.length === 0 && !this.#merged) return list(only).sort();
@@ -65,18 +65,20 @@ export class Tree {
   read(path: string, limit: number): Buffer | undefined {
     const node = this.find(rawOf(path), true)?.node;
     if (!node?.stat.isFile()) return undefined;
-    if (node.stat.size > limit)
-      throw invalid(`${path} is too large: ${node.stat.size} bytes, at most ${limit} are read`);
+    if (node.stat.size > limit) throw invalid(`${path} is too large: ${node.stat.size} bytes, the limit is ${limit}`);
     return readFileSync(place(node.at));
   }
 
-  /** What a path leads to, and where that really is. Links in the middle are followed, the last one if it is wanted. */
+  /**
+   * Returns the node at a path and its resolved path. Intermediate links are always followed, the last one only with
+   * `followLast`.
+   */
   find(path: Raw, followLast: boolean): { path: Raw; node: Node } | undefined {
     const { path: found, node } = this.#follow(path, followLast, true);
     return node && { path: found, node };
   }
 
-  /** The same, links followed, for what is to be made: names that are not there yet stay as they are written. */
+  /** Like `find` with all links followed, for a path that is to be created. Missing components are kept as written. */
   resolve(path: Raw): { path: Raw; node: Node | undefined } {
     return this.#follow(path, true, false);
   }

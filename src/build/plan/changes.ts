@@ -1,4 +1,4 @@
-/** `docker commit --change` and `docker import --change`: the instructions of a Dockerfile that write no files. Pure. */
+/** Applies `docker commit --change` and `docker import --change`: Dockerfile instructions that write no files. Pure. */
 import { posix } from "node:path";
 import { invalid } from "../../base/errors.ts";
 import { hostPlatform } from "../../base/platform.ts";
@@ -23,13 +23,13 @@ export function applyChanges(base: ImageConfig, changes: readonly string[]): Ima
     },
     instructions.length,
   );
-  // Every built image gets a PATH, and ArgsEscaped with its CMD: nobody asked for them here.
+  // Unlike a build, a change must not add a default PATH or ArgsEscaped.
   draft.config.Env = [...(base.Env ?? [])];
   for (const source of instructions) {
     if (!allowed.test(source.keyword)) throw invalid(`${source.keyword.toLowerCase()} is not a valid change command`);
     planner.add({ ...parseCommand(source, token), source }, false);
   }
-  // A new entry point takes the command away; none at all does not.
+  // A new entrypoint resets the command, but an empty one does not.
   if (!draft.config.Entrypoint && base.Cmd) draft.config.Cmd ??= [...base.Cmd];
   const { WorkingDir } = draft.config;
   if (WorkingDir && WorkingDir !== base.WorkingDir) draft.config.WorkingDir = posix.resolve("/", WorkingDir);

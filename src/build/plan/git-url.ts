@@ -8,7 +8,7 @@ export interface Repository {
   /** "" for the default branch. */
   readonly ref: string;
   readonly subdir: string;
-  /** The commit that `ref` must be, or its start; "" for any. */
+  /** The commit that `ref` must resolve to, or a prefix of it; "" for any. */
   readonly checksum: string;
   readonly keepGitDir: boolean | undefined;
   readonly submodules: boolean;

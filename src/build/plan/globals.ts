@@ -1,11 +1,11 @@
-/** What a Dockerfile's FROM lines know: the platform's arguments and those that are declared before the first of them. Pure. */
+/** Computes the variables available to FROM: the platform arguments and the ARGs before the first FROM. Pure. */
 import { messageOf } from "../../base/errors.ts";
 import type { ParsedDockerfile } from "../dockerfile/commands.ts";
 import { expandWord } from "../dockerfile/expand.ts";
 import { DockerfileError } from "../dockerfile/lines.ts";
 import { type Platform, platformArgs } from "./platform.ts";
 
-/** `given`: what the client says of an argument. `expand`: undefined from it leaves an argument without a value. */
+/** `given` returns the client's value for an argument. If `expand` returns undefined, the argument stays unset. */
 export function globalArgsOf(
   parsed: ParsedDockerfile,
   platform: Platform,
@@ -24,7 +24,7 @@ export function globalArgsOf(
   return known;
 }
 
-/** What they would be without the client's. One that insists on a value (`${NAME:?}`) has none then. */
+/** Returns the values without the client's overrides. An argument that requires a value (`${NAME:?}`) is then unset. */
 export const defaultArgsOf = (parsed: ParsedDockerfile, platform: Platform, target: string): Map<string, string> =>
   globalArgsOf(
     parsed,

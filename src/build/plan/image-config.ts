@@ -1,4 +1,4 @@
-/** The configuration of an image in the making: what each instruction that writes no files does to it. Pure. */
+/** The image configuration during a build, and helpers for the instructions that only change it. Pure. */
 import * as z from "zod";
 import { invalid } from "../../base/errors.ts";
 import { configJson } from "../../runtime/images/manifest.ts";
@@ -7,7 +7,7 @@ import type { Platform } from "./platform.ts";
 const strings = z.array(z.string());
 const flags = z.record(z.string(), z.looseObject({}));
 
-/** What others wrote and nobody here knows stays. */
+/** Unknown fields are preserved. */
 const configShape = z.looseObject({
   User: z.string().optional(),
   Env: strings.nullish(),
@@ -45,9 +45,9 @@ export interface ImageDraft {
   readonly platform: Platform;
   author: string;
   config: DraftConfig;
-  /** That of the base image, and from there on one for each instruction. */
+  /** The base image's history, followed by one entry per instruction. */
   readonly history: HistoryEntry[];
-  /** When the base image was made. */
+  /** When the base image was created. */
   readonly created: string | undefined;
 }
 
@@ -72,7 +72,7 @@ export function draftOf(bytes: Uint8Array): ImageDraft {
   };
 }
 
-/** For a stage that goes on from another: its triggers were that one's. */
+/** Returns the draft for a stage based on another stage, without the parent's ONBUILD triggers. */
 export const continued = (draft: ImageDraft): ImageDraft => {
   const { OnBuild, ...config } = structuredClone(draft.config);
   return { ...draft, config, history: [...draft.history] };
@@ -86,11 +86,11 @@ export function setEnv(config: DraftConfig, name: string, value: string): void {
   const at = env.findIndex((one) => one.startsWith(`${name}=`));
   if (at < 0) env.push(entry);
   else env[at] = entry;
-  // Of several the last one counts.
+  // If a name occurs several times, the last value wins.
   config.Env = env.filter((one, index) => at < 0 || index <= at || !one.startsWith(`${name}=`));
 }
 
-/** "8000-8002/tcp" and "ip:host:container" as EXPOSE takes them: "port/protocol" of each. */
+/** Expands an EXPOSE argument, such as "8000-8002/tcp" or "ip:host:container", to "port/protocol" entries. */
 export function exposedPorts(text: string): string[] {
   const [, range = "", protocol = "tcp"] = /^(?:.*:)?([^:/]*)(?:\/([^/]*))?$/.exec(text) ?? [];
   const wanted = protocol.toLowerCase() || "tcp";

@@ -1,4 +1,4 @@
-/** Options of `RUN --mount`, with BuildKit's rules and words. Pure. */
+/** Parses `RUN --mount` options, with BuildKit's rules and messages. Pure. */
 import { invalid } from "../../base/errors.ts";
 
 export interface RunMount {
@@ -6,15 +6,15 @@ export interface RunMount {
   /** A stage, an image or a named context; "" for the context. */
   readonly from: string;
   readonly source: string;
-  /** "" where its kind has a place of its own. */
+  /** "" for mount types that have a default target. */
   readonly target: string;
   readonly readonly: boolean;
-  /** Bytes of a tmpfs. */
+  /** Size of a tmpfs in bytes. */
   readonly size: number | undefined;
   readonly id: string;
   readonly sharing: "shared" | "private" | "locked";
   readonly required: boolean;
-  /** Of a secret: the variable that gets it. */
+  /** The environment variable that receives a secret. */
   readonly env: string | undefined;
   readonly mode: number | undefined;
   readonly uid: number | undefined;
@@ -133,7 +133,7 @@ function bytes(text: string): number {
   return Math.floor(Number(amount) * 1024 ** " kmgtp".indexOf(unit.toLowerCase() || " "));
 }
 
-/** Fields between commas; one in double quotes may have commas itself. */
+/** Splits comma-separated fields. A field in double quotes may contain commas. */
 export function csv(text: string): string[] {
   const fields: string[] = [];
   let at = 0;

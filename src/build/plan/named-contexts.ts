@@ -9,7 +9,10 @@ export interface NamedContext {
   readonly context: Context;
 }
 
-/** Names are compared as image references, so "org/app" is "docker.io/org/app:latest". One for the platform goes first. */
+/**
+ * Names are compared as image references, so "org/app" is "docker.io/org/app:latest". A platform-specific context takes
+ * precedence.
+ */
 export function namedContext(
   contexts: ReadonlyMap<string, Context> | undefined,
   name: string,

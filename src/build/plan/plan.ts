@@ -1,17 +1,17 @@
 /**
- * From a Dockerfile to what its build will do: which stages are needed, what they stand on, and every step of them. What
- * cannot be done is refused here, before the first step runs.
+ * Plans a build from a Dockerfile: the required stages, their bases and all their steps. Invalid or unsupported input
+ * is rejected here, before the first step runs.
  */
 import { posix } from "node:path";
 import { invalid, messageOf } from "../../base/errors.ts";
 import { parseReference } from "../../base/image-reference.ts";
 import type { DockerfileCommand, ParsedDockerfile, Stage, Written } from "../dockerfile/commands.ts";
 import { DockerfileError, readDockerfile } from "../dockerfile/lines.ts";
-import { hint, nearest } from "../dockerfile/suggest.ts";
 import { parseCommand } from "../dockerfile/parse.ts";
+import { hint, nearest } from "../dockerfile/suggest.ts";
 import type { BuildRequest, Context } from "../types.ts";
-import { continued, type ImageDraft, draftOf, emptyDraft } from "./image-config.ts";
 import { expandGlobal, globalArgsOf } from "./globals.ts";
+import { continued, draftOf, emptyDraft, type ImageDraft } from "./image-config.ts";
 import { type NamedContext, namedContext } from "./named-contexts.ts";
 import { formatPlatform, type Platform, parsePlatform } from "./platform.ts";
 import { StagePlanner, stepId } from "./stage.ts";
@@ -21,9 +21,9 @@ export interface PlanOptions {
   readonly request: Pick<BuildRequest, "target" | "buildArgs" | "allow" | "namedContexts"> &
     Partial<Pick<BuildRequest, "platforms">>;
   readonly platform: Platform;
-  /** The build has other plans beside this one, for other platforms. */
+  /** The build has further plans for other platforms. */
   readonly several?: boolean;
-  /** Finds a base image, or fetches it. `name`: what the Dockerfile calls it, where that is a context of the client. */
+  /** Finds or pulls a base image. `name` is its name in the Dockerfile, if it is a named context. */
   readonly image: (place: ImagePlace, platform: Platform, name?: string) => Promise<FoundImage>;
 }
 
@@ -31,7 +31,7 @@ export function planBuild(parsed: ParsedDockerfile, options: PlanOptions): Promi
   return new Planner(parsed, options).plan();
 }
 
-/** Where an image is. */
+/** The location of an image. */
 export type ImagePlace = Extract<Context, { kind: "image" | "layout" | "built" }>;
 
 const isImage = (context: Context): context is ImagePlace => ["image", "layout", "built"].includes(context.kind);
@@ -52,7 +52,7 @@ interface Planned {
   readonly plan: StagePlan;
   readonly args: ReadonlyMap<string, string>;
   readonly variables: ReadonlyMap<string, string>;
-  /** ONBUILD triggers for the stages that go on from this one. */
+  /** ONBUILD triggers for the stages that are based on this one. */
   readonly triggers: readonly string[];
 }
 
@@ -84,11 +84,11 @@ class Planner {
 
   async plan(): Promise<BuildPlan> {
     const { stages } = this.#parsed;
-    const { target: wanted, buildArgs } = this.#options.request;
-    const index = wanted === "" ? stages.length - 1 : this.#stageNamed(wanted, stages.length);
+    const { target: requested, buildArgs } = this.#options.request;
+    const index = requested === "" ? stages.length - 1 : this.#stageNamed(requested, stages.length);
     if (index === undefined) {
       const names = stages.map(({ name }) => name).filter(Boolean);
-      throw invalid(`target stage ${JSON.stringify(wanted)} could not be found${hint(nearest(wanted, names))}`);
+      throw invalid(`target stage ${JSON.stringify(requested)} could not be found${hint(nearest(requested, names))}`);
     }
     const target = (await this.#stage(index)).plan;
     const needed = await Promise.all([...this.#planned].sort(([a], [b]) => a - b).map(([, planned]) => planned));
@@ -115,7 +115,7 @@ class Planner {
     };
   }
 
-  /** A platform that the client names is the image's, whatever its last stage is based on. */
+  /** A platform that the client requested becomes the image's platform, regardless of the last stage's base. */
   #imagePlatform(own: Platform): Platform {
     if (!this.#options.request.platforms?.length) return own;
     const { os, architecture, variant } = this.#platform;
@@ -126,7 +126,7 @@ class Planner {
     return name === "" ? undefined : namedContext(this.#options.request.namedContexts, name, platform);
   }
 
-  /** A stage before `limit`, by name or number; the last of a name counts. */
+  /** Finds a stage before `limit` by name or index. If names repeat, the last one wins. */
   #stageNamed(name: string, limit: number): number | undefined {
     const found = this.#parsed.stages.findLastIndex((stage, at) => at < limit && stage.name === name.toLowerCase());
     if (found >= 0) return found;
@@ -144,12 +144,12 @@ class Planner {
     return planned;
   }
 
-  /** Steps of one platform are others than those of another. */
+  /** Distinguishes the steps of different platforms. */
   get #scope(): string {
     return this.#options.several ? `${formatPlatform(this.#platform)} ` : "";
   }
 
-  /** As steps are shown: "linux/arm64", "linux/amd64->arm64" for one that runs on another platform than its result will. */
+  /** Returns the platform label of a step: "linux/arm64", or "linux/amd64->arm64" for a cross build. */
   #shownPlatform(platform: Platform): string {
     if (!this.#options.several) return "";
     const [own, target] = [formatPlatform(platform), formatPlatform(this.#platform)];
@@ -263,7 +263,7 @@ class Planner {
   }
 
   #checkName(name: string, index: number): void {
-    // An image's id.
+    // The name is an image ID.
     if (/^[a-f0-9]{64}$/.test(name)) return;
     try {
       parseReference(name);
@@ -281,7 +281,7 @@ class Planner {
     return { ...parseCommand(source, token), source: { ...source, first, last } };
   }
 
-  /** What the `--from` of COPY and of mounts name, all fetched side by side. */
+  /** Resolves the `--from` sources of COPY and of mounts concurrently. */
   async #origins(
     commands: readonly (DockerfileCommand & Written)[],
     index: number,

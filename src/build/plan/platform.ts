@@ -1,9 +1,9 @@
-/** The arguments that tell a Dockerfile of platforms. Pure. */
+/** The predefined platform arguments of a Dockerfile. Pure. */
 import { formatPlatform, hostPlatform, type Platform } from "../../base/platform.ts";
 
 export { formatPlatform, hostPlatform as host, type Platform, parsePlatform } from "../../base/platform.ts";
 
-/** Those that are there without being declared before the first FROM. */
+/** Returns the arguments that are in global scope without a declaration. */
 export function platformArgs(target: Platform, stage: string): [name: string, value: string][] {
   const build = hostPlatform();
   return [

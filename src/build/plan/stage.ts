@@ -1,41 +1,41 @@
 /**
- * One stage, instruction by instruction: variables are put in, the configuration grows, and what writes files becomes a
- * piece of work. Nothing is done here.
+ * Plans one stage, instruction by instruction: expands variables, updates the image configuration, and turns
+ * instructions that write files into work items. Nothing is executed here.
  */
 import { createHash } from "node:crypto";
 import { posix } from "node:path";
 import { invalid, messageOf } from "../../base/errors.ts";
-import type { DockerfileCommand, Copy, Run, Written } from "../dockerfile/commands.ts";
+import type { Copy, DockerfileCommand, Run, Written } from "../dockerfile/commands.ts";
 import { expandWord, expandWords } from "../dockerfile/expand.ts";
-import { chomped, hereDocument, DockerfileError } from "../dockerfile/lines.ts";
-import { DEFAULT_PATH, type ImageDraft, exposedPorts, setEnv } from "./image-config.ts";
+import { chomped, DockerfileError, hereDocument } from "../dockerfile/lines.ts";
 import { literally } from "../files/patterns.ts";
 import { gitOf } from "./git-url.ts";
+import { DEFAULT_PATH, exposedPorts, type ImageDraft, setEnv } from "./image-config.ts";
 import { isSeeded, parseMount } from "./mounts.ts";
 import type { CopyWork, Origin, PlannedMount, RunWork, StepPlan, Work } from "./types.ts";
 
 export interface StageContext {
   readonly index: number;
-  /** "" where the only stage needs none. */
+  /** The stage's display name; "" if the only stage needs none. */
   readonly shown: string;
-  /** Its platform, where the build has several. */
+  /** The stage's platform, in a multi-platform build. */
   readonly where: string;
-  /** Goes before a step's text where that alone does not tell it from others. */
+  /** A prefix that distinguishes steps with identical text. */
   readonly scope: string;
-  /** The token by which a character is escaped. */
+  /** The escape character. */
   readonly token: string;
   readonly draft: ImageDraft;
-  /** Of the client, by name. */
+  /** The client's build arguments, by name. */
   readonly buildArgs: ReadonlyMap<string, string | undefined>;
-  /** Those before the first FROM, and the platform's. */
+  /** The arguments before the first FROM, and the platform arguments. */
   readonly globalArgs: ReadonlyMap<string, string>;
-  /** What a stage that this one goes on from has declared, and what all its variables are at its end. */
+  /** The parent stage's declared arguments, and all its variables at its end. */
   readonly inherited: ReadonlyMap<string, string>;
   readonly variables: ReadonlyMap<string, string>;
   readonly allow: readonly string[];
-  /** What `--from` names. */
+  /** Resolves a `--from` value. */
   readonly origin: (from: string) => Origin;
-  /** A context's path is used. */
+  /** Records that a context path is used. */
   readonly uses: (origin: Origin, path: string) => void;
   readonly asked: (arg: string) => void;
 }
@@ -45,7 +45,7 @@ const HISTORY = "buildkit.dockerfile.v0";
 export class StagePlanner {
   readonly #ctx: StageContext;
   readonly #draft: ImageDraft;
-  /** What RUN gets: the image's variables and the arguments. */
+  /** The environment of RUN: the image's variables and the arguments. */
   readonly #env = new Map<string, string>();
   /** Declared arguments. */
   readonly args: Map<string, string>;
@@ -164,7 +164,7 @@ export class StagePlanner {
         const args = this.#commandLine(command.shell, command.args);
         if (command.kind === "cmd") {
           config.Cmd = args;
-          // Of no meaning here, and in every image that Docker builds.
+          // This has no effect on Linux, but Docker sets it in every image that it builds.
           config.ArgsEscaped = true;
         } else {
           config.Entrypoint = args.length > 0 ? args : null;
@@ -245,7 +245,7 @@ export class StagePlanner {
     if (document && run.shell) {
       const content = document.chomp ? chomped(document.content) : document.content;
       if (!hereDocument(line)) {
-        // The shell reads them itself.
+        // The shell processes the here-documents itself.
         const whole = [line, ...run.documents.map((one) => one.content + one.name)].join("\n");
         args = this.#commandLine(true, [whole]);
       } else if (content.startsWith("#!")) {
@@ -294,7 +294,7 @@ export class StagePlanner {
     const directory = /(?:^|\/)\.{0,2}$/.test(written);
     const command = copy.kind.toUpperCase();
     const origin = this.#ctx.origin(copy.from);
-    // For `**` older clients send one level of directories, and do not tell their age.
+    // Older clients send only one directory level for `**`, and do not report their version.
     const sent = (source: string) => (copy.parents ? source.replace(/(?:^|\/)\*\*\/.*/, "") : source);
     for (const source of sources) if (!isRemote(source)) this.#ctx.uses(origin, sent(source));
     if (copy.kind === "copy" && sources.some(isRemote)) throw invalid("source can't be a URL for COPY");

@@ -1,4 +1,4 @@
-/** What a build will do, known whole before its first step runs. */
+/** The build plan, which is complete before the first step runs. */
 import type { BaseImage } from "../../runtime/types.ts";
 import type { ImageDraft } from "./image-config.ts";
 import type { RunMount } from "./mounts.ts";
@@ -6,7 +6,7 @@ import type { Platform } from "./platform.ts";
 
 export interface FoundImage extends BaseImage {
   readonly id: string;
-  /** In full form. */
+  /** The fully qualified reference. */
   readonly reference: string;
   readonly platform: Platform;
 }
@@ -25,25 +25,25 @@ export interface PlannedMount extends RunMount {
 export interface RunWork {
   readonly kind: "run";
   readonly args: readonly string[];
-  /** "NAME=value": those of the image, and the arguments that the stage has declared. */
+  /** "NAME=value" entries from the image and from the stage's declared arguments. */
   readonly env: readonly string[];
   readonly cwd: string;
   readonly user: string;
   readonly mounts: readonly PlannedMount[];
   readonly network: "default" | "none" | "host";
   readonly insecure: boolean;
-  /** A here-document that names its own interpreter: a file to be run. */
+  /** A here-document with a shebang line, which is executed as a file. */
   readonly script?: { readonly path: string; readonly content: string };
 }
 
 export interface CopyWork {
   readonly kind: "copy";
-  /** As ADD does it. */
+  /** Whether ADD semantics apply. */
   readonly add: boolean;
   readonly origin: Origin;
   readonly sources: readonly string[];
   readonly documents: readonly { readonly name: string; readonly content: string }[];
-  /** Absolute; a slash at its end counts. */
+  /** An absolute path. A trailing slash is significant. */
   readonly dest: string;
   readonly chown: string;
   readonly chmod: string;
@@ -55,7 +55,7 @@ export interface CopyWork {
   readonly unpack: boolean | undefined;
 }
 
-/** WORKDIR makes its directory. */
+/** WORKDIR creates its directory. */
 export interface DirectoryWork {
   readonly kind: "directory";
   readonly path: string;
@@ -66,16 +66,16 @@ export type Work = RunWork | CopyWork | DirectoryWork;
 
 export interface StepPlan {
   readonly id: string;
-  /** As BuildKit shows it. */
+  /** The name as BuildKit displays it. */
   readonly name: string;
-  /** The same without its platform: as the cache calls it, and the image. */
+  /** The name without the platform, used in the cache and the image. */
   readonly description: string;
   /** As it is written, on one line. */
   readonly text: string;
   readonly lines: { readonly first: number; readonly last: number };
-  /** Absent: it changes the configuration only. */
+  /** Absent if the step only changes the configuration. */
   readonly work?: Work;
-  /** Its place in the history of the image. */
+  /** The step's index in the image history. */
   readonly entry: number | undefined;
 }
 
@@ -90,22 +90,22 @@ export interface StagePlan {
     | { readonly kind: "image"; readonly image: FoundImage };
   readonly from: StepPlan;
   readonly steps: readonly StepPlan[];
-  /** Its arguments, as they are in the end. */
+  /** The final values of the stage's arguments. */
   readonly args: ReadonlyMap<string, string>;
-  /** What the image of this stage will say of itself. */
+  /** The image configuration of this stage. */
   readonly draft: ImageDraft;
 }
 
 export interface BuildPlan {
   readonly target: StagePlan;
-  /** Of the image; the steps of the target may run on another one. */
+  /** The image's platform. The target's steps may run on another one. */
   readonly platform: Platform;
   /** ARG before the first FROM. */
   readonly args: readonly StepPlan[];
-  /** Those that are needed, in their order. */
+  /** The required stages, in Dockerfile order. */
   readonly stages: readonly StagePlan[];
-  /** Arguments that the client gave and nobody asked for. */
+  /** Build arguments that the client passed and the Dockerfile does not use. */
   readonly unused: readonly string[];
-  /** Paths that are taken from each context, "" being the main one; undefined for all of it. */
+  /** The paths used from each context ("" is the main context); undefined means all. */
   readonly used: ReadonlyMap<string, readonly string[] | undefined>;
 }

@@ -1,4 +1,7 @@
-/** Files that ADD unpacks: a tar, compressed or not. What only looks like one is a file like others. */
+/**
+ * Detects and opens the archives that ADD unpacks: plain or compressed tar. Anything else is copied as an ordinary
+ * file.
+ */
 import { spawn } from "node:child_process";
 import { createReadStream } from "node:fs";
 import { PassThrough, pipeline, type Readable } from "node:stream";
@@ -15,7 +18,7 @@ const magics: readonly [hex: string, kind: "gzip" | "bzip2" | "xz" | "zstd"][] =
 ];
 const BLOCK = 512;
 
-/** Undefined for what is no archive. */
+/** Returns undefined if the file is not an archive. */
 export async function openArchive({ at, stat }: Node, signal: AbortSignal): Promise<Readable | undefined> {
   if (!stat.isFile() || stat.size < 10) return undefined;
   const head = await headOf(createReadStream(place(at), { end: BLOCK - 1, signal }));
@@ -38,13 +41,13 @@ async function headOf(stream: Readable): Promise<Buffer> {
       if (size >= BLOCK) break;
     }
   } catch (error) {
-    // Not compressed after all.
+    // The magic number matched, but the file is not compressed.
     if (!/^(?:Z_|ZSTD|ERR_)/.test(errnoOf(error) ?? "")) throw error;
   }
   return Buffer.concat(parts).subarray(0, BLOCK);
 }
 
-/** By the checksum that every header has. */
+/** Detects tar by the header checksum. */
 function isTar(head: Buffer): boolean {
   if (head.length < BLOCK) return false;
   const wanted = Number.parseInt(
@@ -64,13 +67,13 @@ function unpacked(file: Readable, kind: "gzip" | "bzip2" | "xz" | "zstd"): Reada
     return pipeline(file, unpack, () => {});
   }
   const child = spawn(kind, ["-dc"], { stdio: ["pipe", "pipe", "ignore"] });
-  // Node throws away the output of a child that ends before anybody reads it.
+  // Node discards the output of a child process that exits before a reader is attached.
   const out = new PassThrough();
   child.on("error", (error) => {
     file.destroy();
     out.destroy(errnoOf(error) === "ENOENT" ? notImplemented(`${kind} archives without ${kind} installed`) : error);
   });
-  // One that could not be started may have no pipes.
+  // A process that failed to spawn may have no pipes.
   if (child.pid === undefined) return out;
   pipeline(child.stdout, out, () => {});
   pipeline(file, child.stdin, () => {});

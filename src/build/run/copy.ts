@@ -1,13 +1,13 @@
-/** COPY, ADD and the directory of a WORKDIR: files put into an open layer. */
+/** Executes COPY, ADD and WORKDIR by writing files into an open layer. */
 import { posix } from "node:path";
 import type { Readable } from "node:stream";
 import { invalid } from "../../base/errors.ts";
 import { extract } from "../../engine/containers/files/extract.ts";
 import type { CommittedLayer, OpenLayer } from "../../runtime/types.ts";
-import { LayerFileWriter, type Owner, type PutOptions } from "../files/layer-writer.ts";
-import { digestOf } from "../files/digest.ts";
-import { Patterns } from "../files/patterns.ts";
 import { rawOf } from "../files/byte-paths.ts";
+import { digestOf } from "../files/digest.ts";
+import { LayerFileWriter, type Owner, type PutOptions } from "../files/layer-writer.ts";
+import { Patterns } from "../files/patterns.ts";
 import { type Selected, select } from "../files/select.ts";
 import { Tree } from "../files/tree.ts";
 import { isRemote } from "../plan/stage.ts";
@@ -20,7 +20,7 @@ import { modeOf, ownerOf } from "./owner.ts";
 import type { Fetched } from "./remote.ts";
 import type { RunEnvironment } from "./run.ts";
 
-/** The files of one COPY, found and fetched; their digest tells whether the step was done before. */
+/** The resolved and fetched files of one COPY. Their digest is part of the cache key. */
 export interface Gathered {
   /** In the order of the sources: a later one overwrites an earlier one. */
   readonly parts: readonly Part[];
@@ -33,13 +33,13 @@ interface Part {
   readonly selected: readonly Selected[];
 }
 
-/** What of a COPY or ADD comes from its origin, and is not fetched from elsewhere. */
+/** Returns the sources of a COPY or ADD that are not URLs. */
 export const localSources = ({ sources }: CopyWork): string[] => sources.filter((source) => !isRemote(source));
 
 export async function gather(job: BuildJob, work: CopyWork): Promise<Gathered> {
   const local = localSources(work);
   const nothing = { tree: new Tree([], false), known: () => undefined };
-  // A client sends no file that nobody asks for.
+  // A client only sends the files that are requested.
   const { tree, known } = local.length > 0 ? await job.source(work.origin) : nothing;
   const parts: Part[] = [];
   const remote: string[] = [];
@@ -71,7 +71,7 @@ export async function copyStep(
 ): Promise<CommittedLayer> {
   const layer = await job.work.open(ground.chain);
   try {
-    let composer = new LayerFileWriter(layer);
+    let writer = new LayerFileWriter(layer);
     const owner = ownerFor(work, layer.lower);
     const chosen = work.chown ? owner : undefined;
     const options: PutOptions = {
@@ -87,16 +87,16 @@ export async function copyStep(
       for (const one of selected) {
         const archive = unpacks ? await openArchive(one.node, job.signal) : undefined;
         if (!archive) {
-          await composer.put(tree, [one], dest, options);
+          await writer.put(tree, [one], dest, options);
           continue;
         }
-        composer.directory(dest, chosen);
+        writer.directory(dest, chosen);
         await unpackInto(job, layer, dest, archive, chosen);
-        // What the composer knew of the layer is no longer true: a directory may have become a link.
-        composer = new LayerFileWriter(layer, { link: false });
+        // The writer's cached view of the layer is stale: unpacking may have replaced a directory with a link.
+        writer = new LayerFileWriter(layer, { link: false });
       }
     }
-    for (const { name, content } of work.documents) composer.write(work.dest, name, content, options);
+    for (const { name, content } of work.documents) writer.write(work.dest, name, content, options);
     checkDestination(work, layer);
     return await job.work.commit(layer, ground.diffIds);
   } catch (error) {
@@ -105,7 +105,10 @@ export async function copyStep(
   }
 }
 
-/** Where it has become a file, each source took the place of the one before. */
+/**
+ * Rejects several sources if the destination became a file, because each source would have overwritten the previous
+ * one.
+ */
 function checkDestination({ add, sources, documents, dest }: CopyWork, { upper, lower }: OpenLayer): void {
   if (sources.length + documents.length < 2) return;
   const found = new Tree([upper, ...lower], true).find(rawOf(dest), true);
@@ -115,7 +118,7 @@ function checkDestination({ add, sources, documents, dest }: CopyWork, { upper, 
   );
 }
 
-/** What comes from the client is root's; what comes from an image keeps its owner. */
+/** Files from the client are owned by root; files from an image keep their owner. */
 function ownerFor({ chown, origin }: CopyWork, layers: readonly string[]): Owner | undefined {
   if (chown) return ownerOf(chown, layers);
   return origin.kind === "context" ? { uid: 0, gid: 0 } : undefined;
@@ -136,7 +139,9 @@ export async function directoryStep(
   }
 }
 
-/** Through a mount of the whole image: what an archive says of a directory that is a link there goes where that leads. */
+/**
+ * Unpacks through a mount of the whole image, so that archive entries follow the image's symbolic links to directories.
+ */
 async function unpackInto(
   job: BuildJob,
   layer: OpenLayer,

@@ -1,4 +1,4 @@
-/** What ADD, and a remote context, fetch themselves: files by HTTP and git repositories. */
+/** Fetches HTTP files and git repositories for ADD and for remote contexts. */
 
 import { createHash } from "node:crypto";
 import { createWriteStream, utimesSync } from "node:fs";
@@ -25,7 +25,7 @@ export async function fetchRemote(
   return await clone(job, { ...repository, checksum, keepGitDir: repository.keepGitDir ?? options.keepGitDir });
 }
 
-/** An answer that says yes, with its body still to be read. */
+/** Returns a successful response whose body has not been read yet. */
 export async function openUrl(url: URL, signal: AbortSignal, headers: OutgoingHttpHeaders = {}): Promise<Response> {
   const response = await send(url, { signal, headers }).catch((error: unknown) => {
     signal.throwIfAborted();

@@ -6,9 +6,9 @@ import { promisify } from "node:util";
 import { errnoOf, invalid, messageOf, notImplemented } from "../../base/errors.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { proxyEnvironment } from "../../runtime/registry/agents.ts";
+import { rawOf, shown } from "../files/byte-paths.ts";
 import { digestOf } from "../files/digest.ts";
 import { Patterns } from "../files/patterns.ts";
-import { rawOf, shown } from "../files/byte-paths.ts";
 import { Tree } from "../files/tree.ts";
 import type { Repository } from "../plan/git-url.ts";
 import { authorizationOf, type Fetched, type Fetching, gitSecrets, redacted } from "./remote.ts";
@@ -52,13 +52,13 @@ export async function clone(job: Fetching, repository: Repository): Promise<Fetc
   if (subdir !== "" && !found?.node.stat.isDirectory()) throw invalid(redacted(`subdir ${subdir} not found in ${url}`));
   const tree = found ? new Tree([shown(found.node.at)], false) : whole;
   const all = [{ target: "", node: tree.root, path: "", parents: [] }];
-  // The files of .git differ with every clone; the commit and the refs stand for them.
+  // The content of .git differs with every clone, so the digest uses the commit and refs instead.
   const exclude = new Patterns(keepGitDir ? [".git"] : []);
   const digest = await digestOf(tree, all, { known: () => undefined, exclude, signal: job.signal });
   return { name: posix.basename(url, ".git"), digest: digest + history, tree };
 }
 
-/** Variables of the environment: a command line would show the token to every user of the host. */
+/** Passes credentials in environment variables, because every user of the host can read a command line. */
 async function credentialsOf(job: Fetching, url: string, undo: AsyncDisposableStack): Promise<NodeJS.ProcessEnv> {
   if (!/^https?:/.test(url)) {
     const socket = await serveAgent(job, "default", undo);
@@ -67,7 +67,8 @@ async function credentialsOf(job: Fetching, url: string, undo: AsyncDisposableSt
   if (!URL.canParse(url)) throw invalid(redacted(`invalid URL: ${url}`));
   const header = await authorizationOf(job, gitSecrets(new URL(url)));
   if (header === undefined) return {};
-  // For this repository only, and not for its submodules; on GitHub one token serves all of them.
+  // The token is scoped to this repository and not sent to submodules, except on GitHub, where one token covers all of
+  // them.
   const scope = /^https:\/\/(?:www\.)?github\.com\//.exec(url)?.[0] ?? url;
   return {
     GIT_CONFIG_COUNT: "1",
@@ -77,10 +78,10 @@ async function credentialsOf(job: Fetching, url: string, undo: AsyncDisposableSt
 }
 
 function gitIn(job: Fetching, dir: string, url: string, credentials: NodeJS.ProcessEnv): Git {
-  // Neither the host's configuration nor a prompt.
+  // Ignore the host's git configuration and never prompt.
   const env = {
     PATH: process.env.PATH,
-    // Not where the repository's files are: one of them may be called .gitconfig.
+    // HOME must not be the checkout, which may contain a .gitconfig.
     HOME: job.directory(),
     GIT_CONFIG_NOSYSTEM: "1",
     GIT_CONFIG_GLOBAL: "/dev/null",
@@ -123,13 +124,13 @@ async function fetchRef(git: Git, { url, ref, keepGitDir }: Repository): Promise
     const own = [...tags.matchAll(/^(\w+)\t([^^\n]+)/gm)].filter(([, id]) => id === ref);
     await fetch(ref, ...own.map(([, , tag]) => `+${tag}:${tag}`));
   } catch {
-    // Not every server gives a commit by its id, and none by the start of it.
+    // Not every server allows fetching by commit ID, and none by an abbreviated ID.
     await git("fetch", "--quiet", "--tags", "origin");
   }
   return ref;
 }
 
-/** A branch goes before a tag of the same name, as in BuildKit. */
+/** A branch takes precedence over a tag of the same name, as in BuildKit. */
 async function fullName(git: Git, ref: string): Promise<string | undefined> {
   const listed = await git("ls-remote", "--symref", "--", "origin", ref);
   const names = listed.split("\n").map((line) => line.split("\t")[1]);

@@ -1,4 +1,4 @@
-/** What steps need of the host they run on, and of the build that they belong to. */
+/** The host and build dependencies of steps. */
 import type { KeyedMutex } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
 import type { Engine } from "../../engine/types.ts";
@@ -11,12 +11,12 @@ export interface BuildHost {
   readonly engine: Engine;
   readonly log: Logger;
   readonly paths: {
-    /** Survives reboots; on the disk that images are on. */
+    /** A persistent directory on the same file system as the images. */
     readonly root: string;
-    /** On a tmpfs: secrets lie here. */
+    /** A directory on a tmpfs, for secrets. */
     readonly run: string;
   };
-  /** One at a time for each key: what two builds want is made once. */
+  /** Locks by cache key, so that a step needed by two builds runs once. */
   readonly locks: KeyedMutex;
   now(): number;
 }
@@ -35,11 +35,11 @@ export interface BuildJob {
   readonly request: BuildRequest;
   readonly work: LayerWork;
   readonly signal: AbortSignal;
-  /** Ends what else goes on: one step has failed. */
+  /** Cancels the remaining work after a step has failed. */
   readonly cancel: (reason: unknown) => void;
   readonly tell: (event: BuildEvent) => void;
-  /** Waits until it is there. */
+  /** Resolves when the source is available. */
   readonly source: (origin: Origin) => Promise<FileSource>;
-  /** A new directory on the disk of the images, which goes with the build. */
+  /** Creates a temporary directory on the images' file system. It is removed when the build ends. */
   readonly directory: () => string;
 }

@@ -1,6 +1,6 @@
 /**
- * Places that a container is given to mount something on. Where the image has none they are made, and stay behind in what
- * the step wrote; an image shall not have them.
+ * Removes mount point stubs. The runtime creates mount points that the image lacks, and they would otherwise remain in
+ * the step's layer.
  */
 import { lstatSync, rmdirSync, unlinkSync } from "node:fs";
 import { posix } from "node:path";
@@ -11,7 +11,7 @@ import { Tree } from "../files/tree.ts";
 
 const always = ["/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 
-/** To be called before the step; gives what clears away after it. */
+/** Call this before the step. It returns the cleanup function to call afterwards. */
 export function recordStubs({ upper, lower }: OpenLayer, targets: readonly string[]): () => void {
   const before = new Tree([upper, ...lower], true);
   const missing = new Set<Raw>();
@@ -21,7 +21,7 @@ export function recordStubs({ upper, lower }: OpenLayer, targets: readonly strin
     }
   }
   return () => {
-    // What is deepest first; a link may have led elsewhere.
+    // Remove the deepest paths first. A symbolic link may have redirected a path.
     for (const path of [...missing].sort((a, b) => b.length - a.length)) {
       const found = new Tree([upper], false).find(path, true);
       if (found) remove(found.node.at, found.node.stat.isDirectory(), found.node.stat.size);
@@ -35,12 +35,12 @@ function remove(path: Raw, directory: boolean, size: number): void {
     if (directory) rmdirSync(place(path));
     else if (size === 0) unlinkSync(place(path));
   } catch (error) {
-    // The step put something there.
+    // The step wrote to the directory.
     if (errnoOf(error) !== "ENOTEMPTY" && errnoOf(error) !== "ENOENT") throw error;
   }
 }
 
-/** A directory that was only taken up for the sake of a stub goes, too. */
+/** Also removes a directory that was only copied up to hold a stub. */
 function unchanged(upper: string, lower: readonly string[], path: Raw): void {
   if (path === "." || path === "") return;
   const here = lstatSync(place(`${rawOf(upper)}/${path}`), { throwIfNoEntry: false });

@@ -1,4 +1,4 @@
-/** The `--mount`s of a RUN step, made ready on the host. */
+/** Prepares the `--mount`s of a RUN step on the host. */
 import { chmodSync, chownSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { invalid, notFound } from "../../base/errors.ts";
@@ -6,9 +6,9 @@ import { hexId } from "../../base/id.ts";
 import type { Mount } from "../../runtime/types.ts";
 import { builtinArgs } from "../builtin-args.ts";
 import type { CacheMounts } from "../cache/cache-mounts.ts";
+import { type Raw, rawOf, shown } from "../files/byte-paths.ts";
 import { LayerFileWriter } from "../files/layer-writer.ts";
 import { Patterns } from "../files/patterns.ts";
-import { type Raw, rawOf, shown } from "../files/byte-paths.ts";
 import type { Node } from "../files/tree.ts";
 import { isSeeded } from "../plan/mounts.ts";
 import type { PlannedMount } from "../plan/types.ts";
@@ -28,9 +28,10 @@ export async function prepareMounts(
   undo: AsyncDisposableStack,
 ): Promise<ReadyMounts> {
   const ready: ReadyMounts = { mounts: [], env: [] };
-  // All steps take caches in one order: else two would each wait for what the other has locked.
-  const turn = (mount: PlannedMount) => Buffer.from(mount.type === "cache" ? cacheMountName(job.request, mount) : "");
-  const ordered = planned.toSorted((a, b) => turn(a).compare(turn(b)));
+  // All steps lock caches in the same order, to avoid deadlocks.
+  const lockOrder = (mount: PlannedMount) =>
+    Buffer.from(mount.type === "cache" ? cacheMountName(job.request, mount) : "");
+  const ordered = planned.toSorted((a, b) => lockOrder(a).compare(lockOrder(b)));
   for (const mount of ordered) await makers[mount.type](job, mount, ready, undo, caches);
   return ready;
 }
@@ -66,11 +67,11 @@ async function bind(
   } else if (node.stat.isDirectory()) {
     const dir = job.directory();
     source = undo.use(mountLayers(run, layers, { upper: join(dir, "upper"), work: join(dir, "work") })).path;
-    // Overlay shows owner and mode of the directory that is written to.
+    // overlayfs shows the owner and mode of the upper directory.
     chownSync(source, node.stat.uid, node.stat.gid);
     chmodSync(source, node.stat.mode & 0o7777);
   } else {
-    // Written into a copy: the step may, and nobody else sees it.
+    // The step gets a private copy that it may modify.
     const dir = job.directory();
     await copyInto(job, dir, mount);
     source = join(dir, shown(posix.basename(found.path)));
@@ -93,7 +94,7 @@ async function copyInto(job: BuildJob, dir: string, mount: PlannedMount): Promis
   await composer.put(source.tree, [{ target, ...found, parents: [] }], "/", options);
 }
 
-/** One with another owner or mode is another cache, as in BuildKit. */
+/** As in BuildKit, a different owner or mode selects a different cache. */
 export function cacheMountName(request: BuildJob["request"], mount: PlannedMount): string {
   const { id, target, uid = 0, gid = 0, mode = 0o755 } = mount;
   const owned = uid === 0 && gid === 0 && mode === 0o755 ? "" : `,uid=${uid},gid=${gid},mode=${mode.toString(8)}`;
@@ -101,7 +102,7 @@ export function cacheMountName(request: BuildJob["request"], mount: PlannedMount
   return `${cacheNamespace && `${cacheNamespace}/`}${id || posix.normalize(target)}${owned}`;
 }
 
-/** Another seed gives another cache. */
+/** A different seed selects a different cache. */
 const SEED = ",from=";
 export const withoutSeed = (name: string): string => name.split(SEED, 1)[0] ?? name;
 

@@ -1,4 +1,4 @@
-/** The network of a RUN step: a sandbox of its own, on the network that the build asks for. */
+/** Sets up networking for a RUN step: its own sandbox on the network that the build requested. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { notFound, notImplemented } from "../../base/errors.ts";
@@ -11,7 +11,7 @@ export const hostnameOf = (request: BuildJob["request"]): string => builtinArgs(
 
 type Place = Pick<ContainerSpec, "netnsPath" | "etc">;
 
-/** What is made is given back by `undo`. */
+/** `undo` releases the resources. */
 export async function joinNetwork(
   { host, request }: BuildJob,
   id: string,

@@ -1,4 +1,4 @@
-/** Files of several layers at one place of the host, for as long as a step needs them there. */
+/** Mounts layer stacks on the host for the duration of a step. */
 import { existsSync, mkdirSync, readdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
@@ -11,8 +11,8 @@ export interface Mounted extends Disposable {
 }
 
 /**
- * What is written goes to `writable.upper`; without it nothing can be. Both are on one file system. One that can be
- * written to is for `await using`.
+ * Writes go to `writable.upper`; without `writable`, the mount is read-only. Both of its directories must be on one
+ * file system. Use a writable mount with `await using`.
  */
 export function mountLayers(
   run: string,
@@ -26,7 +26,7 @@ export function mountLayers(
     for (const dir of [writable.upper, writable.work]) mkdirSync(dir, { recursive: true, mode: 0o755 });
     options.push(`upperdir=${writable.upper}`, `workdir=${writable.work}`);
   }
-  // Overlay wants two directories at least where nothing can be written.
+  // A read-only overlay needs at least two lower directories.
   if (writable === undefined && layers.length === 1) mountWith("", layers[0] ?? "", path, ["bind"]);
   else if (writable === undefined && layers.length === 0) mountWith("tmpfs", "tmpfs", path, ["ro", "mode=755"]);
   else mountOverlay(layers.length > 0 ? layers : [path], options, path);
@@ -43,7 +43,7 @@ export function mountLayers(
   };
 }
 
-/** Several trees side by side, each in a directory of its own. */
+/** Mounts several trees, each in its own subdirectory. */
 export function mountSeveral(run: string, trees: ReadonlyMap<string, readonly string[]>): Mounted {
   const path = join(run, "mounts", hexId().slice(0, 16));
   const mounted: Mounted[] = [];
@@ -61,7 +61,7 @@ export function mountSeveral(run: string, trees: ReadonlyMap<string, readonly st
   return { path, [Symbol.dispose]: clear };
 }
 
-/** Lets go of what a daemon that was killed has left mounted: single places, and directories of several. */
+/** Unmounts what a killed daemon left behind: single mounts and directories of mounts. */
 export function clearMounts(run: string): void {
   const dir = join(run, "mounts");
   for (const name of existsSync(dir) ? readdirSync(dir) : []) {

@@ -1,4 +1,4 @@
-/** Who owns what COPY makes, and its modes. */
+/** Parses the `--chown` and `--chmod` options of COPY and ADD. */
 import type { Stats } from "node:fs";
 import { invalid } from "../../base/errors.ts";
 import { readInLayers } from "../../runtime/rootfs.ts";
@@ -7,8 +7,8 @@ import type { Owner } from "../files/layer-writer.ts";
 const numeric = /^\d{1,10}$/;
 
 /**
- * "user[:group]", names by the image's own account files. A number alone is that of the group, too. As in BuildKit, an unknown
- * user is root and an unknown group is the user's.
+ * Resolves "user[:group]" with the image's passwd and group files. A single number is also the group ID. As in
+ * BuildKit, an unknown user is root and an unknown group is the user's.
  */
 export function ownerOf(text: string, layers: readonly string[]): Owner {
   const [user = "", group = ""] = text.split(":", 2);
@@ -27,7 +27,7 @@ const permissions: Readonly<Record<string, number>> = { r: 0o444, w: 0o222, x: 0
 const shifts: Readonly<Record<string, number>> = { u: 6, g: 3, o: 0 };
 const STICKY = 0o1000;
 
-/** What `--chmod` makes of a mode: octal, or letters as chmod(1) of BSD has them ("u=rwX,go-w", "g=u"). */
+/** Parses `--chmod` into a function of the file's mode: octal, or symbolic as in BSD chmod(1) ("u=rwX,go-w", "g=u"). */
 export function modeOf(text: string): (stat: Pick<Stats, "mode" | "isDirectory">) => number {
   if (/^0*[0-7]{1,4}$/.test(text)) return () => Number.parseInt(text, 8);
   const actions = text.split(",").flatMap((clause) => {

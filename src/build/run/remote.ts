@@ -7,9 +7,9 @@ import type { BuildJob } from "./host.ts";
 export interface Fetched {
   readonly name: string;
   readonly digest: string;
-  /** Of a repository: its files. */
+  /** The files of a repository. */
   readonly tree?: Tree;
-  /** Where a single file lies, under `name`. */
+  /** The tree that contains a single file, under `name`. */
   readonly file?: Tree;
 }
 
@@ -18,7 +18,7 @@ export interface Fetching extends Pick<BuildJob, "signal" | "directory"> {
   readonly host: { readonly paths: { readonly run: string } };
 }
 
-/** A URL may have a token in it, and what a build says ends in logs that many read. */
+/** Masks credentials in URLs, because build output often ends up in widely readable logs. */
 export const redacted = (text: string): string => text.replace(/(https?:\/\/)[^\s/@]+@/g, "$1xxxxx@");
 
 type Secrets = readonly (readonly [id: string, header: (secret: string) => string])[];

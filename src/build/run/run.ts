@@ -1,4 +1,4 @@
-/** A RUN step: a container on an open layer, which becomes a layer of the image when its command has ended well. */
+/** Executes a RUN step in a container on an open layer, which becomes an image layer if the command succeeds. */
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -13,14 +13,14 @@ import { BuildFailure } from "../failure.ts";
 import type { RunWork, StepPlan } from "../plan/types.ts";
 import { missingEmulator } from "./emulator.ts";
 import type { BuildJob } from "./host.ts";
+import { recordStubs } from "./mountpoint-stubs.ts";
 import { prepareMounts } from "./mounts.ts";
 import { hostnameOf, joinNetwork } from "./network.ts";
-import { recordStubs } from "./mountpoint-stubs.ts";
 
 const KILL = 9;
 
 export interface RunEnvironment {
-  /** The chain of layers that a step stands on. */
+  /** The parent layer chain of a step. */
   readonly chain: string;
   readonly diffIds: readonly string[];
 }
@@ -64,7 +64,7 @@ export async function runStep(
     throw why === undefined ? error : invalid(why);
   });
   job.tell({ kind: "container", step: step.id, id });
-  tellOutput(job, step, process.io);
+  forwardOutput(job, step, process.io);
   const kill = () => void runtime.kill(id, KILL, { all: true }).catch(() => {});
   signal.addEventListener("abort", kill, { once: true });
   if (signal.aborted) kill();
@@ -80,8 +80,8 @@ export async function runStep(
   return await job.work.commit(layer, ground.diffIds);
 }
 
-/** A command waits for a client that is behind, as it would for a slow terminal. */
-function tellOutput({ request, signal, tell }: BuildJob, step: StepPlan, io: ProcessIo): void {
+/** Forwards the command's output. A slow client applies backpressure, as a slow terminal would. */
+function forwardOutput({ request, signal, tell }: BuildJob, step: StepPlan, io: ProcessIo): void {
   let isHeld = false;
   const release = () => {
     isHeld = false;
@@ -128,7 +128,10 @@ function scriptOf({ script }: RunWork, dir: string): Mount[] {
   return [{ type: "bind", source, target: script.path, readonly: true, options: [] }];
 }
 
-/** Given to every step without being declared, in both spellings, and no part of what makes one step another. */
+/**
+ * Proxy variables are passed to every step without a declaration, in upper and lower case, and are not part of the
+ * cache key.
+ */
 function proxies(args: ReadonlyMap<string, string | undefined>): string[] {
   return [...args].flatMap(([name, value]) =>
     /^(?:https?|ftp|no|all)_proxy$/i.test(name) && value

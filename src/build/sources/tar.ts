@@ -1,4 +1,4 @@
-/** A build context that comes as one tar stream, as the classic API has it: written to the disk as it comes. */
+/** Unpacks a build context that arrives as one tar stream, as in the classic API, directly to disk. */
 import { PassThrough, type Readable, Transform } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { extract } from "../../engine/containers/files/extract.ts";
@@ -7,7 +7,7 @@ import { prune } from "../files/prune.ts";
 import { Tree } from "../files/tree.ts";
 import type { Files, FileTree } from "../types.ts";
 
-/** `dir`: an empty directory, that of the build. */
+/** `dir` is an empty directory owned by the build. */
 export function tarFiles(archive: Readable, dir: string): Files {
   let received = 0;
   let written: Promise<void> | undefined;

@@ -1,6 +1,6 @@
 /**
- * Lifeguard's local health: 0 is healthy; the higher, the more this node doubts itself and the longer it waits
- * before it accuses others.
+ * Lifeguard's local health multiplier. 0 is healthy; a higher score means that this node may be degraded itself, so it
+ * waits longer before it suspects others.
  */
 export class Awareness {
   readonly #max: number;
@@ -19,7 +19,7 @@ export class Awareness {
     this.#score = Math.min(Math.max(0, this.#score + delta), this.#max - 1);
   }
 
-  /** Stretches a time-out by the score. */
+  /** Scales a timeout by the score. */
   scale(ms: number): number {
     return ms * (this.#score + 1);
   }

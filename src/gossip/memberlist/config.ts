@@ -3,11 +3,11 @@ export interface MemberlistConfig {
   readonly streamTimeoutMs: number;
   readonly probeIntervalMs: number;
   readonly probeTimeoutMs: number;
-  /** So many nodes are probed at once. */
+  /** Number of nodes probed concurrently. */
   readonly probeTargets: number;
   readonly indirectChecks: number;
   readonly retransmitMult: number;
-  /** What suspicions are measured in; memberlist takes its interval of probes. */
+  /** The unit of suspicion timeouts. HashiCorp's memberlist uses its probe interval. */
   readonly suspicionUnitMs: number;
   readonly suspicionMult: number;
   readonly suspicionMaxMult: number;
@@ -15,11 +15,11 @@ export interface MemberlistConfig {
   readonly pushPullIntervalMs: number;
   readonly gossipIntervalMs: number;
   readonly gossipNodes: number;
-  /** What is new here is told to so many nodes at once, before gossip carries it on. */
+  /** Number of nodes that receive a new local update immediately, ahead of the regular gossip rounds. */
   readonly eagerNodes: number;
-  /** Dead nodes are still told what is new for so long, and then forgotten. */
+  /** How long dead nodes still receive gossip before they are forgotten. */
   readonly gossipToDeadMs: number;
-  /** Largest packet before encryption's share is taken off: fits in an Ethernet frame. */
+  /** Maximum packet size including encryption overhead. It fits in an Ethernet frame. */
   readonly packetBytes: number;
   readonly leaveTimeoutMs: number;
   readonly maxStreams: number;
@@ -53,9 +53,9 @@ export const dockerConfig: MemberlistConfig = {
 };
 
 /**
- * Ours: a node that is silent is suspected within one and a half seconds (Docker: up to three), as tasks of suspected
- * nodes get no new connections. It has as long as with Docker to clear itself: what is withdrawn comes back. What is
- * new is on its way at once, not with the next tick of gossip.
+ * Skein's configuration. An unresponsive node is suspected within 1.5 seconds (Docker: up to 3), because tasks on
+ * suspected nodes get no new connections. It has as long as with Docker to refute the suspicion, which restores its
+ * tasks. Updates are sent immediately instead of with the next gossip round.
  */
 export const skeinConfig: MemberlistConfig = {
   ...dockerConfig,
@@ -65,7 +65,7 @@ export const skeinConfig: MemberlistConfig = {
   eagerNodes: 128,
 };
 
-/** In large clusters full exchanges become rarer: above 32 nodes by one step per doubling. */
+/** Scales the push/pull interval with the cluster size: one step per doubling above 32 nodes. */
 export function pushPullInterval(baseMs: number, nodes: number): number {
   if (nodes <= 32) return baseMs;
   return baseMs * (Math.ceil(Math.log2(nodes) - Math.log2(32)) + 1);

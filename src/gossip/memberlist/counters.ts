@@ -1,4 +1,4 @@
-/** Counts of what happened, above all of what was dropped and why. */
+/** Event counters, mainly for dropped messages by reason. */
 export class Counters {
   readonly #counts = new Map<string, number>();
 

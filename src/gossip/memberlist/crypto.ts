@@ -1,21 +1,21 @@
 /**
- * Encryption of packets and streams: AES-GCM, several keys to read, the first one to write.
- * Layout: version byte, 12 bytes of nonce, ciphertext, 16 bytes of tag.
+ * AES-GCM encryption of packets and streams. The first key encrypts, and any key may decrypt.
+ * Layout: version byte, 12-byte nonce, ciphertext, 16-byte tag.
  */
 import { createCipheriv, createDecipheriv, createSecretKey, type KeyObject, randomFillSync } from "node:crypto";
 
 const NONCE_SIZE = 12;
 const TAG_SIZE = 16;
 /**
- * No padding. memberlist knows a version 0, padded, that its first protocol sent and that nobody sends since 2014. The
- * byte is not authenticated in packets: were 0 taken, anybody could have the end of a packet cut off by changing it.
+ * Encryption version 1, without padding. memberlist's padded version 0 has not been sent since 2014 and is rejected:
+ * the version byte of a packet is not authenticated, so an attacker could change it to 0 to truncate the plaintext.
  */
 const UNPADDED = 1;
 
-/** Bytes that sealing adds. */
+/** Bytes that encryption adds. */
 export const ENCRYPTION_OVERHEAD = 1 + NONCE_SIZE + TAG_SIZE;
 
-/** A key set up once: from its bytes alone a cipher takes four times as long. */
+/** A prepared key. Creating a cipher from raw bytes takes four times as long. */
 interface Key {
   readonly algorithm: "aes-128-gcm" | "aes-192-gcm" | "aes-256-gcm";
   readonly object: KeyObject;
@@ -43,7 +43,7 @@ export class Keyring {
     return Buffer.concat([Uint8Array.of(UNPADDED), nonce, body, cipher.final(), cipher.getAuthTag()]);
   }
 
-  /** Decrypts with whichever key fits; undefined when none does or the layout is wrong. */
+  /** Tries each key. Returns undefined if none decrypts the message or the layout is invalid. */
   open(sealed: Buffer, aad: Uint8Array = new Uint8Array()): Buffer | undefined {
     if (sealed[0] !== UNPADDED || sealed.length < ENCRYPTION_OVERHEAD) return undefined;
     for (const key of this.#keys) {
@@ -57,7 +57,10 @@ export class Keyring {
 const nonces = Buffer.alloc(256 * NONCE_SIZE);
 let noncesUsed = nonces.length;
 
-/** Random, and drawn many at a time: one draw costs as much as encrypting a packet. */
+/**
+ * Returns a random nonce. Nonces are generated in batches, because one call to the generator costs as much as
+ * encrypting a packet.
+ */
 function freshNonce(): Uint8Array {
   if (noncesUsed === nonces.length) {
     randomFillSync(nonces);

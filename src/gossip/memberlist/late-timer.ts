@@ -1,11 +1,12 @@
 import type { Clock } from "../../base/time/clock.ts";
 
-/** A timer that is later than this has been waiting for a busy process, not for time. */
+/** A timer that fires this late indicates a stalled event loop. */
 const STALL_MS = 100;
 
 /**
- * As `clock.after`, for verdicts on others. When this process was stalled, the timer falls due before the packets
- * that arrived meanwhile are read; then it waits `graceMs` more, so that nobody is accused for our own delay.
+ * Like `clock.after`, for failure detection timeouts. After an event loop stall, timers fire before the packets that
+ * arrived in the meantime are read. In that case this waits another `graceMs`, so that no peer is suspected because of
+ * a local delay.
  */
 export function afterPendingInput(clock: Clock, ms: number, graceMs: number, fn: () => void): () => void {
   const due = clock.now() + ms;

@@ -10,8 +10,8 @@ const TABLE_SIZE = 1 << MAX_WIDTH;
 const LAST_CODE = TABLE_SIZE - 1;
 const NONE = -1;
 
-// Tables are made once and used again: neither function waits for anything while it uses them. The decoder reads no code
-// that it has not defined since the last clear, the encoder empties its table itself.
+// The tables are allocated once and reused, which is safe because both functions are synchronous. The decoder only
+// reads codes that it defined since the last clear, and the encoder resets its own table.
 const prefix = new Int16Array(TABLE_SIZE);
 const suffix = new Uint8Array(TABLE_SIZE);
 const lengths = new Uint16Array(TABLE_SIZE).fill(1, 0, 256);
@@ -72,7 +72,7 @@ export function lzwDecode(input: Uint8Array, limit: number): Buffer {
     if (code > hi) throw new RangeError("lzw: bad code");
     let first: number;
     if (code === hi && last !== NONE) {
-      // The one code that may be used before it is known: the last string and its own first byte.
+      // The KwKwK case: a code used before it is defined stands for the previous string plus its first byte.
       const length = (lengths[last] ?? 0) + 1;
       grow(length);
       first = expand(last, size + length - 1);

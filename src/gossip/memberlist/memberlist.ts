@@ -1,12 +1,12 @@
 /**
- * The shell around SWIM: it owns the timers, feeds packets to the state machine and carries out what that decides.
- * Start reading at `#onMessage` (what comes in) and `#perform` (what goes out). Packets leave by `outbox.ts`; probes are made
- * by `probe.ts` and answered by `responder.ts`; exchanges on streams are `streams.ts`.
+ * The I/O shell around SWIM: it owns the timers, feeds packets to the state machine and executes the resulting actions.
+ * Start reading at `#onMessage` (input) and `#perform` (output). `outbox.ts` sends packets, `probe.ts` sends probes,
+ * `responder.ts` responds to them, and `streams.ts` handles TCP exchanges.
  */
 import { addressBytes } from "./address.ts";
-import { afterPendingInput } from "./late-timer.ts";
 import { Awareness } from "./awareness.ts";
 import { pushPullInterval } from "./config.ts";
+import { afterPendingInput } from "./late-timer.ts";
 import { decodeMessage, encodeMessage, messageType, type Ping } from "./messages.ts";
 import { Outbox, userMessage } from "./outbox.ts";
 import { decodePacket } from "./packet.ts";
@@ -19,7 +19,7 @@ import { type Action, isLive, type KnownMember, MemberState } from "./state.ts";
 import { Streams } from "./streams.ts";
 import type { Delegate, MemberlistOptions } from "./types.ts";
 
-/** A departure is told at once to so many nodes. */
+/** Number of nodes that are notified directly when this node leaves. */
 const FLOOD_NODES = 32;
 
 export class Memberlist {
@@ -70,7 +70,7 @@ export class Memberlist {
       this.#streams.accept(stream, address);
     });
     this.#timers.add(clock.every(config.gossipIntervalMs, () => this.#gossip()));
-    // Nodes started together should not probe in step.
+    // Jitter keeps nodes that started together from probing in lockstep.
     this.#timers.add(
       clock.after(random() * config.probeIntervalMs, () => {
         this.#timers.add(clock.every(config.probeIntervalMs, () => this.#prober.tick()));
@@ -79,25 +79,25 @@ export class Memberlist {
     this.#schedulePushPull(random());
   }
 
-  /** We ourselves, as the others should see us. */
+  /** The local node, as peers should see it. */
   get self(): KnownMember {
     const self = this.#state.get(this.#options.name);
     if (!self) throw new Error("memberlist is not started");
     return self;
   }
 
-  /** The node, unless unknown or gone. */
+  /** Returns the node unless it is unknown, dead or has left. */
   live(name: string): KnownMember | undefined {
     const member = this.#state.get(name);
     return member && isLive(member) ? member : undefined;
   }
 
-  /** Nodes that are alive or only suspected, we included. */
+  /** Returns the alive and suspect nodes, including the local node. */
   members(): KnownMember[] {
     return this.#state.all().filter(isLive);
   }
 
-  /** Everybody that is known and not forgotten, the dead included. */
+  /** Returns all known nodes, including dead ones that have not been reaped. */
   all(): KnownMember[] {
     return this.#state.all();
   }
@@ -115,7 +115,7 @@ export class Memberlist {
     this.#outbox.send(to, [userMessage(payload)]);
   }
 
-  /** Exchanges everything with the node at this address; rejects when that fails. */
+  /** Runs a full state exchange (push/pull) with the node at this address. Rejects on failure. */
   pushPull(host: string, port: number, join: boolean): Promise<void> {
     return this.#streams.pushPull(host, port, join);
   }
@@ -125,7 +125,7 @@ export class Memberlist {
     return this.#streams.send(to, payload);
   }
 
-  /** Tells the others that we go; resolves when that was gossiped, or after a second. */
+  /** Broadcasts a leave message. Resolves once it has been gossiped, or after one second. */
   async leave(): Promise<void> {
     const { clock, config, random } = this.#options;
     const others = this.members().filter((member) => member.name !== this.#options.name);
@@ -146,7 +146,7 @@ export class Memberlist {
     });
   }
 
-  /** Declares that a node has left: ours to say only of what was at our own address before us. */
+  /** Declares that a node has left. Only valid for a previous instance at the local node's own address. */
   dismiss(name: string): void {
     const member = this.live(name);
     if (!member) return;
@@ -154,7 +154,7 @@ export class Memberlist {
     this.#perform(this.#state.dead({ kind: "dead", node: name, incarnation, from: name }, this.#options.clock.now()));
   }
 
-  /** Stops everything; the transport is its owner's to close. */
+  /** Stops all activity. The owner of the transport closes it. */
   close(): void {
     this.#closed = true;
     this.#outbox.close();
@@ -193,13 +193,15 @@ export class Memberlist {
         heardAgain: (target) => this.#delegate.heardAgain(target),
         onlyStream: (target) => {
           counters.add("udpBlocked");
-          log.warn("a gossip node answers on TCP but not on UDP; is UDP blocked?", { node: target.address });
+          log.warn("gossip node responds on TCP but not on UDP; check whether a firewall blocks UDP", {
+            node: target.address,
+          });
         },
       },
     );
   }
 
-  // -- what goes out ---------------------------------------------------------------------------------------------
+  // Output.
 
   #perform(actions: readonly Action[]): void {
     for (const action of actions) {
@@ -258,7 +260,7 @@ export class Memberlist {
       this.#outbox.sendAlong(target.address, target.port, encodeMessage(ping));
       return;
     }
-    // Tell a suspect of the suspicion with the ping: it can refute at once.
+    // Piggyback the suspicion on the ping, so that the suspect can refute it immediately.
     const { incarnation } = target;
     const suspect = encodeMessage({ kind: "suspect", incarnation, node: target.name, from: this.#options.name });
     this.#outbox.send(target, [encodeMessage(ping), suspect]);
@@ -276,7 +278,7 @@ export class Memberlist {
     });
   }
 
-  // -- what comes in ---------------------------------------------------------------------------------------------
+  // Input.
 
   #onPacket(packet: Buffer, address: string, port: number): void {
     if (this.#closed) return;

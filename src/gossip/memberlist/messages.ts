@@ -29,7 +29,7 @@ export const messageType = {
   label: 244,
 } as const;
 
-/** Who asks, so that the answer finds its way through address translation; memberlist since 0.2. */
+/** The sender's address, so that the reply gets through NAT. Present since memberlist 0.2. */
 interface Source {
   readonly sourceAddr?: Uint8Array;
   readonly sourcePort?: number;
@@ -93,7 +93,10 @@ export interface ErrorMessage {
   readonly error: string;
 }
 
-/** Messages that are a single struct (not the wrappers, and not push/pull and user with their tails). */
+/**
+ * Messages that consist of a single struct. This excludes wrappers, and push/pull and user messages, which have
+ * trailing data.
+ */
 export type MemberlistMessage = Ping | IndirectPing | Ack | Nack | Suspect | Dead | Alive | ErrorMessage;
 
 export function encodeMessage(message: MemberlistMessage): Buffer {

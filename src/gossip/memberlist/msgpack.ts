@@ -197,7 +197,9 @@ export function stringField(map: MsgMap, key: string, max = 512): string {
   return bytesField(map, key, max).toString("utf8");
 }
 
-/** A byte slice of at most `max` bytes; missing and nil are empty; an array of small integers is taken too. */
+/**
+ * Reads a byte slice of at most `max` bytes. Missing and nil are empty; an array of small integers is also accepted.
+ */
 export function bytesField(map: MsgMap, key: string, max = 512): Buffer {
   const value = map.get(key) ?? null;
   if (value === null) return Buffer.alloc(0);

@@ -1,8 +1,8 @@
-/** Packets on their way out: what they carry beside what they are sent for, and what surrounds it. */
+/** Sends packets: piggybacks queued broadcasts on messages and encodes the result. */
 
 import { ENCRYPTION_OVERHEAD } from "./crypto.ts";
 import { messageType } from "./messages.ts";
-import { COMPOUND_HEAD, COMPOUND_PART, encodeCompounds, packetCapacity, encodePacket } from "./packet.ts";
+import { COMPOUND_HEAD, COMPOUND_PART, encodeCompounds, encodePacket, packetCapacity } from "./packet.ts";
 import type { TransmitQueue } from "./queue.ts";
 import type { KnownMember } from "./state.ts";
 import type { Delegate, MemberlistOptions } from "./types.ts";
@@ -39,11 +39,11 @@ export class Outbox {
     for (const packet of packets) transport.send(address, port, encodePacket(keyring, packet, checksum));
   }
 
-  /** A message and, in the room that it leaves, queued broadcasts. */
+  /** Sends a message and fills the remaining space with queued broadcasts. */
   sendAlong(address: string, port: number, message: Buffer): void {
-    const room =
+    const space =
       this.#options.config.packetBytes - message.length - COMPOUND_HEAD - COMPOUND_PART - ENCRYPTION_OVERHEAD;
-    this.sendTo(address, port, [message, ...this.#broadcasts(room)]);
+    this.sendTo(address, port, [message, ...this.#broadcasts(space)]);
   }
 
   /** A packet of queued broadcasts; false when there are none. */
@@ -54,10 +54,10 @@ export class Outbox {
     return true;
   }
 
-  /** Queued messages for so many bytes: membership first, then the delegate's. */
-  #broadcasts(room: number): Uint8Array[] {
-    const own = this.#queue.take(COMPOUND_PART, room);
-    const left = own.reduce((rest, message) => rest - message.length - COMPOUND_PART, room);
+  /** Takes queued broadcasts up to a byte limit: membership first, then the delegate's. */
+  #broadcasts(space: number): Uint8Array[] {
+    const own = this.#queue.take(COMPOUND_PART, space);
+    const left = own.reduce((rest, message) => rest - message.length - COMPOUND_PART, space);
     if (left <= COMPOUND_PART + 1) return own;
     return [...own, ...this.#delegate.broadcasts(COMPOUND_PART + 1, left).map(userMessage)];
   }

@@ -1,23 +1,23 @@
 /**
- * What surrounds messages in a UDP packet. Sender: message or compound, compressed if that is smaller, checksummed
- * if the receiver is known to check, encrypted. The receiver undoes it in reverse; compound and compress may nest.
+ * UDP packet encoding. A message or compound is compressed if that makes it smaller, checksummed if the receiver
+ * supports it, and encrypted. The receiver reverses these steps; compound and compress messages may nest.
  */
 import { crc32 } from "node:zlib";
-import { type Keyring, ENCRYPTION_OVERHEAD } from "./crypto.ts";
+import { ENCRYPTION_OVERHEAD, type Keyring } from "./crypto.ts";
 import { lzwDecode, lzwEncode } from "./lzw.ts";
 import { messageType, typed } from "./messages.ts";
 import { bytesField, MsgReader, uintField } from "./msgpack.ts";
 
-/** Bytes of a compound's head, and per part. */
+/** Overhead in bytes of a compound's header, and of each part. */
 export const COMPOUND_HEAD = 2;
 export const COMPOUND_PART = 2;
 const MAX_PARTS = 255;
-/** Below this compression does not pay for its wrapper. */
-const WORTH_COMPRESSING = 128;
+/** Below this size, compression saves less than its wrapper costs. */
+const MIN_COMPRESS_BYTES = 128;
 const MAX_NESTING = 4;
-/** What one UDP packet may expand to, all parts together. */
+/** Maximum decompressed size of one UDP packet, summed over all parts. */
 const MAX_EXPANDED = 1 << 20;
-/** A packet of 64 KiB holds no more messages of a use; expanded it could hold half a million. */
+/** A 64 KiB packet cannot hold more useful messages than this; a compressed one could otherwise hold half a million. */
 const MAX_MESSAGES = 4_096;
 const ALGORITHM_LZW = 0;
 
@@ -69,10 +69,10 @@ export function encodeCrc(bytes: Uint8Array): Buffer {
   return Buffer.concat([head, bytes]);
 }
 
-/** A message (or compound) as it travels. `checksum` only towards nodes whose pmax is 5 or more. */
+/** Encodes a message or compound for the wire. `checksum` is only for nodes whose pmax is 5 or more. */
 export function encodePacket(keyring: Keyring, message: Uint8Array, checksum: boolean): Buffer {
   let body = message;
-  if (message.length >= WORTH_COMPRESSING) {
+  if (message.length >= MIN_COMPRESS_BYTES) {
     const compressed = encodeCompress(message);
     if (compressed.length < message.length) body = compressed;
   }
@@ -83,8 +83,8 @@ export function encodePacket(keyring: Keyring, message: Uint8Array, checksum: bo
 export type Drop = "undecryptable" | "label" | "crc" | "malformed" | "truncatedCompound" | "unknownType";
 
 /**
- * Undoes `encodePacket` and hands each message inside to `accept`. What is wrong is reported to `dropped`;
- * errors thrown by `accept` count as malformed.
+ * Reverses `encodePacket` and passes each message to `accept`. Invalid data is reported to `dropped`; errors thrown by
+ * `accept` count as malformed.
  */
 export function decodePacket(
   keyring: Keyring,
@@ -140,7 +140,7 @@ export function decodePacket(
   guarded(body, 0);
 }
 
-/** How much a packet of `size` bytes may carry beside a compound's head and encryption. */
+/** Returns the payload capacity of a packet of `size` bytes, after the compound header and encryption overhead. */
 export function packetCapacity(size: number): number {
   return size - COMPOUND_HEAD - ENCRYPTION_OVERHEAD;
 }

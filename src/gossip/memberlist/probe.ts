@@ -1,10 +1,10 @@
 /**
- * Failure detection. Each round one node (or a few), in shuffled order, gets a ping; without an answer three others
- * are asked to ping it and it is tried over TCP. What is left unanswered by the end of the round is suspected.
+ * SWIM failure detection. Each round pings one node (or a few), in shuffled order. Without an ack, three other nodes
+ * ping it indirectly and a TCP ping is tried. A node that has not responded by the end of the round is suspected.
  */
 import type { Clock } from "../../base/time/clock.ts";
-import { afterPendingInput } from "./late-timer.ts";
 import type { Awareness } from "./awareness.ts";
+import { afterPendingInput } from "./late-timer.ts";
 import type { IndirectPing, Ping } from "./messages.ts";
 import { sample } from "./shuffle.ts";
 import { isLive, type KnownMember } from "./state.ts";
@@ -12,7 +12,7 @@ import { isLive, type KnownMember } from "./state.ts";
 export interface ProbeOptions {
   readonly intervalMs: number;
   readonly timeoutMs: number;
-  /** Nodes that are probed at once. */
+  /** Number of nodes probed concurrently. */
   readonly targets: number;
   readonly indirectChecks: number;
 }
@@ -22,18 +22,18 @@ export interface ProbeDeps {
   readonly random: () => number;
   readonly awareness: Awareness;
   readonly self: () => KnownMember;
-  /** All members, we included. */
+  /** All members, including the local node. */
   readonly members: () => KnownMember[];
   readonly ping: (target: KnownMember, ping: Ping) => void;
   readonly indirect: (through: KnownMember, request: IndirectPing) => void;
-  /** Resolves true when the node answered on a stream. */
+  /** Resolves to true if the node acked over TCP. */
   readonly streamPing: (target: KnownMember, ping: Ping, timeoutMs: number) => Promise<boolean>;
-  /** The list was walked through once: time to forget the dead. */
+  /** Called after each full pass over the member list, to reap dead nodes. */
   readonly wrapped: () => void;
   readonly failed: (target: KnownMember) => void;
-  /** A node has answered after a whole round in which none did: it may be we who were cut off. */
+  /** A node acked after a whole round without any ack, so the local node may have been partitioned. */
   readonly heardAgain: (target: KnownMember) => void;
-  /** UDP is blocked although the node lives. */
+  /** The node is reachable over TCP but not over UDP. */
   readonly onlyStream: (target: KnownMember) => void;
 }
 
@@ -42,7 +42,7 @@ interface Waiting {
   onNack(): void;
 }
 
-/** Versions of the protocol that brought TCP pings and nacks. */
+/** The protocol versions that introduced TCP pings and nacks. */
 const STREAM_PING_VERSION = 3;
 const NACK_VERSION = 4;
 
@@ -52,17 +52,19 @@ export class Prober {
   readonly #waiting = new Map<number, Waiting>();
   #round: string[] = [];
   #seqNo = 0;
-  /** Nodes under probe. */
+  /** Nodes with a probe in flight. */
   readonly #probed = new Set<string>();
-  /** Pings in a row that had no answer in time. */
-  #silences = 0;
+  /** Number of consecutive pings that timed out. */
+  #consecutiveTimeouts = 0;
 
   constructor(options: ProbeOptions, deps: ProbeDeps) {
     this.#options = options;
     this.#deps = deps;
   }
 
-  /** Called each interval; stretched probes that still run take their places. */
+  /**
+   * Called every probe interval. Probes still in flight from an earlier interval count against the concurrency limit.
+   */
   tick(): void {
     while (this.#probed.size < this.#options.targets) {
       const target = this.#next();
@@ -79,7 +81,7 @@ export class Prober {
     this.#waiting.get(seqNo)?.onNack();
   }
 
-  /** Waits for an ack to a ping that the caller sends for somebody else. */
+  /** Waits for the ack of an indirect ping that the caller sends on behalf of another node. */
   expect(timeoutMs: number, onAck: () => void): number {
     const seqNo = this.nextSeqNo();
     const forget = () => this.#waiting.delete(seqNo);
@@ -140,8 +142,8 @@ export class Prober {
       this.#probed.delete(target.name);
     };
     const cancelIndirect = clock.after(this.#options.timeoutMs, () => {
-      this.#silences++;
-      nacksExpected = this.#askOthers(target, ping);
+      this.#consecutiveTimeouts++;
+      nacksExpected = this.#pingIndirectly(target, ping);
       if ((target.vsn[1] ?? 0) < STREAM_PING_VERSION) return;
       this.#deps.streamPing(target, ping, budget - this.#options.timeoutMs).then((answered) => {
         streamAnswered = answered;
@@ -153,7 +155,7 @@ export class Prober {
         this.#deps.onlyStream(target);
         return;
       }
-      // Helpers that said "no" prove that our own network works; silent ones speak against us.
+      // Nacks prove that the local network works; each missing nack worsens the local health score.
       awareness.apply(nacksExpected > 0 ? Math.max(0, nacksExpected - nacks) : 1);
       this.#deps.failed(target);
     });
@@ -161,7 +163,7 @@ export class Prober {
       onAck: () => {
         finish();
         awareness.apply(-1);
-        this.#answered(target);
+        this.#onAck(target);
       },
       onNack() {
         nacks++;
@@ -170,16 +172,16 @@ export class Prober {
     this.#deps.ping(target, ping);
   }
 
-  #answered(target: KnownMember): void {
-    const silences = this.#silences;
+  #onAck(target: KnownMember): void {
+    const silences = this.#consecutiveTimeouts;
     if (silences === 0) return;
-    this.#silences = 0;
+    this.#consecutiveTimeouts = 0;
     const others = this.#deps.members().filter(isLive).length - 1;
     if (silences >= Math.min(others, this.#options.targets)) this.#deps.heardAgain(target);
   }
 
-  /** Returns how many of the helpers will tell when they too get no answer. */
-  #askOthers(target: KnownMember, ping: Ping): number {
+  /** Sends indirect ping requests. Returns how many of the helpers will send a nack if they get no ack either. */
+  #pingIndirectly(target: KnownMember, ping: Ping): number {
     const self = this.#deps.self().name;
     const helpers = this.#deps
       .members()

@@ -1,6 +1,6 @@
 /**
- * Push/pull: both sides send all they know of all nodes, and a user state. Header, node states, then the
- * user's bytes raw. Also the frame of user messages on streams, which is built alike.
+ * Encodes push/pull, the full state exchange: a header, the node states, then the raw user state. User messages on
+ * streams use a similar frame.
  */
 import { messageType, typed } from "./messages.ts";
 import { boolField, bytesField, encodeStruct, MsgReader, stringField, uintField } from "./msgpack.ts";
@@ -49,7 +49,7 @@ export function encodePushPull(state: PushPull): Buffer {
   ]);
 }
 
-/** Decodes a push/pull (type byte included). Nodes in a state unknown to us are left out. */
+/** Decodes a push/pull (including the type byte). Nodes in an unknown state are skipped. */
 export function decodePushPull(bytes: Buffer): PushPull {
   const reader = new MsgReader(bytes, 1);
   const header = reader.struct();

@@ -1,12 +1,12 @@
 /**
- * Broadcasts waiting to be gossiped. Each is sent a limited number of times; those sent least go first,
- * among them the largest that still fits, then the newest.
+ * The broadcast queue, like memberlist's TransmitLimitedQueue. Each broadcast is sent a limited number of times. The
+ * least transmitted go first; among those the largest that fits, then the newest.
  */
 export interface Broadcast {
   /** A newer broadcast of the same key replaces this one; undefined is never replaced. */
   readonly key: string | undefined;
   readonly message: Uint8Array;
-  /** Called when sent often enough, or replaced. */
+  /** Called when the broadcast reaches its retransmit limit or is replaced. */
   readonly done?: () => void;
 }
 
@@ -30,7 +30,7 @@ export class TransmitQueue {
   readonly #limit: () => number;
   readonly #capacity: number;
 
-  /** `limit` says how often a broadcast is sent; beyond `capacity` those sent most often are dropped. */
+  /** `limit` returns the retransmit limit. Beyond `capacity`, the most transmitted broadcasts are dropped. */
   constructor(limit: () => number, capacity = 20_000) {
     this.#limit = limit;
     this.#capacity = capacity;
@@ -52,11 +52,11 @@ export class TransmitQueue {
     if (this.#size > this.#capacity) this.#dropOne();
   }
 
-  /** As many messages as fit in `room` bytes at `overhead` bytes each. */
-  take(overhead: number, room: number): Uint8Array[] {
+  /** Returns as many messages as fit in `space` bytes, with `overhead` bytes added to each. */
+  take(overhead: number, space: number): Uint8Array[] {
     const taken: Item[] = [];
     const limit = this.#limit();
-    let left = room;
+    let left = space;
     for (const tier of this.#tiers) {
       if (left <= overhead) break;
       if (!tier || tier.items.length === 0) continue;
@@ -101,7 +101,7 @@ export class TransmitQueue {
     if (!tier) return;
     tier.items.push(item);
     tier.sorted = false;
-    // While nobody is there to gossip with, replaced items would pile up here.
+    // Without peers nothing drains the queue, so replaced items would accumulate.
     if (tier.items.length > 2 * this.#size + 64) tier.items = tier.items.filter((other) => !other.gone);
   }
 

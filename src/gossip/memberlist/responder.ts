@@ -1,4 +1,4 @@
-/** Answers to those who probe: pings of us, and pings that others ask us for because they got no answer themselves. */
+/** Responds to probes: direct pings of this node, and indirect ping requests from nodes that got no ack themselves. */
 import { addressText } from "./address.ts";
 import { encodeMessage, type IndirectPing, type Ping } from "./messages.ts";
 import type { Outbox } from "./outbox.ts";
@@ -24,22 +24,22 @@ export class Responder {
     this.#self = self;
   }
 
-  /** Answers a ping that came from this address, with gossip in the room that the answer leaves. */
+  /** Acks a ping from this address and piggybacks gossip on the ack. */
   ping(ping: Ping, address: string, port: number): void {
     if (!this.isForUs(ping)) return;
     const to = replyTo(ping, address, port);
     this.#outbox.sendAlong(to.address, to.port, encodeMessage({ kind: "ack", seqNo: ping.seqNo, payload: null }));
   }
 
-  /** Whether a ping names us, or nobody. */
+  /** Returns whether a ping names this node or no node. */
   isForUs(ping: Ping): boolean {
     if (ping.node === "" || ping.node === this.#options.name) return true;
-    // Somebody still probes the node that was at this address before us.
+    // A peer is still probing the previous node at this address.
     this.#options.counters.add("ignored.pingForOther");
     return false;
   }
 
-  /** Tries a node in another's stead: "ack" if it answers, "nack" if it is silent and the other understands that. */
+  /** Pings a node on behalf of a peer. Sends an ack if it responds, or a nack on timeout if the peer supports nacks. */
   indirectPing(request: IndirectPing, address: string, port: number): void {
     const requester = replyTo(request, address, port);
     const { clock, config } = this.#options;
@@ -61,7 +61,7 @@ export class Responder {
   }
 }
 
-/** Answers go to the address that the message names, else to where the packet came from. */
+/** Replies go to the source address in the message, or else to the packet's sender. */
 function replyTo(message: Ping | IndirectPing, address: string, port: number): { address: string; port: number } {
   const named = message.sourceAddr && addressText(message.sourceAddr);
   return named && message.sourcePort ? { address: named, port: message.sourcePort } : { address, port };

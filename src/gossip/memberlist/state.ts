@@ -1,13 +1,13 @@
 /**
- * SWIM's state machine, pure: messages and the time go in, actions come out. It holds who is known, in which
- * state and incarnation, and the running suspicions. It sends nothing and owns no timer.
+ * SWIM's state machine. It is pure: it takes messages and the time, and returns actions. It tracks each member's state
+ * and incarnation and the active suspicions, and neither sends packets nor owns timers.
  */
 import { addressText } from "./address.ts";
 import type { Alive, Dead, Suspect } from "./messages.ts";
 import type { NodeLiveness, PushNode } from "./pushpull.ts";
 import { Suspicion, suspicionTimeout } from "./suspicion.ts";
 
-/** What is known of a node. Replaced, never changed in place. */
+/** A member's state. Records are immutable and replaced on change. */
 export interface KnownMember {
   readonly name: string;
   readonly address: string;
@@ -18,17 +18,20 @@ export interface KnownMember {
   readonly vsn: Uint8Array;
   readonly incarnation: number;
   readonly state: NodeLiveness;
-  /** Clock's milliseconds of the last change of `state`. */
+  /** Time of the last change of `state`, in the clock's milliseconds. */
   readonly changedAt: number;
 }
 
 export type MemberChange = "join" | "alive" | "suspect" | "failed" | "left";
 
 export type Action =
-  /** Gossip this; it replaces what is queued about the same node. */
+  /** Gossip this message. It replaces any queued broadcast about the same node. */
   | { readonly kind: "broadcast"; readonly message: Alive | Suspect | Dead }
   | { readonly kind: "changed"; readonly change: MemberChange; readonly member: KnownMember }
-  /** We had to defend ourselves: the local health suffers. `dead`: others have already given us up. */
+  /**
+   * The local node refuted an accusation, which worsens its health score. `dead` means that peers had already declared
+   * it dead.
+   */
   | { readonly kind: "accused"; readonly dead: boolean }
   | { readonly kind: "ignored"; readonly reason: "badVersion" | "badIncarnation" | "badAddress" | "conflict" | "full" };
 
@@ -40,13 +43,13 @@ export interface StateOptions {
   readonly maxMembers: number;
 }
 
-/** Who calls for a push/pull: from where, and whom it knows. */
+/** The initiator of a push/pull: its address and the nodes that it knows. */
 export interface PushPullCaller {
   readonly address: string;
   readonly nodes: readonly PushNode[];
 }
 
-/** A legitimate incarnation grows by one per refutation; beyond such a jump it is refused. */
+/** A legitimate incarnation grows by one per refutation. Larger jumps than this are rejected. */
 const MAX_INCARNATION_JUMP = 1 << 24;
 
 export class MemberState {
@@ -72,9 +75,9 @@ export class MemberState {
   }
 
   /**
-   * Everybody, for the answer to a push/pull, but whom we still believe alive at the caller's own address under a name
-   * that it does not know. The caller was restarted and took that one's place; Docker's networkdb, told of its former
-   * life, takes itself for the one that is gone, and its engine waits for itself for half a minute.
+   * Returns the members for a push/pull response. It omits live members at the caller's own address that the caller
+   * does not know: the caller restarted and replaced them. If Docker's networkdb learns of its previous instance, it
+   * considers itself gone, and its engine waits for itself for 30 seconds.
    */
   known(caller: PushPullCaller): KnownMember[] {
     const names = new Set(caller.nodes.map((node) => node.name));
@@ -85,7 +88,7 @@ export class MemberState {
     return this.all().filter((member) => !former(member));
   }
 
-  /** Puts ourselves in, alive. */
+  /** Adds the local node as alive. */
   start(self: Omit<Alive, "kind" | "node" | "incarnation">, now: number): Action[] {
     const message: Alive = { kind: "alive", node: this.#options.name, incarnation: 1, ...self };
     const member = memberOf(message, "alive", now);
@@ -107,7 +110,7 @@ export class MemberState {
     }
     if (message.node === name) return this.#aliveSelf(message, now);
     if (!known && this.#members.size >= this.#options.maxMembers) return [{ kind: "ignored", reason: "full" }];
-    // A left node that comes back elsewhere may begin with any incarnation.
+    // A node that left and returns at another address may start with any incarnation.
     const reclaimed = known?.state === "left" && moved(known, next);
     if (message.incarnation <= (known?.incarnation ?? 0) && !reclaimed) return [];
     this.#suspicions.delete(message.node);
@@ -157,12 +160,12 @@ export class MemberState {
     ];
   }
 
-  /** Another node's view of everybody. Its dead are only suspected here: they get the chance to refute. */
+  /** Merges a peer's member list. Nodes that it considers dead are only suspected here, so that they can refute. */
   merge(nodes: readonly PushNode[], now: number): Action[] {
     return nodes.flatMap((node) => this.#mergeOne(node, now));
   }
 
-  /** A probe of this node went unanswered. */
+  /** Handles a probe of this node that timed out. */
   unanswered(target: KnownMember, now: number): Action[] {
     const from = this.#options.name;
     return this.suspect({ kind: "suspect", node: target.name, incarnation: target.incarnation, from }, now);
@@ -176,7 +179,7 @@ export class MemberState {
     return this.dead({ kind: "dead", node: self.name, incarnation: self.incarnation, from: self.name }, now);
   }
 
-  /** Declares dead whose time is up. */
+  /** Declares suspects dead whose suspicion timeout has expired. */
   tick(now: number): Action[] {
     const actions: Action[] = [];
     for (const [name, suspicion] of [...this.#suspicions]) {
@@ -188,7 +191,7 @@ export class MemberState {
     return actions;
   }
 
-  /** When `tick` has something to do, if ever. */
+  /** Returns when `tick` must next run, or undefined. */
   nextDeadline(): number | undefined {
     let next: number | undefined;
     for (const { deadline } of this.#suspicions.values()) {
@@ -197,7 +200,7 @@ export class MemberState {
     return next;
   }
 
-  /** Forgets who has been dead or gone for longer than `ageMs`. */
+  /** Reaps members that have been dead or left for longer than `ageMs`. */
   forget(ageMs: number, now: number): void {
     for (const member of this.all()) {
       const gone = member.state === "dead" || member.state === "left";
@@ -235,7 +238,7 @@ export class MemberState {
     return same ? [] : this.#refute(message.incarnation);
   }
 
-  /** Another node has given us up. Even where our incarnation proves it wrong, it has forgotten what we had. */
+  /** A peer declared the local node dead. Even if our incarnation disproves that, the peer has dropped our state. */
   #takenForDead(accused: number): Action[] {
     const self = this.#members.get(this.#options.name);
     if (self && accused < self.incarnation) return [{ kind: "accused", dead: true }];
@@ -266,7 +269,7 @@ export class MemberState {
   }
 }
 
-/** Not known to be gone: suspects have their chance. */
+/** Returns true for alive and suspect members. */
 export function isLive(member: KnownMember): boolean {
   return member.state === "alive" || member.state === "suspect";
 }
@@ -280,7 +283,7 @@ function aliveOf(member: KnownMember): Alive {
 function memberOf(message: Alive, state: NodeLiveness, now: number): KnownMember | undefined {
   const address = addressText(message.addr);
   if (address === undefined || message.port === 0 || message.node === "") return undefined;
-  // Copies: a view would keep the whole packet, or push/pull, in memory.
+  // Copy the bytes: a view would retain the whole packet or push/pull buffer.
   return {
     name: message.node,
     address,
@@ -298,7 +301,7 @@ function moved(a: KnownMember, b: KnownMember): boolean {
   return a.address !== b.address || a.port !== b.port;
 }
 
-/** Lowest and highest protocol version must be there and in order. */
+/** The minimum and maximum protocol versions must be present and ordered. */
 function validVersion(vsn: Uint8Array): boolean {
   const [min, max] = vsn;
   return min !== undefined && max !== undefined && min > 0 && max > 0 && min <= max;

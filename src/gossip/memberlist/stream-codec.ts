@@ -1,20 +1,20 @@
 /**
- * Messages on TCP: the type byte 10, a 32-bit length and the sealed body, whose plain text is a message,
- * compressed unless it is long. The five bytes of the head are authenticated with the body.
+ * TCP message framing: type byte 10, a 32-bit length and the encrypted body. The plaintext is a message, compressed
+ * unless it is large. The five header bytes are authenticated with the body.
  */
 import type { GossipStream } from "../types.ts";
 import type { Keyring } from "./crypto.ts";
 import { messageType } from "./messages.ts";
 import { decodeCompress, encodeCompress } from "./packet.ts";
 
-/** The sealed body of a stream may have this many bytes (memberlist's own limit), and this many when expanded. */
+/** Maximum size of an encrypted body (memberlist's own limit), and of its decompressed content. */
 const MAX_STREAM_BYTES = 20 << 20;
 const MAX_EXPANDED_BYTES = 48 << 20;
 const HEAD_SIZE = 5;
-/** Above this LZW costs more time on both sides than the network takes for what it saves. */
-const WORTH_COMPRESSING = 32 << 10;
+/** Above this size, LZW costs more CPU time on both sides than it saves in transfer time. */
+const MAX_COMPRESS_BYTES = 32 << 10;
 
-/** A stream broke the protocol. `reason` is counted. */
+/** A protocol violation on a stream. `reason` names the counter. */
 export class StreamError extends Error {
   readonly reason: "streamPlain" | "streamTooLarge" | "streamUndecryptable" | "streamMalformed";
 
@@ -24,7 +24,7 @@ export class StreamError extends Error {
   }
 }
 
-/** Bounds what all streams together may hold in memory while they are read. */
+/** Limits the total memory of all streams that are being read. */
 export class StreamBudget {
   #left: number;
 
@@ -44,15 +44,15 @@ export class StreamBudget {
 }
 
 export function encodeStream(keyring: Keyring, message: Uint8Array): Buffer {
-  const body = message.length <= WORTH_COMPRESSING ? encodeCompress(message) : message;
+  const body = message.length <= MAX_COMPRESS_BYTES ? encodeCompress(message) : message;
   const head = Buffer.alloc(HEAD_SIZE, messageType.encrypt);
-  // The sealed length is known beforehand, and must be: the head is authenticated.
+  // The header is authenticated, so the ciphertext length must be computed before encrypting.
   head.writeUInt32BE(body.length + 29, 1);
   return Buffer.concat([head, keyring.seal(body, head)]);
 }
 
-export function decodeStream(keyring: Keyring, head: Buffer, sealed: Buffer): Buffer {
-  const plain = keyring.open(sealed, head);
+export function decodeStream(keyring: Keyring, head: Buffer, ciphertext: Buffer): Buffer {
+  const plain = keyring.open(ciphertext, head);
   if (!plain || plain.length === 0) throw new StreamError("streamUndecryptable");
   if (plain[0] !== messageType.compress) return plain;
   try {
@@ -62,7 +62,7 @@ export function decodeStream(keyring: Keyring, head: Buffer, sealed: Buffer): Bu
   }
 }
 
-/** Reads one message, decrypted and expanded. */
+/** Reads, decrypts and decompresses one message. */
 export async function readStream(stream: GossipStream, keyring: Keyring, budget: StreamBudget): Promise<Buffer> {
   const head = await stream.read(HEAD_SIZE);
   if (head[0] !== messageType.encrypt) throw new StreamError("streamPlain");

@@ -1,21 +1,20 @@
 /**
- * Exchanges on streams, both ways: push/pull of all that either side knows, long user messages, and pings where packets do
- * not get through. One message each way, then closed; how many there are, how long they last and what they hold in memory
- * is bounded.
+ * Inbound and outbound TCP exchanges: push/pull, large user messages, and fallback pings when UDP fails. A stream
+ * carries one message in each direction and is then closed. Their number, duration and memory are limited.
  */
 import { messageOf } from "../../base/errors.ts";
 import type { GossipStream } from "../types.ts";
 import { decodeMessage, encodeMessage, messageType, type Ping } from "./messages.ts";
 import { decodePushPull, decodeUserStream, encodePushPull, encodeUserStream, type PushPull } from "./pushpull.ts";
-import type { PushPullCaller, KnownMember } from "./state.ts";
+import type { KnownMember, PushPullCaller } from "./state.ts";
 import { readStream, StreamBudget, StreamError, writeStream } from "./stream-codec.ts";
 import type { MemberlistOptions } from "./types.ts";
 
-/** What all streams being read may hold together. */
+/** Total memory limit for all streams that are being read. */
 const STREAM_MEMORY = 64 << 20;
 
 export interface StreamHandlers {
-  /** What we tell in a push/pull; `caller` is who asked for it and has said what it knows. */
+  /** Returns the local state for a push/pull. `caller` is the initiator, if a peer started the exchange. */
   readonly localState: (join: boolean, caller?: PushPullCaller) => PushPull;
   readonly merge: (remote: PushPull) => void;
   readonly message: (payload: Buffer) => void;
@@ -38,7 +37,7 @@ export class Streams {
     this.#closed = true;
   }
 
-  /** Exchanges everything with the node at this address; rejects when that fails. */
+  /** Runs a full state exchange (push/pull) with the node at this address. Rejects on failure. */
   async pushPull(host: string, port: number, join: boolean): Promise<void> {
     const { transport, config, keyring, counters } = this.#options;
     const stream = await transport.dial(host, port, config.streamTimeoutMs);
@@ -62,7 +61,7 @@ export class Streams {
     await this.#withDeadline(stream, () => writeStream(stream, keyring, encodeUserStream(payload)));
   }
 
-  /** Whether a node answers. */
+  /** Pings a node over TCP and returns whether it acked. */
   async ping(target: KnownMember, ping: Ping, timeoutMs: number): Promise<boolean> {
     const { transport, keyring, clock } = this.#options;
     try {
@@ -81,7 +80,7 @@ export class Streams {
     }
   }
 
-  /** Somebody opened one. */
+  /** Handles an inbound stream. */
   async accept(stream: GossipStream, address: string): Promise<void> {
     if (this.#closed || this.#open >= this.#options.config.maxStreams) {
       this.#options.counters.add("dropped.streamLimit");
@@ -98,7 +97,7 @@ export class Streams {
     }
   }
 
-  /** Counts and logs what went wrong. */
+  /** Counts and logs a stream error. */
   failed(error: unknown, address: string): void {
     const reason = error instanceof StreamError ? error.reason : "streamFailed";
     this.#options.counters.add(`dropped.${error instanceof RangeError ? "streamMalformed" : reason}`);

@@ -1,25 +1,28 @@
-/** Memberlist's two sides: what it is given, and who is built on it. */
-import type { Clock } from "../../base/time/clock.ts";
+/** Memberlist's options and its delegate interface. */
+
 import type { Logger } from "../../base/log.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Transport } from "../types.ts";
 import type { MemberlistConfig } from "./config.ts";
 import type { Counters } from "./counters.ts";
 import type { Keyring } from "./crypto.ts";
 import type { KnownMember, MemberChange } from "./state.ts";
 
-/** What is built on memberlist. */
+/** The layer on top of memberlist. */
 export interface Delegate {
   /** A user message came in, by packet or by stream. */
   message(payload: Buffer): void;
-  /** User messages to gossip along, each costing `overhead` bytes beside itself. */
+  /** Returns user messages to piggyback. Each costs `overhead` bytes in addition to its length. */
   broadcasts(overhead: number, room: number): Uint8Array[];
   localState(join: boolean): Uint8Array;
   mergeState(state: Buffer): void;
-  /** Never about ourselves. */
+  /** Never called for the local node. */
   changed(change: MemberChange, member: KnownMember): void;
-  /** Others had given us up, and forgotten what we had; they are being told that we live. */
+  /** Peers declared the local node dead and dropped its state. The refutation is being broadcast. */
   declaredDead(): void;
-  /** Nobody has answered for a moment, and now this one has: what was said meanwhile, by us and to us, may be lost. */
+  /**
+   * This member acked after a period without any ack. Messages sent in either direction during that period may be lost.
+   */
   heardAgain(member: KnownMember): void;
 }
 

@@ -1,9 +1,9 @@
-/** What we say of ourselves: that we are here, and which networks we are in. */
+/** Announces the local node and its network memberships. */
 import { sample } from "../memberlist/shuffle.ts";
 import type { NetworkDbCore } from "./core.ts";
 import { encodeDb, type NetworkMessage, type NodeMessage } from "./messages.ts";
 
-const SAY_AGAIN_MS = 1_500;
+const REANNOUNCE_DELAY_MS = 1_500;
 
 export class Announcer {
   readonly #core: NetworkDbCore;
@@ -22,12 +22,12 @@ export class Announcer {
   }
 
   /**
-   * Others have dropped our networks and entries, or may have: say it all again, once they have heard that we live.
-   * A real Docker node would else not know before its next push/pull and bulk sync, half a minute each.
+   * Repeats all announcements for peers that may have dropped our networks and entries, after they have learned that we
+   * are alive. A Docker node would otherwise wait for its next push/pull and bulk sync, 30 seconds each.
    */
   again(): void {
     const { later, networkClock, peers, own, plan } = this.#core;
-    later.run("announce", SAY_AGAIN_MS, () => {
+    later.run("announce", REANNOUNCE_DELAY_MS, () => {
       const ltime = networkClock.increment();
       peers.renew(ltime);
       for (const networkId of own.keys()) {
@@ -37,7 +37,10 @@ export class Announcer {
     });
   }
 
-  /** Gossips our own news, and tells it directly to as many as is cheap: most races are lost by gossip's delay. */
+  /**
+   * Gossips a local event and also sends it directly to a limited number of peers, because gossip latency causes most
+   * races.
+   */
   #announce(event: NodeMessage | NetworkMessage): void {
     const { options, queue, list } = this.#core;
     const { name, random, eagerNodes } = options;

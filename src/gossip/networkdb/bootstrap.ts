@@ -1,11 +1,11 @@
 /**
- * Finding the cluster: the given addresses are tried until one answers, and watched afterwards. An address whose
- * node is not among the active ones is tried again now and then, so that a split cluster grows together even when
- * both halves have forgotten each other.
+ * Joins the cluster: retries the bootstrap addresses until one responds, then monitors them. An address without an
+ * active node is retried periodically, so that a partition heals even when both sides have forgotten each other.
  */
-import type { Clock } from "../../base/time/clock.ts";
+
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import { hostPort } from "../memberlist/address.ts";
 
 export interface BootstrapDeps {
@@ -24,10 +24,10 @@ interface Target {
   busy: boolean;
 }
 
-/** While alone: every second at first, then every five. Docker waits a minute before it looks again. */
+/** Without peers, retry every second at first, then every five seconds. Docker waits a minute between attempts. */
 const EAGER_ATTEMPTS = 30;
-const PATIENT_TICKS = 5;
-/** Once part of a cluster: for the addresses that are missing in it. */
+const BACKOFF_TICKS = 5;
+/** Retry interval for addresses without an active node, once this node is in a cluster. */
 const WATCH_TICKS = 15;
 
 export class Bootstrap {
@@ -65,7 +65,7 @@ export class Bootstrap {
       return;
     }
     this.#alone++;
-    if (this.#alone <= EAGER_ATTEMPTS || this.#ticks % PATIENT_TICKS === 0) this.#try();
+    if (this.#alone <= EAGER_ATTEMPTS || this.#ticks % BACKOFF_TICKS === 0) this.#try();
   }
 
   #missing(): Target[] {

@@ -1,16 +1,19 @@
 /**
- * Bulk sync: two nodes exchange all entries of networks they share, over streams each way. The asker waits for
- * the answer; per peer one exchange runs at a time, and what is asked for meanwhile is joined into the next.
+ * Bulk sync (anti-entropy): two nodes exchange all entries of their shared networks, over one stream in each direction.
+ * The initiator waits for the response. One exchange runs per peer at a time, and requests made meanwhile are coalesced
+ * into the next.
  *
- * Much goes in parts, so that no node is busy for long or refuses them as too large. A part is a sync that names no
- * networks: what it brings is taken in, and the one that names them comes last. Docker's nodes take any sync for the
- * answer, and the others as they come.
+ * Large syncs are split into parts, so that no node blocks for long or rejects them as too large. A part is a sync that
+ * names no networks; its entries are applied, and the sync that names the networks comes last. Docker nodes treat any
+ * sync as the response and apply the others as they arrive.
  *
- * Mostly both have the same. So a node of ours may be sent digests instead, in a part, and asks for an exchange where its own differ.
+ * Usually both nodes have the same entries. A Skein peer may therefore be sent only digests, in a part, and requests an
+ * exchange for the networks whose digests differ.
  */
-import type { Clock } from "../../base/time/clock.ts";
+
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Counters } from "../memberlist/counters.ts";
 import { type BulkSync, encodeDb } from "./messages.ts";
 
@@ -21,22 +24,22 @@ export interface BulkSyncDeps {
   readonly counters: Counters;
   /** The table clock's time. */
   readonly time: () => bigint;
-  /** Entries of the networks, all or our own, as encoded events, made as they are read. */
+  /** Lazily encodes the entries of the networks as events: all of them, or only the local node's. */
   readonly collect: (networks: readonly string[], ownOnly: boolean) => Iterable<Uint8Array>;
-  /** Of a network's members and entries. */
+  /** Returns the digest of a network's members and entries. */
   readonly digest: (networkId: string) => number;
-  /** Takes in what a peer sent. */
+  /** Applies a sync received from a peer. */
   readonly apply: (sync: BulkSync) => Promise<void>;
   readonly isKnown: (peer: string) => boolean;
   /** Sends on a stream; rejects when the peer cannot be reached. */
   readonly send: (peer: string, payload: Uint8Array) => Promise<void>;
 }
 
-/** A peer that is asked may be silent for so long. */
-const ANSWER_TIMEOUT_MS = 30_000;
+/** Idle timeout while waiting for a peer's response. */
+const RESPONSE_TIMEOUT_MS = 30_000;
 /**
- * A thousand entries or so: some ten milliseconds of work for either side. All of a network with 100,000 entries is 24 MB,
- * which in one piece keeps a node busy until the others declare it dead.
+ * About a thousand entries, or 10 ms of work on each side. A network with 100,000 entries is 24 MB; in one message,
+ * that blocks a node until its peers declare it dead.
  */
 const PART_BYTES = 256 << 10;
 
@@ -44,7 +47,7 @@ const noDigests: ReadonlyMap<string, number> = new Map();
 
 interface Exchange {
   readonly ltime: bigint;
-  /** The peer is answering: it has its time anew. */
+  /** Resets the idle timeout when a part of the response arrives. */
   readonly heard: () => void;
   readonly done: (ok: boolean) => void;
 }
@@ -61,7 +64,7 @@ export class BulkSyncer {
   readonly #next = new Map<string, Queued>();
   readonly #tails = new Map<string, Promise<boolean>>();
   readonly #syncedAt = new Map<string, number>();
-  /** Peers that were heard to compare digests. */
+  /** Peers that are known to support digests. */
   readonly #comparing = new Set<string>();
 
   constructor(deps: BulkSyncDeps) {
@@ -69,8 +72,8 @@ export class BulkSyncer {
   }
 
   /**
-   * Exchanges these networks with a peer; resolves false when it does not answer. `ownOnly`: what the two of us have
-   * ourselves, as with each of many who all know the rest.
+   * Syncs these networks with a peer. Resolves to false if it does not respond. `ownOnly` limits the exchange to
+   * entries owned by the two nodes, which avoids duplicates when syncing with many peers.
    */
   sync(peer: string, networks: readonly string[], ownOnly = false): Promise<boolean> {
     if (networks.length === 0) return Promise.resolve(true);
@@ -95,7 +98,10 @@ export class BulkSyncer {
     return result;
   }
 
-  /** As `sync`, where there is no reason to think that they differ. A peer that compares is only told, and does the rest. */
+  /**
+   * Like `sync`, for when no difference is expected. A peer that supports digests only gets those, and starts a sync if
+   * they differ.
+   */
   async verify(peer: string, networks: readonly string[]): Promise<boolean> {
     if (!this.#comparing.has(peer)) return this.sync(peer, networks);
     const digests = new Map(networks.map((networkId) => [networkId, this.#deps.digest(networkId)]));
@@ -113,12 +119,12 @@ export class BulkSyncer {
     this.#running.get(peer)?.done(false);
   }
 
-  /** No answer can come any more: whoever waits for one is told so. */
+  /** Fails all exchanges that are waiting for a response. */
   close(): void {
     for (const exchange of this.#running.values()) exchange.done(false);
   }
 
-  /** A peer's request or answer, or a part of either. */
+  /** Handles a peer's request or response, or a part of either. */
   async receive(sync: BulkSync): Promise<void> {
     this.#deps.counters.add("bulkSyncs");
     const running = this.#running.get(sync.node);
@@ -126,7 +132,7 @@ export class BulkSyncer {
     await this.#deps.apply(sync);
     if (sync.digests) this.#compare(sync.node, sync.digests);
     const isPart = sync.networks.length === 0;
-    // Engines of 29 take any sync that is later than the request for the answer; so do we.
+    // Like Docker 29, treat any sync that is newer than the request as its response.
     if (running && !isPart && (!sync.unsolicited || sync.ltime > running.ltime)) {
       this.#mark(sync.node, sync.networks);
       running.done(true);
@@ -140,7 +146,7 @@ export class BulkSyncer {
     }
   }
 
-  /** Tells a peer of some events that are too many for packets; false when that failed. */
+  /** Sends a peer events that are too many for packets. Returns false on failure. */
   async tell(peer: string, events: readonly Uint8Array[], digests = noDigests): Promise<boolean> {
     try {
       await this.#send(peer, [], { unsolicited: false, ownOnly: true, digests }, events);
@@ -166,7 +172,7 @@ export class BulkSyncer {
     let cancel = () => {};
     const heard = () => {
       cancel();
-      cancel = clock.after(ANSWER_TIMEOUT_MS, () => resolve(false));
+      cancel = clock.after(RESPONSE_TIMEOUT_MS, () => resolve(false));
     };
     heard();
     this.#running.set(peer, { ltime: time(), heard, done: resolve });

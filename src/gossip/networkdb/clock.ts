@@ -1,8 +1,8 @@
-/** A Lamport clock as Serf's: counts events, and jumps past whatever it hears of. */
+/** A Lamport clock, as in Serf. */
 
-/** No honest peer is ahead by more events than this; beyond it, a time is refused. */
+/** No correct peer is further ahead than this. Later times are rejected. */
 const MAX_AHEAD = 1n << 40n;
-/** Nor anybody, in all of a cluster's life, near the end of what 64 bits hold. */
+/** No cluster gets near the 64-bit limit in its lifetime. */
 const MAX_TIME = 1n << 63n;
 
 export class LamportClock {
@@ -17,7 +17,7 @@ export class LamportClock {
     return this.#time;
   }
 
-  /** Takes a time that was heard; false when it is absurd and the message should be dropped. */
+  /** Advances past a received time. Returns false if the time is implausible and the message should be dropped. */
   witness(time: bigint): boolean {
     if (time > this.#time + MAX_AHEAD || time > MAX_TIME) return false;
     if (time >= this.#time) this.#time = time + 1n;

@@ -1,7 +1,8 @@
-/** What the parts of networkdb share, and the few things that all of them do. */
-import type { Clock } from "../../base/time/clock.ts";
+/** State and helpers shared by the components of networkdb. */
+
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
+import type { Clock } from "../../base/time/clock.ts";
 import type { Counters } from "../memberlist/counters.ts";
 import type { Memberlist } from "../memberlist/memberlist.ts";
 import { retransmitLimit, TransmitQueue } from "../memberlist/queue.ts";
@@ -28,7 +29,7 @@ export interface NetworkDbOptions {
   readonly bulkSyncIntervalMs: number;
   readonly packetBytes: number;
   readonly retransmitMult: number;
-  /** Our own news are told at once to so many nodes. */
+  /** Number of nodes that receive local events immediately. */
   readonly eagerNodes: number;
   readonly onTable: (event: TableEvent) => void;
   readonly onNode: (event: NodeEvent) => void;
@@ -37,15 +38,15 @@ export interface NetworkDbOptions {
 
 export class NetworkDbCore {
   readonly options: NetworkDbOptions;
-  /** Counts events of nodes and networks. */
+  /** Lamport clock for node and network events. */
   readonly networkClock = new LamportClock();
-  /** Counts events of tables. */
+  /** Lamport clock for table events. */
   readonly tableClock = new LamportClock();
   readonly peers: Peers;
   readonly tables = new GossipTables();
   /** Networks that this node is in. */
   readonly own = new Map<string, OwnNetwork>();
-  /** Events of nodes and networks that wait to be gossiped. */
+  /** Broadcast queue for node and network events. */
   readonly queue: TransmitQueue;
   readonly gossip: TableGossip;
   readonly bulk: BulkSyncer;
@@ -90,7 +91,7 @@ export class NetworkDbCore {
     this.plan = new SyncPlan(options, { bulk, peers, own, later, tables });
   }
 
-  /** Takes a time that was heard; false when it is absurd. */
+  /** Advances a clock past a received time. Returns false if the time is implausible. */
   witness(clock: LamportClock, time: bigint): boolean {
     if (clock.witness(time)) return true;
     this.options.counters.add("dropped.absurdTime");
@@ -102,12 +103,12 @@ export class NetworkDbCore {
     return { local, ownerAddress: local ? this.options.address : (this.peers.get(owner)?.address ?? "") };
   }
 
-  /** Tells watchers. */
+  /** Notifies watchers. */
   tell(changes: readonly EntryChange[]): void {
     for (const change of changes) this.options.onTable({ ...change, ...this.place(change.owner) });
   }
 
-  /** Exchanges what memberlist and networkdb know of nodes and networks with one of them. */
+  /** Runs a push/pull of node and network membership with one peer. */
   exchange(name: string): void {
     const member = this.list?.live(name);
     if (!member) return;
@@ -118,7 +119,10 @@ export class NetworkDbCore {
     this.options.log.debug(`gossip ${what} failed`, { peer, error: messageOf(error) });
   }
 
-  /** Who is in these networks, then what they have: an entry of a node not known to be in is nothing to a reader. */
+  /**
+   * Yields memberships before entries, because a receiver ignores entries from nodes that it does not know to be
+   * members.
+   */
   *#collect(networks: readonly string[], ownOnly: boolean): Generator<Uint8Array> {
     const { name, clock } = this.options;
     for (const networkId of networks) {

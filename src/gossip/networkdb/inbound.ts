@@ -1,9 +1,8 @@
 /**
- * What comes in from others, by packet, stream, push/pull or sync: start reading at `message`. What depends on something
- * that has not come yet waits for it a little; what is about ourselves goes to our defence.
+ * Handles inbound packets, streams, push/pulls and bulk syncs. Start reading at `message`. Events that arrive before
+ * their prerequisites are buffered briefly, and events about the local node go to the refuter.
  */
 import type { NetworkDbCore } from "./core.ts";
-import type { Refuter } from "./refute.ts";
 import {
   type BulkSync,
   type DbMessage,
@@ -14,37 +13,38 @@ import {
   type TableMessage,
 } from "./messages.ts";
 import { Pending } from "./pending.ts";
+import type { Refuter } from "./refute.ts";
 import { REAP_ENTRY_MS } from "./tables.ts";
 
 const MAX_NESTING = 3;
-/** Events of a sync taken in before others have their turn: some ten milliseconds. */
+/** Number of sync events applied before yielding to the event loop, about 10 ms of work. */
 const APPLY_BATCH = 1_000;
-/** After so many that are none a message is given up. */
+/** A message is abandoned after this many malformed parts. */
 const MAX_BAD = 1_000;
-/** Above so many queued events those of bulk syncs are not passed on. */
+/** Events from bulk syncs are not rebroadcast while the queue is longer than this. */
 const BUSY_QUEUE = 500;
 const PENDING_MS = 10_000;
 const PENDING_CAPACITY = 8192;
-/** A tombstone of something never seen is passed on only with this much of its life left. */
+/** A tombstone for an unknown entry is only rebroadcast if at least this much of its lifetime remains. */
 const YOUNG_TOMBSTONE_MS = REAP_ENTRY_MS / 6;
 
 export class InboundHandler {
   readonly #core: NetworkDbCore;
-  readonly #defence: Refuter;
+  readonly #refuter: Refuter;
   readonly #left: (name: string) => void;
   readonly #pendingTables = new Pending<{ event: TableMessage; bulk: boolean }>(PENDING_MS, PENDING_CAPACITY);
   readonly #pendingNetworks = new Pending<NetworkMessage>(PENDING_MS, PENDING_CAPACITY);
-  /** Parts of the present message that were none. */
+  /** Number of malformed parts in the current message. */
   #bad = 0;
 
-  /** `left`: a node said that it leaves the cluster. */
-  constructor(core: NetworkDbCore, defence: Refuter, left: (name: string) => void) {
+  /** `left` is called when a node announces that it leaves the cluster. */
+  constructor(core: NetworkDbCore, refuter: Refuter, left: (name: string) => void) {
     this.#core = core;
-    this.#defence = defence;
+    this.#refuter = refuter;
     this.#left = left;
   }
 
-  /** Events that wait. */
+  /** Number of buffered events. */
   get waiting(): number {
     return this.#pendingTables.size + this.#pendingNetworks.size;
   }
@@ -54,7 +54,7 @@ export class InboundHandler {
     this.#decoded(payload, 0);
   }
 
-  /** Another node's whole view of who is in which network. */
+  /** Merges a peer's full view of network membership. */
   merge(state: Uint8Array): void {
     let message: DbMessage;
     try {
@@ -71,7 +71,7 @@ export class InboundHandler {
     }
   }
 
-  /** Takes in a sync, in slices where it is long. */
+  /** Applies a bulk sync, in batches if it is large. */
   async bulk(sync: BulkSync): Promise<void> {
     const messages = partsOf(sync);
     let bad = messages ? 0 : 1;
@@ -82,12 +82,12 @@ export class InboundHandler {
     if (bad > 0) this.#malformed(bad);
   }
 
-  /** Memberlist knows a node now: what came of it before is taken up. */
+  /** Replays the buffered events of a node that memberlist has just learned of. */
   explained(name: string): void {
     for (const event of this.#pendingNetworks.take(name)) this.#onNetwork(event, true);
   }
 
-  /** Drops what waited too long; called every second. */
+  /** Drops expired buffered events. Called every second. */
   expire(): void {
     const now = this.#core.options.clock.now();
     const late = this.#pendingTables.expire(now) + this.#pendingNetworks.expire(now);
@@ -151,7 +151,7 @@ export class InboundHandler {
     const { name, clock, counters } = options;
     if (!this.#core.witness(networkClock, event.ltime)) return;
     if (event.node === name) {
-      this.#defence.network(event);
+      this.#refuter.network(event);
       return;
     }
     const verdict = peers.networkEvent(event, clock.now());
@@ -165,7 +165,7 @@ export class InboundHandler {
     else this.#attached(event.node, event.networkId);
   }
 
-  /** A node is in a network now: what came too early is taken up, and if we are in it too, a sync is due. */
+  /** Replays buffered events after a node joins a network, and schedules a sync if the local node is a member too. */
   #attached(node: string, networkId: string): void {
     for (const { event, bulk } of this.#pendingTables.take(`${node}/${networkId}`)) this.#onTable(event, bulk);
     if (this.#core.own.has(networkId)) this.#core.plan.soon(node, networkId);
@@ -181,7 +181,7 @@ export class InboundHandler {
       return;
     }
     if (event.owner === name) {
-      this.#defence.entry(event);
+      this.#refuter.entry(event);
       return;
     }
     if (!peers.isMember(event.owner, event.networkId)) {
@@ -196,7 +196,10 @@ export class InboundHandler {
     gossip.push(event.networkId, `${event.table}/${event.key}`, encodeDb(event), false);
   }
 
-  /** Its owner is not known to be in that network: unless that resolves by itself, the owner is asked. */
+  /**
+   * Buffers an event whose owner is not known to be in the network. Unless that resolves by itself, the node syncs with
+   * the owner.
+   */
   #tooEarly(event: TableMessage, bulk: boolean): void {
     const { options, later } = this.#core;
     const path = `${event.owner}/${event.networkId}`;

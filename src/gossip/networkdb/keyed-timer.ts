@@ -1,6 +1,6 @@
 import type { Clock } from "../../base/time/clock.ts";
 
-/** Jobs that run once, after a while, by key: asking again meanwhile changes nothing. */
+/** Runs delayed one-shot jobs by key. Scheduling a key that is already pending has no effect. */
 export class KeyedTimer {
   readonly #clock: Clock;
   readonly #waiting = new Map<string, () => void>();

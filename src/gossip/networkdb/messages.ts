@@ -1,4 +1,4 @@
-/** networkdb's messages as plain values. Decoding checks every bound, so that what lies behind can trust them. */
+/** networkdb's messages as plain values. Decoding checks all bounds, so that later code can trust them. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
   BulkSyncMessageSchema,
@@ -45,13 +45,15 @@ export interface PushPullMessage {
 export interface BulkSync {
   readonly kind: "bulkSync";
   readonly ltime: bigint;
-  /** Asks for an answer. */
+  /** Requests a response. */
   readonly unsolicited: boolean;
   readonly node: string;
   readonly networks: readonly string[];
-  /** Between nodes of ours: only what either of the two owns. Docker's nodes do not know it, and send all. */
+  /** Skein extension: sync only entries owned by the two nodes. Docker nodes ignore it and send everything. */
   readonly ownOnly: boolean;
-  /** Between nodes of ours: digests of networks that are to be compared, mostly none. Absent from nodes that do not compare. */
+  /**
+   * Skein extension: digests of the networks to compare, usually empty. Absent if the sender does not support digests.
+   */
   readonly digests?: ReadonlyMap<string, number>;
   /** A compound. */
   readonly payload: Uint8Array;
@@ -62,7 +64,7 @@ export interface Compound {
   readonly messages: readonly Uint8Array[];
 }
 
-/** A word from one node of ours to another. Not Docker's: its nodes never get one. */
+/** Skein extension: a message to a single node. It is never sent to Docker nodes. */
 export interface DirectMessage {
   readonly kind: "direct";
   readonly node: string;
@@ -216,7 +218,7 @@ export function decodeDb(bytes: Uint8Array): DbMessage {
         networkId: id(event.networkId),
         table: id(event.tableName),
         key: id(event.key),
-        // A copy: a view would keep the whole packet, or bulk sync, in memory.
+        // Copy the bytes: a view would retain the whole packet or bulk sync buffer.
         value: Uint8Array.from(event.value),
         residualReap: Math.max(0, event.residualReapTime),
       };
@@ -269,7 +271,10 @@ const SLASH = 0x2f;
 const MAX_ID = 256;
 const MAX_VALUE = 64 << 10;
 
-/** Names, ids and keys: not empty, not endless. Docker's index is a path, so that a slash would confuse it. */
+/**
+ * Names, IDs and keys must be non-empty and of limited length. Docker indexes entries by path, so they must not contain
+ * a slash.
+ */
 export function isId(text: string): boolean {
   return text.length > 0 && text.length <= MAX_ID && !text.includes("/");
 }

@@ -1,19 +1,21 @@
 /**
- * Tables per network on top of memberlist: the door to them, and the loops. What comes in is `inbound.ts`, how nodes come
- * and go `node-events.ts`, what we say of ourselves `announcer.ts` and `refute.ts`; what they share is `core.ts`.
+ * NetworkDB: per-network tables on top of memberlist. This file has the public interface and the periodic loops.
+ * `inbound.ts` handles messages, `node-events.ts` membership changes, `announcer.ts` and `refute.ts` the local node's
+ * state, and `core.ts` what they share.
  */
-import { sleep } from "../../base/time/clock.ts";
+
 import { conflict, invalid, notFound } from "../../base/errors.ts";
+import { sleep } from "../../base/time/clock.ts";
 import type { Memberlist } from "../memberlist/memberlist.ts";
 import type { KnownMember, MemberChange } from "../memberlist/state.ts";
 import type { Delegate } from "../memberlist/types.ts";
 import type { TableEntry } from "../types.ts";
 import { Announcer } from "./announcer.ts";
 import { NetworkDbCore, type NetworkDbOptions } from "./core.ts";
-import { Refuter } from "./refute.ts";
 import { InboundHandler } from "./inbound.ts";
 import { encodeDb, isId, type TableMessage } from "./messages.ts";
 import { NodeEventHandler } from "./node-events.ts";
+import { Refuter } from "./refute.ts";
 import { type OwnNetwork, SETTLE_MS } from "./sync-plan.ts";
 import { REAP_ENTRY_MS } from "./tables.ts";
 
@@ -64,8 +66,9 @@ export class NetworkDb implements Delegate {
   }
 
   /**
-   * Tells the cluster that we go; memberlist's own farewell follows. Docker handles what it receives last first:
-   * were both sent together, it would take the departure for a failure and try to reconnect for a day.
+   * Announces that this node leaves, ahead of memberlist's own leave message. Docker processes received messages last
+   * in, first out: if both were sent together, it would treat the departure as a failure and try to reconnect for a
+   * day.
    */
   async leaveCluster(): Promise<void> {
     const { clock, gossipIntervalMs } = this.#options;
@@ -77,7 +80,7 @@ export class NetworkDb implements Delegate {
     return this.#roster.isActive(address, port);
   }
 
-  // -- the door ----------------------------------------------------------------------------------------------------
+  // Public interface.
 
   async joinNetwork(networkId: string): Promise<void> {
     const { own: networks, networkClock, peers, plan } = this.#core;
@@ -99,7 +102,7 @@ export class NetworkDb implements Delegate {
     peers.detach(name, networkId, ltime, clock.now());
     this.#announcer.network("leave", networkId, ltime);
     const buried = tables.bury(name, networkId, 1n, clock.now());
-    // Those tombstones are one ahead of their entries: an entry made after a return must be later still.
+    // Those tombstones are one tick ahead of their entries, and an entry created after rejoining must be newer still.
     tableClock.increment();
     gossip.drop(networkId);
     this.#core.tell([...buried, ...tables.dropOthers(name, networkId)]);
@@ -152,7 +155,7 @@ export class NetworkDb implements Delegate {
     return this.#core.bulk.syncedAt(peer, networkId) !== undefined;
   }
 
-  /** A word to one node, if it is there. */
+  /** Sends a direct message to one node, if it is alive. */
   send(peer: string, payload: Uint8Array): void {
     const { list } = this.#core;
     const member = list?.live(peer);
@@ -172,7 +175,7 @@ export class NetworkDb implements Delegate {
     };
   }
 
-  // -- memberlist's delegate ---------------------------------------------------------------------------------------
+  // Memberlist delegate.
 
   message(payload: Buffer): void {
     this.#intake.message(payload);
@@ -184,7 +187,7 @@ export class NetworkDb implements Delegate {
 
   localState(join: boolean): Uint8Array {
     const { own, peers, networkClock } = this.#core;
-    // A stale copy somewhere may still say that we are leaving a network.
+    // A peer may still have a stale record that this node is leaving a network.
     if (join && own.size > 0) peers.renew(networkClock.increment());
     const networks = peers.attachments();
     return encodeDb({ kind: "pushPull", ltime: networkClock.time(), node: this.#options.name, networks });
@@ -219,7 +222,7 @@ export class NetworkDb implements Delegate {
     this.#core.plan.catchUp(() => this.#core.exchange(name));
   }
 
-  // -- own entries and loops ---------------------------------------------------------------------------------------
+  // Local entries and periodic loops.
 
   #change(type: TableMessage["type"], table: string, networkId: string, key: string, value: Uint8Array): void {
     const { own: networks, tableClock, tables, gossip, peers, plan } = this.#core;
@@ -235,7 +238,7 @@ export class NetworkDb implements Delegate {
     if (now - own.joinedAt < SETTLE_MS) own.early = true;
     const event: TableMessage = { kind: "table", type, ltime, owner, networkId, table, key, value, residualReap };
     if (!gossip.push(networkId, `${table}/${key}`, encodeDb(event), true)) {
-      // Too large for a packet: streams carry it.
+      // The event is too large for a packet, so a bulk sync delivers it.
       for (const peer of peers.others(networkId)) plan.soon(peer, networkId);
     }
     this.#core.tell([{ kind: type, networkId, table, key, value, owner }]);

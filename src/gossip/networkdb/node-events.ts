@@ -1,6 +1,6 @@
 /**
- * Nodes come, fail, leave, come back and take each other's places. Memberlist says so; here it is made of it what the
- * tables need: whose entries go, who must be asked, to whom we must say again what we have.
+ * Applies memberlist's events (a node joins, fails, leaves, returns or replaces another) to the tables: it drops
+ * entries, schedules syncs and repeats local announcements.
  */
 import { sample } from "../memberlist/shuffle.ts";
 import type { KnownMember } from "../memberlist/state.ts";
@@ -16,10 +16,10 @@ export class NodeEventHandler {
   readonly #announcer: Announcer;
   readonly #explained: (name: string) => void;
   readonly #reconnecting = new Set<string>();
-  /** Peers taken for gone because another name came up at their address. */
+  /** Peers that are considered gone because a node with another name appeared at their address. */
   readonly #replaced = new Set<string>();
 
-  /** `explained`: a node is known now. */
+  /** `explained` is called when a node becomes known. */
   constructor(core: NetworkDbCore, announcer: Announcer, explained: (name: string) => void) {
     this.#core = core;
     this.#announcer = announcer;
@@ -41,7 +41,7 @@ export class NodeEventHandler {
     const { name, address, port } = member;
     const before = peers.get(name);
     if (address === options.address && port === options.port) {
-      // Ourselves before a restart. Nobody knows better than we that it is gone.
+      // This is the local node's own instance from before a restart, so it is certainly gone.
       list?.dismiss(name);
       return;
     }
@@ -53,21 +53,21 @@ export class NodeEventHandler {
     options.onNode({ kind: "join", name, address });
     this.#explained(name);
     if (!before) return;
-    // It was taken for dead, and its networks and entries were dropped; it may not even know. Ask it. And it may
-    // have taken us for dead as well.
+    // The node was declared dead and its networks and entries were dropped, possibly without its knowledge, so sync
+    // with it. It may also have declared us dead.
     this.#announcer.again();
     later.run(`learn/${name}`, 300 + options.random() * 700, () => {
       if (peers.networks(name).length === 0) this.#core.exchange(name);
     });
   }
 
-  /** Memberlist's suspicion, and that it was wrong. */
+  /** Handles a suspicion or its refutation. */
   doubted(member: KnownMember, kind: "alive" | "suspect"): void {
     const { name, address } = member;
     if (this.#core.peers.get(name)?.status === "active") this.#core.options.onNode({ kind, name, address });
   }
 
-  /** A node failed or left, by memberlist's or its own word. */
+  /** Handles a node that failed or left, as reported by memberlist or by the node itself. */
   gone(name: string, status: Exclude<PeerStatus, "active">): void {
     this.#replaced.delete(name);
     this.#gone(name, status, status);
@@ -79,20 +79,20 @@ export class NodeEventHandler {
     this.#reconnect();
   }
 
-  /** Its entries go at once, without tombstones: they come back with it. */
-  #gone(name: string, status: Exclude<PeerStatus, "active">, told: NodeEvent["kind"]): void {
+  /** Drops the node's entries immediately and without tombstones, so that they can return with it. */
+  #gone(name: string, status: Exclude<PeerStatus, "active">, eventKind: NodeEvent["kind"]): void {
     const { options, peers, bulk, tables } = this.#core;
     const moved = peers.move(name, status, options.clock.now());
     if (!moved) return;
     peers.detachAll(name);
     bulk.forget(name);
-    options.onNode({ kind: told, name, address: moved.address });
+    options.onNode({ kind: eventKind, name, address: moved.address });
     this.#core.tell(tables.dropOwner(name));
   }
 
   /**
-   * Two names at one address: the later one wins at first, but news of the former may just have been late. Who
-   * outlives the other is the one.
+   * When two names share an address, the later one wins at first. Gossip about the other may merely have been delayed,
+   * so the name that outlives the other is reinstated.
    */
   #reinstate(): void {
     for (const name of this.#replaced) {

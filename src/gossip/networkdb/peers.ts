@@ -1,7 +1,4 @@
-/**
- * Who is in the cluster and in which networks, pure. Memberlist alone brings nodes in; networkdb's own events
- * only refine what it says.
- */
+/** Tracks cluster and network membership. Pure. Only memberlist adds nodes; networkdb's events refine their state. */
 import type { Attachment, NetworkMessage, NodeMessage } from "./messages.ts";
 
 export type PeerStatus = "active" | "failed" | "left";
@@ -10,7 +7,7 @@ export interface Peer {
   readonly name: string;
   readonly address: string;
   readonly port: number;
-  /** Network clock's time of the last event about it. */
+  /** Network clock time of the latest event about the peer. */
   readonly ltime: bigint;
   readonly status: PeerStatus;
   readonly changedAt: number;
@@ -19,17 +16,17 @@ export interface Peer {
 interface Attached {
   ltime: bigint;
   leaving: boolean;
-  /** When the mark of leaving may be forgotten. */
+  /** When the leave marker may be reaped. */
   reapAt: number;
 }
 
-/** The mark that a node left a network outlives the tombstones of its entries. */
+/** A node's leave marker for a network outlives the tombstones of its entries. */
 const REAP_NETWORK_MS = 30 * 60 * 1000 + 25_000;
 const FORGET_PEER_MS = 24 * 60 * 60 * 1000;
 export interface PeerLimits {
-  /** All nodes together may be in so many networks, those that they left lately included. */
+  /** Maximum number of network attachments over all nodes, including recently left ones. */
   readonly attachments: number;
-  /** So many that are gone are remembered. */
+  /** Maximum number of failed or departed peers that are remembered. */
   readonly gone: number;
 }
 
@@ -55,8 +52,8 @@ export class Peers {
   }
 
   /**
-   * Memberlist saw the node come. Returns those whose place it takes: same address and port, other name. They
-   * were the same node before a restart.
+   * Records a node that memberlist reported as joined. Returns the peers that it replaces: those with the same address
+   * and port but another name, which are the same node before a restart.
    */
   joined(name: string, address: string, port: number, now: number): Peer[] {
     const ltime = this.#peers.get(name)?.ltime ?? 0n;
@@ -66,7 +63,10 @@ export class Peers {
     );
   }
 
-  /** Moves a peer; undefined when it is unknown or there already. A peer that left does not fail afterwards. */
+  /**
+   * Changes a peer's status. Returns undefined if the peer is unknown or already has it. A peer that left cannot become
+   * failed.
+   */
   move(name: string, status: PeerStatus, now: number): Peer | undefined {
     const peer = this.#peers.get(name);
     if (!peer || peer.status === status || (peer.status === "left" && status === "failed")) return undefined;
@@ -75,7 +75,7 @@ export class Peers {
     return moved;
   }
 
-  /** Takes a node event's time; true when it is news about an active peer. */
+  /** Records a node event's time. Returns true if the event is new and about an active peer. */
   freshNodeEvent(event: NodeMessage): boolean {
     const peer = this.#peers.get(event.node);
     if (!peer || peer.ltime >= event.ltime) return false;
@@ -83,7 +83,7 @@ export class Peers {
     return peer.status === "active";
   }
 
-  /** Takes a network event about another node; "unknown" when memberlist has not told of the node yet. */
+  /** Applies a network event about another node. Returns "unknown" if memberlist has not reported the node yet. */
   networkEvent(event: Omit<NetworkMessage, "kind">, now: number): "fresh" | "stale" | "unknown" | "full" {
     const attached = this.#attached.get(event.node);
     const known = attached?.get(event.networkId);
@@ -122,7 +122,7 @@ export class Peers {
     return this.#members.get(networkId)?.has(name) ?? false;
   }
 
-  /** Names of the nodes in a network, we included. */
+  /** Returns the names of the nodes in a network, including the local node. */
   members(networkId: string): string[] {
     return [...(this.#members.get(networkId) ?? [])];
   }
@@ -136,17 +136,17 @@ export class Peers {
     return [...(this.#attached.get(name) ?? [])].filter(([, { leaving }]) => !leaving).map(([id]) => id);
   }
 
-  /** Networks that both of us are in. */
+  /** Returns the networks that the local node shares with this peer. */
   common(name: string): string[] {
     return this.networks(this.#self).filter((networkId) => this.isMember(name, networkId));
   }
 
-  /** Time of the last word on whether a node is in a network. */
+  /** Returns the Lamport time of the latest event about a node's membership of a network. */
   saidOf(name: string, networkId: string): bigint | undefined {
     return this.#attached.get(name)?.get(networkId)?.ltime;
   }
 
-  /** Stamps our own attachments anew, over stale copies that others may have. */
+  /** Gives the local attachments a new Lamport time, to override stale copies on peers. */
   renew(ltime: bigint): void {
     for (const attached of this.#attached.get(this.#self)?.values() ?? []) attached.ltime = ltime;
   }
@@ -157,7 +157,7 @@ export class Peers {
     );
   }
 
-  /** Who is in a network or has left it lately. */
+  /** Returns the current and recently left attachments of a network. */
   attachmentsTo(networkId: string): Attachment[] {
     return [...this.#attached].flatMap(([node, networks]) => {
       const known = networks.get(networkId);
@@ -165,7 +165,10 @@ export class Peers {
     });
   }
 
-  /** Forgets old marks and peers that have been gone for a day; returns own networks whose mark went. */
+  /**
+   * Reaps old leave markers and peers that have been gone for a day. Returns the local networks whose marker was
+   * reaped.
+   */
   reap(now: number): string[] {
     const own: string[] = [];
     for (const [name, networks] of this.#attached) {

@@ -1,7 +1,7 @@
 /**
- * Events that came before the event they depend on: a table event before its owner's joining of the network, a
- * network event before the node itself. Docker drops them and lives with the gap until the next bulk sync; here
- * they wait a little for the other to arrive.
+ * Buffers events that arrive out of order: a table event before its owner's network join, or a network event before the
+ * node itself. Docker drops such events and recovers with the next bulk sync; here they wait briefly for their
+ * prerequisite.
  */
 export class Pending<T> {
   readonly #waiting = new Map<string, { at: number; items: T[] }>();
@@ -18,7 +18,7 @@ export class Pending<T> {
     return this.#size;
   }
 
-  /** Keeps an item; "first" when nothing waited under that key yet, "full" when it was not kept. */
+  /** Buffers an item. Returns "first" if it is the first under its key, and "full" if it was dropped. */
   add(key: string, item: T, now: number): "first" | "more" | "full" {
     if (this.#size >= this.#capacity) return "full";
     this.#size++;
@@ -28,7 +28,7 @@ export class Pending<T> {
     return slot ? "more" : "first";
   }
 
-  /** Takes out what waits under a key, in order of arrival. */
+  /** Removes and returns the items under a key, in arrival order. */
   take(key: string): T[] {
     const slot = this.#waiting.get(key);
     this.#waiting.delete(key);
@@ -40,7 +40,7 @@ export class Pending<T> {
     return this.#waiting.has(key);
   }
 
-  /** Drops what waited too long; returns how many. */
+  /** Drops expired items and returns their number. */
   expire(now: number): number {
     const before = this.#size;
     for (const [key, { at }] of this.#waiting) if (now - at >= this.#ttlMs) this.take(key);

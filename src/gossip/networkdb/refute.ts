@@ -1,14 +1,14 @@
 /**
- * Others' words about ourselves. Only we know what we have, so what is older than our own word is nothing to us, and what
- * is newer is wrong: a replay of what was long deleted and forgotten, or left over from a former life under the same
- * name. Docker's nodes let it stand; here it is set right with a still newer word, so that it dies out everywhere.
+ * Refutes false gossip about the local node, which is authoritative for its own state. Older events are ignored. Newer
+ * ones are wrong: replays of entries that were deleted and reaped, or leftovers from a previous instance with the same
+ * name. Docker nodes leave them in place; Skein broadcasts a still newer event that overrides them everywhere.
  */
 import type { Announcer } from "./announcer.ts";
 import type { NetworkDbCore } from "./core.ts";
 import { encodeDb, type NetworkMessage, type TableMessage } from "./messages.ts";
 import { REAP_ENTRY_MS } from "./tables.ts";
 
-/** So much is set right per second at most: whoever makes us talk shall not make us shout. */
+/** Rate limit for refutations, so that a peer cannot use this node for amplification. */
 const PER_SECOND = 200;
 
 export class Refuter {
@@ -26,7 +26,7 @@ export class Refuter {
     this.#left = PER_SECOND;
   }
 
-  /** An entry said to be ours, in a network that we are in. */
+  /** Checks an entry attributed to the local node, in a network that it is in. */
   entry(event: TableMessage): void {
     const { networkId, table, key, ltime } = event;
     const mine = this.#core.tables.get(networkId, table, key);
@@ -37,7 +37,7 @@ export class Refuter {
     else this.#say(event, mine.value, false);
   }
 
-  /** That we joined or left a network. */
+  /** Checks a claim that the local node joined or left a network. */
   network(event: NetworkMessage): void {
     const { own, peers, options, networkClock, tables } = this.#core;
     const { networkId } = event;
@@ -53,7 +53,7 @@ export class Refuter {
       return;
     }
     this.#announcer.network("join", networkId, ltime);
-    // Whoever believed it has buried what we have there.
+    // Peers that accepted the claim have turned our entries in that network into tombstones.
     for (const { table, key, entry } of [...tables.entries(networkId)]) {
       if (entry.owner === options.name && !entry.deleting) this.#say({ networkId, table, key }, entry.value, false);
     }

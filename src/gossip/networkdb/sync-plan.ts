@@ -1,4 +1,4 @@
-/** When to bulk sync with whom: soon after something was learned, after joining, and every half minute. */
+/** Schedules bulk syncs: after joining a network, shortly after a gap is detected, and every 30 seconds. */
 import type { Clock } from "../../base/time/clock.ts";
 import { sample } from "../memberlist/shuffle.ts";
 import type { BulkSyncer } from "./bulksync.ts";
@@ -6,25 +6,28 @@ import type { KeyedTimer } from "./keyed-timer.ts";
 import type { Peers } from "./peers.ts";
 
 export interface OwnNetwork {
-  /** Synced with the members once; from then on we pass on what we hear. */
+  /** The initial sync is complete. From then on, received events are rebroadcast. */
   inSync: boolean;
-  /** Own entries were made before all members can have heard that we joined. */
+  /** Local entries were created before all members could have learned of the join. */
   early: boolean;
   joinedAt: number;
 }
 
-/** Joining a network waits no longer for its members' answers. */
-const JOIN_PATIENCE_MS = 10_000;
-/** How soon after joining others may still be unaware of it. */
+/** How long joining a network waits for the members' responses. */
+const JOIN_TIMEOUT_MS = 10_000;
+/** How long after a join peers may still be unaware of it. */
 export const SETTLE_MS = 2_000;
 const SETTLE_PEERS = 32;
-/** Whoever joins a network gets all of it from so many members, and from each of the others what that one owns. */
+/** A joining node fetches all entries from this many members, and only their own entries from the others. */
 const FULL_PEERS = 1;
-/** Full exchanges are for what nothing else brought; they become rarer by one step per so many entries. */
+/** Full syncs only repair what gossip missed. Their interval grows by one step per this many entries. */
 const STEP_ENTRIES = 25_000;
-/** Between two times of catching up: of as many entries about as long as between full exchanges. */
-const REST_MS = 3_000;
-const REST_PER_ENTRY_MS = 1;
+/**
+ * Cooldown between catch-up syncs. It grows with the number of entries at about the same rate as the full sync
+ * interval.
+ */
+const COOLDOWN_MS = 3_000;
+const COOLDOWN_PER_ENTRY_MS = 1;
 
 export class SyncPlan {
   readonly #clock: Clock;
@@ -35,7 +38,7 @@ export class SyncPlan {
   readonly #later: KeyedTimer;
   readonly #tables: { readonly size: number };
   #round = 0;
-  #restsUntil = 0;
+  #cooldownUntil = 0;
 
   constructor(
     options: { readonly clock: Clock; readonly random: () => number },
@@ -56,14 +59,14 @@ export class SyncPlan {
     this.#tables = state.tables;
   }
 
-  /** We joined a network: syncs with all its members, waiting for a bounded time. */
+  /** Syncs with all members of a newly joined network, with a timeout. */
   async joining(networkId: string, own: OwnNetwork): Promise<void> {
     const members = this.#peers.others(networkId);
     const syncs = sample(members, this.#random, members.length).map((peer, index) =>
       index < FULL_PEERS ? this.#bulk.sync(peer, this.#peers.common(peer)) : this.#bulk.sync(peer, [networkId], true),
     );
     await new Promise<void>((resolve) => {
-      const cancel = this.#clock.after(JOIN_PATIENCE_MS, resolve);
+      const cancel = this.#clock.after(JOIN_TIMEOUT_MS, resolve);
       Promise.all(syncs).then(() => {
         cancel();
         resolve();
@@ -73,7 +76,7 @@ export class SyncPlan {
     this.#later.run(`settle/${networkId}`, SETTLE_MS, () => this.#settle(networkId, own));
   }
 
-  /** Exchanges with a peer what we and it have, in a second or two, unless that happens by itself before. */
+  /** Schedules a sync of own entries with a peer in a second or two, unless one happens first. */
   soon(peer: string, networkId: string): void {
     const asked = this.#clock.now();
     this.#later.run(`sync/${peer}/${networkId}`, 1_000 + this.#random() * 1_000, () => {
@@ -83,22 +86,22 @@ export class SyncPlan {
     });
   }
 
-  /** Every half minute. */
+  /** Called every 30 seconds. */
   async periodic(): Promise<void> {
     if (this.#round++ % Math.max(1, Math.ceil(this.#tables.size / STEP_ENTRIES)) === 0)
       await this.#exchangeAll("verify");
   }
 
   /**
-   * After a moment without network, which is too short for anybody to be given up. `learn` asks who is in which network. Where
-   * that happens again and again it is done no more often than its cost allows.
+   * Resyncs after a network outage too short for any node to be declared dead. `learn` refreshes network membership. A
+   * cooldown limits the cost on a flapping network.
    */
   catchUp(learn: () => void): void {
-    this.#later.run("catch up", Math.max(0, this.#restsUntil - this.#clock.now()), () => {
-      this.#restsUntil = this.#clock.now() + REST_MS + this.#tables.size * REST_PER_ENTRY_MS;
+    this.#later.run("catch up", Math.max(0, this.#cooldownUntil - this.#clock.now()), () => {
+      this.#cooldownUntil = this.#clock.now() + COOLDOWN_MS + this.#tables.size * COOLDOWN_PER_ENTRY_MS;
       learn();
       void this.#exchangeAll("sync");
-      // Gossip, by which that one passes ours on, may miss somebody.
+      // That member rebroadcasts our entries by gossip, which may miss some nodes.
       const members = new Set([...this.#own.keys()].flatMap((networkId) => this.#peers.others(networkId)));
       for (const peer of sample([...members], this.#random, SETTLE_PEERS)) {
         this.#bulk.sync(peer, this.#peers.common(peer), true);
@@ -106,7 +109,7 @@ export class SyncPlan {
     });
   }
 
-  /** Each network with one random member; with a second if the first does not answer. */
+  /** Syncs each network with one random member, or with a second if the first does not respond. */
   async #exchangeAll(how: "sync" | "verify"): Promise<void> {
     const covered = new Set<string>();
     for (const networkId of [...this.#own.keys()]) {
@@ -120,7 +123,7 @@ export class SyncPlan {
     }
   }
 
-  /** Real Docker nodes drop our first entries if they have not heard yet that we joined: give them once more. */
+  /** Docker nodes drop our first entries if they have not yet learned of our join, so send the entries again. */
   #settle(networkId: string, own: OwnNetwork): void {
     if (!own.early || this.#own.get(networkId) !== own) return;
     for (const peer of sample(this.#peers.others(networkId), this.#random, SETTLE_PEERS)) {

@@ -1,7 +1,7 @@
 /**
- * How table events travel: a queue per network, emptied every 200 ms towards three random members of that
- * network. On top of it our own events are sent to the members at once, so that one hop is all they usually take:
- * in packets, or on streams where they are more, or larger, than a few packets hold.
+ * Disseminates table events. Each network has a queue that is gossiped to three random members every 200 ms. Local
+ * events are also sent directly to the members, so they usually take one hop: in packets, or on streams if they exceed
+ * a few packets.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import { retransmitLimit, TransmitQueue } from "../memberlist/queue.ts";
@@ -18,21 +18,21 @@ export interface TableGossipDeps {
   readonly stream: (peer: string, networkId: string, events: readonly Uint8Array[]) => void;
   readonly packetBytes: number;
   readonly retransmitMult: number;
-  /** Our own events go at once to so many members. */
+  /** Number of members that receive local events directly. */
   readonly eagerNodes: number;
 }
 
 const FANOUT = 3;
-/** Bytes that each event costs beside itself, as Docker counts. */
+/** Overhead per event in bytes, as Docker calculates it. */
 const PER_EVENT = 4;
 const HEAD_BYTES = 5;
-/** A long queue is emptied faster: so many packets per tick and target at most. */
+/** Maximum packets per tick and target. A long queue drains faster, up to this limit. */
 const MAX_PACKETS = 8;
 const EVENTS_PER_PACKET = 5;
-/** In so many packets; beyond that on streams. */
+/** Direct sends larger than this many packets use streams. */
 const EAGER_PACKETS = 8;
 const EAGER_DELAY_MS = 5;
-/** Members beyond the usual number get our own events on streams while all of it is no more than this. */
+/** Members beyond `eagerNodes` also get local events on streams, while the total stays below this limit. */
 const STREAM_BYTES = 64 << 20;
 
 interface Eager {
@@ -58,17 +58,17 @@ export class TableGossip {
     return this.#queues.get(networkId)?.size ?? 0;
   }
 
-  /** Sends an encoded event on its way; false when it is too large for a packet and nothing else carries it. */
+  /** Queues an encoded event. Returns false if it is too large for a packet and is not sent on a stream either. */
   push(networkId: string, key: string, message: Uint8Array, own: boolean): boolean {
-    const room = this.#room;
-    const fits = message.length + PER_EVENT <= room;
+    const space = this.#capacity;
+    const fits = message.length + PER_EVENT <= space;
     const eager = own && this.#deps.eagerNodes > 0 ? this.#eagerFor(networkId) : undefined;
     if (eager) {
       eager.messages.push(message);
       eager.bytes += message.length + PER_EVENT;
     }
-    // What goes on streams need not be gossiped as well.
-    if (fits && (eager?.bytes ?? 0) <= EAGER_PACKETS * room) this.#queue(networkId).push({ key, message });
+    // Events that are sent on streams need not be gossiped as well.
+    if (fits && (eager?.bytes ?? 0) <= EAGER_PACKETS * space) this.#queue(networkId).push({ key, message });
     return fits || eager !== undefined;
   }
 
@@ -95,7 +95,7 @@ export class TableGossip {
     this.#queues.clear();
   }
 
-  get #room(): number {
+  get #capacity(): number {
     return this.#deps.packetBytes - HEAD_BYTES;
   }
 
@@ -121,9 +121,9 @@ export class TableGossip {
     this.#cancelEager = undefined;
     const { others, random, eagerNodes, stream } = this.#deps;
     for (const [networkId, { messages, bytes }] of this.#eager) {
-      const room = this.#room;
-      const packets = bytes <= EAGER_PACKETS * room ? pack(messages, room) : undefined;
-      if (packets && messages.every((message) => message.length + PER_EVENT <= room)) {
+      const space = this.#capacity;
+      const packets = bytes <= EAGER_PACKETS * space ? pack(messages, space) : undefined;
+      if (packets && messages.every((message) => message.length + PER_EVENT <= space)) {
         for (const target of sample(others(networkId), random, eagerNodes)) {
           for (const packet of packets) this.#send(target, packet);
         }
@@ -140,15 +140,15 @@ export class TableGossip {
   }
 }
 
-/** Splits messages, in order, into groups that fit in `room`. */
-function pack(messages: readonly Uint8Array[], room: number): Uint8Array[][] {
+/** Splits messages, in order, into groups of at most `space` bytes. */
+function pack(messages: readonly Uint8Array[], space: number): Uint8Array[][] {
   const groups: Uint8Array[][] = [];
   let left = 0;
   for (const message of messages) {
     const cost = message.length + PER_EVENT;
     if (cost > left || groups.length === 0) {
       groups.push([]);
-      left = room;
+      left = space;
     }
     groups.at(-1)?.push(message);
     left -= cost;

@@ -1,6 +1,6 @@
 /**
- * The entries of all tables of all networks, pure: events go in, changes for watchers come out. Newer Lamport
- * times win; deleted entries stay as tombstones so that a late create cannot bring them back.
+ * Stores the table entries of all networks. Pure: it takes events and returns changes for watchers. The newest Lamport
+ * time wins, and deleted entries remain as tombstones so that a delayed create cannot resurrect them.
  */
 import { withoutText, withText } from "./digest.ts";
 import type { TableMessage } from "./messages.ts";
@@ -10,11 +10,11 @@ interface Entry {
   readonly ltime: bigint;
   readonly value: Uint8Array;
   readonly deleting: boolean;
-  /** When a tombstone may go, in the clock's milliseconds. */
+  /** When a tombstone may be reaped, in the clock's milliseconds. */
   readonly reapAt: number;
 }
 
-/** What a watcher sees. The kind says what changed here, whatever the message was called. */
+/** A change as watchers see it. `kind` describes the local effect, regardless of the message's type. */
 export interface EntryChange {
   readonly kind: "create" | "update" | "delete";
   readonly networkId: string;
@@ -26,15 +26,15 @@ export interface EntryChange {
 
 export interface Applied {
   readonly change?: EntryChange;
-  /** Worth passing on. */
+  /** The event is new and should be rebroadcast. */
   readonly fresh: boolean;
   /** A tombstone of an entry that was never seen. */
   readonly unknownTombstone?: boolean;
-  /** Not taken: there is no room for another entry. */
+  /** The event was dropped because the entry limit is reached. */
   readonly full?: boolean;
 }
 
-/** Docker keeps tombstones for half an hour, and stops telling of them shortly before. */
+/** Docker retains tombstones for 30 minutes and stops syncing them shortly before that. */
 export const REAP_ENTRY_MS = 30 * 60 * 1000;
 const REAP_MARGIN_MS = 6_000;
 
@@ -78,7 +78,10 @@ export class GossipTables {
     entries.set(key, entry);
   }
 
-  /** The same on nodes that have the same entries of a network. Tombstones do not count: each node reaps its own. */
+  /**
+   * Returns a digest that is equal on nodes with the same entries. Tombstones are excluded, because each node reaps
+   * them independently.
+   */
   digest(networkId: string): number {
     return this.#digests.get(networkId) ?? 0;
   }
@@ -88,7 +91,9 @@ export class GossipTables {
     this.#digests.set(networkId, change(this.digest(networkId), `${table}/${key}/${entry.owner}/${entry.ltime}`));
   }
 
-  /** Everything of one network, or of one of its tables, tombstones included. May be changed while it is read. */
+  /**
+   * Iterates over a network's entries, or one table's, including tombstones. The tables may change during iteration.
+   */
   *entries(networkId: string, only?: string): Generator<Placed> {
     for (const [table, entries] of this.#networks.get(networkId) ?? []) {
       if (only !== undefined && table !== only) continue;
@@ -96,7 +101,7 @@ export class GossipTables {
     }
   }
 
-  /** Takes a remote event; the caller has checked that its owner is a member of the network. */
+  /** Applies a remote event. The caller has checked that its owner is a member of the network. */
   apply(event: TableMessage, now: number): Applied {
     const { networkId, table, key, owner, ltime, value } = event;
     const known = this.get(networkId, table, key);
@@ -115,17 +120,20 @@ export class GossipTables {
     return { fresh: true, change: { kind: live ? "update" : "create", networkId, table, key, value, owner } };
   }
 
-  /** Forgets what `owner` has, in one network or in all, without tombstones: it comes back with its owner. */
+  /**
+   * Drops the entries of `owner` in one network or all. It leaves no tombstones, so the entries can return with their
+   * owner.
+   */
   dropOwner(owner: string, networkId?: string): EntryChange[] {
     return this.#remove((entry) => entry.owner === owner, networkId);
   }
 
-  /** Forgets what others have in a network that we left. */
+  /** Drops other nodes' entries in a network that the local node left. */
   dropOthers(self: string, networkId: string): EntryChange[] {
     return this.#remove((entry) => entry.owner !== self, networkId);
   }
 
-  /** Turns what `owner` has in a network into tombstones; `older` shifts their times. */
+  /** Turns the entries of `owner` in a network into tombstones. `shift` is added to their Lamport times. */
   bury(owner: string, networkId: string, shift: bigint, now: number): EntryChange[] {
     const changes: EntryChange[] = [];
     for (const { table, key, entry } of this.entries(networkId)) {
@@ -141,7 +149,7 @@ export class GossipTables {
     return changes;
   }
 
-  /** Removes tombstones whose time is up. */
+  /** Removes expired tombstones. */
   reap(now: number): void {
     this.#remove((entry) => entry.deleting && entry.reapAt - now <= REAP_MARGIN_MS);
   }

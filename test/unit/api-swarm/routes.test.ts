@@ -334,9 +334,9 @@ test("logs of several at once, a document a line; whose is to be said", async ()
     .split("\n")
     .map((line) => JSON.parse(line));
   assert.deepEqual([first.service, first.line, first.stream], ["web", "line 0", "stdout"]);
-  assert.match(String((await s.api("GET", "/skein/v1/logs?stdout=1")).body), /whose logs/);
+  assert.match(String((await s.api("GET", "/skein/v1/logs?stdout=1")).body), /service=, node= and task= is required/);
   const long = `/skein/v1/logs?service=web&stdout=1&search=${"x".repeat(257)}`;
-  assert.match(String((await s.api("GET", long)).body), /at most 256 characters/);
+  assert.match(String((await s.api("GET", long)).body), /longer than 256 characters/);
 });
 
 test("a manager that was just started answers when it knows, not that it is none", async () => {

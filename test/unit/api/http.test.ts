@@ -15,9 +15,9 @@ import { Router, route } from "../../../src/api/http/router.ts";
 import { createHttpServer } from "../../../src/api/http/server.ts";
 import { createUnframer, frame } from "../../../src/api/http/stdcopy.ts";
 import { conflict } from "../../../src/base/errors.ts";
+import { int, list, optional, str, struct } from "../../../src/base/go-json.ts";
 import { GrpcError, status as grpcStatus } from "../../../src/base/grpc/grpc.ts";
 import { nullLogger } from "../../../src/base/log.ts";
-import { int, list, optional, str, struct } from "../../../src/base/go-json.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "skein-api-"));
 const socketPath = join(dir, "s.sock");
@@ -438,7 +438,7 @@ test("over WebSocket: messages both ways, errors before the handshake, who does 
 
     const plain = await fetch(`http://127.0.0.1:${port}/ws`);
     assert.equal(plain.status, 400);
-    assert.match(await plain.text(), /must ask for an upgrade/);
+    assert.match(await plain.text(), /requires a WebSocket upgrade/);
     const raw = (lines: string[]) =>
       new Promise<string>((resolve) => {
         const socket = connect(port, "127.0.0.1", () => socket.write([...lines, "", ""].join("\r\n")));
@@ -483,5 +483,5 @@ test("a foreign page may not ask, whatever it asks for", async (t) => {
   assert.equal(await ask(panel, forwarded, "Sec-Fetch-Site: cross-site"), 403);
   const upgrade = ["Connection: Upgrade", "Upgrade: tcp", "Content-Length: 0", "Origin: https://other.example"];
   const refused = await raw(["POST /shout HTTP/1.1", "Host: d", ...upgrade, "", ""].join("\r\n"), false, port);
-  assert.match(refused, /^HTTP\/1\.1 403 [\s\S]*a page of https:\/\/other\.example may not ask this engine/);
+  assert.match(refused, /^HTTP\/1\.1 403 [\s\S]*cross-origin request from https:\/\/other\.example is not allowed/);
 });

@@ -135,11 +135,17 @@ test("connections that never shake hands do not keep the server from ending", as
 });
 
 test("files that are missing or do not fit are refused by name", () => {
-  assert.throws(() => tlsOptions({ ...ours.server, ca: join(dir, "none") }), /cannot read the CA certificate.*none/);
-  assert.throws(() => tlsOptions({ ...ours.server, key: ours.client.key }), /of no use for TLS.*key values mismatch/);
+  assert.throws(
+    () => tlsOptions({ ...ours.server, ca: join(dir, "none") }),
+    /failed to read the API CA certificate.*none/,
+  );
+  assert.throws(
+    () => tlsOptions({ ...ours.server, key: ours.client.key }),
+    /failed to configure TLS.*key values mismatch/,
+  );
   const empty = join(dir, "empty.pem");
   writeFileSync(empty, "");
-  assert.throws(() => tlsOptions({ ...ours.server, cert: empty }), /of no use for TLS/);
+  assert.throws(() => tlsOptions({ ...ours.server, cert: empty }), /failed to configure TLS/);
 });
 
 test("settings: TCP with certificates only", () => {
@@ -148,9 +154,9 @@ test("settings: TCP with certificates only", () => {
     assert.ok("config" in asked);
     return asked.config.endpoints;
   };
-  assert.throws(() => read("-H", "tcp://0.0.0.0:2375"), /with --tlsverify only/);
+  assert.throws(() => read("-H", "tcp://0.0.0.0:2375"), /TCP requires --tlsverify/);
   assert.throws(() => read("--tlscert", "/x.pem"), /--tlscert needs --tlsverify/);
-  assert.throws(() => read("-H", "fd://"), /systemd opens no socket for skeind/);
+  assert.throws(() => read("-H", "fd://"), /systemd socket activation is not supported/);
   assert.throws(() => read("--tlsverify", "--tlscert", "x.pem"), /--tlscert must be an absolute path/);
   const endpoints = read("-H", "unix:///a.sock", "-H", "tcp://:2376", "--tlsverify", "--tlskey", "/k.pem");
   assert.deepEqual(endpoints.map(shownEndpoint), ["unix:///a.sock", "tcp://0.0.0.0:2376"]);

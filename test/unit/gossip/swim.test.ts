@@ -211,7 +211,7 @@ test("keys: the second oldest sends, all receive", () => {
     [1],
   );
   assert.throws(() => keyRing([]), /number of gossip keys/);
-  assert.throws(() => keyRing([{ key: new Uint8Array(5), lamportTime: 1n }]), /size of gossip key/);
+  assert.throws(() => keyRing([{ key: new Uint8Array(5), lamportTime: 1n }]), /gossip key size/);
 });
 
 test("keys are shown by ids that tell them apart and by the one that sends", () => {

@@ -1,10 +1,10 @@
-/** The swarm itself: its spec, its tokens, its root of trust. */
+/** Converts the cluster object: its spec, join tokens and root CA. */
 import { clone, create } from "@bufbuild/protobuf";
 import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ClusterSpec, ClusterSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
 import { type ExternalCA, ExternalCA_CAProtocol, ExternalCASchema } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
+import { bool, type Decoded, dict, int, list, optional, str, struct } from "../../../base/go-json.ts";
 import { issuerOf } from "../../../swarm/ca/certificates.ts";
 import {
   annotationFields,
@@ -20,7 +20,7 @@ import { bytesToJson, durationFromJson, durationOrZero, nz, ptr } from "./render
 
 const externalCa = struct({ Protocol: str, URL: str, Options: dict(str), CACert: str });
 
-/** cfssl is the only protocol that SwarmKit knows; a null among them is passed over. */
+/** cfssl is the only protocol that SwarmKit supports. Null entries are skipped. */
 function externalCas(given: readonly (Decoded<typeof externalCa> | undefined)[]): ExternalCA[] {
   return given.flatMap((ca) => {
     if (!ca) return [];
@@ -89,12 +89,12 @@ export const joinRequest = struct({
 
 export const unlockRequest = struct({ UnlockKey: str });
 
-/** Docker knows one name of a swarm only. */
+/** Docker only accepts "default" as the name of a swarm. */
 export function checkSwarmName(spec: SwarmSpecJson): void {
   if (spec.Name !== "" && spec.Name !== "default") throw invalid('swarm spec must be named "default"');
 }
 
-/** SwarmKit's defaults, where `docker swarm init` starts from. */
+/** Returns SwarmKit's defaults, the base for `docker swarm init`. */
 export function defaultClusterSpec(): ClusterSpec {
   return create(ClusterSpecSchema, {
     annotations: { name: "default" },
@@ -108,8 +108,8 @@ export function defaultClusterSpec(): ClusterSpec {
 }
 
 /**
- * Lays a request over a spec: zero and absent keep what is there. `docker swarm update` sends the whole spec,
- * `docker swarm init` what was given on its command line.
+ * Merges a request into a spec; zero and absent values keep the existing ones. `docker swarm update` sends the whole
+ * spec, and `docker swarm init` only the flags that were given.
  */
 export function mergeSwarmSpec(json: SwarmSpecJson, base: ClusterSpec): ClusterSpec {
   checkSwarmName(json);
@@ -169,7 +169,8 @@ function specToJson(spec: ClusterSpec | undefined) {
       HeartbeatTick: spec?.raft?.heartbeatTick ?? 0,
     },
     Dispatcher: { HeartbeatPeriod: nz(durationOrZero(spec?.dispatcher?.heartbeatPeriod)) },
-    // The signing certificate and key are never told: a read and an update must not lose one and keep the other.
+    // The signing certificate and key are both omitted, so that a read followed by an update cannot send one without
+    // the other.
     CAConfig: {
       NodeCertExpiry: nz(durationOrZero(spec?.caConfig?.nodeCertExpiry)),
       ExternalCAs: spec?.caConfig?.externalCas.length ? spec.caConfig.externalCas.map(externalCaToJson) : undefined,
@@ -194,10 +195,10 @@ function issuerToJson(pem: Uint8Array): {
   }
 }
 
-/** Of which networks are taken where `swarm init` names none; SwarmKit's. */
+/** SwarmKit's default address pool, used if `swarm init` names none. */
 const DEFAULT_POOL = "10.0.0.0/8";
 
-/** What `docker info` shows of the swarm on a manager. */
+/** Returns the cluster section of `docker info` on a manager. */
 export function clusterInfoToJson(cluster: Cluster) {
   const root = cluster.rootCa;
   return {

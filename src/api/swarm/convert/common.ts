@@ -3,10 +3,10 @@ import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { Meta } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Annotations, AnnotationsSchema, Driver } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { dict, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
+import { type Decoded, dict, optional, str, struct } from "../../../base/go-json.ts";
 import { nz, timeToJson } from "./render.ts";
 
-/** Annotations are embedded: their two fields stand among those of the spec. */
+/** Annotations are an embedded struct in Go, so their two fields appear directly in the spec. */
 export const annotationFields = { Name: str, Labels: dict(str) };
 
 const driverShape = struct({ Name: str, Options: dict(str) });
@@ -28,7 +28,7 @@ export const driverToProto = (json: DriverJson | undefined) => json && { name: j
 
 export const driverToJson = (proto: Driver) => ({ Name: nz(proto.name), Options: nz(proto.options) });
 
-/** The head of every object. */
+/** Returns the fields common to all objects: ID, version and timestamps. */
 export function metaToJson(id: string, meta: Meta | undefined) {
   return {
     ID: id,
@@ -40,7 +40,7 @@ export function metaToJson(id: string, meta: Meta | undefined) {
 
 export const versionToJson = (index: bigint | undefined) => (index ? { Index: Number(index) } : {});
 
-/** An integer of JSON as uint64. */
+/** Converts a JSON integer to uint64. */
 export function uint64(value: number, field: string): bigint {
   if (value < 0) throw invalid(`json: cannot unmarshal number ${value} into Go struct field ${field} of type uint64`);
   return BigInt(value);

@@ -1,4 +1,4 @@
-/** Ports, endpoint specs and virtual addresses. */
+/** Converts ports, endpoint specs and virtual IPs. */
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { Endpoint } from "#proto/docker/swarmkit/objects_pb.js";
 import {
@@ -13,7 +13,7 @@ import {
   type PortConfigSchema,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, type Decoded, str, struct } from "../../../base/go-json.ts";
+import { type Decoded, int, list, str, struct } from "../../../base/go-json.ts";
 import { uint32 } from "./common.ts";
 import { enumValue, nz, ptr, wordOf } from "./render.ts";
 
@@ -39,7 +39,7 @@ function portToProto(json: Decoded<typeof portShape>): MessageInitShape<typeof P
 }
 
 export function endpointSpecToProto(json: Decoded<typeof endpointSpec>): MessageInitShape<typeof EndpointSpecSchema> {
-  // Docker compares this word as it is, and those of ports in any case.
+  // Docker compares this value case-sensitively, unlike the protocol and publish mode of ports.
   const known = json.Mode === json.Mode.toLowerCase();
   const mode = json.Mode === "" ? EndpointSpec_ResolutionMode.VIP : enumValue(EndpointSpec_ResolutionMode, json.Mode);
   if (mode === undefined || !known) throw invalid(`invalid resolution mode: ${JSON.stringify(json.Mode)}`);

@@ -1,4 +1,4 @@
-/** Networks as they stand inside tasks (`NetworksAttachments`). `docker network` itself is the engine's. */
+/** Converts the networks embedded in tasks (`NetworksAttachments`). The engine serves `docker network` itself. */
 import type { Network, NetworkAttachment } from "#proto/docker/swarmkit/objects_pb.js";
 import type { IPAMOptions } from "#proto/docker/swarmkit/types_pb.js";
 import { annotationsToJson, driverToJson, metaToJson } from "./common.ts";
@@ -9,7 +9,7 @@ const ipamToJson = (ipam: IPAMOptions) => ({
   Configs: nz(ipam.configs.map((c) => ({ Subnet: nz(c.subnet), Range: nz(c.range), Gateway: nz(c.gateway) }))),
 });
 
-/** Swarms made by Docker before 17.05 have their ingress network marked by a label. */
+/** Swarms created by Docker before 17.05 mark their ingress network with a label. */
 export function isIngress(network: Network): boolean {
   const annotations = network.spec?.annotations;
   return (

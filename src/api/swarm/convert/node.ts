@@ -1,4 +1,4 @@
-/** Nodes. */
+/** Converts nodes between Docker's JSON and SwarmKit's messages. */
 import { create } from "@bufbuild/protobuf";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import {
@@ -23,7 +23,7 @@ import { genericToJson } from "./resources.ts";
 
 export const nodeSpec = struct({ ...annotationFields, Role: str, Availability: str });
 
-/** "active" also for "". Throws on an unknown word. */
+/** "" means "active". Throws on an unknown value. */
 export function availabilityOf(word: string): NodeSpec_Availability {
   const value = word === "" ? NodeSpec_Availability.ACTIVE : enumValue(NodeSpec_Availability, word);
   if (value === undefined) throw invalid(`invalid Availability: ${JSON.stringify(word)}`);
@@ -74,7 +74,7 @@ function descriptionToJson(description: NodeDescription | undefined) {
   };
 }
 
-/** Why a node waits for its certificate: an external authority does not sign it. */
+/** Returns why a node's certificate is pending, for example because an external CA does not sign it. */
 function certificateMessage({ certificate }: Node): string {
   const { err = "", state } = certificate?.status ?? {};
   if (err === "") return "";

@@ -1,4 +1,4 @@
-/** Go's `omitempty` and its way of writing times, durations and enums. JSON.stringify drops what is undefined. */
+/** Reproduces Go's JSON encoding: `omitempty`, times, durations and enums. JSON.stringify drops undefined values. */
 import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
 
 /** The value, or undefined where Go's omitempty would leave it out (zero, "", false, empty slice or map). */
@@ -49,7 +49,7 @@ export function wordOf(names: EnumObject, value: number): string {
   return String(names[value] ?? "").toLowerCase();
 }
 
-/** The enum value of a word, or undefined. Numbers are no words. */
+/** Returns the enum value for a name, or undefined. Numeric strings are not accepted. */
 export function enumValue<E extends EnumObject>(names: E, word: string): Extract<E[keyof E], number> | undefined {
   const key = word.toUpperCase();
   if (!/^[A-Z]/.test(key)) return undefined;

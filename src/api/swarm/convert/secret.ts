@@ -1,4 +1,4 @@
-/** Secrets and configs: they differ by what a reader gets to see. */
+/** Converts secrets and configs. They differ in whether their data is returned. */
 import { create } from "@bufbuild/protobuf";
 import type { Config, Secret } from "#proto/docker/swarmkit/objects_pb.js";
 import {
@@ -44,7 +44,7 @@ export function configSpecToProto(json: Decoded<typeof configSpec>): ConfigSpec 
   });
 }
 
-/** A secret without its data: that never leaves the managers but to the tasks that use it. */
+/** Omits the data, which managers only send to the tasks that use the secret. */
 export function secretToJson(secret: Secret) {
   return {
     ...metaToJson(secret.id, secret.meta),

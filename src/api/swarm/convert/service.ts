@@ -1,4 +1,4 @@
-/** Services. */
+/** Converts services between Docker's JSON and SwarmKit's messages. */
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ServiceSpec, ServiceSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -11,7 +11,7 @@ import {
   UpdateStatus_UpdateState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid } from "../../../base/errors.ts";
-import { int, list, num, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
+import { type Decoded, int, list, num, optional, str, struct } from "../../../base/go-json.ts";
 import type { ServiceStatus } from "../../../swarm/service-status.ts";
 import {
   annotationFields,
@@ -142,7 +142,7 @@ function modeToJson(mode: ServiceSpec["mode"]) {
   }
 }
 
-/** The caller fills in a name where there is none, and network ids for names. */
+/** The caller generates a missing name and resolves network names to IDs. */
 export function serviceSpecToProto(json: ServiceSpecJson): ServiceSpec {
   return create(ServiceSpecSchema, {
     annotations: annotationsToProto(json),
@@ -178,7 +178,7 @@ function updateStatusToJson(status: UpdateStatus) {
   };
 }
 
-/** A service as `GET /services` gives it; `status` only where it was asked for. */
+/** Returns a service as in `GET /services`. `status` is only set if the client requested it. */
 export function serviceToJson(service: Service, status?: ServiceStatus) {
   return {
     ...metaToJson(service.id, service.meta),

@@ -18,7 +18,7 @@ export function refused(what: string, shape: Decoder<unknown>): Decoder<undefine
   };
 }
 
-/** A pointer to an empty Go struct: true where it is there. */
+/** Decodes a pointer to an empty Go struct: true if it is present. */
 export const marker: Decoder<boolean> = (value) => value !== undefined && value !== null;
 
 /** `[]byte`: base64 in JSON. */

@@ -13,7 +13,7 @@ import {
   TaskState,
 } from "#proto/docker/swarmkit/types_pb.js";
 import { invalid, notImplemented } from "../../../base/errors.ts";
-import { bool, dict, int, list, optional, type Decoded, str, struct } from "../../../base/go-json.ts";
+import { bool, type Decoded, dict, int, list, optional, str, struct } from "../../../base/go-json.ts";
 import { taskError } from "../../../swarm/service-status.ts";
 import { annotationsToJson, driver, driverToJson, driverToProto, metaToJson, uint64, versionToJson } from "./common.ts";
 import { containerSpec, containerSpecToJson, containerSpecToProto } from "./container.ts";
@@ -79,7 +79,7 @@ export const attachmentConfigToJson = (proto: NetworkAttachmentConfig) => ({
   DriverOpts: nz(proto.driverAttachmentOpts),
 });
 
-const restartWords: Record<string, RestartPolicy_RestartCondition> = {
+const restartConditions: Record<string, RestartPolicy_RestartCondition> = {
   none: RestartPolicy_RestartCondition.NONE,
   "on-failure": RestartPolicy_RestartCondition.ON_FAILURE,
   any: RestartPolicy_RestartCondition.ANY,
@@ -87,7 +87,7 @@ const restartWords: Record<string, RestartPolicy_RestartCondition> = {
 };
 
 function restartToProto(json: Decoded<typeof restartShape>): MessageInitShape<typeof RestartPolicySchema> {
-  const condition = restartWords[json.Condition];
+  const condition = restartConditions[json.Condition];
   if (condition === undefined) throw invalid(`invalid RestartCondition: ${JSON.stringify(json.Condition)}`);
   return {
     condition,

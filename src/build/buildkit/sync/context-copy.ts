@@ -1,7 +1,7 @@
 /**
- * A client's directory as it lies here. What did not change since the last build is not sent again: `index` tells what each
- * file is. It is gone while the mirror changes, and counts for the boot of the host that wrote it, so that neither a crash
- * nor a lost page leaves a file that is not what the index says.
+ * A local mirror of a client's directory. `index` records each file's metadata, so unchanged files are not transferred
+ * again. The index is deleted while the mirror changes and is only valid for the boot that wrote it, so neither a crash
+ * nor lost page cache can leave a file that disagrees with it.
  */
 import { createHash, type Hash } from "node:crypto";
 import {
@@ -28,12 +28,12 @@ import { readFileIfAny, writeFileAtomicNoSync } from "../../../base/storage/file
 import { removeTree } from "../../../base/storage/remove-tree.ts";
 import { makeNode, setExtendedAttribute } from "../../../runtime/libc.ts";
 import { place, type Raw } from "../../files/byte-paths.ts";
-import type { Receiver, FileStat } from "./transfer.ts";
+import type { FileStat, Receiver } from "./transfer.ts";
 
 /** A mirror of another version is discarded. Those of version 1 may contain mount points that their index does not list. */
 const VERSION = 2;
-/** Smaller files are written at once when they are whole, larger ones piece by piece on another thread. */
-const PIECE = 1024 * 1024;
+/** Smaller files are written synchronously once complete; larger ones are written in chunks on the thread pool. */
+const CHUNK_BYTES = 1024 * 1024;
 const writeLater = promisify(write);
 
 async function writeWhole(fd: number, bytes: Buffer): Promise<void> {
@@ -41,8 +41,8 @@ async function writeWhole(fd: number, bytes: Buffer): Promise<void> {
 }
 
 interface Entry {
-  /** All that a client tells of a file, as text: what is equal is the same. */
-  readonly told: string;
+  /** The file's metadata as a string. Equal strings mean that the file is unchanged. */
+  readonly summary: string;
   readonly directory: boolean;
   digest?: string;
 }
@@ -51,7 +51,7 @@ interface Incoming {
   readonly file: FileStat;
   readonly entry: Entry;
   readonly hash: Hash;
-  /** What is not written yet: the first `waiting` bytes. */
+  /** Write buffer; its first `waiting` bytes are not written yet. */
   room: Buffer | undefined;
   waiting: number;
   fd: number | undefined;
@@ -60,7 +60,7 @@ interface Incoming {
 const boot = (): string => readFileIfAny("/proc/sys/kernel/random/boot_id")?.trim() ?? "";
 
 export class ContextCopy implements Receiver {
-  /** Where the files are. */
+  /** The directory that contains the files. */
   readonly files: string;
   readonly #index: string;
   readonly #temporary: string;
@@ -69,9 +69,9 @@ export class ContextCopy implements Receiver {
   readonly #incoming = new Map<number, Incoming>();
   readonly #directories: FileStat[] = [];
   readonly #links: FileStat[] = [];
-  /** Used again for one file after the other: each new buffer of this size would bring a garbage collection. */
-  readonly #rooms: Buffer[] = [];
-  /** The piece that is being written while the next one comes. */
+  /** Buffer pool. Allocating a buffer of this size for each file would trigger garbage collections. */
+  readonly #bufferPool: Buffer[] = [];
+  /** The write in flight while the next chunk arrives. */
   #writing: Promise<void> | undefined;
   readonly onProgress: (bytes: number) => void;
 
@@ -81,12 +81,12 @@ export class ContextCopy implements Receiver {
     this.#temporary = join(dir, "new");
     this.onProgress = onProgress;
     this.#before = this.#load();
-    // A daemon that was killed had no time for it.
+    // A daemon that was killed may have left temporary files.
     removeTree(this.#temporary);
     mkdirSync(this.#temporary, { recursive: true, mode: 0o700 });
     if (this.#before.size === 0) removeTree(this.files);
     mkdirSync(this.files, { recursive: true, mode: 0o700 });
-    // Steps of any user may mount it.
+    // Steps may mount this directory as any user.
     chmodSync(this.files, 0o755);
     try {
       unlinkSync(this.#index);
@@ -101,8 +101,8 @@ export class ContextCopy implements Receiver {
       if (head !== `${VERSION} ${boot()}`) return new Map();
       return new Map(
         lines.filter(Boolean).map((line) => {
-          const [path, told, directory, digest]: [string, string, boolean, string?] = JSON.parse(line);
-          return [path, { told, directory, ...(digest && { digest }) }];
+          const [path, summary, directory, digest]: [string, string, boolean, string?] = JSON.parse(line);
+          return [path, { summary, directory, ...(digest && { digest }) }];
         }),
       );
     } catch {
@@ -117,12 +117,12 @@ export class ContextCopy implements Receiver {
   told(file: FileStat, id: number): boolean {
     const { path, kind } = file;
     const old = this.#before.get(path);
-    const entry: Entry = { told: summaryOf(file), directory: kind === "directory" };
+    const entry: Entry = { summary: summaryOf(file), directory: kind === "directory" };
     this.#now.set(path, entry);
     this.#before.delete(path);
-    if (old?.told === entry.told) {
+    if (old?.summary === entry.summary) {
       if (old.digest !== undefined) entry.digest = old.digest;
-      // Another name of a file goes where that file went.
+      // Hard links are created after their targets.
       if (kind === "file" && file.link !== "") this.#links.push(file);
       if (kind === "directory") this.#directories.push(file);
       return false;
@@ -154,26 +154,26 @@ export class ContextCopy implements Receiver {
   data(id: number, bytes: Uint8Array): Promise<void> | undefined {
     const incoming = this.#get(id);
     incoming.hash.update(bytes);
-    const rest = this.#keep(incoming, bytes);
-    return incoming.waiting < PIECE ? undefined : this.#pieces(id, incoming, rest);
+    const rest = this.#buffer(incoming, bytes);
+    return incoming.waiting < CHUNK_BYTES ? undefined : this.#pieces(id, incoming, rest);
   }
 
-  /** Gives what had no room. */
-  #keep(incoming: Incoming, bytes: Uint8Array): Uint8Array {
-    incoming.room ??= this.#rooms.pop() ?? Buffer.allocUnsafeSlow(PIECE);
-    const taken = bytes.subarray(0, PIECE - incoming.waiting);
+  /** Buffers the bytes and returns those that did not fit. */
+  #buffer(incoming: Incoming, bytes: Uint8Array): Uint8Array {
+    incoming.room ??= this.#bufferPool.pop() ?? Buffer.allocUnsafeSlow(CHUNK_BYTES);
+    const taken = bytes.subarray(0, CHUNK_BYTES - incoming.waiting);
     incoming.room.set(taken, incoming.waiting);
     incoming.waiting += taken.length;
     return bytes.subarray(taken.length);
   }
 
   async #pieces(id: number, incoming: Incoming, bytes: Uint8Array): Promise<void> {
-    for (let rest = bytes; incoming.waiting === PIECE; rest = this.#keep(incoming, rest)) {
+    for (let rest = bytes; incoming.waiting === CHUNK_BYTES; rest = this.#buffer(incoming, rest)) {
       await this.#write(id, incoming);
     }
   }
 
-  /** Resolves when the piece before is written: the next one may come meanwhile. */
+  /** Resolves when the previous chunk is written, so that the next one can arrive during this write. */
   async #write(id: number, incoming: Incoming): Promise<void> {
     const { room, waiting } = incoming;
     if (!room) return;
@@ -181,7 +181,7 @@ export class ContextCopy implements Receiver {
     incoming.waiting = 0;
     incoming.fd ??= openSync(this.#temporaryOf(id), "wx", 0o600);
     await this.#writing;
-    this.#writing = writeWhole(incoming.fd, room.subarray(0, waiting)).finally(() => this.#rooms.push(room));
+    this.#writing = writeWhole(incoming.fd, room.subarray(0, waiting)).finally(() => this.#bufferPool.push(room));
     this.#writing.catch(() => {});
   }
 
@@ -191,18 +191,18 @@ export class ContextCopy implements Receiver {
     incoming.fd = openSync(this.#temporaryOf(id), "wx", 0o600);
     const { room, waiting } = incoming;
     for (let done = 0; room && done < waiting; ) done += writeSync(incoming.fd, room, done, waiting - done);
-    if (room) this.#rooms.push(room);
-    this.#whole(id, incoming);
+    if (room) this.#bufferPool.push(room);
+    this.#complete(id, incoming);
     return undefined;
   }
 
   async #last(id: number, incoming: Incoming): Promise<void> {
     await this.#write(id, incoming);
     await this.#writing;
-    this.#whole(id, incoming);
+    this.#complete(id, incoming);
   }
 
-  #whole(id: number, { file, entry, hash, fd = -1 }: Incoming): void {
+  #complete(id: number, { file, entry, hash, fd = -1 }: Incoming): void {
     fchmodSync(fd, file.mode);
     for (const [name, value] of Object.entries(file.attributes)) setAttribute(fd, name, value);
     const time = secondsOf(file);
@@ -219,7 +219,7 @@ export class ContextCopy implements Receiver {
     return incoming;
   }
 
-  /** What the client has no more goes; what waits for the contents follows. Then the index is true again. */
+  /** Removes files that the client no longer has, applies what had to wait for file contents, and writes the index. */
   finish(): void {
     for (const [path, entry] of this.#before) if (!this.#goneWithParent(path)) this.#remove(path, entry);
     for (const { path, link } of this.#links) {
@@ -239,13 +239,15 @@ export class ContextCopy implements Receiver {
       const time = secondsOf(file);
       lutimesSync(at, time, time);
     }
-    const lines = [...this.#now].map(([path, { told, directory, digest }]) =>
-      JSON.stringify([path, told, directory, ...(digest ? [digest] : [])]),
+    const lines = [...this.#now].map(([path, { summary, directory, digest }]) =>
+      JSON.stringify([path, summary, directory, ...(digest ? [digest] : [])]),
     );
     writeFileAtomicNoSync(this.#index, [`${VERSION} ${boot()}`, ...lines].join("\n"));
   }
 
-  /** After a failure: nothing stays open. What was there is whole or gone, and all is asked for anew. */
+  /**
+   * Closes all files after a failure. Each file is complete or absent, and the next build requests everything again.
+   */
   async abandon(): Promise<void> {
     await this.#writing?.catch(() => {});
     for (const { fd } of this.#incoming.values()) if (fd !== undefined) closeSync(fd);
@@ -283,7 +285,7 @@ const secondsOf = ({ modified }: FileStat): number => Number(modified) / 1e9;
 
 function summaryOf({ kind, mode, size, modified, link, device, attributes }: FileStat): string {
   const extra = Object.entries(attributes).map(([name, value]) => [name, Buffer.from(value).toString("base64")]);
-  // The time of a directory changes with each file in it, and nobody asks for it.
+  // A directory's mtime changes with its entries and is irrelevant to the build.
   const time = kind === "directory" ? "" : String(modified);
   return JSON.stringify([kind, mode, size, time, link, device.major, device.minor, ...extra.sort()]);
 }
@@ -293,7 +295,7 @@ function setAttribute(fd: number, name: string, value: Uint8Array): void {
   try {
     setExtendedAttribute(fd, name, Buffer.from(value));
   } catch (error) {
-    // As Docker: not every file system has them.
+    // As in Docker, ignore file systems without extended attributes.
     if (errnoOf(error) !== "ENOTSUP" && errnoOf(error) !== "EOPNOTSUPP") throw error;
   }
 }

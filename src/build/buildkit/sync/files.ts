@@ -1,4 +1,4 @@
-/** Directories that a client offers on its session, as the builder's `Files`. */
+/** Exposes the directories that a client offers on its session as the builder's `Files`. */
 import { posix } from "node:path";
 import { invalid } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
@@ -6,19 +6,19 @@ import { type Raw, rawOf } from "../../files/byte-paths.ts";
 import type { ContextCopies, Files, FileTree } from "../../types.ts";
 import type { BuildSession } from "../sessions.ts";
 import { ContextCopy } from "./context-copy.ts";
-import { receive, type FileStat } from "./transfer.ts";
+import { type FileStat, receive } from "./transfer.ts";
 
 const METHOD = "/moby.filesync.v1.FileSync/DiffCopy";
 const MAX_LINKS = 40;
 
-interface Wanted {
+interface FileFilter {
   readonly follow?: readonly string[] | undefined;
   readonly exclude?: readonly string[];
 }
 
-/** `name`: "context", "dockerfile" or what the client calls another one. */
+/** `name` is "context", "dockerfile" or the client's name for another directory. */
 export function sessionFiles(session: BuildSession, name: string, mirrors: ContextCopies): Files {
-  const ask = ({ follow, exclude }: Wanted, signal: AbortSignal): DuplexCall => {
+  const ask = ({ follow, exclude }: FileFilter, signal: AbortSignal): DuplexCall => {
     if (!session.supports(METHOD)) throw invalid("no local sources enabled");
     const metadata = {
       ...listed("dir-name", [name]),
@@ -54,13 +54,16 @@ export function sessionFiles(session: BuildSession, name: string, mirrors: Conte
   };
 }
 
-/** As bytes, which every client takes. What no header may hold is encoded as in URLs: only newer clients read that. */
+/**
+ * Sends values as raw bytes, which every client accepts. Values that are invalid in a header are URL-encoded, which
+ * only newer clients decode.
+ */
 function listed(key: string, values: readonly string[]): Record<string, readonly string[]> {
   if (!values.some((value) => /\p{Cc}/u.test(value))) return { [key]: values.map(rawOf) };
   return { [key]: values.map((value) => encodeURIComponent(value).replaceAll("%20", "+")), [`${key}-encoded`]: ["1"] };
 }
 
-/** One file without a place on the disk; the client tells what lies on the way to it as well. */
+/** Reads one file into memory. The client also lists the entries on the path to it. */
 async function readOne(call: DuplexCall, path: string, limit: number): Promise<Buffer | undefined> {
   const files = new Map<Raw, { file: FileStat; id: number }>();
   const pieces: Uint8Array[] = [];
@@ -74,7 +77,7 @@ async function readOne(call: DuplexCall, path: string, limit: number): Promise<B
       const wanted = follow(files, rawOf(path));
       if (wanted?.file.kind !== "file") return [];
       const { size } = wanted.file;
-      if (size > limit) throw invalid(`${path} is too large: ${size} bytes, at most ${limit} are read`);
+      if (size > limit) throw invalid(`${path} is too large: ${size} bytes, the limit is ${limit}`);
       found = true;
       return [wanted.id];
     },

@@ -1,4 +1,7 @@
-/** fsutil's protocol, the sending side: a directory told in the order of its names, then the contents that are asked for. */
+/**
+ * The sending side of fsutil's protocol: lists a directory in name order, then sends the contents that the receiver
+ * requests.
+ */
 
 import { createReadStream, readFileSync, readlinkSync, type Stats } from "node:fs";
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
@@ -8,10 +11,12 @@ import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
 import { place, type Raw } from "../../files/byte-paths.ts";
 import type { Node, Tree } from "../../files/tree.ts";
 
-/** Read at once; larger files come by pieces, each of which costs a turn of another thread. */
+/**
+ * Files up to this size are read synchronously. Larger ones are read in chunks, each costing a thread pool round trip.
+ */
 const SMALL = 1024 * 1024;
-/** Clients take messages of 4 MiB at most. */
-const PIECE = 3 * 1024 * 1024;
+/** Clients accept messages of at most 4 MiB. */
+const CHUNK_BYTES = 3 * 1024 * 1024;
 
 export async function send(call: DuplexCall, tree: Tree, onProgress: (bytes: number) => void): Promise<void> {
   const files: Node[] = [];
@@ -22,7 +27,7 @@ export async function send(call: DuplexCall, tree: Tree, onProgress: (bytes: num
     onProgress(sent);
     await call.write(bytes);
   };
-  const tell = async (): Promise<void> => {
+  const sendListing = async (): Promise<void> => {
     for (const { path, node, first } of walk(tree)) {
       files.push(node);
       await say({ type: Kind.PACKET_STAT, stat: statOf(path, node, first) });
@@ -33,33 +38,33 @@ export async function send(call: DuplexCall, tree: Tree, onProgress: (bytes: num
     const file = files[id];
     if (file === undefined) throw invalid(`invalid file id ${id}`);
     const at = place(file.at);
-    const pieces = file.stat.size <= SMALL ? [readFileSync(at)] : createReadStream(at, { highWaterMark: PIECE });
+    const pieces = file.stat.size <= SMALL ? [readFileSync(at)] : createReadStream(at, { highWaterMark: CHUNK_BYTES });
     for await (const data of pieces) if (data.length > 0) await say({ type: Kind.PACKET_DATA, id, data });
     await say({ type: Kind.PACKET_DATA, id });
   };
-  const told = tell();
-  told.catch(() => call.cancel());
+  const listing = sendListing();
+  listing.catch(() => call.cancel());
   for await (const messages of call.received()) {
     for (const message of messages) {
       const packet = fromBinary(PacketSchema, message);
       if (packet.type === Kind.PACKET_REQ) await content(packet.id);
       else if (packet.type === Kind.PACKET_ERR) throw invalid(Buffer.from(packet.data).toString("utf8"));
       else if (packet.type === Kind.PACKET_FIN) {
-        await told;
+        await listing;
         await say({ type: Kind.PACKET_FIN });
         call.end();
       }
     }
   }
-  await told.catch((error) => {
-    throw invalid(`the result could not be sent: ${messageOf(error)}`);
+  await listing.catch((error) => {
+    throw invalid(`failed to send the result: ${messageOf(error)}`);
   });
 }
 
 interface Found {
   readonly path: Raw;
   readonly node: Node;
-  /** Of a file with several names: the first one, where this is another. */
+  /** For a hard link, the path under which the file was first listed. */
   readonly first: Raw;
 }
 
@@ -80,7 +85,7 @@ function* walk(tree: Tree): Generator<Found> {
   yield* below(tree.root, "");
 }
 
-/** As bits of Go's os.FileMode. */
+/** Converts the mode to Go's os.FileMode. */
 function modeOf(stat: Stats): number {
   const kind =
     (stat.isDirectory() ? 2 ** 31 : 0) +

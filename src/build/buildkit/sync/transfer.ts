@@ -1,6 +1,7 @@
 /**
- * fsutil's protocol, the receiving side: the client tells its files, we ask for the contents that we want. `Stat`s come in the
- * order of their paths, with each directory before what is in it; that is held here, so that no name leads out of the tree.
+ * The receiving side of fsutil's protocol: the client lists its files, and the receiver requests the contents that it
+ * needs. `Stat`s must arrive in path order, each directory before its entries. This is enforced, so that no path can
+ * escape the tree.
  */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Packet_PacketType as Kind, type Packet, PacketSchema } from "#proto/docker/buildkit/fsutil_pb.js";
@@ -8,7 +9,7 @@ import { invalid } from "../../../base/errors.ts";
 import type { DuplexCall } from "../../../base/grpc/grpc-duplex.ts";
 import type { Raw } from "../../files/byte-paths.ts";
 
-/** A file as its client tells it. */
+/** File metadata from the client. */
 export interface FileStat {
   readonly path: Raw;
   readonly kind: "file" | "directory" | "symlink" | "fifo" | "character-device" | "block-device";
@@ -17,20 +18,20 @@ export interface FileStat {
   readonly size: number;
   /** Nanoseconds. */
   readonly modified: bigint;
-  /** Of a symbolic link its text; of a file the path of the earlier one that it is another name of. */
+  /** The target of a symbolic link, or the path of the earlier file that this one is a hard link to. */
   readonly link: Raw;
   readonly device: { readonly major: number; readonly minor: number };
   readonly attributes: Readonly<Record<string, Uint8Array>>;
 }
 
 export interface Receiver {
-  /** True: its content is wanted. */
+  /** Returns true to request the file's content. */
   told(file: FileStat, id: number): boolean;
-  /** The bytes are its own until it returns, or until what it returns is resolved. */
+  /** `bytes` is only valid until the call returns or its promise resolves. */
   data(id: number, bytes: Uint8Array): Promise<void> | undefined;
-  /** The content is whole. */
+  /** Called when the file's content is complete. */
   end(id: number): Promise<void> | undefined;
-  /** All names are told. Gives those of which the content is wanted after all. */
+  /** Called when the listing is complete. Returns the IDs of additional files to request. */
   listed?(): readonly number[];
   onProgress?(bytes: number): void;
 }
@@ -41,7 +42,7 @@ export async function receive(call: DuplexCall, receiver: Receiver): Promise<voi
   const order = new Order();
   let [next, wanted, received] = [0, 0, 0];
   let [listed, over] = [false, false];
-  const ask = (id: number) => {
+  const request = (id: number) => {
     wanted++;
     void say({ type: Kind.PACKET_REQ, id });
   };
@@ -54,13 +55,13 @@ export async function receive(call: DuplexCall, receiver: Receiver): Promise<voi
           case Kind.PACKET_STAT: {
             if (!packet.stat) {
               listed = true;
-              receiver.listed?.().forEach(ask);
+              receiver.listed?.().forEach(request);
               break;
             }
-            const file = told(packet.stat);
+            const file = fileStatOf(packet.stat);
             order.check(file);
             const id = next++;
-            if (receiver.told(file, id) && file.kind === "file") ask(id);
+            if (receiver.told(file, id) && file.kind === "file") request(id);
             break;
           }
           case Kind.PACKET_DATA:
@@ -86,7 +87,7 @@ export async function receive(call: DuplexCall, receiver: Receiver): Promise<voi
   } finally {
     call.cancel();
   }
-  if (!over) throw invalid("the client ended the transfer of its files too early");
+  if (!over) throw invalid("the client closed the file transfer before it was complete");
 }
 
 /** Bits of Go's os.FileMode. */
@@ -104,7 +105,7 @@ const extraBits: readonly (readonly [bit: number, mode: number])[] = [
 ];
 const has = (mode: number, bit: number): boolean => ((mode >>> bit) & 1) === 1;
 
-function told(stat: NonNullable<Packet["stat"]>): FileStat {
+function fileStatOf(stat: NonNullable<Packet["stat"]>): FileStat {
   const { mode } = stat;
   return {
     path: Buffer.from(stat.path).toString("latin1"),
@@ -118,9 +119,9 @@ function told(stat: NonNullable<Packet["stat"]>): FileStat {
   };
 }
 
-/** Names that come out of order, or below what is no directory, are refused. */
+/** Rejects paths that arrive out of order or whose parent is not a directory. */
 class Order {
-  /** The directories that we are in, with the last name told in each. */
+  /** The stack of open directories, each with the last name received in it. */
   readonly #open: { readonly dir: Raw; last: Raw }[] = [{ dir: "", last: "" }];
 
   check({ path, kind }: FileStat): void {

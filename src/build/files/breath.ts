@@ -1,1 +1,0 @@
-export { createYielder as breather } from "../../base/yield.ts";
