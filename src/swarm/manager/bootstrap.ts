@@ -1,4 +1,4 @@
-/** The birth of a cluster: certificates of the first node, then the first objects of the store. */
+/** Bootstraps a cluster: creates the first node's certificates and the store's initial objects. */
 
 import { createHash, randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
@@ -32,7 +32,7 @@ import type { BootstrapOptions, BootstrapResult } from "./types.ts";
 
 const DAY_S = 86_400n;
 
-/** Makes a new swarm's root and this node's certificate in `<stateDir>/certificates`. */
+/** Creates a new swarm's root CA and this node's certificate in `<stateDir>/certificates`. */
 export async function bootstrapCluster(stateDir: string, clock: Clock = systemClock): Promise<BootstrapResult> {
   const nodeId = swarmId();
   const clusterId = swarmId();
@@ -45,8 +45,8 @@ export async function bootstrapCluster(stateDir: string, clock: Clock = systemCl
 }
 
 /**
- * The spec with SwarmKit's defaults where it says nothing, but for the heartbeat: a second instead of five, so that
- * a lost node's tasks run elsewhere within five seconds.
+ * Fills in SwarmKit's defaults, except that the heartbeat period is one second instead of five, so that a lost node's
+ * tasks are rescheduled within five seconds.
  */
 export function withDefaults(spec: ClusterSpec): ClusterSpec {
   const raft = spec.raft ?? create(RaftConfigSchema);
@@ -97,7 +97,7 @@ function ingress(): Network {
   });
 }
 
-/** Writes the first objects: cluster with tokens and keys, this node, ingress and the predefined networks. */
+/** Writes the initial objects: the cluster with its tokens and keys, this node, ingress and the predefined networks. */
 export async function createFirstObjects(
   store: ObjectStore,
   stateDir: string,
@@ -106,7 +106,7 @@ export async function createFirstObjects(
   advertiseAddr: string,
 ): Promise<void> {
   const keyPem = readRootKey(stateDir);
-  if (keyPem === undefined) throw unavailable("the swarm's root CA key is not there: bootstrapCluster was not called");
+  if (keyPem === undefined) throw unavailable("the swarm's root CA key is missing: bootstrapCluster was not called");
   const bytes = (text: string) => new TextEncoder().encode(text);
   const { cn: nodeId, o: clusterId } = node.identity;
   const ring = firstKeys();

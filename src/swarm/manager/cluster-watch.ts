@@ -1,4 +1,4 @@
-/** What every manager, leading or not, does as the store changes: it goes by the swarm's other managers, root and lock. */
+/** Store changes that every manager follows, leader or not: the set of managers, the root CA and autolock. */
 import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Logger } from "../../base/log.ts";
 import { heldUnlockKey, lockKeysWith } from "../ca/files.ts";
@@ -6,17 +6,17 @@ import type { ObjectStore } from "../store/store.ts";
 import { unlockKeyOf } from "./keys/autolock.ts";
 
 export interface Steps {
-  /** Some node is another, came or went: it may be a manager. */
+  /** Called when any node changes, since it may be a manager. */
   readonly managers: () => void;
   readonly removed: (nodeId: string) => void;
-  /** The root that certificates are judged by is another. */
+  /** Called when the root CA changes. */
   readonly root: () => void;
   readonly cluster: () => void;
 }
 
 const none = Buffer.of();
 
-/** The result ends it. */
+/** Returns a function that stops watching. */
 export function watchCluster(store: ObjectStore, steps: Steps): () => void {
   return store.onCommit((changes) => {
     if (changes.some(({ kind }) => kind === "node")) steps.managers();
@@ -31,11 +31,11 @@ export function watchCluster(store: ObjectStore, steps: Steps): () => void {
   });
 }
 
-/** Keeps the keys on disk as locked as the cluster says. */
+/** Locks or unlocks the keys on disk according to the cluster's autolock setting. */
 export function applyAutolock(stateDir: string, cluster: Cluster | undefined, log: Logger): void {
-  const wanted = unlockKeyOf(cluster);
+  const desired = unlockKeyOf(cluster);
   const held = heldUnlockKey(stateDir);
-  if (Buffer.compare(wanted ?? none, held ?? none) === 0) return;
-  lockKeysWith(stateDir, wanted);
-  log.info(wanted ? "the keys of this manager are locked from now on" : "the keys of this manager are unlocked");
+  if (Buffer.compare(desired ?? none, held ?? none) === 0) return;
+  lockKeysWith(stateDir, desired);
+  log.info(desired ? "locked this manager's keys" : "unlocked this manager's keys");
 }

@@ -1,4 +1,4 @@
-/** SwarmKit's defaults, and small readers of messages that fill them in. */
+/** SwarmKit's defaults, and converters for protobuf durations and timestamps. */
 import type { Duration, Timestamp } from "@bufbuild/protobuf/wkt";
 
 /** Milliseconds of a duration; `fallback` when there is none. */

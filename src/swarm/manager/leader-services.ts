@@ -1,6 +1,6 @@
 /**
- * What only the leading manager runs: the loops that keep the swarm true, and the answers to nodes and users. It begins
- * with the store as it is, and ends at once when the lead is lost: everything it knew is in the store.
+ * The services that run only on the leader: the reconcile loops and the handlers for nodes and users. They start from
+ * the store and stop as soon as leadership is lost, since all their state is in the store.
  */
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import { Dispatcher as DispatcherService } from "#proto/docker/swarmkit/dispatcher_pb.js";
@@ -43,7 +43,7 @@ import { Signing } from "./ca/signing.ts";
 import { NodeTunnelBroker } from "./server/node-tunnels.ts";
 import { lostBy } from "./tasks.ts";
 
-/** The services that the leader answers. */
+/** The gRPC services that the leader handles. */
 export const services = {
   ca: CA,
   nodeCa: NodeCA,
@@ -63,16 +63,16 @@ export interface LeaderServicesOptions {
   readonly store: ObjectStore;
   readonly nodeId: string;
   readonly clusterId: string;
-  /** "ip:port" told to others. */
+  /** The advertised "ip:port". */
   readonly addr: string;
   readonly authority: Authorizer;
   readonly members: Members;
   readonly dataKeys: DataKeys;
   readonly freshKeys: () => DataKeyRotation;
-  /** This manager's own certificate and key, as they are now. */
+  /** This manager's current certificate and key. */
   readonly credentials: () => { certPem: string; keyPem: string };
   readonly probe: (addr: string, service: string) => ProbeLink;
-  /** Asked before what a user wants is written: false when a quorum does not say that this manager leads. */
+  /** Called before each user write. Returns false unless a quorum confirms that this manager is the leader. */
   readonly confirmLead: () => Promise<boolean>;
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
   readonly clock: Clock;
@@ -82,7 +82,7 @@ export interface LeaderServicesOptions {
 export interface LeaderServices {
   readonly handlers: LeaderHandlers;
   readonly control: ControlApi;
-  /** Nodes are told to look for another manager. */
+  /** Stops the services and disconnects the nodes, which then look for another manager. */
   close(): void;
 }
 
@@ -98,14 +98,14 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     knock: probeTcp,
   });
   const broker = new LogBroker(store, authority, clock);
-  const switchboard = new NodeTunnelBroker(authority, clock);
+  const tunnels = new NodeTunnelBroker(authority, clock);
   const stopWatching = store.onCommit((changes) => {
-    for (const lost of changes.map(lostBy)) if (lost !== undefined) switchboard.hangUp(lost);
+    for (const lost of changes.map(lostBy)) if (lost !== undefined) tunnels.hangUp(lost);
   });
-  // In the order of a task's way: what is due at once is done in this order.
+  // Created in the order of a task's life cycle, which is the order in which simultaneous ticks run.
   const orchestrator = new Orchestrator(store, clusterId, clock, log);
   const allocator = new Allocator(store, clusterId, clock, log);
-  const keeper = new MembershipReconciler({ store, members, nodeId, addr, probe: options.probe, clock, log });
+  const membership = new MembershipReconciler({ store, members, nodeId, addr, probe: options.probe, clock, log });
   const freshKeys = options.freshKeys();
   const loops = [
     orchestrator,
@@ -116,15 +116,15 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
     new KeyManager(store, clusterId, clock, log),
     new Signing(store, clusterId, authorities, clock, log),
     new RootRotator(store, clusterId, clock, log),
-    keeper,
+    membership,
     freshKeys,
   ];
   const control = createControl({
     ...{ store, clusterId, clock, authorities },
     allocated: () => allocator.state,
     logs: broker,
-    connect: (id) => switchboard.call(id),
-    checkManagers: (except) => keeper.checkManagers(except),
+    connect: (id) => tunnels.call(id),
+    checkManagers: (except) => membership.checkManagers(except),
     underFreshKey: (work) => freshKeys.use(work),
   });
   return {
@@ -137,8 +137,8 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
       logs: broker.logs(),
       resources: resourceHandlers(store, authority, clock),
       raft: raftRefusal(authority, store),
-      managers: managerHandlers(options, dispatcher, keeper, control),
-      hosts: switchboard.handlers(),
+      managers: managerHandlers(options, dispatcher, membership, control),
+      hosts: tunnels.handlers(),
       nodes: {
         readmit: (request, context) => ca.readmit(request, context),
         reportDuplicate: (_request, context) => {
@@ -152,7 +152,7 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
       dispatcher.close();
       broker.close();
       stopWatching();
-      switchboard.close();
+      tunnels.close();
       ca.close();
     },
   };
@@ -161,13 +161,13 @@ export function startLeaderServices(options: LeaderServicesOptions): LeaderServi
 function managerHandlers(
   { authority, confirmLead, dataKeys, store }: LeaderServicesOptions,
   dispatcher: Dispatcher,
-  keeper: MembershipReconciler,
+  membership: MembershipReconciler,
   control: ControlApi,
 ): Handlers<typeof Managers> {
   return {
     join: async ({ addr }, context) => {
       const { cn } = authority.require(context, managersOnly);
-      const members = await keeper.join(cn, addr);
+      const members = await membership.join(cn, addr);
       const addrOf = (nodeId: string) => store.view.get("node", nodeId)?.managerStatus?.addr ?? "";
       const keys = dataKeys.list;
       return {
@@ -181,11 +181,12 @@ function managerHandlers(
         dispatcher.left(authority.require(context, anyNode).cn, context.peer);
         return {};
       }
-      await keeper.leave(authority.require(context, managersOnly).cn, context.signal);
+      await membership.leave(authority.require(context, managersOnly).cn, context.signal);
       return {};
     },
     write: async (request, context) => {
-      // Without a method: a promoted node asks whether its managers are Docker's, before it has a manager's certificate.
+      // An empty method is a probe: a promoted node checks whether its managers are Docker's before it has a manager
+      // certificate.
       if (request.method === "") {
         authority.require(context, anyNode);
         return {};
@@ -197,7 +198,7 @@ function managerHandlers(
   };
 }
 
-/** Docker's managers replicate a store of their own by Raft: they cannot be managers here. */
+/** Rejects Docker managers, which replicate their own store with Raft and so cannot join as managers. */
 function raftRefusal(authority: Authorizer, store: ObjectStore): Handlers<typeof RaftMembership> {
   return {
     join: async (_request, context) => {

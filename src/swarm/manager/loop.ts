@@ -1,6 +1,6 @@
 /**
- * The shape of every loop of the manager that keeps something true: events only mark, a tick does the work, one tick at
- * a time. A tick that fails is logged and comes again with a growing pause.
+ * The reconcile loop used throughout the manager. Events only mark the loop; a debounced tick does the work, and ticks
+ * never overlap. A failed tick is logged and retried with exponential backoff.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
@@ -10,13 +10,13 @@ interface LoopOptions {
   readonly name: string;
   readonly clock: Clock;
   readonly log: Logger;
-  /** Milliseconds from the first mark to the tick: what comes in between is done together. */
+  /** Milliseconds from the first mark to the tick. Marks in between are coalesced. */
   readonly debounceMs: number;
   readonly work: () => Promise<void> | void;
 }
 
 const retryBackoff = { firstMs: 100, maxMs: 5_000 };
-const MAX_REST_MS = 500;
+const MAX_COOLDOWN_MS = 500;
 
 export class ReconcileLoop {
   readonly #options: LoopOptions;
@@ -26,19 +26,22 @@ export class ReconcileLoop {
   #again = false;
   #closed = false;
   #failures = 0;
-  /** Until then it rests from the last tick. */
-  #restUntil = 0;
+  /** The end of the cooldown after the last tick. */
+  #cooldownUntil = 0;
 
   constructor(options: LoopOptions) {
     this.#options = options;
   }
 
-  /** There is work: tick after the debounce. A loop whose ticks take long rests as long, so that others have their turn. */
+  /**
+   * Schedules a tick after the debounce. A slow tick is followed by an equally long cooldown, so that other work can
+   * run.
+   */
   mark(): void {
-    this.markIn(Math.max(this.#options.debounceMs, this.#restUntil - this.#options.clock.steady()));
+    this.markIn(Math.max(this.#options.debounceMs, this.#cooldownUntil - this.#options.clock.steady()));
   }
 
-  /** There will be work in `ms`: an earlier tick stays as it is. */
+  /** Schedules a tick in `ms`, unless an earlier one is scheduled. */
   markIn(ms: number): void {
     if (this.#closed) return;
     const dueAt = this.#options.clock.steady() + Math.max(0, ms);
@@ -71,13 +74,13 @@ export class ReconcileLoop {
       this.#failures = 0;
     } catch (error) {
       if (!this.#closed) {
-        this.#options.log.warn(`${this.#options.name} failed, trying again`, { error });
+        this.#options.log.warn(`${this.#options.name} failed; retrying`, { error });
         this.markIn(backoffDelay(retryBackoff, this.#failures++, this.#options.clock.random));
       }
     } finally {
       this.#busy = false;
       const now = this.#options.clock.steady();
-      this.#restUntil = now + Math.min(now - started, MAX_REST_MS);
+      this.#cooldownUntil = now + Math.min(now - started, MAX_COOLDOWN_MS);
     }
     if (this.#again) {
       this.#again = false;

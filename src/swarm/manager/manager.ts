@@ -1,7 +1,7 @@
 /**
- * One manager put together. Every manager has a member of the store, a copy of it to read from, and the port that nodes
- * and other managers talk to (`server/grpc-services.ts`). The one that leads (`leadership/leader-watch.ts`, `leadership/leadership.ts`) also runs
- * what keeps the swarm true (`leader-services.ts`); the others pass calls on to it (`leadership/forward.ts`).
+ * Assembles a manager. Every manager has an etcd member, an in-memory copy of the store, and a port for nodes and other
+ * managers (`server/grpc-services.ts`). The leader (`leadership/leader-watch.ts`, `leadership/leadership.ts`) also runs
+ * the reconcile loops (`leader-services.ts`); followers forward calls to it (`leadership/forward.ts`).
  */
 import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import { Managers } from "#proto/skein/swarm/managers_pb.js";
@@ -46,20 +46,22 @@ import { StoreMember } from "./store-member.ts";
 import { StoreMaintenance } from "./store-maintenance.ts";
 import type { Manager, ManagerOptions } from "./types.ts";
 
-/** Time for the last messages to nodes to leave this host. */
-const FAREWELL_MS = 50;
-/** A node that was removed hears from the leader that it is to end its tasks; then its connections go. */
+/** Time to flush the last messages to nodes. */
+const FLUSH_MS = 50;
+/** Time for a removed node to receive the removal of its tasks before it is disconnected. */
 const REMOVED_MS = 500;
-/** A restarted manager is waited for this long; without a quorum it goes on opening its store in the background. */
-const RESTART_PATIENCE_MS = 4_000;
-/** A swarm without a leader for this long has lost its quorum, as far as users are concerned. Longer than an election. */
-const QUORUM_PATIENCE_MS = 7_000;
+/** How long startup waits for a restarted manager. Without a quorum, the store continues to open in the background. */
+const RESTART_TIMEOUT_MS = 4_000;
+/** After this long without a leader, users are told that the quorum is lost. It is longer than an election. */
+const QUORUM_TIMEOUT_MS = 7_000;
 /** After this long without a leader, this node's agent tries the other managers. */
 const SERVES_MS = 4_000;
 
 export { bootstrapCluster } from "./bootstrap.ts";
 
-/** Starts a manager on the certificates in `stateDir`; resolves when it serves, or when only a quorum is missing. */
+/**
+ * Starts a manager with the certificates in `stateDir`. Resolves when it is serving, or is only waiting for a quorum.
+ */
 export async function startManager(options: ManagerOptions): Promise<Manager> {
   const first = readCredentials(options.stateDir);
   if (!first) throw unavailable("this node has no swarm certificates");
@@ -81,11 +83,11 @@ export async function startManager(options: ManagerOptions): Promise<Manager> {
 const outdated = () =>
   unavailable(
     "This manager's state is older than what the other managers had from it: it was restored from a backup, or its disk " +
-      "lost writes. Take it out (on another manager: docker node demote, docker node rm --force), then leave the swarm " +
+      "lost writes. Remove it (on another manager: docker node demote, docker node rm --force), then leave the swarm " +
       "here (docker swarm leave --force) and join again. If the others are lost: docker swarm init --force-new-cluster.",
   );
 
-/** What is there once the store is open. */
+/** The components that exist once the store is open. */
 interface Open {
   readonly backend: EtcdBackend;
   readonly store: ObjectStore;
@@ -99,28 +101,28 @@ class HostManager implements Manager {
   readonly #options: ManagerOptions;
   readonly #log: Logger;
   #credentials: NodeCredentials;
-  /** Was a member of the store before. */
+  /** Whether etcd data existed at startup. */
   readonly #hadData: boolean;
-  readonly #book: AddressBook;
+  readonly #addressBook: AddressBook;
   readonly #dataKeys: DataKeys;
   readonly #members: Members;
   readonly #undo = new AsyncDisposableStack();
   readonly #closing = new AbortController();
   readonly #changes = new Emitter<void>();
   readonly #failed = deferred<never>();
-  readonly #looks: LeaderPoll;
+  readonly #leaderPoll: LeaderPoll;
   readonly #link: LeaderLink;
-  readonly #lead: Leadership;
+  readonly #leadership: Leadership;
   readonly #rebuild: MemberRebuild;
   readonly #peerFaults: PeerFaults;
   #port: Port | undefined;
   #member: StoreMember | undefined;
   #open: Open | undefined;
-  /** Until the first reign began. */
+  /** Cleared when this manager first becomes the leader. */
   #bootstrap: ManagerOptions["bootstrap"];
   /** The others removed this manager's member. */
   #removed = false;
-  /** This manager's store was put back to an earlier state, and the others live. */
+  /** This manager's data was restored to an earlier state while the other managers kept running. */
   #outdated = false;
   #closed: Promise<void> | undefined;
 
@@ -132,7 +134,7 @@ class HostManager implements Manager {
     this.#log = options.log;
     this.#bootstrap = options.bootstrap;
     this.#hadData = hasEtcdData(options.stateDir);
-    this.#book = new AddressBook(options.stateDir);
+    this.#addressBook = new AddressBook(options.stateDir);
     this.#members = new Members(
       () => this.#storeClient(),
       () => this.#member?.prepareForPeers(),
@@ -140,26 +142,26 @@ class HostManager implements Manager {
     this.#dataKeys = new DataKeys({
       keys: credentials.dataKeys,
       save: (dataKeys) => writeCredentials(options.stateDir, { dataKeys }),
-      ask: (id, signal) => this.#askForKey(id, signal),
+      ask: (id, signal) => this.#requestKey(id, signal),
     });
     this.#failed.promise.catch(() => {});
     const closing = this.#closing.signal;
-    this.#looks = new LeaderPoll(options.clock, closing);
+    this.#leaderPoll = new LeaderPoll(options.clock, closing);
     this.#link = new LeaderLink(
       () => this.#open && leaderAddr(this.#open.standing.current, this.#open.store.view),
       (addr) => nodeConnection(addr, this.#credentials),
     );
-    this.#lead = new Leadership({
+    this.#leadership = new Leadership({
       ...{ nodeId: this.nodeId, members: this.#members, closing, clock: options.clock, log: options.log },
       addr: () => this.#addr,
       prepare: (store) => this.#prepare(store),
-      begin: (store) => this.#beginReign(store),
+      begin: (store) => this.#startLeaderServices(store),
       alone: () => this.#alone,
       onChange: () => this.#changes.emit(),
     });
     this.#rebuild = new MemberRebuild({
       ...{ dir: etcdDir(options.stateDir), closing, clock: options.clock, log: options.log },
-      replaceMember: (signal) => this.#askToJoin(() => this.#others().map(({ addr }) => addr), signal),
+      replaceMember: (signal) => this.#requestJoin(() => this.#others().map(({ addr }) => addr), signal),
       stopEtcd: async () => await this.#member?.close(),
       onReady: () => this.#changes.emit(),
     });
@@ -179,13 +181,13 @@ class HostManager implements Manager {
       await opened;
       return;
     }
-    const patience = new AbortController();
+    const waiting = new AbortController();
     opened.then(
-      () => patience.abort(),
-      () => patience.abort(),
+      () => waiting.abort(),
+      () => waiting.abort(),
     );
-    await Promise.race([opened, sleep(clock, RESTART_PATIENCE_MS, patience.signal).catch(() => {})]);
-    patience.abort();
+    await Promise.race([opened, sleep(clock, RESTART_TIMEOUT_MS, waiting.signal).catch(() => {})]);
+    waiting.abort();
     opened.catch((error) => {
       if (!this.#closing.signal.aborted) this.#failed.reject(error);
     });
@@ -201,15 +203,15 @@ class HostManager implements Manager {
   }
 
   get #alone(): boolean {
-    return this.#book.nodes.length < 2;
+    return this.#addressBook.nodes.length < 2;
   }
 
-  /** Its place in what managers do one after another. */
-  get #turn(): number {
-    return Math.max(0, [...this.#book.nodes].sort().indexOf(this.nodeId));
+  /** This manager's index among all managers, used to stagger disruptive work. */
+  get #staggerIndex(): number {
+    return Math.max(0, [...this.#addressBook.nodes].sort().indexOf(this.nodeId));
   }
 
-  /** "ip:port" told to others. */
+  /** The advertised "ip:port". */
   get #addr(): string {
     const bound = splitAddress(this.#port?.server.address ?? this.#options.listenAddr);
     const advertised = splitAddress(this.#options.advertiseAddr);
@@ -235,7 +237,7 @@ class HostManager implements Manager {
   }
 
   refusal(): SkeinError | undefined {
-    const leaderless = !this.#open || this.#open.standing.leaderlessMs > QUORUM_PATIENCE_MS;
+    const leaderless = !this.#open || this.#open.standing.leaderlessMs > QUORUM_TIMEOUT_MS;
     if (!leaderless && !this.#outdated && !this.#rebuild.isReady) return undefined;
     return this.trouble() ?? noLeader(this.#peerFaults.messages);
   }
@@ -246,8 +248,8 @@ class HostManager implements Manager {
 
   #others(): { name: string; addr: string; suspect: boolean }[] {
     const leaderless = !this.#open || this.#open.standing.leaderlessMs > 0;
-    return this.#book.nodes.flatMap((id) => {
-      const [node, addr] = [this.#open?.store.view.get("node", id), this.#book.addrOf(id)];
+    return this.#addressBook.nodes.flatMap((id) => {
+      const [node, addr] = [this.#open?.store.view.get("node", id), this.#addressBook.addrOf(id)];
       if (id === this.nodeId || !addr) return [];
       const unreachable = node?.managerStatus?.reachability === RaftMemberStatus_Reachability.UNREACHABLE;
       return { name: node?.description?.hostname || id, addr, suspect: leaderless || unreachable };
@@ -288,10 +290,10 @@ class HostManager implements Manager {
     const leader = () => (this.#open?.standing.leading ? undefined : this.#link.get());
     const resignation: LeaveOptions = {
       clock: this.#options.clock,
-      handOver: () => this.#lead.handOver(),
+      handOver: () => this.#leadership.handOver(),
       ask: (timeoutMs) => leader()?.channel.client(Managers).leave({}, { signal, timeoutMs }),
       isRemoved: () => this.#removed,
-      pause: () => this.#looks.next(),
+      pause: () => this.#leaderPoll.next(),
     };
     await leaveManagers(resignation, timeoutMs);
   }
@@ -306,10 +308,10 @@ class HostManager implements Manager {
 
   close(): Promise<void> {
     this.#closed ??= (async () => {
-      this.#closing.abort(unavailable("the manager stops"));
-      if (this.#lead.reign) await this.#lead.handOver().catch(() => {});
-      this.#lead.end();
-      this.#link.forget("the manager stops");
+      this.#closing.abort(unavailable("the manager is stopping"));
+      if (this.#leadership.reign) await this.#leadership.handOver().catch(() => {});
+      this.#leadership.end();
+      this.#link.forget("the manager is stopping");
       await this.#undo.disposeAsync();
     })();
     return this.#closed;
@@ -328,27 +330,27 @@ class HostManager implements Manager {
       dataKeys: this.#dataKeys,
       addr: () => this.#addr,
       view: () => this.#open?.store.view,
-      reign: () => this.#lead.reign,
-      ...{ link: this.#link, looks: this.#looks, clock, log: this.#log },
+      reign: () => this.#leadership.reign,
+      ...{ link: this.#link, looks: this.#leaderPoll, clock, log: this.#log },
       removed: () => this.#removed,
       closing: this.#closing.signal,
     });
     const { server } = this.#port;
     this.#undo.defer(async () => {
-      // Before the connections go: nodes were told that this manager leaves.
-      await sleep(clock, FAREWELL_MS);
+      // Let the nodes receive the disconnect message before their connections close.
+      await sleep(clock, FLUSH_MS);
       await server.close();
     });
   }
 
-  /** Peers are judged by the root in the store: it may be newer than the one on disk. */
+  /** Verifies peers against the root in the store, which may be newer than the one on disk. */
   #serveWith(): void {
     const stored = this.#open?.store.view.get("cluster", this.clusterId)?.rootCa?.caCert;
     const rootPem = stored && stored.length > 0 ? new TextDecoder().decode(stored) : this.#credentials.rootPem;
     const credentials = { ...this.#credentials, rootPem };
     this.#port?.server.setCredentials(credentials);
     if (!this.#open) return;
-    this.#member?.setCredentials(credentials, this.#turn);
+    this.#member?.setCredentials(credentials, this.#staggerIndex);
   }
 
   async #openStore(): Promise<void> {
@@ -356,27 +358,27 @@ class HostManager implements Manager {
     const { signal } = this.#closing;
     const etcdBinary = this.#options.etcdBinary ?? "etcd";
     const joins = !bootstrap && !this.#hadData;
-    // Before the others add a member that could never start.
+    // Check the etcd version first, so that the others do not add a member that can never start.
     if (joins) await supportedVersionOf(etcdBinary);
-    const join = joins ? await this.#askToJoin(() => remotes?.() ?? [], signal) : undefined;
+    const join = joins ? await this.#requestJoin(() => remotes?.() ?? [], signal) : undefined;
     if (join) {
       const first = join.dataKey.length > 0 ? [{ generation: 0, key: join.dataKey }] : [];
       this.#dataKeys.add([...first, ...receivedKeys(join.dataKeys)]);
       // A rebuilt manager's keys may be locked with a former unlock key; they are saved once the current one is known.
       if (!heldUnlockKey(stateDir)) this.#dataKeys.save();
     }
-    if (join) this.#book.set(Object.fromEntries(join.members.map(({ addr, nodeId }) => [nodeId, addr])));
+    if (join) this.#addressBook.set(Object.fromEntries(join.members.map(({ addr, nodeId }) => [nodeId, addr])));
     signal.throwIfAborted();
     const member = new StoreMember({
       ...{ stateDir, nodeId: this.nodeId, etcdBinary, clock, log: this.#log },
       forceNewCluster: bootstrap?.forceNewCluster ?? false,
       join: join?.members.map(({ nodeId }) => nodeId),
-      addrOf: (nodeId) => this.#book.addrOf(nodeId),
+      addrOf: (nodeId) => this.#addressBook.addrOf(nodeId),
       credentials: () => this.#credentials,
       dataKeys: this.#dataKeys,
       alone: () => this.#alone,
-      fence: () => this.#lead.fence,
-      onLead: (revision) => this.#lead.taken(revision),
+      fence: () => this.#leadership.fence,
+      onLead: (revision) => this.#leadership.taken(revision),
       onDamaged: () => {
         if (!this.#alone && (this.#open || (this.#hadData && !bootstrap))) void this.#rebuild.onDamaged();
       },
@@ -390,21 +392,21 @@ class HostManager implements Manager {
         this.#outdated = true;
         this.#changes.emit();
       },
-      onStanding: () => this.#onStanding(),
+      onStanding: () => this.#onLeaderChange(),
     });
     this.#member = member;
     this.#undo.defer(() => member.close());
-    const { backend, standing, store } = await member.open(this.#book.nodes, signal);
+    const { backend, standing, store } = await member.open(this.#addressBook.nodes, signal);
     if (!bootstrap && !store.view.get("cluster", this.clusterId)) {
       throw unavailable(`the swarm store holds no cluster ${this.clusterId}`);
     }
-    const upkeep = this.#keepRoom();
+    const upkeep = this.#startMaintenance();
     const control = createControlProxy({
       upkeep,
       backend,
       standing,
       alone: () => this.#alone,
-      ...{ store, clusterId: this.clusterId, lead: this.#lead, link: this.#link, looks: this.#looks, clock },
+      ...{ store, clusterId: this.clusterId, lead: this.#leadership, link: this.#link, looks: this.#leaderPoll, clock },
       refusal: () => this.refusal(),
       faults: () => this.#peerFaults.messages,
     });
@@ -412,7 +414,7 @@ class HostManager implements Manager {
     this.#undo.defer(
       watchCluster(store, {
         managers: () => this.#followManagers(store),
-        // Whichever manager a removed node is connected to; what it was told last still leaves.
+        // Every manager disconnects a removed node, after a delay that lets its last messages through.
         removed: (nodeId) => clock.after(REMOVED_MS, () => this.#port?.server.disconnect(nodeId)),
         root: () => this.#serveWith(),
         cluster: () => this.#followLock(store),
@@ -420,25 +422,25 @@ class HostManager implements Manager {
     );
     this.#followManagers(store);
     if (store.view.get("cluster", this.clusterId)) this.#followLock(store);
-    // What other managers told came into memory only: the lock under which it goes to disk is known now.
+    // Keys from other managers were only in memory until now, because the unlock key to store them under was unknown.
     this.#dataKeys.save();
     this.#purgeOldKeys();
-    this.#onStanding();
-    await this.#lead.open({ backend, standing, store });
-    if (bootstrap && !this.#lead.reign) throw unavailable("the new swarm's manager does not lead");
+    this.#onLeaderChange();
+    await this.#leadership.open({ backend, standing, store });
+    if (bootstrap && !this.#leadership.reign) throw unavailable("the new swarm's manager failed to become the leader");
     dropRootKey(stateDir);
     this.#serveWith();
     this.#followLock(store);
     this.#changes.emit();
-    this.#log.info("the swarm manager serves", {
+    this.#log.info("swarm manager is ready", {
       node: this.nodeId,
       cluster: this.clusterId,
       address: this.#port?.server.address,
-      leads: this.#lead.reign !== undefined,
+      leads: this.#leadership.reign !== undefined,
     });
   }
 
-  #askToJoin(remotes: () => readonly string[], signal: AbortSignal) {
+  #requestJoin(remotes: () => readonly string[], signal: AbortSignal) {
     const connect = (addr: string) => nodeConnection(addr, this.#credentials);
     return requestJoin({ addr: this.#addr, remotes, connect, clock: this.#options.clock, log: this.#log, signal });
   }
@@ -451,15 +453,15 @@ class HostManager implements Manager {
     const purge = new KeyPurge({
       ...{ keys: this.#dataKeys, nodeId: this.nodeId, clock: this.#options.clock, log: this.#log },
       client: () => this.#storeClient(),
-      turn: () => this.#turn,
+      turn: () => this.#staggerIndex,
     });
     this.#undo.defer(() => purge.close());
   }
 
-  #keepRoom(): StoreMaintenance {
+  #startMaintenance(): StoreMaintenance {
     const upkeep = new StoreMaintenance({
       client: () => this.#storeClient(),
-      turn: () => this.#turn,
+      turn: () => this.#staggerIndex,
       ...{ clock: this.#options.clock, log: this.#log },
     });
     this.#undo.defer(() => upkeep.close());
@@ -471,11 +473,14 @@ class HostManager implements Manager {
     return this.#member.client;
   }
 
-  #askForKey(id: string, signal: AbortSignal) {
+  #requestKey(id: string, signal: AbortSignal) {
     const { bootstrap, clock } = this.#options;
     return requestKey(
       {
-        others: () => this.#book.nodes.flatMap((node) => (node === this.nodeId ? [] : (this.#book.addrOf(node) ?? []))),
+        others: () =>
+          this.#addressBook.nodes.flatMap((node) =>
+            node === this.nodeId ? [] : (this.#addressBook.addrOf(node) ?? []),
+          ),
         alone: () => this.#alone || bootstrap !== undefined,
         connect: (addr) => nodeConnection(addr, this.#credentials),
         ...{ clock, log: this.#log },
@@ -490,7 +495,7 @@ class HostManager implements Manager {
       ...{ keys: this.#dataKeys, backend, members: this.#members, nodeId: this.nodeId },
       client: () => this.#storeClient(),
       bring: (node, key) => {
-        const addr = store.view.get("node", node)?.managerStatus?.addr ?? this.#book.addrOf(node) ?? "";
+        const addr = store.view.get("node", node)?.managerStatus?.addr ?? this.#addressBook.addrOf(node) ?? "";
         return pushKey((to) => nodeConnection(to, this.#credentials), addr, key, this.#log);
       },
       ...{ clock: this.#options.clock, log: this.#log },
@@ -498,17 +503,17 @@ class HostManager implements Manager {
   }
 
   #followManagers(store: ObjectStore): void {
-    if (this.#book.follow(store.view)) this.#member?.setPeers(this.#book.nodes);
+    if (this.#addressBook.follow(store.view)) this.#member?.setPeers(this.#addressBook.nodes);
   }
 
-  #onStanding(): void {
+  #onLeaderChange(): void {
     if (this.#open?.standing.leaderlessMs === 0 && !this.#member?.fault) this.#rebuild.onRecovered();
     this.#changes.emit();
     this.#link.follow();
-    this.#lead.follow();
+    this.#leadership.follow();
   }
 
-  /** Before the first reign: what a new swarm, or one begun anew, must hold. */
+  /** Before the first term, writes the objects that a new or force-recreated swarm needs. */
   async #prepare(store: ObjectStore): Promise<void> {
     const bootstrap = this.#bootstrap;
     if (bootstrap && !store.view.get("cluster", this.clusterId)) {
@@ -517,7 +522,7 @@ class HostManager implements Manager {
     if (bootstrap?.forceNewCluster) await forgetOtherManagers(store, this.nodeId);
   }
 
-  #beginReign(store: ObjectStore): LeaderServices {
+  #startLeaderServices(store: ObjectStore): LeaderServices {
     const backend = this.#open?.backend;
     if (!this.#port || !backend) throw unavailable("the manager's port is not open");
     const { authority } = this.#port;
@@ -533,7 +538,7 @@ class HostManager implements Manager {
       freshKeys: () => this.#freshKeys(store, backend),
       credentials: () => this.#credentials,
       probe: (addr, service) => this.#probe(addr, service),
-      confirmLead: () => this.#lead.confirm(),
+      confirmLead: () => this.#leadership.confirm(),
       isSilent: this.#options.isSilent,
       clock: this.#options.clock,
       log: this.#log,

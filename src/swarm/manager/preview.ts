@@ -1,7 +1,6 @@
 /**
- * What a change of a service or node will do, task by task: the orchestrator's and the scheduler's own planners on the store as
- * it would be. Pure; nothing is written. Places are told as far as they can be known: a task that starts later may find
- * others.
+ * Previews a service or node change task by task, by running the orchestrator's and scheduler's planners on the
+ * hypothetical store. Pure. Placements are a prediction: a task that starts later may be scheduled differently.
  */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
@@ -29,8 +28,8 @@ import { PinnedPlacer } from "./scheduler/pins.ts";
 import { book, type Placed } from "./scheduler/place.ts";
 import { isGlobal, isOver, isDesiredRunning, slotOf } from "./tasks.ts";
 
-/** One task that is to be, and what it replaces. */
-interface Wish {
+/** A planned task and the task that it replaces. */
+interface PlannedTask {
   readonly fresh: Task;
   readonly old: Task | undefined;
   readonly what: PreviewStep["what"];
@@ -79,7 +78,7 @@ export function previewNode(node: Node, view: Reader, clusterId: string, clock: 
     const world = worldOf(service, after, clusterId, clock);
     const before = planOf(service, view, worldOf(service, view, clusterId, clock));
     const plan = planOf(service, after, world);
-    // What is to happen anyway is not this change's doing.
+    // Exclude what would happen without this change.
     const anyway = new Set([...before.gone, ...before.wishes.map(({ fresh }) => fresh)].map(slotOf));
     const isNew = (task: Task) => !anyway.has(slotOf(task));
     const wishes = plan.wishes.filter(({ fresh }) => isNew(fresh));
@@ -111,7 +110,7 @@ function managersOf(view: Reader): ManagerCount {
 }
 
 interface Plan {
-  readonly wishes: readonly Wish[];
+  readonly wishes: readonly PlannedTask[];
   readonly gone: readonly Task[];
   readonly stay: number;
 }
@@ -126,7 +125,7 @@ function planOf(service: Service, view: Reader, world: OrchestratorInputs): Plan
   const leaving = tasks.filter(
     (task) => isDesiredRunning(task) && (actions.desired.get(task.id) ?? 0) > TaskState.COMPLETE,
   );
-  const wishes = actions.created.map((fresh): Wish => {
+  const wishes = actions.created.map((fresh): PlannedTask => {
     const old = leaving.find((task) => slotOf(task) === slotOf(fresh));
     return { fresh, old, what: old ? "moves" : "starts" };
   });
@@ -150,7 +149,7 @@ function planOf(service: Service, view: Reader, world: OrchestratorInputs): Plan
   };
 }
 
-/** Where everything finds its place, one after the other as it will be done. */
+/** Simulates scheduling, in the order in which it would happen. */
 function settle({ wishes, gone }: Plan, site: Site, startFirst: boolean): PreviewStep[] {
   const { nodes, view } = site;
   const step = (task: Task, rest: Omit<PreviewStep, "serviceId" | "slot">): PreviewStep => ({
@@ -162,25 +161,25 @@ function settle({ wishes, gone }: Plan, site: Site, startFirst: boolean): Previe
     nodes.get(task.nodeId)?.remove(task.id);
     return step(task, { from: task.nodeId, to: "", what: "stops", why: "" });
   });
-  // What is made at once is placed at once; an update goes from task to task.
+  // Tasks created together are scheduled together; an update proceeds task by task.
   const together = new Set(wishes.filter(({ fresh, what }) => what !== "is replaced" && fresh.nodeId === ""));
   for (const { old } of together) if (old) nodes.get(old.nodeId)?.remove(old.id);
-  const fresh = [...together].map((wish) => withPorts(wish.fresh));
+  const fresh = [...together].map((planned) => withPorts(planned.fresh));
   const found = outcomes(site.place(fresh));
-  for (const wish of wishes) {
-    const { old, what } = wish;
+  for (const planned of wishes) {
+    const { old, what } = planned;
     const from = old?.nodeId ?? "";
     const add = ({ to, why }: Outcome) => {
-      const warning = moveWarning(old, wish.fresh, to, view);
-      steps.push(step(wish.fresh, { from, to, what, why, ...(warning !== "" && { warning }) }));
+      const warning = moveWarning(old, planned.fresh, to, view);
+      steps.push(step(planned.fresh, { from, to, what, why, ...(warning !== "" && { warning }) }));
     };
-    if (together.has(wish)) {
-      add(found.get(wish.fresh.id) ?? nowhere);
+    if (together.has(planned)) {
+      add(found.get(planned.fresh.id) ?? nowhere);
       continue;
     }
     const leave = () => old && nodes.get(old.nodeId)?.remove(old.id);
     if (!startFirst) leave();
-    const settled = settleOne(withPorts(wish.fresh), site);
+    const settled = settleOne(withPorts(planned.fresh), site);
     if (startFirst) leave();
     add(settled);
   }
@@ -211,7 +210,7 @@ function settleOne(task: Task, { nodes, place }: Site): Outcome {
   return outcomes(place([task])).get(task.id) ?? nowhere;
 }
 
-/** The allocator writes them; those of the host are known before. */
+/** Adds the host-mode ports, which are known before the allocator runs. */
 function withPorts(task: Task): Task {
   const { endpoint } = task;
   const ports = endpoint?.spec?.ports.filter(({ publishMode }) => publishMode === PortConfig_PublishMode.HOST) ?? [];
@@ -234,7 +233,7 @@ function worldOf(service: Service, view: Reader, clusterId: string, clock: Clock
   };
 }
 
-/** The store with this node in the place of its former self. */
+/** A view of the store with this node replaced. */
 function withNode(view: Reader, node: Node): Reader {
   const swap = <T extends { readonly id: string }>(object: T): T =>
     object.id === node.id ? (node as unknown as T) : object;

@@ -18,7 +18,7 @@ export interface RebuildOptions {
   /** Resolves when the leader has replaced this manager's member. */
   readonly replaceMember: (signal: AbortSignal) => Promise<unknown>;
   readonly stopEtcd: () => Promise<void>;
-  /** The data is gone: a new manager must be started, which joins like any other. */
+  /** Called when the data has been moved aside. The caller must start a new manager, which joins like any other. */
   readonly onReady: () => void;
   readonly closing: AbortSignal;
   readonly clock: Clock;

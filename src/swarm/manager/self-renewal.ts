@@ -72,7 +72,7 @@ async function readStoreCopy(
   const scratch = join(stateDir, "renewal");
   await using undo = new AsyncDisposableStack();
   undo.defer(() => removeTree(scratch));
-  // The rest of an interrupted attempt stays: by it the supervisor finds and stops that attempt's etcd.
+  // Leave the other files of an interrupted attempt: the supervisor uses them to find and stop that attempt's etcd.
   const data = join(etcdDir(scratch), "data");
   removeTree(data);
   const validity = extended(credentials, clock.now() + MIN_NODE_EXPIRY_MS);

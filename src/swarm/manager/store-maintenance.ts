@@ -1,8 +1,8 @@
 /**
- * Keeps room in this manager's copy of the store: history goes when it fills up, free pages go back to the disk, users are
- * warned early, and what is full takes nothing new while everything can still be removed. etcd itself would refuse every
- * write, removals too, until somebody with its tools came by: it gets a quota with a reserve that users do not reach, and
- * its alarm is switched off again when there is room.
+ * Manages the space of this manager's etcd database: compacts and defragments it as it fills, and warns users early. A
+ * full store refuses new objects but still allows removals. etcd itself would refuse all writes, including removals,
+ * until an operator used etcdctl, so its quota includes a reserve that users cannot reach, and its NOSPACE alarm is
+ * cleared once there is space.
  */
 import { AlarmRequest_AlarmAction, AlarmType, type StatusResponse } from "#proto/etcd/rpc_pb.js";
 import type { Clock } from "../../base/time/clock.ts";
@@ -13,16 +13,16 @@ import type { EtcdClient } from "../store/etcd/client.ts";
 import { QUOTA_BYTES } from "../store/etcd/supervisor.ts";
 import { ReconcileLoop } from "./loop.ts";
 
-const LOOK_MS = 60_000;
-/** Between two managers: who writes his database anew answers nobody meanwhile. */
-const APART_MS = 5_000;
+const POLL_INTERVAL_MS = 60_000;
+/** The delay between managers: etcd serves no requests while it defragments. */
+const STAGGER_MS = 5_000;
 const CALL_MS = 120_000;
 
 export interface StoreMaintenanceOptions {
   readonly client: () => EtcdClient;
-  /** This manager's place among all. */
+  /** This manager's index among all managers. */
   readonly turn: () => number;
-  /** etcd's. Users may fill half of it. */
+  /** etcd's quota. Users may fill half of it. */
   readonly quotaBytes?: number;
   readonly clock: Clock;
   readonly log: Logger;
@@ -30,7 +30,7 @@ export interface StoreMaintenanceOptions {
 
 type Use = Pick<StatusResponse, "dbSize" | "dbSizeInUse">;
 
-/** What to do about a store of this size. Pure. */
+/** The maintenance steps for a database of this size. Pure. */
 export function stepsFor({ dbSize, dbSizeInUse }: Use, limit: number, alarm: boolean): ("compact" | "defragment")[] {
   const [size, used] = [Number(dbSize), Number(dbSizeInUse)];
   if (alarm || used >= 0.75 * limit) return ["compact", "defragment"];
@@ -45,15 +45,15 @@ export class StoreMaintenance {
   readonly #closing = new AbortController();
   readonly #limit: number;
   #used = 0;
-  /** What the database measured when it was last written anew. */
-  #least = 0;
+  /** The database size after the last defragmentation. */
+  #defragmentedSize = 0;
 
   constructor(options: StoreMaintenanceOptions) {
     this.#options = options;
     this.#limit = (options.quotaBytes ?? QUOTA_BYTES) / 2;
     const { clock, log } = options;
     this.#loop = new ReconcileLoop({
-      name: "room in the swarm store",
+      name: "swarm store maintenance",
       clock,
       log,
       debounceMs: 0,
@@ -63,7 +63,7 @@ export class StoreMaintenance {
   }
 
   close(): void {
-    this.#closing.abort(new Error("the manager stops"));
+    this.#closing.abort(new Error("the manager is stopping"));
     this.#loop.close();
   }
 
@@ -74,7 +74,7 @@ export class StoreMaintenance {
     return `WARNING: the swarm store is ${share}% full (${gib(this.#used)} of ${gib(this.#limit)}): remove configs, secrets and services that are not needed`;
   }
 
-  /** Why nothing new is taken; undefined while there is room. */
+  /** The error for new objects while the store is full; otherwise undefined. */
   get refusal(): SkeinError | undefined {
     if (this.#used < this.#limit) return undefined;
     return unavailable(
@@ -82,10 +82,10 @@ export class StoreMaintenance {
     );
   }
 
-  /** One look, and what follows from it. */
+  /** Checks the database size and runs the necessary maintenance. */
   async look(): Promise<void> {
     const { client, log, turn } = this.#options;
-    this.#loop.markIn(LOOK_MS + turn() * APART_MS);
+    this.#loop.markIn(POLL_INTERVAL_MS + turn() * STAGGER_MS);
     const call = { timeoutMs: CALL_MS, signal: this.#closing.signal };
     const status = await client().maintenance.status({}, call);
     const memberID = status.header?.memberId ?? 0n;
@@ -93,20 +93,20 @@ export class StoreMaintenance {
     const alarm = alarms.some((one) => one.memberID === memberID && one.alarm === AlarmType.NOSPACE);
     this.#used = Number(status.dbSizeInUse);
     const steps = stepsFor(status, this.#limit, alarm);
-    // What is full of what is needed is not written anew every minute.
-    const grown = Number(status.dbSize) > 1.05 * this.#least;
+    // Do not defragment every minute if the database is full of live data.
+    const grown = Number(status.dbSize) > 1.05 * this.#defragmentedSize;
     if (steps.length === 0 || !(alarm || grown)) return;
     if (steps.includes("compact")) await this.#compact(status.header?.revision ?? 0n);
     await client().maintenance.defragment({}, call);
     const after = await client().maintenance.status({}, call);
     this.#used = Number(after.dbSizeInUse);
-    this.#least = Number(after.dbSize);
-    log.info("made room in the swarm store", { before: Number(status.dbSize), after: Number(after.dbSize) });
-    if (this.warning) log.warn("the swarm store fills up", { usedBytes: this.#used, limitBytes: this.#limit });
+    this.#defragmentedSize = Number(after.dbSize);
+    log.info("defragmented the swarm store", { before: Number(status.dbSize), after: Number(after.dbSize) });
+    if (this.warning) log.warn("the swarm store is almost full", { usedBytes: this.#used, limitBytes: this.#limit });
     if (!alarm || Number(after.dbSize) >= this.#limit * 1.9) return;
     const off = { action: AlarmRequest_AlarmAction.DEACTIVATE, memberID, alarm: AlarmType.NOSPACE };
     await client().maintenance.alarm(off, call);
-    log.info("etcd takes writes again");
+    log.info("cleared etcd's NOSPACE alarm; writes are accepted again");
   }
 
   async #compact(revision: bigint): Promise<void> {
@@ -114,7 +114,7 @@ export class StoreMaintenance {
     try {
       await this.#options.client().kv.compact({ revision, physical: true }, call);
     } catch (error) {
-      // Another manager was first.
+      // Another manager has already compacted this revision.
       if (grpcCodeOf(error) !== grpcStatus.OUT_OF_RANGE) throw error;
     }
   }

@@ -1,6 +1,6 @@
 /**
- * This manager's member of the store: its etcd, the connection to that under the certificate of the day, who leads among
- * the members, and the objects themselves.
+ * This manager's member of the store: its etcd process, a client with the current certificate, the leader watch and the
+ * object store.
  */
 
 import { orAbort } from "../../base/async.ts";
@@ -21,39 +21,39 @@ import { EtcdWatchdog } from "../store/etcd/watchdog.ts";
 import { ObjectStore } from "../store/store.ts";
 import { ALONE_MS, LeaderWatch } from "./leadership/leader-watch.ts";
 
-/** Between two managers that start their etcd again; longer than one takes to be back: the others keep the quorum meanwhile. */
-const ROOTS_APART_MS = 5_000;
+/** The delay between the managers' etcd restarts. It is longer than a restart takes, so the others retain a quorum. */
+const RESTART_STAGGER_MS = 5_000;
 /** An etcd that does not respond for this long, not counting this process's own stalls, no longer makes this manager the leader. */
 const STATUS_MS = 5_000;
-/** Of one attempt. A timeout also makes the client check its connection. */
+/** The timeout of one attempt. A timeout also makes the client check its connection. */
 const ATTEMPT_MS = 3_000;
-const LOOK_MS = 20;
+const POLL_INTERVAL_MS = 20;
 
 export interface StoreMemberOptions {
   readonly stateDir: string;
   readonly nodeId: string;
   readonly etcdBinary: string;
   readonly forceNewCluster: boolean;
-  /** Nodes whose members make up the cluster to join, this one among them; for the first start only. */
+  /** The nodes of the cluster to join, including this one. Used on the first start only. */
   readonly join?: readonly string[] | undefined;
-  /** "host:port" of a manager; undefined when nobody knows. */
+  /** The "host:port" of a manager; undefined if unknown. */
   readonly addrOf: (nodeId: string) => string | undefined;
-  /** Those on disk. */
+  /** The credentials on disk. */
   readonly credentials: () => NodeCredentials;
   readonly dataKeys: DataKeys;
-  /** There is no other manager. */
+  /** Whether this is the only manager. */
   readonly alone: () => boolean;
-  /** For commits; throws when this manager does not lead. */
+  /** The fencing token for commits. Throws unless this manager is the leader. */
   readonly fence: () => bigint;
-  /** Some manager took the lead at this revision. */
+  /** Called when a manager acquired leadership at this revision. */
   readonly onLead: (revision: bigint) => void;
   /** The others removed this member. */
   readonly onRemoved: () => void;
-  /** This member's data is older than the others may count on. */
+  /** This member has lost data that the others rely on. */
   readonly onOutdated: () => void;
   /** etcd keeps failing because of its data. */
   readonly onDamaged: () => void;
-  /** Another one leads, or none. */
+  /** Called when the leader changes or is lost. */
   readonly onStanding: () => void;
   readonly clock: Clock;
   readonly log: Logger;
@@ -70,7 +70,7 @@ export class StoreMember {
   readonly #undo = new AsyncDisposableStack();
   #etcd: EtcdSupervisor | undefined;
   #client: EtcdClient | undefined;
-  /** With what the client proves itself. */
+  /** The credentials that the client uses. */
   #clientAs: NodeCredentials | undefined;
   #clientAddress = "";
   #standing: LeaderWatch | undefined;
@@ -83,14 +83,14 @@ export class StoreMember {
     this.#options = options;
   }
 
-  /** Starts or adopts etcd, waits until it votes and knows who leads, and reads everything. */
+  /** Starts or adopts etcd, waits until it is a voting member that knows the leader, and loads all objects. */
   async open(peers: readonly string[], signal: AbortSignal): Promise<OpenStore> {
     const { alone, clock, credentials, fence, log, nodeId, onLead, onStanding } = this.#options;
     const mustStart = this.#options.forceNewCluster || !hasEtcdData(this.#options.stateDir);
     const etcd = await this.#startEtcd();
     if (this.#undo.disposed) {
       await etcd.stop();
-      throw unavailable("the manager stops");
+      throw unavailable("the manager is stopping");
     }
     this.#undo.defer(() => etcd.stop());
     this.#etcd = etcd;
@@ -112,7 +112,7 @@ export class StoreMember {
       signal.throwIfAborted();
       // A user is waiting for `swarm init` or `swarm join`.
       if (mustStart && etcd.crashLoop) throw unavailable(etcd.crashLoop.message);
-      await sleep(clock, LOOK_MS / 2, signal);
+      await sleep(clock, POLL_INTERVAL_MS / 2, signal);
     }
     const keys = this.#options.dataKeys;
     const backend = new EtcdBackend(() => this.client, nodeId, clock, log, { fence, keys, onLead });
@@ -122,7 +122,7 @@ export class StoreMember {
     return { backend, standing, store };
   }
 
-  /** The connection of the moment; throws UNAVAILABLE before there is one. */
+  /** The current client. Throws UNAVAILABLE before there is one. */
   get client(): EtcdClient {
     const moved = this.#etcd?.address !== this.#clientAddress;
     if (moved && this.#clientAs && !this.#undo.disposed) this.#connect(this.#clientAs);
@@ -143,20 +143,20 @@ export class StoreMember {
     return (this.#standing?.current.leader ?? 0n) !== 0n;
   }
 
-  /** The nodes that are members, as far as is known. */
+  /** Sets the known member nodes. */
   setPeers(nodeIds: readonly string[]): void {
     this.#etcd?.setPeers(nodeIds);
   }
 
   /**
-   * Certificates of etcd and of the connection to it. With other roots the managers start their etcd again, one after
-   * another in their `turn`; one whose own etcd does not believe it any more cannot wait for that.
+   * Updates the certificates of etcd and its client. A root change requires an etcd restart, which the managers stagger
+   * by `turn`. A manager whose etcd no longer trusts its certificate restarts it immediately.
    */
   setCredentials(credentials: NodeCredentials, turn: number): void {
     const etcd = this.#etcd;
     if (!etcd || !this.#client) return;
     etcd.setCertificates(credentials);
-    etcd.followRoots(etcd.believes(credentials.certPem) ? turn * ROOTS_APART_MS : 0);
+    etcd.followRoots(etcd.believes(credentials.certPem) ? turn * RESTART_STAGGER_MS : 0);
     if (this.#clientAs && sameCredentials(this.#clientAs, credentials)) return;
     this.#connect(credentials);
   }
@@ -205,7 +205,7 @@ export class StoreMember {
     });
   }
 
-  /** What the local etcd says of itself. */
+  /** Queries the local etcd's status. */
   async #status(etcd: EtcdSupervisor, watchdog: EtcdWatchdog, closing: AbortSignal) {
     const { alone, clock } = this.#options;
     using limit = responsiveLimit(clock, alone() ? ALONE_MS : STATUS_MS);
@@ -227,7 +227,7 @@ export class StoreMember {
         const inconclusive = timedOut || client !== this.#client || etcd.settling;
         if (closing.aborted || limit.signal.aborted || !inconclusive) throw error;
       }
-      await sleep(clock, LOOK_MS, closing);
+      await sleep(clock, POLL_INTERVAL_MS, closing);
     }
   }
 }

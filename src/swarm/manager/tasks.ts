@@ -1,4 +1,4 @@
-/** Questions about tasks that several loops of the manager ask. */
+/** Predicates on tasks and nodes that several manager loops share. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -6,16 +6,16 @@ import type { StoreChange } from "../store/store.ts";
 
 export const stateOf = (task: Task): TaskState => task.status?.state ?? TaskState.NEW;
 
-/** Is to run (or, for a job, to finish), as far as its owner is concerned. */
+/** Whether the desired state is to run (or, for a job, to complete). */
 export const isDesiredRunning = (task: Task): boolean => task.desiredState <= TaskState.COMPLETE;
 
-/** Ended, one way or another. */
+/** Whether the task is in a terminal state. */
 export const isOver = (task: Task): boolean => stateOf(task) > TaskState.RUNNING;
 
-/** Handed to its node and not ended. */
+/** Whether the task is assigned to a node and not terminal. */
 export const isOnNode = (task: Task): boolean => stateOf(task) >= TaskState.ASSIGNED && !isOver(task);
 
-/** A node that runs no tasks: gone, lost or drained. */
+/** Whether a node cannot run tasks: it is removed, down or drained. */
 export function isInvalid(node: Node | undefined): boolean {
   return isLost(node) || isDrained(node);
 }
@@ -31,7 +31,7 @@ export function lostBy({ action, kind, object, old }: StoreChange): string | und
   return kind === "node" && (action === "remove" || (isLost(object) && !isLost(old))) ? object.id : undefined;
 }
 
-/** The place a task fills in its service: its slot, or its node in global mode. */
+/** A task's position in its service: its slot, or its node in global mode. */
 export const slotOf = (task: Task): string => (task.slot > 0n ? String(task.slot) : task.nodeId);
 
 export const isGlobal = (service: Service): boolean =>

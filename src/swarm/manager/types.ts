@@ -1,9 +1,10 @@
 /**
- * The contract between the node (which owns this host's part in a swarm) and the manager.
+ * The interface between the node, which owns this host's swarm membership, and the manager.
  *
- * `swarm init`: `bootstrapCluster(stateDir)` then `startManager({..., bootstrap})`.
- * Restart of a manager: `startManager` without `bootstrap`; everything is found again in etcd.
- * A node that became a manager: `startManager` with `remotes`; without etcd data it asks those to take it in.
+ * - `swarm init`: `bootstrapCluster(stateDir)`, then `startManager({..., bootstrap})`.
+ * - Restart: `startManager` without `bootstrap`; all state is loaded from etcd.
+ * - Promotion: `startManager` with `remotes`; without etcd data it joins through those managers.
+ *
  * The local agent connects to `Manager.localAddr` over mutual TLS like any other worker.
  */
 
@@ -15,13 +16,13 @@ import type { Logger } from "../../base/log.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { ControlApi } from "../types.ts";
 
-/** What `bootstrapCluster` made: files in `<stateDir>/certificates`. */
+/** The identity that `bootstrapCluster` wrote to `<stateDir>/certificates`. */
 export interface BootstrapResult {
   readonly nodeId: string;
   readonly clusterId: string;
 }
 
-/** How a new cluster is to be. */
+/** The settings of a new cluster. */
 export interface BootstrapOptions {
   readonly clusterSpec: ClusterSpec;
   /** CIDRs of the default address pool; empty = 10.0.0.0/8. */
@@ -40,15 +41,15 @@ export interface ManagerOptions {
   readonly stateDir: string;
   /** "ip:port" to listen on (`0.0.0.0:2377`). Port 0 = any free port. */
   readonly listenAddr: string;
-  /** "ip:port" told to other nodes; its host is also where this node's gossip listens. */
+  /** The advertised "ip:port". This node's gossip listens on the same host. */
   readonly advertiseAddr: string;
   /** Present at `swarm init` only. */
   readonly bootstrap?: BootstrapOptions;
-  /** Managers to ask, "host:port", when this one is not yet among them. */
+  /** The managers ("host:port") to join through if this one is not a member yet. */
   readonly remotes?: () => readonly string[];
-  /** Ends the start of a manager that waits for others. */
+  /** Aborts a start that is waiting for other managers. */
   readonly signal?: AbortSignal;
-  /** Gossip's opinion of a host: false while it hears it, undefined where it has none. */
+  /** Whether gossip suspects a host; undefined if gossip does not know it. */
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
   readonly log: Logger;
   readonly clock: Clock;
@@ -62,11 +63,14 @@ export interface Manager extends AsyncDisposable {
   readonly clusterId: string;
   /** "ip:port" the local agent dials. */
   readonly localAddr: string;
-  /** Why users are refused now, in Docker's words: no leader, not ready. Undefined when they are served. */
+  /** Docker's error for user requests that cannot be served now (no leader, not ready); otherwise undefined. */
   refusal(): SkeinError | undefined;
-  /** True while this manager leads or knows who does: nodes can talk to it. */
+  /** Whether this manager is the leader or knows the leader, so that nodes can use it. */
   serves(): boolean;
-  /** True when the others took this manager out of their number: it serves no more, and has to be begun anew to be one again. */
+  /**
+   * Whether the other managers have removed this one. It no longer serves, and must rejoin with empty data to become a
+   * manager again.
+   */
   removed(): boolean;
   /** True when this manager has moved damaged data aside: it must be closed, and a new one started with the same keys. */
   needsRestart?(): boolean;
@@ -74,20 +78,20 @@ export interface Manager extends AsyncDisposable {
   trouble?(): SkeinError | undefined;
   /** Called when one of these changes. */
   onChange(listener: () => void): () => void;
-  /** Gives up this manager's membership, so that the others keep their quorum; throws when that is not to be had. */
+  /** Leaves the etcd cluster, so that the others retain their quorum. Throws if that fails. */
   resign(timeoutMs: number): Promise<void>;
-  /** Reads the certificate files again after the node renewed them; new connections use them at once. */
+  /** Reloads the certificate files after a renewal. New connections use them immediately. */
   reloadCertificate(): void;
   /** Rejects when this manager can no longer serve: its store cannot be opened. */
   readonly failed: Promise<never>;
-  /** Stops serving: last session messages, streams ended, etcd stopped. Idempotent. */
+  /** Sends the last session messages, closes the streams and stops etcd. Idempotent. */
   close(): Promise<void>;
 }
 
 export type BootstrapCluster = (stateDir: string, clock?: Clock) => Promise<BootstrapResult>;
 export type StartManager = (options: ManagerOptions) => Promise<Manager>;
 
-/** Forgets what a manager kept on this host, after it was closed; the certificates stay. */
+/** Deletes a closed manager's data from this host, except the certificates. */
 export function removeManagerData(stateDir: string): void {
   removeTree(join(stateDir, "etcd"));
   removeTree(join(stateDir, "managers.json"));

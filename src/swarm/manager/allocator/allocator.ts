@@ -1,7 +1,7 @@
 /**
- * Gives out what the swarm has only once: subnets and VNIs to networks, virtual addresses and published ports to
- * services, addresses to tasks and load balancers. Commits mark what to look at; a tick plans and writes. What cannot be
- * had now says so in the task's status and is tried again when something is given back.
+ * The allocator assigns cluster-wide resources: subnets and VNIs to networks, virtual IPs and published ports to
+ * services, and addresses to tasks and load balancers. Commits mark objects as dirty; each tick plans and writes them.
+ * If an allocation fails, the reason goes into the task's status, and it is retried when a resource is released.
  */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -35,7 +35,7 @@ export class Allocator {
   #state: AllocatorState;
   #dirty: Record<Allocated, Set<string>> = empty();
   #blocked: Record<Allocated, Set<string>> = empty();
-  /** Why each object could not have what it needs, as told last. */
+  /** The last reported reason why each blocked object could not be allocated. */
   readonly #reasons = new Map<string, string>();
   #cancelRetry: (() => void) | undefined;
 
@@ -66,7 +66,7 @@ export class Allocator {
     this.#loop.close();
   }
 
-  /** What is given out; for validation of requests and for checks. */
+  /** The current allocations, for request validation and consistency checks. */
   get state(): AllocatorState {
     return this.#state;
   }
@@ -126,14 +126,14 @@ export class Allocator {
     await this.#allocate("service", (service) =>
       planService(service, this.#store.view, this.#state, this.#clock.steady()),
     );
-    // Nodes before tasks: a task without its node's address on the network cannot run.
+    // Nodes come before tasks: a task cannot run until its node has an address on the network.
     await this.#allocate("node", (node) => planNode(node, this.#store.view, this.#state, this.#clock.steady()));
     await this.#allocate("task", (task) => {
-      // Its service was removed meanwhile: the orchestrator takes it back.
+      // The service has been removed; the orchestrator will remove the task.
       if (task.serviceId && !this.#store.view.get("service", task.serviceId)) return undefined;
       if (!isNew(task)) return undefined;
-      // A task waits while its service does, also when only the service's write lost a race and is planned again: it would
-      // take over what its service had before, an address that may be somebody else's by now, and count as up to date.
+      // A task waits for its service, even if the service's write only lost a race and is being replanned. Otherwise it
+      // would copy the service's previous address, which may have been reassigned, and still count as up to date.
       if (this.#blocked.service.has(task.serviceId)) {
         throw new CannotAllocate(this.#reasons.get(task.serviceId) ?? "the service is not allocated yet");
       }
@@ -151,12 +151,12 @@ export class Allocator {
 
   #pools(): DefaultPools {
     const cluster = this.#store.view.get("cluster", this.#clusterId);
-    const asked = cluster?.defaultAddressPool.length ? cluster.defaultAddressPool : [DEFAULT_POOL];
-    const subnets = asked.flatMap((cidr) => parseIpv4Subnet(cidr) ?? []);
+    const configured = cluster?.defaultAddressPool.length ? cluster.defaultAddressPool : [DEFAULT_POOL];
+    const subnets = configured.flatMap((cidr) => parseIpv4Subnet(cidr) ?? []);
     return { subnets, size: cluster?.subnetSize || DEFAULT_SIZE, seed: this.#clusterId };
   }
 
-  /** Plans all dirty objects of a kind and writes them, some hundred at a time. */
+  /** Plans all dirty objects of one kind and writes them in chunks. */
   async #allocate<K extends Allocated>(kind: K, plan: (object: ObjectOf<K>) => ObjectOf<K> | undefined): Promise<void> {
     const ids = [...this.#dirty[kind]];
     if (kind === "network") ids.sort((a, b) => this.#networkRank(a) - this.#networkRank(b));
@@ -168,7 +168,7 @@ export class Allocator {
         const next = object && this.#plan(kind, object, plan);
         if (object && next) {
           planned.push({ base: versionOf(object), next });
-          // So that the next plan of this tick sees the network's subnet as taken.
+          // Apply it now, so that the next plan in this tick sees the subnet as allocated.
           if (kind === "network")
             this.#state.apply({ action: "update", kind, object: next } as StoreChange, this.#clock.steady());
         }
@@ -177,7 +177,10 @@ export class Allocator {
     }
   }
 
-  /** Those that ask for a subnet come before those that take any; of these ingress has the first of the pool. */
+  /**
+   * Networks that request a specific subnet come first, then ingress (which gets the pool's first subnet), then the
+   * rest.
+   */
   #networkRank(id: string): number {
     const network = this.#store.view.get("network", id);
     if (network?.spec?.ipam?.configs.some(({ subnet }) => subnet !== "")) return 0;
@@ -196,8 +199,8 @@ export class Allocator {
     } catch (error) {
       this.#blocked[kind].add(object.id);
       if (!(error instanceof CannotAllocate)) {
-        // One broken object must not keep the others from theirs.
-        this.#log.error("an object gets no addresses or ports, because of a fault; the others do", {
+        // One invalid object must not block allocation for the others.
+        this.#log.error("failed to allocate addresses or ports; skipping the object", {
           kind,
           id: object.id,
           error,
@@ -205,7 +208,11 @@ export class Allocator {
         return undefined;
       }
       if (this.#reasons.get(object.id) !== error.message) {
-        this.#log.warn("an object waits for addresses or ports", { kind, id: object.id, reason: error.message });
+        this.#log.warn("waiting for addresses or ports to become available", {
+          kind,
+          id: object.id,
+          reason: error.message,
+        });
         this.#reasons.set(object.id, error.message);
       }
       if (kind === "service") this.#explain(this.#store.view.tasksOfService(object.id), error.message);
@@ -214,7 +221,7 @@ export class Allocator {
     }
   }
 
-  /** Tells in the status of waiting tasks what they wait for. */
+  /** Records the reason in the status of the waiting tasks. */
   #explain(tasks: Task[], reason: string): void {
     const waiting = tasks.filter((task) => isNew(task) && task.status?.err !== reason);
     if (waiting.length === 0) return;
@@ -225,7 +232,7 @@ export class Allocator {
         const timestamp = timestampFromMs(this.#clock.now());
         tx.update("task", { ...task, status: { ...task.status, err: reason, timestamp } });
       })
-      .catch((error) => this.#log.warn("a task's status could not be given the reason why it waits", { error }));
+      .catch((error) => this.#log.warn("failed to record why a task is waiting", { error }));
   }
 
   async #write<K extends Allocated>(kind: K, planned: { base: bigint; next: ObjectOf<K> }[]): Promise<void> {
@@ -242,7 +249,7 @@ export class Allocator {
         }
       });
     } catch (error) {
-      // What was taken from the state was not written: begin again from the store.
+      // The in-memory allocations were not committed: rebuild the state from the store.
       this.#state = AllocatorState.of(this.#store.view, this.#clock, this.#state);
       for (const { next } of planned) this.#dirty[kind].add(next.id);
       throw error;
@@ -254,7 +261,10 @@ export class Allocator {
     this.#loop.mark();
   }
 
-  /** A commit tells only what comes of all its writes: of an object that another of them removed, nobody hears what it was given. */
+  /**
+   * Releases allocations that were overwritten within their own commit. A commit reports only the net result of its
+   * writes, so if another write removed the object, no change event mentions what it was allocated.
+   */
   #release(kind: Allocated, planned: readonly { next: AnyObject }[]): void {
     let freed = false;
     for (const { next } of planned) {
@@ -266,7 +276,7 @@ export class Allocator {
   }
 }
 
-/** Only the allocator writes attachments, so they fit on any version of the node. */
+/** Only the allocator writes attachments, so they can be applied to any version of the node. */
 function withAttachments(current: AnyObject, planned: AnyObject): Node {
   return { ...(current as Node), attachments: (planned as Node).attachments };
 }

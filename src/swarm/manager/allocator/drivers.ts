@@ -1,18 +1,18 @@
-/** Which network drivers the swarm allocates for, and how a network tells its driver. */
+/** The network drivers that the swarm allocates for, and helpers to classify a network. */
 import type { Network } from "#proto/docker/swarmkit/objects_pb.js";
 import type { NetworkSpec } from "#proto/docker/swarmkit/specs_pb.js";
 
 const DEFAULT_DRIVER = "overlay";
 export const VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list";
 
-/** Networks of these drivers are made on each node by itself: no addresses from here. */
+/** Each node creates networks with these drivers locally; the swarm allocates no addresses for them. */
 const nodeLocal = new Set(["bridge", "host", "macvlan", "ipvlan", "null", "none"]);
 
 export const driverName = (spec: NetworkSpec | undefined) => spec?.driverConfig?.name || DEFAULT_DRIVER;
 export const isNodeLocal = (spec: NetworkSpec | undefined) => nodeLocal.has(driverName(spec));
 export const isKnownDriver = (name: string) => name === DEFAULT_DRIVER || nodeLocal.has(name);
 
-/** The ingress network, also in the form of old clusters. */
+/** Whether this is the ingress network. Also recognizes the legacy form (name and label). */
 export function isIngress(network: Network): boolean {
   if (network.spec?.ingress) return true;
   const annotations = network.spec?.annotations;

@@ -1,4 +1,4 @@
-/** What the allocator writes for one object. Pure but for taking what it gives out from the state. */
+/** Computes the allocations for one object. The only side effect is reserving them in the `AllocatorState`. */
 import { create, equals } from "@bufbuild/protobuf";
 import {
   type Endpoint,
@@ -40,7 +40,7 @@ import { driverName, isAllocated, isIngress, isNodeLocal, VNI_OPTION } from "./d
 import { dualStack, ipv6Twin, isIpv6Config, planIpv6 } from "./ipv6.ts";
 import { type AllocatorState, nodeOwner, taskOwner, vipOwner } from "./state.ts";
 
-/** Why something cannot be allocated now; the text is for the user. */
+/** An allocation that is not possible at the moment. The message is shown to the user. */
 export class CannotAllocate extends Error {
   override readonly name = "CannotAllocate";
 }
@@ -48,11 +48,11 @@ export class CannotAllocate extends Error {
 export interface DefaultPools {
   readonly subnets: Subnet[];
   readonly size: number;
-  /** What this swarm's own IPv6 subnets are made from. */
+  /** The seed from which this swarm's IPv6 subnets are derived. */
   readonly seed: string;
 }
 
-/** Driver state and address management of a new network. */
+/** Plans the driver state and IPAM configuration of a new network. */
 export function planNetwork(network: Network, state: AllocatorState, pools: DefaultPools): Network {
   const driver = driverName(network.spec);
   const spec = network.spec;
@@ -65,9 +65,9 @@ export function planNetwork(network: Network, state: AllocatorState, pools: Defa
   }
   const all = spec?.ipam?.configs ?? [];
   const ipv4 = all.filter((config) => !isIpv6Config(config));
-  const asked: IPAMConfig[] = ipv4.length > 0 ? ipv4 : [create(IPAMConfigSchema)];
+  const requested: IPAMConfig[] = ipv4.length > 0 ? ipv4 : [create(IPAMConfigSchema)];
   const taken: Subnet[] = [];
-  const configs = asked.map((config) => {
+  const configs = requested.map((config) => {
     const subnet = config.subnet ? parseIpv4Subnet(config.subnet) : state.freeSubnet(pools.subnets, pools.size, taken);
     if (!subnet)
       throw new CannotAllocate(
@@ -87,7 +87,7 @@ export function planNetwork(network: Network, state: AllocatorState, pools: Defa
     });
   });
   const options = { ...spec?.driverConfig?.options };
-  // One for each IPv4 subnet, as Docker's driver counts them: IPv6 travels with them.
+  // One VNI per IPv4 subnet, as in Docker's driver. IPv6 traffic shares them.
   const vnis = planVnis(network, state, options[VNI_OPTION], configs.length);
   options[VNI_OPTION] = vnis.join(",");
   const [first] = configs;
@@ -102,12 +102,13 @@ export function planNetwork(network: Network, state: AllocatorState, pools: Defa
   };
 }
 
-function planVnis(network: Network, state: AllocatorState, asked: string | undefined, count: number): number[] {
+function planVnis(network: Network, state: AllocatorState, requested: string | undefined, count: number): number[] {
   const vnis: number[] = [];
-  if (asked) {
-    pushAll(vnis, asked.split(",").map(Number));
+  if (requested) {
+    pushAll(vnis, requested.split(",").map(Number));
     for (const vni of vnis) {
-      if (!Number.isInteger(vni) || vni < 1 || vni >= 2 ** 24) throw new CannotAllocate(`invalid VXLAN id ${asked}`);
+      if (!Number.isInteger(vni) || vni < 1 || vni >= 2 ** 24)
+        throw new CannotAllocate(`invalid VXLAN id ${requested}`);
       const owner = state.vniOwner(vni);
       if (owner !== undefined && owner !== network.id)
         throw new CannotAllocate(`VXLAN id ${vni} is in use by network ${owner}`);
@@ -128,7 +129,7 @@ export const hasIngressPort = ({ spec }: Service): boolean => spec?.endpoint?.po
 export const attachmentConfigs = ({ spec }: Service): readonly NetworkAttachmentConfig[] =>
   spec?.task?.networks.length ? spec.task.networks : (spec?.networks ?? []);
 
-/** Networks of a service's tasks in order: ingress first when a port is published there. */
+/** The networks of a service's tasks, in order. Ingress comes first if the service publishes an ingress port. */
 export function networksOf(service: Service, store: Reader): { network: Network; config?: NetworkAttachmentConfig }[] {
   const result: { network: Network; config?: NetworkAttachmentConfig }[] = [];
   if (hasIngressPort(service)) {
@@ -148,7 +149,7 @@ export function networksOf(service: Service, store: Reader): { network: Network;
   return result;
 }
 
-/** The endpoint a service should have, keeping what it has; undefined when it is as it should be. */
+/** Plans a service's endpoint, retaining existing allocations. Returns undefined if nothing changes. */
 export function planService(service: Service, store: Reader, state: AllocatorState, now: number): Service | undefined {
   return state.attempt(() => withEndpoint(service, store, state, now));
 }
@@ -170,7 +171,7 @@ function withEndpoint(service: Service, store: Reader, state: AllocatorState, no
   return old && equals(EndpointSchema, old, endpoint) ? undefined : { ...service, endpoint };
 }
 
-/** `spare`: addresses that are to be left for others. */
+/** `spare` is the number of addresses that must remain free. */
 function allocate(state: AllocatorState, network: Network, owner: string, now: number, spare = 0): string {
   const address = spare < state.free(network.id) ? state.allocate(network.id, owner, now) : undefined;
   if (address === undefined) {
@@ -180,14 +181,14 @@ function allocate(state: AllocatorState, network: Network, owner: string, now: n
 }
 
 function planPorts(service: Service, state: AllocatorState): PortConfig[] {
-  const wanted = service.spec?.endpoint?.ports ?? [];
-  // Ports that the spec names come first: no dynamic one may get or keep their number.
-  const named = wanted.filter((port) => isIngressPort(port) && port.publishedPort > 0);
+  const desired = service.spec?.endpoint?.ports ?? [];
+  // Claim explicit ports first, so that no dynamic port can get or retain one of their numbers.
+  const named = desired.filter((port) => isIngressPort(port) && port.publishedPort > 0);
   for (const port of named) state.claimPort(port.protocol, port.publishedPort, service.id);
   const unused = (service.endpoint?.ports ?? []).filter(
     (old) => !named.some((port) => port.protocol === old.protocol && port.publishedPort === old.publishedPort),
   );
-  return wanted.map((port) => {
+  return desired.map((port) => {
     if (!isIngressPort(port)) return port;
     let publishedPort = port.publishedPort;
     if (publishedPort === 0) {
@@ -211,12 +212,12 @@ function planPorts(service: Service, state: AllocatorState): PortConfig[] {
   });
 }
 
-/** A new task with its addresses, ready for the scheduler. */
+/** Allocates a new task's addresses and moves it to PENDING for the scheduler. */
 export function planTask(task: Task, store: Reader, state: AllocatorState, now: number): Task {
   const service = task.serviceId ? store.get("service", task.serviceId) : undefined;
   if (task.serviceId && !service) throw new CannotAllocate(`service ${task.serviceId} not found`);
   if (service && !service.endpoint) throw new CannotAllocate("the service is not allocated yet");
-  const wanted: { network: Network; config?: NetworkAttachmentConfig }[] = service
+  const desired: { network: Network; config?: NetworkAttachmentConfig }[] = service
     ? networksOf(service, store)
     : (task.spec?.networks ?? []).map((config) => {
         const network = store.get("network", config.target);
@@ -224,7 +225,7 @@ export function planTask(task: Task, store: Reader, state: AllocatorState, now: 
         return { network, config };
       });
   const networks = state.attempt(() =>
-    wanted.map(({ network, config }) =>
+    desired.map(({ network, config }) =>
       attach(task, network, config, state, now, () => spareFor(network, store, state)),
     ),
   );
@@ -239,8 +240,8 @@ export function planTask(task: Task, store: Reader, state: AllocatorState, now: 
 }
 
 /**
- * Addresses to be left for the load balancers of nodes, without which no task runs there: each task that is not placed
- * yet, and the one that asks, may come to a node that has none on this network.
+ * The number of addresses to reserve for the nodes' load balancers, which tasks need in order to run. Every unscheduled
+ * task, including the current one, may land on a node that has no load balancer on this network yet.
  */
 function spareFor(network: Network, store: Reader, state: AllocatorState): number {
   const tasks = state.unplaced(network.id) + 1;
@@ -260,14 +261,15 @@ function attach(
   const owner = taskOwner(task.id);
   const common = { aliases: config?.aliases ?? [], driverAttachmentOpts: config?.driverAttachmentOpts ?? {} };
   if (isNodeLocal(network.spec)) return create(NetworkAttachmentSchema, { network, ...common });
-  const asked = task.spec?.runtime.case === "attachment" ? askedAddress(network, config?.addresses ?? []) : undefined;
-  if (asked !== undefined) {
-    const address = state.inNetwork(network.id, asked);
+  const requested =
+    task.spec?.runtime.case === "attachment" ? requestedAddress(network, config?.addresses ?? []) : undefined;
+  if (requested !== undefined) {
+    const address = state.inNetwork(network.id, requested);
     if (address === undefined || !state.claimAsked(network.id, address, owner, now)) {
       throw new CannotAllocate(
         address === undefined
-          ? `address ${asked} is not in network ${network.spec?.annotations?.name}`
-          : `Address already in use: ${asked}`,
+          ? `address ${requested} is not in network ${network.spec?.annotations?.name}`
+          : `Address already in use: ${requested}`,
       );
     }
     return create(NetworkAttachmentSchema, { network, addresses: [address, ...ipv6Twin(network, address)], ...common });
@@ -277,8 +279,8 @@ function attach(
   return create(NetworkAttachmentSchema, { network, addresses: [address, ...ipv6Twin(network, address)], ...common });
 }
 
-/** The IPv4 address that was asked for, be it by its twin in IPv6. */
-function askedAddress(network: Network, addresses: readonly string[]): string | undefined {
+/** The requested IPv4 address, which may have been specified through its IPv6 counterpart. */
+function requestedAddress(network: Network, addresses: readonly string[]): string | undefined {
   const ipv4 = addresses.find((address) => parseIpv4(plainIp(address)) !== undefined);
   const ipv6 = addresses.find((address) => address.includes(":"));
   if (ipv6 === undefined) return ipv4;
@@ -288,29 +290,29 @@ function askedAddress(network: Network, addresses: readonly string[]): string | 
   if (twin === undefined) throw new CannotAllocate(`address ${ipv6} is not in network ${name}`);
   if (ipv4 !== undefined && ipv4.split("/")[0] !== twin) {
     throw new CannotAllocate(
-      `on network ${name} ${ipv6} goes with ${twin}, not with ${ipv4}: both addresses of an endpoint have the same host part`,
+      `on network ${name} ${ipv6} corresponds to ${twin}, not to ${ipv4}: both addresses of an endpoint have the same host part`,
     );
   }
   return twin;
 }
 
-/** The load balancer addresses a node should have: one on ingress and on each overlay network of its tasks. */
+/** Plans a node's load balancer addresses: one on ingress and one on each overlay network that its tasks use. */
 export function planNode(node: Node, store: Reader, state: AllocatorState, now: number): Node | undefined {
-  const wanted = new Map<string, Network>();
+  const desired = new Map<string, Network>();
   for (const network of store.all("network"))
-    if (isIngress(network) && isAllocated(network)) wanted.set(network.id, network);
+    if (isIngress(network) && isAllocated(network)) desired.set(network.id, network);
   for (const task of store.tasksOfNode(node.id)) {
     const taskState = task.status?.state ?? TaskState.NEW;
     if (taskState < TaskState.ASSIGNED || taskState > TaskState.RUNNING) continue;
     for (const { network } of task.networks) {
       if (!network || isNodeLocal(network.spec) || !store.get("network", network.id)) continue;
-      wanted.set(network.id, network);
+      desired.set(network.id, network);
     }
   }
-  const kept = node.attachments.filter(({ network }) => network && wanted.delete(network.id));
-  if (wanted.size === 0 && kept.length === node.attachments.length) return undefined;
+  const kept = node.attachments.filter(({ network }) => network && desired.delete(network.id));
+  if (desired.size === 0 && kept.length === node.attachments.length) return undefined;
   const added = state.attempt(() =>
-    [...wanted.values()].map((network) =>
+    [...desired.values()].map((network) =>
       create(NetworkAttachmentSchema, { network, addresses: [allocate(state, network, nodeOwner(node.id), now)] }),
     ),
   );

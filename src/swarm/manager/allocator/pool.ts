@@ -1,6 +1,7 @@
 /**
- * The addresses of one subnet of the swarm, given out one after another as "ip/prefix"; a freed one rests
- * (`base/net/address-pool.ts`). One that was asked for (`isAsked`) has no part in that order: who names .100 names .101 next.
+ * Allocates the addresses of one subnet sequentially, as "ip/prefix". Released addresses have a cooldown
+ * (`base/net/address-pool.ts`). Static addresses do not move the cursor, because a user who requests .100 is likely to
+ * request .101 next.
  */
 import { contains, formatIp, type Ip, lastOf, parseIp, plainIp, type Subnet } from "../../../base/net/address.ts";
 import { AddressPool } from "../../../base/net/address-pool.ts";
@@ -16,7 +17,7 @@ export class SubnetPool {
   /** Where the next search begins. */
   #cursor: bigint;
 
-  /** `range` limits what is given out by itself; the gateway and what is `reserved` are taken from the beginning. */
+  /** `range` limits dynamic allocation. The gateway and the `reserved` addresses are never allocated. */
   constructor(subnet: Subnet, gateway: Ip, range: Subnet = subnet, reserved: readonly Ip[] = []) {
     this.subnet = subnet;
     const first = larger(range.base, subnet.base + 1n);
@@ -27,7 +28,7 @@ export class SubnetPool {
     for (const { value } of reserved) if (this.#pool.ownerOf(value) === undefined) this.#take(value, "reserved");
   }
 
-  /** Addresses that may be given out and are not. */
+  /** The number of addresses available for allocation. */
   get free(): number {
     return this.#pool.free;
   }
@@ -41,18 +42,18 @@ export class SubnetPool {
     this.#held.set(owner, (this.#held.get(owner) ?? 0) + 1);
   }
 
-  /** Marks "ip/prefix" as owned; true when it was free or owned so already. */
-  claim(cidr: string, owner: string, isAsked = false): boolean {
+  /** Assigns "ip/prefix" to `owner`. Returns true if it was free or already belonged to that owner. */
+  claim(cidr: string, owner: string, isStatic = false): boolean {
     const address = this.#parse(cidr);
     if (address === undefined) return false;
     const current = this.#pool.ownerOf(address);
     if (current !== undefined) return current === owner;
     this.#take(address, owner);
-    if (!isAsked) this.#pass(address);
+    if (!isStatic) this.#advancePast(address);
     return true;
   }
 
-  /** Gives an address back, if this owner has it. */
+  /** Releases an address if it belongs to `owner`. */
   release(cidr: string, owner: string, now: number): void {
     const address = this.#parse(cidr);
     if (address === undefined || this.#pool.ownerOf(address) !== owner) return;
@@ -62,15 +63,15 @@ export class SubnetPool {
     else this.#held.delete(owner);
   }
 
-  /** An address that was given back at that time, as others remember it. Nothing where it has an owner. */
-  rest(cidr: string, freedAt: number, isAsked = false): void {
+  /** Starts the cooldown of an address that was released at `freedAt`. Does nothing if the address is in use. */
+  rest(cidr: string, freedAt: number, isStatic = false): void {
     const address = this.#parse(cidr);
     if (address === undefined || this.#pool.ownerOf(address) !== undefined) return;
     this.#pool.rest(address, freedAt);
-    if (!isAsked) this.#pass(address);
+    if (!isStatic) this.#advancePast(address);
   }
 
-  /** Takes over what another pool of the same subnet remembers: addresses that were given back, and where it would go on. */
+  /** Copies the cooldowns and the cursor from a previous pool for the same subnet. */
   remember(former: SubnetPool): void {
     for (const [address, freedAt] of former.#pool.freed()) {
       if (this.#pool.ownerOf(address) === undefined) this.#pool.rest(address, freedAt);
@@ -78,7 +79,7 @@ export class SubnetPool {
     this.#cursor = former.#cursor;
   }
 
-  /** The next address as "ip/prefix"; undefined when none is left. */
+  /** Allocates the next address as "ip/prefix". Returns undefined if the pool is exhausted. */
   allocate(owner: string, now: number): string | undefined {
     const address = this.#pool.next(now, this.#cursor);
     if (address === undefined) return undefined;
@@ -87,14 +88,14 @@ export class SubnetPool {
     return `${this.#text(address)}/${this.subnet.prefix}`;
   }
 
-  /** Who owns what, by address; for checks. */
+  /** The owner of each address, for consistency checks. */
   owners(): Map<string, string> {
     const sorted = [...this.#pool.owners()].sort(([a], [b]) => (a < b ? -1 : 1));
     return new Map(sorted.map(([address, owner]) => [this.#text(address), owner]));
   }
 
-  /** The search goes on behind this address. */
-  #pass(address: bigint): void {
+  /** Moves the cursor past this address. */
+  #advancePast(address: bigint): void {
     if (address >= this.#cursor && address <= this.#last) this.#cursor = address + 1n;
   }
 

@@ -1,6 +1,6 @@
 /**
- * What is given out: addresses, subnets, VNIs, published ports. It is a pure function of the store (`AllocatorState.of`),
- * kept up to date change by change; taking what one already has changes nothing, so a commit's own echo is harmless.
+ * The allocated addresses, subnets, VNIs and published ports. The state is derived from the store (`AllocatorState.of`)
+ * and updated with each change. Claims are idempotent, so it is harmless to see the allocator's own commits again.
  */
 import type { Network, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { PortConfig_Protocol, PortConfig_PublishMode, TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -34,7 +34,7 @@ interface Claim {
   readonly networkId: string;
   readonly address: string;
   readonly owner: string;
-  /** By `docker run --ip`. */
+  /** Requested with `docker run --ip`. */
   readonly isAsked?: boolean;
 }
 
@@ -42,7 +42,7 @@ export const vipOwner = (serviceId: string) => `service ${serviceId}`;
 export const taskOwner = (taskId: string) => `task ${taskId}`;
 export const nodeOwner = (nodeId: string) => `node ${nodeId}`;
 
-/** A task that ended and is wanted to: it holds nothing any more. */
+/** Whether a task is terminal in both desired and actual state, and therefore holds no resources. */
 export function isDead(task: Task): boolean {
   return task.desiredState > TaskState.RUNNING && (task.status?.state ?? TaskState.NEW) > TaskState.RUNNING;
 }
@@ -97,19 +97,19 @@ function vnisOf(network: Pick<Network, "driverState">): number[] {
 
 export class AllocatorState {
   readonly #pools = new Map<string, SubnetPool[]>();
-  /** Tasks by network that have an address and no place yet. */
+  /** For each network, the tasks that have an address but no node yet. */
   readonly #unplaced = new Map<string, Set<string>>();
   readonly #vnis = new Map<number, string>();
   readonly #ports = new Map<string, string>();
   #nextVni = FIRST_VNI;
   #nextPort = FIRST_PORT;
   #lastSubnet: Subnet | undefined;
-  /** How to give back what the plan of the moment took. */
-  #taken: (() => void)[] | undefined;
+  /** The undo log of the current plan. */
+  #undoLog: (() => void)[] | undefined;
 
   /**
-   * The state that belongs to this store. Addresses given back lately rest in it, too: those of tasks that are dead, by
-   * the store, which a new leader knows as well, and those that the `former` state knew of.
+   * Builds the state from the store. Recently released addresses stay in cooldown: those of dead tasks, which a new
+   * leader also finds in the store, and those known to the `former` state.
    */
   static of(store: Reader, clock: Clock, former?: AllocatorState): AllocatorState {
     const state = new AllocatorState();
@@ -121,7 +121,7 @@ export class AllocatorState {
     }
     for (const task of store.all("task")) {
       if (!isDead(task)) continue;
-      // By another manager's clock, or by ours before it was set.
+      // The timestamp may come from another manager's clock, or from ours before it was stepped.
       const freedAt = now - Math.max(0, wall - Number(task.meta?.updatedAt?.seconds ?? 0n) * 1000);
       for (const { networkId, address, isAsked } of taskClaims(task)) {
         for (const pool of state.#pools.get(networkId) ?? []) pool.rest(address, freedAt, isAsked);
@@ -133,7 +133,7 @@ export class AllocatorState {
     return state;
   }
 
-  /** Follows a change; true when something was given back. */
+  /** Applies a store change. Returns true if a resource was released. */
   apply(change: StoreChange, now: number): boolean {
     if (change.kind === "network") return this.#applyNetwork(change.object, change.action === "remove");
     const before = change.old ? claimsOf({ kind: change.kind, object: change.old } as StoreChange) : [];
@@ -158,21 +158,21 @@ export class AllocatorState {
     return freed;
   }
 
-  /** One object's plan: what it took before it throws is given back, or each new attempt would take some more. */
+  /** Runs one object's plan and rolls back its allocations if it throws. Otherwise every retry would leak some. */
   attempt<T>(plan: () => T): T {
     const taken: (() => void)[] = [];
-    this.#taken = taken;
+    this.#undoLog = taken;
     try {
       return plan();
     } catch (error) {
-      for (const giveBack of taken) giveBack();
+      for (const undo of taken) undo();
       throw error;
     } finally {
-      this.#taken = undefined;
+      this.#undoLog = undefined;
     }
   }
 
-  /** True when a task has found its place, or none any more: it no longer keeps an address back. */
+  /** Returns true if a task was scheduled or is gone, and so no longer reserves a load balancer address. */
   #applyPlace(task: Task, old: Task | undefined, claims: readonly Claim[]): boolean {
     const waits = claims.length > 0 && (task.status?.state ?? TaskState.NEW) < TaskState.ASSIGNED;
     if (waits) for (const { networkId } of claims) this.awaitPlace(networkId, task.id);
@@ -183,10 +183,10 @@ export class AllocatorState {
     return settled;
   }
 
-  /** A task has an address on this network and no place yet. */
+  /** Records that a task has an address on this network but no node yet. */
   awaitPlace(networkId: string, taskId: string): void {
     const tasks = this.#unplaced.get(networkId) ?? new Set();
-    if (!tasks.has(taskId)) this.#taken?.push(() => tasks.delete(taskId));
+    if (!tasks.has(taskId)) this.#undoLog?.push(() => tasks.delete(taskId));
     this.#unplaced.set(networkId, tasks.add(taskId));
   }
 
@@ -194,12 +194,12 @@ export class AllocatorState {
     return this.#unplaced.get(networkId)?.size ?? 0;
   }
 
-  /** Addresses left in a network. */
+  /** The number of free addresses in a network. */
   free(networkId: string): number {
     return (this.#pools.get(networkId) ?? []).reduce((sum, pool) => sum + pool.free, 0);
   }
 
-  /** True when the node has its load balancer's address on this network. */
+  /** Whether the node has a load balancer address on this network. */
   isBalanced(networkId: string, nodeId: string): boolean {
     return (this.#pools.get(networkId) ?? []).some((pool) => pool.isOwner(nodeOwner(nodeId)));
   }
@@ -215,31 +215,33 @@ export class AllocatorState {
     const pools: SubnetPool[] = [];
     for (const { subnet, gateway, range } of network.ipam?.configs ?? []) {
       const parsed = parseIpv4Subnet(subnet);
-      // IPv6 needs no pool: its addresses follow from those of IPv4.
+      // IPv6 needs no pool: its addresses are derived from the IPv4 ones.
       if (!parsed) continue;
       const reserved = reservedIn(network, parsed);
       pools.push(
         new SubnetPool(parsed, parseIpv4(gateway) ?? firstIn(parsed), parseIpv4Subnet(range) ?? parsed, reserved),
       );
-      // As with addresses: who names one subnet may name the next.
+      // As with static addresses, an explicit subnet does not move the cursor: the user may request the next one.
       if (!network.spec?.ipam?.configs.some((asked) => parseIpv4Subnet(asked.subnet))) this.#lastSubnet = parsed;
     }
     this.#pools.set(network.id, pools);
     for (const vni of vnisOf(network)) {
       this.#vnis.set(vni, network.id);
-      // Onwards, whatever order the store has: a host may still have a network that is gone.
+      // VNIs only increase, regardless of store order: a host may still have a network that was removed.
       if (!network.spec?.driverConfig?.options[VNI_OPTION]) this.#nextVni = Math.max(this.#nextVni, vni + 1);
     }
     return false;
   }
 
-  /** The subnet of a network that overlaps this one, if there is any. */
+  /** The id of a network whose subnet overlaps this one, if any. */
   overlapping(subnet: Subnet): string | undefined {
     for (const [id, pools] of this.#pools) if (pools.some((pool) => overlaps(pool.subnet, subnet))) return id;
     return undefined;
   }
 
-  /** A free subnet of this size from the default pools: the one after the last, wrapping. */
+  /**
+   * Finds a free subnet of this size in the default pools, starting after the last one allocated and wrapping around.
+   */
   freeSubnet(pools: Subnet[], size: number, alsoTaken: Subnet[]): Subnet | undefined {
     const taken = [...[...this.#pools.values()].flat().map((pool) => pool.subnet), ...alsoTaken];
     const from = this.#lastSubnet;
@@ -265,15 +267,15 @@ export class AllocatorState {
     return undefined;
   }
 
-  /** Takes an address for its owner; false when it is outside the network or somebody else's. */
+  /** Claims an address for its owner. Returns false if it is outside the network or has another owner. */
   #claim({ networkId, address, owner, isAsked }: Claim): boolean {
     return (this.#pools.get(networkId) ?? []).some((pool) => pool.claim(address, owner, isAsked));
   }
 
-  /** The same of an address that was asked for, in a plan. */
+  /** Claims a static address as part of a plan. */
   claimAsked(networkId: string, address: string, owner: string, now: number): boolean {
     const pool = this.#pools.get(networkId)?.find((candidate) => candidate.claim(address, owner, true));
-    if (pool) this.#taken?.push(() => pool.release(address, owner, now));
+    if (pool) this.#undoLog?.push(() => pool.release(address, owner, now));
     return pool !== undefined;
   }
 
@@ -281,13 +283,13 @@ export class AllocatorState {
     for (const pool of this.#pools.get(networkId) ?? []) {
       const address = pool.allocate(owner, now);
       if (address === undefined) continue;
-      this.#taken?.push(() => pool.release(address, owner, now));
+      this.#undoLog?.push(() => pool.release(address, owner, now));
       return address;
     }
     return undefined;
   }
 
-  /** "ip/prefix" of a plain address in this network. */
+  /** Converts a plain address in this network to "ip/prefix". */
   inNetwork(networkId: string, ip: string): string | undefined {
     const address = parseIpv4(plainIp(ip));
     const pool = address && this.#pools.get(networkId)?.find(({ subnet }) => contains(subnet, address));
@@ -318,17 +320,19 @@ export class AllocatorState {
 
   #takePort(key: string, serviceId: string): void {
     this.#ports.set(key, serviceId);
-    this.#taken?.push(() => this.#ports.delete(key));
+    this.#undoLog?.push(() => this.#ports.delete(key));
   }
 
-  /** Everything given out, in a form that can be compared. */
+  /** All allocations, in a form that can be compared. */
   dump(): unknown {
     const pools = [...this.#pools].map(([id, list]) => [id, list.map((pool) => [...pool.owners()])]);
     return { pools: pools.sort(), vnis: [...this.#vnis].sort(), ports: [...this.#ports].sort() };
   }
 }
 
-/** Addresses of this subnet that are the user's own, and those whose twin in IPv6 is, or is its gateway. */
+/**
+ * The user's auxiliary addresses in this subnet, plus the IPv4 counterparts of IPv6 auxiliary and gateway addresses.
+ */
 function reservedIn(network: Network, subnet: Subnet): Ip[] {
   const dual = dualStack(network);
   return (network.ipam?.configs ?? [])
@@ -338,7 +342,10 @@ function reservedIn(network: Network, subnet: Subnet): Ip[] {
     .filter((ip) => contains(subnet, ip));
 }
 
-/** The first subnet of this size in the pool that overlaps none of those taken; `after`: behind the one that begins there. */
+/**
+ * The first subnet of this size in the pool that overlaps none of `taken`. The search starts behind the subnet at
+ * `after`.
+ */
 function firstFree(pool: Subnet, size: number, after: bigint | undefined, taken: Subnet[]): Subnet | undefined {
   if (size < pool.prefix) return undefined;
   const step = sizeOf({ ...pool, prefix: size });
@@ -347,7 +354,7 @@ function firstFree(pool: Subnet, size: number, after: bigint | undefined, taken:
     const candidate = subnetOf({ family: pool.family, value }, size);
     const hit = taken.find((subnet) => overlaps(subnet, candidate));
     if (!hit) return candidate;
-    // Jump over what is in the way, so that a large foreign subnet costs one step.
+    // Skip the whole overlapping subnet, so that a large one costs a single step.
     const behind = lastOf(hit) + 1n - step;
     if (behind > value) value = behind;
   }

@@ -1,4 +1,7 @@
-/** Addresses that `docker run --ip` asks for: refused at once when nobody can ever have them, waited for when another has. */
+/**
+ * Validates addresses requested with `docker run --ip`. An address that can never be assigned is rejected immediately;
+ * a request for one that another container uses waits.
+ */
 import type { Network } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   contains,
@@ -16,7 +19,7 @@ import {
 import { type DualStack, toIpv4, toIpv6 } from "../../../base/net/dual-stack.ts";
 import { dualStack } from "./ipv6.ts";
 
-/** What is wrong with addresses asked for on a network, in Docker's words; `taken`: they are the network's own. */
+/** Returns Docker's error for invalid static addresses. `taken` means that the network itself reserves the address. */
 export function staticAddressProblem(
   network: Network,
   addresses: readonly string[],
@@ -42,7 +45,9 @@ export function staticAddressProblem(
   return undefined;
 }
 
-/** Of an address that lies in the IPv6 subnet: it is no IPv4 address's twin, or not of the one that is asked for beside it. */
+/**
+ * Checks that an address in the IPv6 subnet has an IPv4 counterpart, and that it matches the requested IPv4 address.
+ */
 function twinProblem(dual: DualStack, addresses: readonly string[]): string | undefined {
   const ipv6 = addresses.find((address) => address.includes(":")) ?? "";
   const ip = parseIp(ipv6);
@@ -58,5 +63,5 @@ function twinProblem(dual: DualStack, addresses: readonly string[]): string | un
   return `${rule}, so ${formatSubnet(dual.v4)} goes with ${first} to ${last}`;
 }
 
-/** The subnet's own address or its broadcast address. */
+/** Whether this is the subnet's network or broadcast address. */
 const isEdge = (subnet: Subnet, { value }: Ip): boolean => value === subnet.base || value === lastOf(subnet);

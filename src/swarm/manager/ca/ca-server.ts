@@ -1,6 +1,6 @@
 /**
- * Certificates over the wire: hands out the root, takes signing requests (a join token or a certificate of this swarm
- * says who asks), and lets the requester wait for the result; `signing.ts` signs.
+ * The CA's gRPC services. They serve the root certificate, accept signing requests (authenticated by a join token or a
+ * certificate of this swarm) and let the caller wait for the result. `signing.ts` does the signing.
  */
 import { create } from "@bufbuild/protobuf";
 import type { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
@@ -45,22 +45,18 @@ async function requireCsr(csr: Uint8Array): Promise<void> {
 export class CaServer {
   readonly #store: ObjectStore;
   readonly #clusterId: string;
-  readonly #authority: Authorizer;
+  readonly #authorizer: Authorizer;
   readonly #log: Logger;
   readonly #waiters = new Map<string, Set<() => void>>();
   readonly #refused: RateLimitedWarning;
   readonly #stopWatching: () => void;
 
-  constructor(store: ObjectStore, clusterId: string, authority: Authorizer, clock: Clock, log: Logger) {
+  constructor(store: ObjectStore, clusterId: string, authorizer: Authorizer, clock: Clock, log: Logger) {
     this.#store = store;
     this.#clusterId = clusterId;
-    this.#authority = authority;
+    this.#authorizer = authorizer;
     this.#log = log;
-    this.#refused = new RateLimitedWarning(
-      log,
-      clock,
-      "refused to let a node join: its token is not one of this swarm",
-    );
+    this.#refused = new RateLimitedWarning(log, clock, "rejected a join request: invalid join token");
     this.#stopWatching = store.onCommit((changes) => {
       for (const change of changes)
         if (change.kind === "node" && change.action !== "remove")
@@ -79,7 +75,7 @@ export class CaServer {
     return {
       getRootCACertificate: () => ({ certificate: this.#cluster()?.rootCa?.caCert ?? new Uint8Array() }),
       getUnlockKey: (_request, context) => {
-        this.#authority.require(context, managersOnly);
+        this.#authorizer.require(context, managersOnly);
         const key = this.#cluster()?.unlockKeys.find(({ subsystem }) => subsystem === "manager");
         return { unlockKey: key?.key ?? new Uint8Array(), version: this.#cluster()?.meta?.version };
       },
@@ -94,7 +90,7 @@ export class CaServer {
         const member = this.#member(context);
         const role = member === undefined ? this.#roleOf(token) : undefined;
         if (member === undefined && role === undefined) throw this.#badToken(context);
-        // Looked into only now: what a stranger sends is not even parsed.
+        // Parse the CSR only after authentication.
         await requireCsr(csr);
         if (member !== undefined) return this.#renew(csr, member);
         return this.#enroll(csr, role ?? NodeRole.WORKER, availability);
@@ -113,7 +109,10 @@ export class CaServer {
     };
   }
 
-  /** Renews for a node whose certificate has expired. The token authorizes it; the old key says which node it is. */
+  /**
+   * Renews an expired node certificate. The token authorizes the request; a signature by the old key identifies the
+   * node.
+   */
   async readmit({ certificate, csr, signature, token }: ReadmitRequest, context: CallContext) {
     const role = this.#roleOf(token);
     if (role === undefined) throw this.#badToken(context);
@@ -149,11 +148,11 @@ export class CaServer {
     return isSameSecret(token, tokens.worker) ? NodeRole.WORKER : undefined;
   }
 
-  /** The node that calls with a certificate of this swarm; throws when it was withdrawn. */
+  /** The id of the caller if it presented a certificate of this swarm. Throws if that certificate was revoked. */
   #member(context: CallContext): string | undefined {
-    const caller = this.#authority.caller(context);
+    const caller = this.#authorizer.caller(context);
     if (!caller || caller.o !== this.#clusterId) return undefined;
-    return this.#authority.require(context, [MANAGER_OU, WORKER_OU]).cn;
+    return this.#authorizer.require(context, [MANAGER_OU, WORKER_OU]).cn;
   }
 
   async #renew(csr: Uint8Array, cn: string) {
@@ -178,7 +177,7 @@ export class CaServer {
       VXLANUDPPort: this.#cluster()?.VXLANUDPPort ?? 0,
     });
     await this.#store.update((tx) => tx.create("node", node));
-    this.#log.info("a node joins", { node: id, role: role === NodeRole.MANAGER ? "manager" : "worker" });
+    this.#log.info("node is joining", { node: id, role: role === NodeRole.MANAGER ? "manager" : "worker" });
     return { nodeId: id, nodeMembership: membership };
   }
 

@@ -1,6 +1,6 @@
 /**
- * Which root a swarm is to have after its spec was changed: the one it has, a fresh one, one that a user brings with its
- * key, or one whose key only an external authority has. (SwarmKit: manager/controlapi/ca_rotation.go)
+ * Determines the root CA after a change of the cluster spec: the current one, a newly generated one, one that the user
+ * supplies with its key, or one whose key only an external CA has. (SwarmKit: manager/controlapi/ca_rotation.go)
  */
 import { create } from "@bufbuild/protobuf";
 import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
@@ -27,8 +27,8 @@ const text = (bytes: Uint8Array | undefined) => new TextDecoder().decode(bytes);
 const bytes = (value: string) => new TextEncoder().encode(value);
 const refuse = (why: string) => rpcError("InvalidArgument", why);
 
-/** The root that a user wants, without what stands around the certificate in its file; without a key: an external one. */
-function wantedRoot({ caConfig }: ClusterSpec): RootCa | undefined {
+/** The root CA in the spec, with its PEM normalized. An empty key means an external CA. */
+function desiredRoot({ caConfig }: ClusterSpec): RootCa | undefined {
   const { signingCaCert, signingCaKey } = caConfig ?? {};
   const certPem = normalPem(text(signingCaCert));
   const keyPem = text(signingCaKey);
@@ -40,7 +40,7 @@ function wantedRoot({ caConfig }: ClusterSpec): RootCa | undefined {
   return { certPem, keyPem };
 }
 
-/** Throws Docker's words when a root that a user gave is none, or not for long. */
+/** Throws Docker's error if a user-supplied root is invalid or expires too soon. */
 function checkRoot({ certPem, keyPem }: RootCa, now: number): void {
   let matches = false;
   try {
@@ -58,8 +58,8 @@ function checkRoot({ certPem, keyPem }: RootCa, now: number): void {
 }
 
 /**
- * The root with the change begun, given up or not needed (then it is the cluster's own, unchanged).
- * Throws Docker's words when an authority that is needed is not to be reached.
+ * Returns the root CA with a rotation started or cancelled, or unchanged if none is needed. Throws Docker's error if a
+ * required external CA is unreachable.
  */
 export async function rootAfter(
   cluster: Cluster,
@@ -73,7 +73,7 @@ export async function rootAfter(
   const presentPem = normalPem(text(rootCa.caCert));
   const nextPem = rootRotation && normalPem(text(rootRotation.caCert));
   const lastForcedRotation = spec.caConfig?.forceRotate ?? 0n;
-  const wanted = wantedRoot(spec);
+  const desired = desiredRoot(spec);
   const reachable = async (rootPem: string, which: string): Promise<string[]> => {
     const addresses = addressesFor(spec, rootPem, presentPem);
     if (await authorities.reachable(addresses, rootPem)) return addresses;
@@ -81,33 +81,35 @@ export async function rootAfter(
       `there must be at least one valid, reachable external CA corresponding to the ${which} CA certificate`,
     );
   };
-  const begun = async (next: RootCa, present: readonly string[]): Promise<RootCA> => {
-    const crossSignedCaCert = bytes(await vouch(rootCa, next, present, authorities));
+  const startRotation = async (next: RootCa, present: readonly string[]): Promise<RootCA> => {
+    const crossSignedCaCert = bytes(await crossSignNext(rootCa, next, present, authorities));
     const rotation = { caCert: bytes(next.certPem), caKey: bytes(next.keyPem), crossSignedCaCert };
     return { ...rootCa, rootRotation: create(RootRotationSchema, rotation), lastForcedRotation };
   };
 
-  if (wanted) checkRoot(wanted, now);
-  // The key of an external authority is brought in: from now on the managers sign.
-  const keyComes = wanted?.certPem === presentPem && wanted.keyPem !== "";
-  const present = rootCa.caKey.length > 0 || keyComes ? [] : await reachable(presentPem, "current");
-  if (!wanted) {
-    if (rootCa.lastForcedRotation !== lastForcedRotation) return begun(await createRootCa(now), present);
+  if (desired) checkRoot(desired, now);
+  // The user supplied the external CA's key, so the managers sign from now on.
+  const isKeySupplied = desired?.certPem === presentPem && desired.keyPem !== "";
+  const present = rootCa.caKey.length > 0 || isKeySupplied ? [] : await reachable(presentPem, "current");
+  if (!desired) {
+    if (rootCa.lastForcedRotation !== lastForcedRotation) return startRotation(await createRootCa(now), present);
     if (rootRotation && nextPem && rootRotation.caKey.length === 0) await reachable(nextPem, "next");
     return rootCa;
   }
-  if (wanted.keyPem === "") await reachable(wanted.certPem, "desired");
-  const caKey = bytes(wanted.keyPem);
-  // A rotation that goes on is not wanted any more; what was issued meanwhile, the present root vouches for.
-  if (wanted.certPem === presentPem) return { ...rootCa, caKey, rootRotation: undefined, lastForcedRotation };
-  if (rootRotation && wanted.certPem === nextPem) {
+  if (desired.keyPem === "") await reachable(desired.certPem, "desired");
+  const caKey = bytes(desired.keyPem);
+  // Cancel any rotation in progress. Certificates issued during it stay valid through the cross-signed certificate.
+  if (desired.certPem === presentPem) return { ...rootCa, caKey, rootRotation: undefined, lastForcedRotation };
+  if (rootRotation && desired.certPem === nextPem) {
     return { ...rootCa, rootRotation: { ...rootRotation, caKey }, lastForcedRotation };
   }
-  return begun(wanted, present);
+  return startRotation(desired, present);
 }
 
-/** The present root's word for the next one: by the managers, or by the external authority that has the present root's key. */
-async function vouch(
+/**
+ * Cross-signs the next root with the current one, either locally or through the external CA that has the current key.
+ */
+async function crossSignNext(
   { caCert, caKey }: RootCA,
   next: RootCa,
   present: readonly string[],

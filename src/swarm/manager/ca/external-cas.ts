@@ -1,6 +1,6 @@
 /**
- * The swarm's external certificate authorities, as the managers use them: several that sign under one root are tried one
- * after another, and what they give is believed only when it is what was asked for.
+ * The managers' client for external CAs. CAs that sign under the same root are tried in order, and each returned
+ * certificate is verified against the request.
  */
 import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
@@ -13,7 +13,9 @@ import { type IssueRequest, checkCrossSignedRoot, checkIssuedCertificate } from 
 
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
 
-/** Addresses of the authorities that sign under this root; one that names none signs under the swarm's present one. */
+/**
+ * The URLs of the CAs that sign under this root. A CA without a configured certificate signs under the current root.
+ */
 export function addressesFor({ caConfig }: ClusterSpec, rootPem: string, presentPem: string): string[] {
   const wanted = normalPem(rootPem);
   return (caConfig?.externalCas ?? [])
@@ -21,11 +23,11 @@ export function addressesFor({ caConfig }: ClusterSpec, rootPem: string, present
     .map(({ url }) => url);
 }
 
-/** What changing the root needs of them. */
+/** The operations that a root rotation needs from external CAs. */
 export interface ExternalCaSource {
-  /** True when one of them answers and shows a certificate of this root. */
+  /** Whether at least one CA is reachable and presents a certificate issued by this root. */
   reachable(addresses: readonly string[], rootPem: string): Promise<boolean>;
-  /** The next root under the signature of the present one, PEM. */
+  /** Returns the next root cross-signed by the current one, as PEM. */
   crossSign(addresses: readonly string[], next: RootCa, presentPem: string): Promise<string>;
 }
 
@@ -34,7 +36,7 @@ export class ExternalCas implements ExternalCaSource {
   readonly #clock: Clock;
   readonly #log: Logger;
 
-  /** `credentials`: this manager's own, as they are now. */
+  /** `credentials` returns this manager's current certificate and key. */
   constructor(credentials: () => { certPem: string; keyPem: string }, clock: Clock, log: Logger) {
     this.#credentials = credentials;
     this.#clock = clock;
@@ -42,7 +44,7 @@ export class ExternalCas implements ExternalCaSource {
   }
 
   async reachable(addresses: readonly string[], rootPem: string): Promise<boolean> {
-    const looks = addresses.map(async (address) => {
+    const checks = addresses.map(async (address) => {
       try {
         await checkReachable(address, this.#caller(rootPem));
         return true;
@@ -51,7 +53,7 @@ export class ExternalCas implements ExternalCaSource {
         return false;
       }
     });
-    return (await Promise.all(looks)).includes(true);
+    return (await Promise.all(checks)).includes(true);
   }
 
   async crossSign(addresses: readonly string[], next: RootCa, presentPem: string): Promise<string> {
@@ -62,12 +64,14 @@ export class ExternalCas implements ExternalCaSource {
     );
   }
 
-  /** A node's certificate, PEM, without what vouches for the root. Throws `NotSigned`: the reason of each. */
-  sign(addresses: readonly string[], asked: Omit<IssueRequest, "now">): Promise<string> {
-    // While the root changes, the authority may have its own certificate from the old one still.
-    const roots = asked.rootPem + (asked.crossing?.oldRootPem ?? "");
-    return this.#first(addresses, nodeRequest(asked), roots, (given) =>
-      checkIssuedCertificate(given, { ...asked, now: this.#clock.now() }),
+  /**
+   * Returns a node certificate as PEM, without the cross-signed intermediate. Throws `NotSigned` with each CA's reason.
+   */
+  sign(addresses: readonly string[], request: Omit<IssueRequest, "now">): Promise<string> {
+    // During a root rotation, the CA's own server certificate may still come from the old root.
+    const roots = request.rootPem + (request.crossing?.oldRootPem ?? "");
+    return this.#first(addresses, nodeRequest(request), roots, (given) =>
+      checkIssuedCertificate(given, { ...request, now: this.#clock.now() }),
     );
   }
 
@@ -83,20 +87,20 @@ export class ExternalCas implements ExternalCaSource {
     why: (given: string) => Promise<string | undefined> | string | undefined,
   ): Promise<string> {
     const refusals: string[] = [];
-    let answered = false;
+    let responded = false;
     for (const address of addresses) {
       try {
         const given = await callExternalCa(address, body, this.#caller(rootPem));
-        answered = true;
+        responded = true;
         const reason = await why(given);
         if (reason === undefined) return given;
         refusals.push(`${address}: the certificate is refused: ${reason}`);
       } catch (error) {
-        answered ||= !(error instanceof Unreachable);
+        responded ||= !(error instanceof Unreachable);
         refusals.push(`${address}: ${messageOf(error)}`);
       }
     }
-    const told = refusals.join("; ");
-    throw answered ? new NotSigned(told) : new Unreachable(told);
+    const reasons = refusals.join("; ");
+    throw responded ? new NotSigned(reasons) : new Unreachable(reasons);
   }
 }

@@ -1,7 +1,8 @@
 /**
- * Changing the swarm's root CA while it runs; `desired-root-ca.ts` begins it. First the new root signs all new certificates, with the old root vouching
- * for it; every node is told to renew; when all of them show a certificate of the new root, it becomes the only one and
- * the join tokens change with it. A node that is away holds the rotation up until it comes back or is removed.
+ * Rotates the root CA of a running swarm; `desired-root-ca.ts` starts the rotation. The new root, cross-signed by the
+ * old one, signs all new certificates, and every node is instructed to renew. Once all nodes report a certificate from
+ * the new root, it replaces the old one and the join tokens are regenerated. A node that is down blocks the rotation
+ * until it returns or is removed.
  */
 
 import { createHash } from "node:crypto";
@@ -22,7 +23,7 @@ import { ReconcileLoop } from "../loop.ts";
 
 const text = (bytes: Uint8Array | undefined) => new TextDecoder().decode(bytes);
 
-/** The root after its rotation: a single one, with new tokens. */
+/** The root CA after the rotation, with new join tokens. */
 function finished(rootCa: RootCA): RootCA {
   const caCert = rootCa.rootRotation?.caCert ?? rootCa.caCert;
   return {
@@ -35,8 +36,8 @@ function finished(rootCa: RootCA): RootCA {
   };
 }
 
-/** True when the node says that it uses a certificate of this issuer. */
-function shows(node: Node, issuer: { subject: Uint8Array; publicKey: Uint8Array }): boolean {
+/** Whether the node reports a certificate from this issuer. */
+function usesIssuer(node: Node, issuer: { subject: Uint8Array; publicKey: Uint8Array }): boolean {
   const info = node.description?.tlsInfo;
   return (
     info !== undefined &&
@@ -82,7 +83,7 @@ export class RootRotator {
     if (!rotation) return;
     const rootPem = text(rotation.caCert);
     const issuer = issuerOf(rootPem);
-    const behind = this.#store.view.all("node").filter((node) => !shows(node, issuer));
+    const behind = this.#store.view.all("node").filter((node) => !usesIssuer(node, issuer));
     if (behind.length === 0) {
       await this.#store.update((tx) => {
         const cluster = tx.get("cluster", this.#clusterId);
@@ -92,7 +93,7 @@ export class RootRotator {
       this.#log.info("the root CA was rotated");
       return;
     }
-    // One that has its new certificate already only has to show it.
+    // A node that already has its new certificate only needs to report it.
     const toRenew = behind.filter(({ certificate }) => {
       const chain = text(certificate?.certificate);
       return (

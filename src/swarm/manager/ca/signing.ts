@@ -1,10 +1,10 @@
 /**
- * Signs what nodes ask for: with the swarm's own key, or, where the spec names authorities for the root, by one of those.
+ * Signs the nodes' certificate requests, with the swarm's own key or through the external CAs in the spec.
  *
- * An external authority may be away, mended or replaced meanwhile, and a node waits as long as it takes: a request stays
- * as it is, with the reason in its status, and is sent again after a growing pause. Nobody is there: one request at a time
- * finds out when somebody is again. One node is refused: only that node waits. SwarmKit marks such a request as failed;
- * Docker's nodes then ask for that state for ever, send no other request, and their certificate runs out.
+ * An external CA may be down, repaired or replaced, so a failed request stays pending, with the reason in its status,
+ * and is retried with exponential backoff. While no CA is reachable, one request at a time probes for recovery. If a CA
+ * rejects one node, only that node backs off. SwarmKit marks such a request as failed instead; Docker's nodes then poll
+ * that status forever without sending a new request, and their certificate expires.
  */
 import { create } from "@bufbuild/protobuf";
 import type { Cluster, Node } from "#proto/docker/swarmkit/objects_pb.js";
@@ -30,10 +30,10 @@ import { ReconcileLoop } from "../loop.ts";
 import { RateLimitedWarning } from "../server/unauthenticated-limits.ts";
 
 const { ISSUED, FAILED, PENDING, RENEW } = IssuanceStatus_State;
-/** Pauses after a failure, doubling. Milliseconds; SwarmKit's is always ten seconds. */
+/** SwarmKit always waits ten seconds instead. */
 const signingBackoff = { firstMs: 500, maxMs: 10_000 };
-/** Requests that an authority has at a time. */
-const AT_ONCE = 8;
+/** The maximum number of concurrent requests to an external CA. */
+const MAX_CONCURRENT = 8;
 const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes);
 
 /** True when the node's certificate waits for a signature. */
@@ -43,15 +43,15 @@ export function needsSigning(node: Node): boolean {
 }
 
 interface Signer {
-  /** Without a key where only authorities have it. */
+  /** The key is empty if only external CAs have it. */
   readonly root: RootCa;
-  /** Authorities that sign under this root; none: the managers do. */
+  /** The external CAs that sign under this root. If empty, the managers sign. */
   readonly addresses: readonly string[];
-  /** While the root is being rotated the new one signs, and the old one vouches for it. */
+  /** Set during a root rotation: the new root signs, and is cross-signed by the old one. */
   readonly crossing: { readonly intermediatesPem: string; readonly oldRootPem: string } | undefined;
 }
 
-/** Who signs now. */
+/** The cluster's current signer. */
 export function signerOf(cluster: Cluster): Signer {
   const { caCert, caKey, rootRotation } = cluster.rootCa ?? create(RootCASchema);
   const presentPem = normalPem(text(caCert));
@@ -66,12 +66,12 @@ export function signerOf(cluster: Cluster): Signer {
   };
 }
 
-/** How often something failed, and when it may be tried again, on the steady clock. */
-class Patience {
+/** Backoff state: the number of failures and the monotonic time of the next attempt. */
+class SigningBackoff {
   #failures = 0;
   #until = 0;
 
-  /** Milliseconds from now. */
+  /** Milliseconds until the next attempt. */
   wait(now: number): number {
     return Math.max(0, this.#until - now);
   }
@@ -84,14 +84,14 @@ class Patience {
 export class Signing {
   readonly #store: ObjectStore;
   readonly #clusterId: string;
-  readonly #authorities: ExternalCas;
+  readonly #externalCas: ExternalCas;
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #unsigned = new Set<string>();
-  /** Of nodes whose requests an authority refused. */
-  readonly #refused = new Map<string, Patience>();
-  /** No authority answered. */
-  #away: Patience | undefined;
+  /** The backoff of each node whose request a CA rejected. */
+  readonly #refused = new Map<string, SigningBackoff>();
+  /** Set while no CA is reachable. */
+  #outage: SigningBackoff | undefined;
   readonly #loop: ReconcileLoop;
   readonly #warning: RateLimitedWarning;
   readonly #stopWatching: () => void;
@@ -99,10 +99,10 @@ export class Signing {
   constructor(store: ObjectStore, clusterId: string, authorities: ExternalCas, clock: Clock, log: Logger) {
     this.#store = store;
     this.#clusterId = clusterId;
-    this.#authorities = authorities;
+    this.#externalCas = authorities;
     this.#clock = clock;
     this.#log = log;
-    this.#warning = new RateLimitedWarning(log, clock, "no external CA signed a certificate; it is asked again");
+    this.#warning = new RateLimitedWarning(log, clock, "failed to get a certificate from an external CA; retrying");
     this.#loop = new ReconcileLoop({
       name: "certificate signing",
       clock,
@@ -133,9 +133,9 @@ export class Signing {
     this.#loop.mark();
   }
 
-  /** There may be other authorities now, or another root. */
+  /** Resets all backoff, since the CAs or the root may have changed. */
   #onCluster(): void {
-    this.#away = undefined;
+    this.#outage = undefined;
     this.#refused.clear();
     if (this.#unsigned.size > 0) this.#loop.mark();
   }
@@ -144,18 +144,18 @@ export class Signing {
     const cluster = this.#store.view.get("cluster", this.#clusterId);
     if (!cluster) return;
     const signer = signerOf(cluster);
-    const atOnce = signer.addresses.length > 0 ? AT_ONCE : Number.POSITIVE_INFINITY;
+    const concurrency = signer.addresses.length > 0 ? MAX_CONCURRENT : Number.POSITIVE_INFINITY;
     const now = this.#clock.steady();
     const due = [...this.#unsigned].filter((id) => !this.#refused.get(id)?.wait(now));
-    /** Not an authority's: of the store. */
+    /** A store error, as opposed to a CA error. */
     let failure: { readonly reason: unknown } | undefined;
-    while (due.length > 0 && !this.#away?.wait(this.#clock.steady())) {
-      const some = due.splice(0, this.#away ? 1 : Math.min(atOnce, due.length));
+    while (due.length > 0 && !this.#outage?.wait(this.#clock.steady())) {
+      const some = due.splice(0, this.#outage ? 1 : Math.min(concurrency, due.length));
       for (const id of some) this.#unsigned.delete(id);
       const results = await Promise.allSettled(some.map((id) => this.#signOne(id, cluster, signer)));
       for (const [at, result] of results.entries()) {
         if (result.status === "fulfilled") continue;
-        // At the end of the line, so that one that never succeeds keeps no other waiting.
+        // Requeue at the back, so that a request that always fails does not starve the others.
         this.#unsigned.add(some[at] ?? "");
         if (!(result.reason instanceof NotSigned)) failure = result;
       }
@@ -164,11 +164,11 @@ export class Signing {
     if (this.#unsigned.size > 0) this.#loop.markIn(this.#pause());
   }
 
-  /** Until the first of those that wait may be tried again. */
+  /** Milliseconds until the next pending request may be retried. */
   #pause(): number {
     const now = this.#clock.steady();
     const waits = [...this.#unsigned].map((id) => this.#refused.get(id)?.wait(now) ?? 0);
-    return Math.max(this.#away?.wait(now) ?? 0, Math.min(...waits));
+    return Math.max(this.#outage?.wait(now) ?? 0, Math.min(...waits));
   }
 
   async #signOne(id: string, cluster: Cluster, signer: Signer): Promise<void> {
@@ -176,17 +176,17 @@ export class Signing {
     const csr = node?.certificate?.csr;
     if (!node || !csr || !needsSigning(node)) return;
     const ou = node.certificate?.role === NodeRole.MANAGER ? MANAGER_OU : WORKER_OU;
-    const asked = { csrPem: text(csr), cn: id, ou, o: cluster.id } as const;
+    const request = { csrPem: text(csr), cn: id, ou, o: cluster.id } as const;
     if (signer.addresses.length > 0) {
       let chain: string;
       try {
-        chain = await this.#external(asked, signer);
+        chain = await this.#external(request, signer);
       } catch (error) {
         const state = node.certificate?.status?.state ?? PENDING;
-        await this.#tell(id, csr, { state, err: messageOf(error) });
+        await this.#writeResult(id, csr, { state, err: messageOf(error) });
         throw error;
       }
-      return this.#tell(id, csr, { state: ISSUED, err: "" }, chain);
+      return this.#writeResult(id, csr, { state: ISSUED, err: "" }, chain);
     }
     let chain: string;
     try {
@@ -194,40 +194,40 @@ export class Signing {
       const expiryMs = durationMs(cluster.spec?.caConfig?.nodeCertExpiry, 0);
       const { crossing, root } = signer;
       const intermediatesPem = crossing?.intermediatesPem ?? "";
-      chain = await signCsr({ ...asked, root, now: this.#clock.now(), expiryMs, intermediatesPem });
+      chain = await signCsr({ ...request, root, now: this.#clock.now(), expiryMs, intermediatesPem });
     } catch (error) {
-      this.#log.error("a certificate could not be signed", { node: id, error });
-      return this.#tell(id, csr, { state: FAILED, err: messageOf(error) });
+      this.#log.error("failed to sign a certificate", { node: id, error });
+      return this.#writeResult(id, csr, { state: FAILED, err: messageOf(error) });
     }
-    return this.#tell(id, csr, { state: ISSUED, err: "" }, chain);
+    return this.#writeResult(id, csr, { state: ISSUED, err: "" }, chain);
   }
 
   async #external(
-    asked: { csrPem: string; cn: string; ou: typeof MANAGER_OU | typeof WORKER_OU; o: string },
+    request: { csrPem: string; cn: string; ou: typeof MANAGER_OU | typeof WORKER_OU; o: string },
     { addresses, crossing, root }: Signer,
   ): Promise<string> {
     try {
-      const chain = await this.#authorities.sign(addresses, { ...asked, rootPem: root.certPem, crossing });
-      this.#away = undefined;
-      this.#refused.delete(asked.cn);
+      const chain = await this.#externalCas.sign(addresses, { ...request, rootPem: root.certPem, crossing });
+      this.#outage = undefined;
+      this.#refused.delete(request.cn);
       return chain + (crossing?.intermediatesPem ?? "");
     } catch (error) {
       if (error instanceof Unreachable) {
-        this.#away ??= new Patience();
-        if (!this.#away.wait(this.#clock.steady())) this.#away.failed(this.#clock.steady());
+        this.#outage ??= new SigningBackoff();
+        if (!this.#outage.wait(this.#clock.steady())) this.#outage.failed(this.#clock.steady());
       } else {
-        this.#away = undefined;
-        const patience = this.#refused.get(asked.cn) ?? new Patience();
-        patience.failed(this.#clock.steady());
-        this.#refused.set(asked.cn, patience);
+        this.#outage = undefined;
+        const backoff = this.#refused.get(request.cn) ?? new SigningBackoff();
+        backoff.failed(this.#clock.steady());
+        this.#refused.set(request.cn, backoff);
       }
-      this.#warning.tell({ node: asked.cn, error: messageOf(error) });
+      this.#warning.tell({ node: request.cn, error: messageOf(error) });
       throw error;
     }
   }
 
-  /** Writes what became of a request, unless there is a newer one. */
-  async #tell(id: string, csr: Uint8Array, status: { state: IssuanceStatus_State; err: string }, chain = "") {
+  /** Writes the result of a request, unless the node has sent a newer one. */
+  async #writeResult(id: string, csr: Uint8Array, status: { state: IssuanceStatus_State; err: string }, chain = "") {
     await this.#store.update((tx) => {
       const current = tx.get("node", id);
       if (!current || Buffer.compare(current.certificate?.csr ?? new Uint8Array(), csr) !== 0) return;

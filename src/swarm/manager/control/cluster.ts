@@ -1,4 +1,4 @@
-/** What a cluster's spec may say. (SwarmKit: manager/controlapi/cluster.go) */
+/** Validates and applies cluster spec updates. (SwarmKit: manager/controlapi/cluster.go) */
 import { create } from "@bufbuild/protobuf";
 import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
@@ -9,7 +9,7 @@ import { unlockKeysFor } from "../keys/autolock.ts";
 import { durationMs } from "../defaults.ts";
 import { rpcError } from "./errors.ts";
 
-/** Throws Docker's words. */
+/** Throws Docker's error if the spec is invalid. */
 export function checkCluster(spec: ClusterSpec): void {
   if (durationMs(spec.caConfig?.nodeCertExpiry, MIN_NODE_EXPIRY_MS) < MIN_NODE_EXPIRY_MS) {
     throw rpcError("InvalidArgument", "minimum certificate expiry time is: 1h0m0s");

@@ -1,4 +1,4 @@
-/** The manager's control API: what `docker service|network|node|secret|config|swarm` ask, answered from the store. */
+/** The control API: implements `docker service|network|node|secret|config|swarm` on top of the store. */
 import type { Duplex } from "node:stream";
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
@@ -60,7 +60,9 @@ interface ControlOptions {
   readonly authorities: ExternalCaSource;
   /** The managers, other than this node, whose etcd works right now. */
   readonly checkManagers?: (except: string) => Promise<ReadonlySet<string>>;
-  /** Does this when everything is written under a data key that was on no disk before, and nothing is encrypted anew yet. */
+  /**
+   * Runs `work` after writes have switched to a newly generated data key, and before existing values are re-encrypted.
+   */
   readonly underFreshKey: (work: () => Promise<void>) => Promise<void>;
 }
 
@@ -97,7 +99,8 @@ export function createControl(options: ControlOptions): ControlApi {
         });
       if (generatesUnlockKey(spec, before, rotation.unlockKey)) {
         atVersion(store.view, "cluster", clusterId, version);
-        // Whoever has the data key of today would find the unlock key in the store, and with that every data key to come.
+        // Rotate the data key first. Anyone with the current one could read the unlock key from the store, and with it
+        // every future data key.
         await options.underFreshKey(write);
       } else {
         await write();
@@ -163,7 +166,7 @@ export function createControl(options: ControlOptions): ControlApi {
       const after = rollback
         ? rolled(service, view, options)
         : updatedService(service, canonical(ServiceSpecSchema, given), view, options);
-      // What a commit would stamp it with: a version that no task has yet.
+      // Use a version that no task has yet, as a real commit would.
       const specVersion = rollback ? after.specVersion : create(VersionSchema, { index: store.revision + 1n });
       return previewService({ ...after, specVersion }, view, clusterId, options.clock);
     },
@@ -199,14 +202,14 @@ export function createControl(options: ControlOptions): ControlApi {
   };
 }
 
-/** The node with this spec; throws where it may not have it. */
+/** Returns the node with the new spec. Throws if the change is not allowed. */
 function changedNode(node: Node, spec: NodeSpec, view: Reader, working?: ReadonlySet<string>): Node {
   if (spec.desiredRole !== node.spec?.desiredRole) {
     if (spec.desiredRole === NodeRole.MANAGER) checkPromotable(node);
     else checkDemotable(node, view, working);
   }
   if (node.spec?.membership === NodeSpec_Membership.ACCEPTED && spec.membership !== NodeSpec_Membership.ACCEPTED) {
-    throw rpcError("InvalidArgument", "the membership of an accepted node cannot be taken back");
+    throw rpcError("InvalidArgument", "the membership of an accepted node cannot be revoked");
   }
   return { ...node, spec };
 }
@@ -221,7 +224,8 @@ function removeNode(tx: Transaction, clusterId: string, id: string, force: boole
     );
   }
   const { state } = node.status ?? {};
-  // After a change of the leader nobody has heard yet of those that run. What never came is unknown as well, and may go.
+  // After a leader change, running nodes are UNKNOWN until they reconnect. A node that never connected is UNKNOWN too,
+  // but may be removed.
   const isExpected = state === NodeStatus_State.UNKNOWN && node.description !== undefined;
   if (!force && (state === NodeStatus_State.READY || isExpected)) {
     throw rpcError("FailedPrecondition", `node ${id} is not down and can't be removed`);
@@ -259,7 +263,8 @@ function updatedService(service: Service, spec: ServiceSpec, tx: Reader, options
   const resolved = resolveNetworks(spec, tx);
   checkService(resolved, tx, service.id);
   if (service.spec?.mode.case !== spec.mode.case) throw rpcError("Unimplemented", "service mode change is not allowed");
-  // Not the version of an earlier write in this commit, on which the next spec may be written. Tasks know their spec by it.
+  // Tasks identify their spec by this version. Use the committed one, because the next spec may be written on top of an
+  // earlier write in this same commit.
   const stored = versionOf(options.store.view.get("service", service.id) ?? service);
   const index = stored === service.specVersion?.index ? stored + 1n : stored;
   const next: Service = {
@@ -287,7 +292,7 @@ function rolled(service: Service, tx: Reader, options: ControlOptions): Service 
     throw rpcError("FailedPrecondition", `service ${service.id} does not have a previous spec`);
   const obstacle = rollbackProblem(service.previousSpec, tx, service.id);
   if (obstacle) throw rpcError("FailedPrecondition", `service ${service.id} cannot be rolled back: ${obstacle}`);
-  // A second rollback undoes the first; that of an update that failed cannot be undone.
+  // A second rollback undoes the first. An automatic rollback after a failed update cannot be undone.
   const { spec, specVersion } = service;
   return {
     ...rolledBack(service, "manually requested rollback", options.clock.now()),
@@ -326,14 +331,14 @@ function removeNetwork(tx: Transaction, id: string): void {
   }
   const [service] = usersOfNetwork(network, tx);
   if (service) throw rpcError("FailedPrecondition", `network ${id} is in use by service ${service.id}`);
-  // A task of a removed service is on its way out, though the orchestrator may not have told it yet: `stack rm` asks for
-  // its networks in the same breath.
+  // Ignore tasks of removed services, even if the orchestrator has not marked them yet: `stack rm` removes the networks
+  // immediately after the services.
   const task = tx.all("task").find(
     (candidate) =>
       !isOver(candidate) &&
       candidate.desiredState <= TaskState.COMPLETE &&
       (candidate.serviceId === "" || tx.get("service", candidate.serviceId) !== undefined) &&
-      // One that waits for its address has the network in its spec only.
+      // An attachment that is waiting for its address has the network only in its spec.
       (candidate.networks.some((attachment) => attachment.network?.id === id) ||
         (candidate.serviceId === "" && candidate.spec?.networks.some(({ target }) => target === id))),
   );

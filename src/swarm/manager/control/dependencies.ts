@@ -1,4 +1,4 @@
-/** Secrets and configs: made once, used by services; only their labels may change. */
+/** The control API for secrets and configs. They are immutable except for their labels. */
 import { create, equals } from "@bufbuild/protobuf";
 import { type Config, ConfigSchema, type Secret, SecretSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import {
@@ -71,9 +71,9 @@ export function dependencyApi(store: ObjectStore): Half {
     updateSecret: async (id, version, spec) => {
       await store.update((tx) => {
         const secret: Secret = atVersion(tx, "secret", id, version);
-        const kept = secret.spec ?? create(SecretSpecSchema);
-        checkOnlyLabels(equals(SecretSpecSchema, frozen(kept, spec), kept), spec, kept);
-        tx.update("secret", { ...secret, spec: relabelled(kept, spec) });
+        const stored = secret.spec ?? create(SecretSpecSchema);
+        checkOnlyLabels(equals(SecretSpecSchema, frozen(stored, spec), stored), spec, stored);
+        tx.update("secret", { ...secret, spec: relabelled(stored, spec) });
       });
       return get("secret", id);
     },
@@ -95,9 +95,9 @@ export function dependencyApi(store: ObjectStore): Half {
     updateConfig: async (id, version, spec) => {
       await store.update((tx) => {
         const config: Config = atVersion(tx, "config", id, version);
-        const kept = config.spec ?? create(ConfigSpecSchema);
-        checkOnlyLabels(equals(ConfigSpecSchema, frozen(kept, spec), kept), spec, kept);
-        tx.update("config", { ...config, spec: relabelled(kept, spec) });
+        const stored = config.spec ?? create(ConfigSpecSchema);
+        checkOnlyLabels(equals(ConfigSpecSchema, frozen(stored, spec), stored), spec, stored);
+        tx.update("config", { ...config, spec: relabelled(stored, spec) });
       });
       return get("config", id);
     },
@@ -111,20 +111,23 @@ function checkSize(kind: string, data: Uint8Array, max: number): void {
   }
 }
 
-/** The new spec with the labels of the old one; data left out means unchanged. */
-function frozen<S extends SecretSpec | ConfigSpec>(kept: S, spec: S): S {
-  return { ...spec, annotations: kept.annotations, data: spec.data.length > 0 ? spec.data : kept.data };
+/** The new spec with the old annotations, for comparison. Omitted data means unchanged. */
+function frozen<S extends SecretSpec | ConfigSpec>(stored: S, spec: S): S {
+  return { ...spec, annotations: stored.annotations, data: spec.data.length > 0 ? spec.data : stored.data };
 }
 
-function checkOnlyLabels(same: boolean, spec: SecretSpec | ConfigSpec, kept: SecretSpec | ConfigSpec): void {
+function checkOnlyLabels(same: boolean, spec: SecretSpec | ConfigSpec, stored: SecretSpec | ConfigSpec): void {
   const name = spec.annotations?.name ?? "";
-  if (!same || (name !== "" && name !== kept.annotations?.name)) {
+  if (!same || (name !== "" && name !== stored.annotations?.name)) {
     throw rpcError("InvalidArgument", "only updates to Labels are allowed");
   }
 }
 
-function relabelled<S extends SecretSpec | ConfigSpec>(kept: S, spec: S): S {
-  return { ...kept, annotations: kept.annotations && { ...kept.annotations, labels: spec.annotations?.labels ?? {} } };
+function relabelled<S extends SecretSpec | ConfigSpec>(stored: S, spec: S): S {
+  return {
+    ...stored,
+    annotations: stored.annotations && { ...stored.annotations, labels: spec.annotations?.labels ?? {} },
+  };
 }
 
 /** Names of the services that use a secret or config. */

@@ -1,4 +1,4 @@
-/** Errors as a Docker manager words them: the CLI's users, scripts and libraries match on these texts. */
+/** Errors in the format of a Docker manager. Scripts and libraries match on these texts. */
 import { SkeinError } from "../../../base/errors.ts";
 import { rpcText } from "../../../base/grpc/rpc-error.ts";
 

@@ -1,4 +1,4 @@
-/** What writing requests have in common: the version they expect, the name they may not take. */
+/** Preconditions shared by write requests: the expected object version and name uniqueness. */
 import { type DescMessage, fromBinary, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import type { Service } from "#proto/docker/swarmkit/objects_pb.js";
 import { UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
@@ -8,8 +8,8 @@ import type { Transaction } from "../../store/transaction.ts";
 import { outOfSequence, rpcError } from "./errors.ts";
 
 /**
- * A copy of what a user gave, as it would come over the wire: complete, and nobody else's to change later. What is no
- * such message throws here and not in some loop.
+ * Returns a complete, private copy of a message by serializing and parsing it. A malformed message throws here instead
+ * of in a reconcile loop.
  */
 export function canonical<S extends DescMessage>(schema: S, given: MessageShape<S>): MessageShape<S> {
   return fromBinary(schema, toBinary(schema, given));
@@ -29,10 +29,11 @@ export function atVersion<K extends ObjectKind>(
 }
 
 /**
- * The service for an update by somebody who read it at `version`. Docker refuses when anything of the object changed
- * since, also what the managers write themselves (addresses, the update's progress), which makes quick scripts fail by
- * chance. What must not be lost is another's spec: `specVersion` is the version that the present spec was written on, so
- * who read a later one has seen it. A roll back puts an old number there; then only the very version will do.
+ * Returns the service for an update by a client that read it at `version`. Docker rejects the update if anything in the
+ * object has changed since, including fields that the managers write (addresses, update status), so fast scripts fail
+ * at random. Only a concurrent spec change must be detected: `specVersion` is the version on which the current spec was
+ * written, so a client that read a later version has seen that spec. A rollback restores an old `specVersion`, so it
+ * requires an exact match.
  */
 export function atSpecVersion(tx: Pick<Transaction, "get">, id: string, version: bigint): Service {
   const service = tx.get("service", id);
@@ -53,7 +54,7 @@ function isRolledBack({ updateStatus }: Service): boolean {
   return updateStatus !== undefined && updateStatus.state >= UpdateStatus_UpdateState.ROLLBACK_STARTED;
 }
 
-/** Runs a transaction; a name that is taken is told in Docker's words for this kind. */
+/** Awaits a transaction and converts a name conflict to Docker's error for this kind of object. */
 export async function creating<T>(kind: string, name: string, work: Promise<T>): Promise<T> {
   try {
     return await work;

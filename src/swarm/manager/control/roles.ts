@@ -1,13 +1,13 @@
-/** Who may become a manager, and who may cease to be one. */
+/** Checks for promoting and demoting nodes. */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Reader } from "../../store/memory.ts";
 import { rpcError } from "./errors.ts";
 
-/** The plugin by which an engine tells that it can run a manager of this swarm. */
+/** The plugin that an engine advertises to show that it can run a Skein manager. */
 export const managerPlugin = { type: "Manager", name: "skein" } as const;
 
-/** Whether the node runs an engine of ours, going by what it told of itself. */
+/** Whether the node runs Skein, according to its description. */
 export function isSkeinNode(node: Node | undefined): boolean {
   const { name, type } = managerPlugin;
   return node?.description?.engine?.plugins.some((plugin) => plugin.type === type && plugin.name === name) ?? false;

@@ -28,8 +28,8 @@ export function writePins(tx: Transaction, pins: readonly VolumePin[]): void {
 }
 
 /**
- * The pins once a service is updated. With a new label its slots are pinned where they are, in the same transaction: the update
- * may also replace their tasks.
+ * Returns the pins after a service update. If the label was just added, the slots are pinned to their current nodes in
+ * the same transaction, because the update may also replace their tasks.
  */
 export function pinsAfterUpdate(view: Reader, before: Service, after: Service): readonly VolumePin[] {
   let pins = storedPins(view);
@@ -52,7 +52,9 @@ export function pinsAfterUpdate(view: Reader, before: Service, after: Service): 
   return bounded;
 }
 
-/** Forgets where a slot's volumes are, also for the slots that share them. Tasks that still count as using them are replaced. */
+/**
+ * Unpins a slot's volumes, including for the slots that share them. Tasks that still count as using them are replaced.
+ */
 export function releaseSlot(tx: Transaction, id: string, slot: bigint): void {
   const service = tx.get("service", id);
   if (!service) throw rpcError("NotFound", `service ${id} not found`);
@@ -70,7 +72,7 @@ export function releaseSlot(tx: Transaction, id: string, slot: bigint): void {
   });
   const bound = boundBy(pins, name, next).flat();
   if (bound.length === 0) throw rpcError("FailedPrecondition", `${name}.${slot} is not pinned to a node`);
-  // A volume that is still available is not given up with one that is not.
+  // If only some volumes are unavailable, release only those.
   const unavailable = bound.filter(({ nodeId }) => isInvalid(tx.get("node", nodeId)));
   const released = unavailable.length > 0 ? unavailable : bound;
   for (const pin of released) for (const task of usersOf(pin, tx)) evict(tx, task, pin);

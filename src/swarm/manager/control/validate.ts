@@ -1,4 +1,4 @@
-/** Checks of what a user asks for, before anything is written. The words are SwarmKit's. */
+/** Validates service and network specs before they are written. The error texts are SwarmKit's. */
 
 import type { Network, Service } from "#proto/docker/swarmkit/objects_pb.js";
 import {
@@ -46,26 +46,26 @@ const dnsName = /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/;
 const fileName = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9\-_.]*[a-zA-Z0-9])?$/;
 
 const MTU_OPTION = "com.docker.network.driver.mtu";
-/** What IPv4 needs (RFC 791), and 50 bytes of VXLAN. */
-const LEAST_MTU = 68 + 50;
+/** The minimum for IPv4 (RFC 791) plus 50 bytes of VXLAN overhead. */
+const MIN_MTU = 68 + 50;
 
-const wrong = (text: string) => rpcError("InvalidArgument", text);
+const invalidArgument = (text: string) => rpcError("InvalidArgument", text);
 
 /** Names of services and networks. */
 export function checkName(annotations: Annotations | undefined): string {
   const name = annotations?.name ?? "";
-  if (name === "") throw wrong("meta: name must be provided");
-  if (!dnsName.test(name)) throw wrong("name must be valid as a DNS name component");
-  if (name.length > 63) throw wrong("name must be 63 characters or fewer");
+  if (name === "") throw invalidArgument("meta: name must be provided");
+  if (!dnsName.test(name)) throw invalidArgument("name must be valid as a DNS name component");
+  if (name.length > 63) throw invalidArgument("name must be 63 characters or fewer");
   return name;
 }
 
 /** Names of secrets and configs. */
 export function checkFileName(annotations: Annotations | undefined): string {
   const name = annotations?.name ?? "";
-  if (name === "") throw wrong("name must be provided");
+  if (name === "") throw invalidArgument("name must be provided");
   if (name.length > 64 || !fileName.test(name)) {
-    throw wrong(
+    throw invalidArgument(
       "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, and the start and end character must be [a-zA-Z0-9]",
     );
   }
@@ -77,71 +77,73 @@ function checkHealth(health: HealthConfig | undefined): void {
   const times = { Interval: health.interval, Timeout: health.timeout, StartPeriod: health.startPeriod };
   for (const [name, duration] of Object.entries(times)) {
     const ms = durationMs(duration, 0);
-    if (ms !== 0 && ms < 1) throw wrong(`ContainerSpec: ${name} in HealthConfig cannot be less than 1ms`);
+    if (ms !== 0 && ms < 1) throw invalidArgument(`ContainerSpec: ${name} in HealthConfig cannot be less than 1ms`);
   }
-  if (health.retries < 0) throw wrong("ContainerSpec: Retries in HealthConfig cannot be negative");
+  if (health.retries < 0) throw invalidArgument("ContainerSpec: Retries in HealthConfig cannot be negative");
 }
 
 function checkContainer(container: ContainerSpec, service: Annotations | undefined): void {
-  if (container.image === "") throw wrong("ContainerSpec: image reference must be provided");
+  if (container.image === "") throw invalidArgument("ContainerSpec: image reference must be provided");
   if (!isImageReference(container.image)) {
-    throw wrong(`ContainerSpec: "${container.image}" is not a valid repository/tag`);
+    throw invalidArgument(`ContainerSpec: "${container.image}" is not a valid repository/tag`);
   }
   const targets = new Set<string>();
   for (const { target } of container.mounts) {
-    if (targets.has(target)) throw wrong(`ContainerSpec: duplicate mount point: ${target}`);
+    if (targets.has(target)) throw invalidArgument(`ContainerSpec: duplicate mount point: ${target}`);
     targets.add(target);
   }
   checkHealth(container.healthcheck);
   try {
     checkTemplates(container, service);
   } catch (error) {
-    throw wrong(messageOf(error));
+    throw invalidArgument(messageOf(error));
   }
-  if (durationMs(container.stopGracePeriod, 0) < 0) throw wrong("stop-grace-period cannot be negative");
+  if (durationMs(container.stopGracePeriod, 0) < 0) throw invalidArgument("stop-grace-period cannot be negative");
   const files = new Map<string, string>();
   const references = [
     ...container.secrets.map((secret) => ({ kind: "secret", name: secret.secretName, target: secret.target })),
     ...container.configs.map((config) => ({ kind: "config", name: config.configName, target: config.target })),
   ];
   for (const { kind, name, target } of references) {
-    if (name === "") throw wrong(`malformed ${kind} reference`);
+    if (name === "") throw invalidArgument(`malformed ${kind} reference`);
     if (target.case !== "file") continue;
     const file = `${kind} ${target.value.name}`;
     const other = files.get(file);
     if (other !== undefined) {
-      throw wrong(`${kind} references '${name}' and '${other}' have a conflicting target: '${target.value.name}'`);
+      throw invalidArgument(
+        `${kind} references '${name}' and '${other}' have a conflicting target: '${target.value.name}'`,
+      );
     }
     files.set(file, name);
   }
 }
 
 function checkTask(task: TaskSpec | undefined, service: Annotations | undefined): void {
-  if (!task) throw wrong("missing task spec");
+  if (!task) throw invalidArgument("missing task spec");
   for (const [what, resources] of [
     ["limits", task.resources?.limits],
     ["reservations", task.resources?.reservations],
   ] as const) {
     if (!resources) continue;
     if (resources.nanoCpus !== 0n && resources.nanoCpus < 1_000_000n) {
-      throw wrong(`invalid cpu value ${Number(resources.nanoCpus) / 1e9}: Must be at least 0.001`);
+      throw invalidArgument(`invalid cpu value ${Number(resources.nanoCpus) / 1e9}: Must be at least 0.001`);
     }
     if (resources.memoryBytes !== 0n && resources.memoryBytes < 4n << 20n) {
-      throw wrong(`invalid memory value ${resources.memoryBytes}: Must be at least 4MiB`);
+      throw invalidArgument(`invalid memory value ${resources.memoryBytes}: Must be at least 4MiB`);
     }
-    if (what === "limits" && resources.generic.length > 0) throw wrong("generic resources cannot be limited");
+    if (what === "limits" && resources.generic.length > 0) throw invalidArgument("generic resources cannot be limited");
     for (const { resource } of resources.generic) {
       if (resource.case === "namedResourceSpec" && resource.value.value !== "") continue;
       if (resource.case === "discreteResourceSpec" && resource.value.value >= 0n) continue;
-      throw wrong(`invalid argument for resource ${resource.value?.kind ?? ""}`);
+      throw invalidArgument(`invalid argument for resource ${resource.value?.kind ?? ""}`);
     }
   }
-  if (durationMs(task.restart?.delay, 0) < 0) throw wrong("TaskSpec: restart-delay cannot be negative");
-  if (durationMs(task.restart?.window, 0) < 0) throw wrong("TaskSpec: restart-window cannot be negative");
+  if (durationMs(task.restart?.delay, 0) < 0) throw invalidArgument("TaskSpec: restart-delay cannot be negative");
+  if (durationMs(task.restart?.window, 0) < 0) throw invalidArgument("TaskSpec: restart-window cannot be negative");
   try {
     parseConstraints(task.placement?.constraints ?? []);
   } catch (error) {
-    // The only one that SwarmKit gives no code.
+    // The only validation error for which SwarmKit sets no status code.
     throw invalid(rpcText("Unknown", messageOf(error)));
   }
   switch (task.runtime.case) {
@@ -153,16 +155,16 @@ function checkTask(task: TaskSpec | undefined, service: Annotations | undefined)
     case "attachment":
       throw rpcError("Unimplemented", "RuntimeUnsupported: service runtime must be a container");
     default:
-      throw wrong("TaskSpec: missing runtime");
+      throw invalidArgument("TaskSpec: missing runtime");
   }
 }
 
 function checkUpdate(what: string, config: UpdateConfig | undefined): void {
   if (!config) return;
-  if (durationMs(config.delay, 0) < 0) throw wrong(`TaskSpec: ${what}-delay cannot be negative`);
-  if (durationMs(config.monitor, 0) < 0) throw wrong(`TaskSpec: ${what}-monitor cannot be negative`);
+  if (durationMs(config.delay, 0) < 0) throw invalidArgument(`TaskSpec: ${what}-delay cannot be negative`);
+  if (durationMs(config.monitor, 0) < 0) throw invalidArgument(`TaskSpec: ${what}-monitor cannot be negative`);
   if (config.maxFailureRatio < 0 || config.maxFailureRatio > 1) {
-    throw wrong(`TaskSpec: ${what}-maxfailureratio cannot be less than 0 or bigger than 1`);
+    throw invalidArgument(`TaskSpec: ${what}-maxfailureratio cannot be less than 0 or bigger than 1`);
   }
 }
 
@@ -176,18 +178,19 @@ const portName = (port: PortConfig) => `${PortConfig_Protocol[port.protocol]}/${
 function checkEndpoint(spec: ServiceSpec): void {
   const ports = spec.endpoint?.ports ?? [];
   if (spec.endpoint?.mode === EndpointSpec_ResolutionMode.DNSRR && ports.some(isIngressPort)) {
-    throw wrong("EndpointSpec: port published with ingress mode can't be used with dnsrr mode");
+    throw invalidArgument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode");
   }
   const seen = new Set<string>();
   for (const port of ports) {
-    if (port.targetPort === 0 || port.targetPort > 65535 || port.publishedPort > 65535) throw wrong("invalid port");
+    if (port.targetPort === 0 || port.targetPort > 65535 || port.publishedPort > 65535)
+      throw invalidArgument("invalid port");
     if (port.publishedPort === 0) continue;
-    // In one mode or in both.
-    if (seen.has(portName(port))) throw wrong("EndpointSpec: duplicate published ports provided");
+    // Duplicates are invalid regardless of publish mode.
+    if (seen.has(portName(port))) throw invalidArgument("EndpointSpec: duplicate published ports provided");
     seen.add(portName(port));
   }
   const problem = publishProblem(spec.annotations?.labels ?? {}, ports.map(publishedPort));
-  if (problem !== undefined) throw wrong(problem);
+  if (problem !== undefined) throw invalidArgument(problem);
 }
 
 const publishedPort = (port: PortConfig): PublishedPortSpec => ({
@@ -196,18 +199,20 @@ const publishedPort = (port: PortConfig): PublishedPortSpec => ({
   mode: isIngressPort(port) ? "ingress" : "host",
 });
 
-/** Another service has the same published port. */
+/** Throws if another service publishes the same port. */
 function checkPortConflicts(spec: ServiceSpec, store: Reader, serviceId: string | undefined): void {
-  const wanted = (spec.endpoint?.ports ?? []).filter((port) => port.publishedPort > 0);
-  if (wanted.length === 0) return;
+  const published = (spec.endpoint?.ports ?? []).filter((port) => port.publishedPort > 0);
+  if (published.length === 0) return;
   for (const service of store.all("service")) {
     if (service.id === serviceId) continue;
     for (const used of [...(service.spec?.endpoint?.ports ?? []), ...(service.endpoint?.ports ?? [])]) {
-      const port = wanted.find((candidate) => portName(candidate) === portName(used));
+      const port = published.find((candidate) => portName(candidate) === portName(used));
       if (!port || (!isIngressPort(port) && !isIngressPort(used))) continue;
       const how = isIngressPort(used) ? "an ingress port" : "a host-published port";
       const name = service.spec?.annotations?.name;
-      throw wrong(`port '${port.publishedPort}' is already in use by service '${name}' (${service.id}) as ${how}`);
+      throw invalidArgument(
+        `port '${port.publishedPort}' is already in use by service '${name}' (${service.id}) as ${how}`,
+      );
     }
   }
 }
@@ -217,8 +222,8 @@ function checkDependencies(spec: ServiceSpec, store: Reader): void {
   const { secrets, configs } = spec.task.runtime.value;
   const missing = (kind: "secret" | "config", references: { id: string; name: string }[]) => {
     const names = references.filter(({ id }) => !store.get(kind, id)).map(({ name }) => name);
-    if (names.length === 1) throw wrong(`${kind} not found: ${names[0]}`);
-    if (names.length > 1) throw wrong(`${kind}s not found: ${names.join(", ")}`);
+    if (names.length === 1) throw invalidArgument(`${kind} not found: ${names[0]}`);
+    if (names.length > 1) throw invalidArgument(`${kind}s not found: ${names.join(", ")}`);
   };
   missing(
     "secret",
@@ -232,22 +237,24 @@ function checkDependencies(spec: ServiceSpec, store: Reader): void {
 
 function checkMode(spec: ServiceSpec): void {
   const { mode } = spec;
-  if (mode.case === undefined) throw wrong("Service mode must be set");
+  if (mode.case === undefined) throw invalidArgument("Service mode must be set");
   if (mode.case === "replicatedJob" && mode.value.totalCompletions === 0n && mode.value.maxConcurrent > 0n) {
-    throw wrong("Total completions must be set for a replicated job");
+    throw invalidArgument("Total completions must be set for a replicated job");
   }
   if ((mode.case === "replicatedJob" || mode.case === "globalJob") && (spec.update || spec.rollback)) {
-    throw wrong("job mode services may not have an update or rollback config");
+    throw invalidArgument("job mode services may not have an update or rollback config");
   }
 }
 
-/** The networks of a service by id; the names in the spec are resolved. */
+/** Resolves the network names in a spec to ids. */
 export function resolveNetworks(spec: ServiceSpec, store: Reader): ServiceSpec {
   const resolve = (target: string) => {
     const network = store.get("network", target) ?? store.byName("network", target);
     if (!network) throw rpcError("NotFound", `network ${target} not found`);
     if (isIngress(network)) {
-      throw wrong(`Service cannot be explicitly attached to the ingress network "${network.spec?.annotations?.name}"`);
+      throw invalidArgument(
+        `Service cannot be explicitly attached to the ingress network "${network.spec?.annotations?.name}"`,
+      );
     }
     return network.id;
   };
@@ -260,13 +267,13 @@ export function resolveNetworks(spec: ServiceSpec, store: Reader): ServiceSpec {
   };
 }
 
-/** Ports of the mesh are published on the ingress network, which a user may have removed. */
+/** Routing mesh ports need the ingress network, which the user may have removed. */
 function checkIngress(spec: ServiceSpec, store: Reader): void {
   if (!spec.endpoint?.ports.some(isIngressPort) || store.all("network").some(isIngress)) return;
   throw rpcError("FailedPrecondition", "service needs ingress network, but no ingress network is present");
 }
 
-/** Why a service cannot go back to a former spec: what that named may be gone since. Undefined when it can. */
+/** Why a service cannot be rolled back to a previous spec, which may refer to removed objects. Undefined if it can. */
 export function rollbackProblem(former: ServiceSpec, store: Reader, serviceId: string): string | undefined {
   try {
     checkService(resolveNetworks(former, store), store, serviceId);
@@ -282,7 +289,7 @@ function checkLabels(spec: ServiceSpec, previous: ServiceSpec | undefined): void
     container: task?.runtime.case === "container" ? task.runtime.value.labels : {},
   });
   const problem = serviceLabelProblem(labelsOf(spec), previous && labelsOf(previous));
-  if (problem) throw wrong(problem);
+  if (problem) throw invalidArgument(problem);
 }
 
 /** Checks a new spec of a service (`serviceId` undefined = new). */
@@ -303,12 +310,12 @@ export function checkService(spec: ServiceSpec, store: Reader, serviceId?: strin
 export function checkNetwork(spec: NetworkSpec, store: Reader, state: AllocatorState): void {
   checkName(spec.annotations);
   const driver = driverName(spec);
-  if (!isKnownDriver(driver)) throw wrong(`could not resolve driver "${driver}" in plugin registry`);
+  if (!isKnownDriver(driver)) throw invalidArgument(`could not resolve driver "${driver}" in plugin registry`);
   const ingress = spec.ingress ? store.all("network").find(isIngress) : undefined;
   if (ingress) throw rpcError("AlreadyExists", `ingress network (${ingress.id}) is already present`);
-  if (spec.ingress && spec.attachable) throw wrong("ingress network cannot be attachable");
+  if (spec.ingress && spec.attachable) throw invalidArgument("ingress network cannot be attachable");
   const ipam = spec.ipam?.driver?.name;
-  if (ipam && ipam !== "default") throw wrong(`could not resolve IPAM driver "${ipam}" in plugin registry`);
+  if (ipam && ipam !== "default") throw invalidArgument(`could not resolve IPAM driver "${ipam}" in plugin registry`);
   if (PREDEFINED_LABEL in (spec.annotations?.labels ?? {})) {
     throw rpcError(
       "PermissionDenied",
@@ -327,78 +334,84 @@ export function checkNetwork(spec: NetworkSpec, store: Reader, state: AllocatorS
   for (const config of spec.ipam?.configs ?? []) {
     if (isIpv6Config(config)) continue;
     if (config.subnet === "") {
-      if (config.gateway || config.range) throw wrong("ipam configuration: a gateway or range needs a subnet");
+      if (config.gateway || config.range)
+        throw invalidArgument("ipam configuration: a gateway or range needs a subnet");
       continue;
     }
     const subnet = parseIpv4Subnet(config.subnet);
-    if (!subnet) throw wrong(`ipam configuration: invalid subnet ${config.subnet}`);
-    if (subnet.prefix > 30) throw wrong(`ipam configuration: subnet ${config.subnet} is too small`);
+    if (!subnet) throw invalidArgument(`ipam configuration: invalid subnet ${config.subnet}`);
+    if (subnet.prefix > 30) throw invalidArgument(`ipam configuration: subnet ${config.subnet} is too small`);
     const gateway = config.gateway ? parseIpv4(config.gateway) : firstIn(subnet);
-    if (gateway === undefined) throw wrong(`ipam configuration: invalid gateway ${config.gateway}`);
+    if (gateway === undefined) throw invalidArgument(`ipam configuration: invalid gateway ${config.gateway}`);
     if (!contains(subnet, gateway)) {
-      throw wrong(`ipam configuration: subnet ${config.subnet} does not contain gateway ${config.gateway}`);
+      throw invalidArgument(`ipam configuration: subnet ${config.subnet} does not contain gateway ${config.gateway}`);
     }
     const range = config.range ? parseIpv4Subnet(config.range) : subnet;
-    if (!range) throw wrong(`ipam configuration: invalid range ${config.range}`);
+    if (!range) throw invalidArgument(`ipam configuration: invalid range ${config.range}`);
     if (!overlaps(subnet, range) || range.prefix < subnet.prefix) {
-      throw wrong(`ipam configuration: subnet ${config.subnet} does not contain range ${config.range}`);
+      throw invalidArgument(`ipam configuration: subnet ${config.subnet} does not contain range ${config.range}`);
     }
     for (const address of Object.values(config.reserved)) {
       const ip = parseIpv4(address);
       if (ip === undefined || !contains(subnet, ip)) {
-        throw wrong(`ipam configuration: subnet ${config.subnet} does not contain auxiliary address ${address}`);
+        throw invalidArgument(
+          `ipam configuration: subnet ${config.subnet} does not contain auxiliary address ${address}`,
+        );
       }
     }
     if (driver !== "overlay") continue;
-    const asked = (spec.ipam?.configs ?? []).filter((other) => other !== config);
-    if (state.overlapping(subnet) !== undefined || overlapsAny(subnet, asked) || isAskedFor(subnet, store)) {
-      throw wrong("invalid pool request: Pool overlaps with other one on this address space");
+    const requested = (spec.ipam?.configs ?? []).filter((other) => other !== config);
+    if (state.overlapping(subnet) !== undefined || overlapsAny(subnet, requested) || isRequested(subnet, store)) {
+      throw invalidArgument("invalid pool request: Pool overlaps with other one on this address space");
     }
   }
 }
 
-/** Options that would otherwise fail on every node, or keep the network waiting for ever. */
+/** Rejects options that would fail on every node or leave the network unallocated forever. */
 function checkOverlayOptions(options: Readonly<Record<string, string>>, state: AllocatorState): void {
   const mtu = options[MTU_OPTION];
-  if (mtu !== undefined && !/^\d{1,5}$/.test(mtu)) throw wrong(`failed to parse ${mtu}: invalid syntax`);
-  if (mtu !== undefined && mtu !== "0" && (Number(mtu) < LEAST_MTU || Number(mtu) > 65535)) {
-    throw wrong(`invalid MTU value: ${mtu}`);
+  if (mtu !== undefined && !/^\d{1,5}$/.test(mtu)) throw invalidArgument(`failed to parse ${mtu}: invalid syntax`);
+  if (mtu !== undefined && mtu !== "0" && (Number(mtu) < MIN_MTU || Number(mtu) > 65535)) {
+    throw invalidArgument(`invalid MTU value: ${mtu}`);
   }
   const list = options[VNI_OPTION];
   if (list === undefined) return;
   const seen = new Set<number>();
   for (const text of list.split(",")) {
     const vni = Number(text);
-    if (!/^\d+$/.test(text) || vni < 1 || vni >= 2 ** 24) throw wrong(`invalid vxlan id value "${text}" passed`);
+    if (!/^\d+$/.test(text) || vni < 1 || vni >= 2 ** 24)
+      throw invalidArgument(`invalid vxlan id value "${text}" passed`);
     if (state.vniOwner(vni) !== undefined || seen.has(vni)) {
-      throw wrong(`could not assign vxlan id ${vni}: requested bit is already allocated`);
+      throw invalidArgument(`could not assign vxlan id ${vni}: requested bit is already allocated`);
     }
     seen.add(vni);
   }
 }
 
-/** What IPv6 on an overlay network needs (`base/net/dual-stack.ts`). */
+/** Checks the requirements of IPv6 on an overlay network (`base/net/dual-stack.ts`). */
 function checkIpv6(spec: NetworkSpec, store: Reader): void {
   const configs = spec.ipam?.configs ?? [];
-  const asked = configs.filter(isIpv6Config);
-  const [config] = asked;
+  const requested = configs.filter(isIpv6Config);
+  const [config] = requested;
   if (config && !spec.ipv6Enabled) {
-    throw wrong(`ipam configuration: subnet ${config.subnet} needs IPv6 to be enabled (--ipv6)`);
+    throw invalidArgument(`ipam configuration: subnet ${config.subnet} needs IPv6 to be enabled (--ipv6)`);
   }
   if (!spec.ipv6Enabled || isNodeLocal(spec)) return;
   if (spec.ingress) throw rpcError("Unimplemented", "IPv6 on the ingress network is not supported by skein");
-  if (asked.length > 1) throw rpcError("Unimplemented", "several IPv6 subnets are not supported by skein");
-  if (configs.length - asked.length > 1) {
+  if (requested.length > 1) throw rpcError("Unimplemented", "several IPv6 subnets are not supported by skein");
+  if (configs.length - requested.length > 1) {
     throw rpcError("Unimplemented", "IPv6 with several IPv4 subnets is not supported by skein");
   }
   if (!config) return;
   const subnet = parseCidr(config.subnet)?.subnet;
-  if (!subnet) throw wrong(`ipam configuration: invalid subnet ${config.subnet}`);
+  if (!subnet) throw invalidArgument(`ipam configuration: invalid subnet ${config.subnet}`);
   const ipv4 = configs.find((other) => !isIpv6Config(other) && other.subnet !== "");
   const bits = 32 - (parseIpv4Subnet(ipv4?.subnet ?? "")?.prefix ?? 0);
-  const room = 128 - (parseCidr(config.range)?.subnet.prefix ?? subnet.prefix);
-  if (room < (ipv4 ? bits : 16)) {
-    throw wrong(`ipam configuration: IPv6 subnet ${config.range || config.subnet} is smaller than the IPv4 subnet`);
+  const hostBits = 128 - (parseCidr(config.range)?.subnet.prefix ?? subnet.prefix);
+  if (hostBits < (ipv4 ? bits : 16)) {
+    throw invalidArgument(
+      `ipam configuration: IPv6 subnet ${config.range || config.subnet} is smaller than the IPv4 subnet`,
+    );
   }
   for (const network of store.all("network")) {
     const others = [...(network.ipam?.configs ?? []), ...(network.spec?.ipam?.configs ?? [])];
@@ -406,7 +419,7 @@ function checkIpv6(spec: NetworkSpec, store: Reader): void {
     for (const other of others) {
       const theirs = isIpv6Config(other) ? parseCidr(other.subnet)?.subnet : undefined;
       if (theirs && overlaps(subnet, theirs)) {
-        throw wrong("invalid pool request: Pool overlaps with other one on this address space");
+        throw invalidArgument("invalid pool request: Pool overlaps with other one on this address space");
       }
     }
   }
@@ -419,13 +432,13 @@ function overlapsAny(subnet: Subnet, configs: readonly IPAMConfig[]): boolean {
   });
 }
 
-/** True when a network that waits for the allocator has asked for it. */
-function isAskedFor(subnet: Subnet, store: Reader): boolean {
+/** Whether a network that is not allocated yet has requested an overlapping subnet. */
+function isRequested(subnet: Subnet, store: Reader): boolean {
   const waiting = store.all("network").filter((network) => !isAllocated(network) && !isNodeLocal(network.spec));
   return waiting.some(({ spec }) => overlapsAny(subnet, spec?.ipam?.configs ?? []));
 }
 
-/** Names of services that use a network. */
+/** The services that use a network. */
 export function usersOfNetwork(network: Network, store: Reader): Service[] {
   return store.all("service").filter((service) => {
     const configs = [...(service.spec?.task?.networks ?? []), ...(service.spec?.networks ?? [])];

@@ -1,6 +1,6 @@
 /**
- * What one node has been told to do: the tasks assigned to it and the secrets and configs they need. Pure: compares the
- * store with what was told and gives the next message.
+ * Tracks the assignments sent to one node: its tasks and the secrets and configs that they need. Diffs the store
+ * against what was sent to produce the next message. Pure.
  */
 import { create, equals } from "@bufbuild/protobuf";
 import {
@@ -21,7 +21,7 @@ import { isSkeinNode } from "../control/roles.ts";
 
 const { UPDATE, REMOVE } = AssignmentChange_AssignmentAction;
 
-/** Ids of what a task needs besides itself. */
+/** The ids of the secrets and configs that a task references. */
 export function dependenciesOf(spec: TaskSpec | undefined): { secrets: string[]; configs: string[] } {
   const secrets = new Set<string>();
   const configs = new Set<string>();
@@ -39,7 +39,7 @@ export function dependenciesOf(spec: TaskSpec | undefined): { secrets: string[];
 const stateOf = (task: Task) => task.status?.state ?? TaskState.NEW;
 const isOver = (task: Task) => stateOf(task) > TaskState.RUNNING;
 
-/** True when the agent need not hear of the difference: it owns the status once it has accepted the task. */
+/** Whether the change is irrelevant to the agent, which owns the status once it has accepted the task. */
 function sameForAgent(a: Task, b: Task): boolean {
   if (a === b) return true;
   if (stateOf(b) <= TaskState.ASSIGNED && stateOf(a) !== stateOf(b)) return false;
@@ -58,18 +58,21 @@ export class AssignmentSet {
   readonly #mayBegin: (task: Task) => boolean;
   #tasks = new Map<string, Task>();
   /** Version of each secret and config the node has. */
-  #told = { secret: new Map<string, bigint>(), config: new Map<string, bigint>() };
+  #sent = { secret: new Map<string, bigint>(), config: new Map<string, bigint>() };
   /** Tasks that use a secret or config. */
   #users = { secret: new Map<string, Set<string>>(), config: new Map<string, Set<string>>() };
   #results = 0;
 
-  /** `mayBegin`: whether the node can be given a task of which it does not know yet; if not, it is asked for again later. */
+  /**
+   * `mayBegin` decides whether a new task can be sent to the node yet. If not, the caller must offer the task again
+   * later.
+   */
   constructor(nodeId: string, mayBegin: (task: Task) => boolean = () => true) {
     this.#nodeId = nodeId;
     this.#mayBegin = mayBegin;
   }
 
-  /** The first message: everything. */
+  /** The first message, which contains all assignments. */
   complete(store: Reader): AssignmentsMessage {
     const changes = this.#changes(
       store,
@@ -78,16 +81,16 @@ export class AssignmentSet {
     return this.#message(AssignmentsMessage_Type.COMPLETE, changes);
   }
 
-  /** The next message, given what may have changed; undefined when the node need not know. */
+  /** The next incremental message for these possibly changed objects. Undefined if nothing relevant changed. */
   next(store: Reader, taskIds: Iterable<string>, dependencyIds: Iterable<[Dependency, string]>) {
     const changes = this.#changes(store, taskIds);
     for (const [kind, id] of dependencyIds) {
-      if (this.#users[kind].has(id)) changes.push(...this.#tell(store, kind, id));
+      if (this.#users[kind].has(id)) changes.push(...this.#sendDependency(store, kind, id));
     }
     return changes.length === 0 ? undefined : this.#message(AssignmentsMessage_Type.INCREMENTAL, changes);
   }
 
-  /** The last message, to a node that was taken out of the swarm while it lives: it is to end all it was given. */
+  /** The final message for a node that was removed while connected. It removes all assignments. */
   farewell(): AssignmentsMessage | undefined {
     const tasks = [...this.#tasks.values()];
     this.#tasks.clear();
@@ -104,36 +107,36 @@ export class AssignmentSet {
     return create(AssignmentsMessageSchema, { type, changes, appliesTo, resultsIn: String(++this.#results) });
   }
 
-  /** What a task gives up is taken back last: another one may have come to need it in the same message. */
+  /** Dependencies are released last, because another task in the same message may need them. */
   #changes(store: Reader, taskIds: Iterable<string>): AssignmentChange[] {
     const left: Task[] = [];
     const changes = [...taskIds].flatMap((id) => this.#task(store, id, left));
     return [...changes, ...left.flatMap((task) => this.#release(task))];
   }
 
-  /** Puts into `left` what the node knew of a task that needs nothing any more. */
+  /** Appends to `left` the last sent version of a task that no longer needs its dependencies. */
   #task(store: Reader, id: string, left: Task[]): AssignmentChange[] {
-    const told = this.#tasks.get(id);
+    const sent = this.#tasks.get(id);
     const task = store.get("task", id);
     if (!task || task.nodeId !== this.#nodeId) {
-      if (!told) return [];
+      if (!sent) return [];
       this.#tasks.delete(id);
-      left.push(told);
+      left.push(sent);
       return [change(REMOVE, { case: "task", value: create(TaskSchema, { id }) })];
     }
     if (stateOf(task) < TaskState.ASSIGNED) return [];
-    if (!told && !this.#mayBegin(task)) return [];
+    if (!sent && !this.#mayBegin(task)) return [];
     this.#tasks.set(id, task);
     const changes: AssignmentChange[] = [];
     if (!isOver(task)) {
       const { secrets, configs } = dependenciesOf(task.spec);
       for (const secret of secrets) changes.push(...this.#use(store, "secret", secret, id));
       for (const config of configs) changes.push(...this.#use(store, "config", config, id));
-    } else if (told && !isOver(told)) {
-      left.push(told);
+    } else if (sent && !isOver(sent)) {
+      left.push(sent);
     }
-    if (!told || !sameForAgent(told, task)) {
-      const value = carriesIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task);
+    if (!sent || !sameForAgent(sent, task)) {
+      const value = supportsIpv6(store.get("node", this.#nodeId)) ? task : withoutIpv6(task);
       changes.push(change(UPDATE, { case: "task", value }));
     }
     return changes;
@@ -146,13 +149,13 @@ export class AssignmentSet {
       return [];
     }
     this.#users[kind].set(id, new Set([taskId]));
-    return this.#tell(store, kind, id);
+    return this.#sendDependency(store, kind, id);
   }
 
-  #tell(store: Reader, kind: Dependency, id: string): AssignmentChange[] {
+  #sendDependency(store: Reader, kind: Dependency, id: string): AssignmentChange[] {
     const object = store.get(kind, id);
-    if (!object || this.#told[kind].get(id) === versionOf(object)) return [];
-    this.#told[kind].set(id, versionOf(object));
+    if (!object || this.#sent[kind].get(id) === versionOf(object)) return [];
+    this.#sent[kind].set(id, versionOf(object));
     return [change(UPDATE, { case: kind, value: object } as Item)];
   }
 
@@ -163,7 +166,7 @@ export class AssignmentSet {
       users?.delete(task.id);
       if (!users || users.size > 0) return [];
       this.#users[kind].delete(id);
-      if (!this.#told[kind].delete(id)) return [];
+      if (!this.#sent[kind].delete(id)) return [];
       const value = kind === "secret" ? create(SecretSchema, { id }) : create(ConfigSchema, { id });
       return [change(REMOVE, { case: kind, value } as Item)];
     };
@@ -172,10 +175,10 @@ export class AssignmentSet {
 }
 
 /**
- * Docker's nodes carry no IPv6 on overlays and would give addresses of the network's IPv6 subnet to their own load
- * balancers, whoever has them already. Only ours are told of it.
+ * Only Skein nodes receive IPv6 configuration. Docker's nodes do not support IPv6 on overlays, and would assign
+ * addresses from the IPv6 subnet to their load balancers even if they are in use.
  */
-const carriesIpv6 = isSkeinNode;
+const supportsIpv6 = isSkeinNode;
 
 function withoutIpv6(task: Task): Task {
   if (!task.networks.some(({ network }) => network?.spec?.ipv6Enabled)) return task;

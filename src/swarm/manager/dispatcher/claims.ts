@@ -10,7 +10,7 @@ import { hostOfAddress } from "../../../base/net/host-port.ts";
 import { duplicateText } from "../../duplicates.ts";
 
 const PROOF_BEATS = 2;
-/** A holder without a heartbeat for this long is gone. */
+/** A holder that sends no heartbeat for this long is considered gone. */
 const silence = { minMs: 4_000, periods: 1.5 };
 /** Agents wait five seconds for their session; an undecided claimant retries. */
 const WAIT_MS = 3_500;
@@ -122,7 +122,7 @@ export class SessionClaims {
     return holder !== undefined && !holder.stream.aborted && !isLoopback(host) && holder.claimant.host !== host;
   }
 
-  /** The node is down or removed. */
+  /** Called when the node is down or removed. */
   release(nodeId: string): void {
     this.#holders.delete(nodeId);
   }

@@ -1,6 +1,6 @@
 /**
- * The dispatcher: gives each node its session (who it is, which managers there are, keys, root), listens to its
- * heartbeat, streams its assignments and takes its reports.
+ * The dispatcher serves the agents: it gives each node a session (its node object, the managers, network keys and root
+ * CA), receives its heartbeats, streams its assignments and accepts its status reports.
  */
 import { create, equals, toBinary } from "@bufbuild/protobuf";
 import {
@@ -34,25 +34,25 @@ import { NodeRecords } from "./node-records.ts";
 import { bounded, isKnown, StatusWriter } from "./status.ts";
 
 const MANAGER_WEIGHT = 10n;
-/** Assignments of a node follow each other at this distance: what changes meanwhile is told together. */
+/** The minimum interval between assignment messages to a node. Changes in between are batched. */
 const BATCH_MS = 20;
-/** For a node that was removed to hear that it is to end its tasks. */
-const FAREWELL_MS = 250;
+/** Time for a removed node to receive the removal of its tasks. */
+const REMOVAL_GRACE_MS = 250;
 const MIN_PERIOD_MS = 1_000;
 const ORPHAN_MS = 24 * 3_600_000;
-/** Bytes. A node with many plugins and labels tells a few thousand. */
+/** In bytes. A node with many plugins and labels sends a few thousand. */
 const MAX_DESCRIPTION = 128 << 10;
 
 export interface DispatcherOptions {
   readonly store: ObjectStore;
   readonly clusterId: string;
   readonly managerId: string;
-  /** Where this manager's own node is, for others: its agent calls from this very host. */
+  /** The advertised host of this manager's own node, whose agent connects locally. */
   readonly managerHost: string;
   readonly authority: Authorizer;
-  /** Gossip's opinion of a host: undefined where it has none. */
+  /** Whether gossip suspects a host; undefined if gossip does not know it. */
   readonly isSilent?: ((host: string) => boolean | undefined) | undefined;
-  /** Asks the kernel of a host whose engine is silent. */
+  /** Sends a TCP probe to a host whose daemon is unresponsive. */
   readonly knock?: ((host: string) => Promise<TcpProbeResult>) | undefined;
   readonly clock: Clock;
   readonly log: Logger;
@@ -63,7 +63,7 @@ export class Dispatcher {
   readonly #clusterId: string;
   readonly #managerId: string;
   readonly #managerHost: string;
-  readonly #authority: Authorizer;
+  readonly #authorizer: Authorizer;
   readonly #clock: Clock;
   readonly #log: Logger;
   readonly #liveness: Heartbeats;
@@ -83,7 +83,7 @@ export class Dispatcher {
     this.#clusterId = clusterId;
     this.#managerId = managerId;
     this.#managerHost = managerHost;
-    this.#authority = authority;
+    this.#authorizer = authority;
     this.#clock = clock;
     this.#log = log;
     this.#statuses = new StatusWriter(store, managerId, clock, log);
@@ -122,7 +122,7 @@ export class Dispatcher {
   }
 
   handlers(): Handlers<typeof DispatcherService> {
-    const nodeOf = (context: CallContext) => this.#authority.require(context, anyNode).cn;
+    const nodeOf = (context: CallContext) => this.#authorizer.require(context, anyNode).cn;
     return {
       session: (request, context) => this.#session(nodeOf(context), request, context),
       heartbeat: ({ sessionId }, context) => {
@@ -135,7 +135,7 @@ export class Dispatcher {
       updateTaskStatus: async ({ sessionId, updates }, context) => {
         const nodeId = nodeOf(context);
         this.#liveness.check(nodeId, sessionId);
-        const news = updates.flatMap(({ taskId, status: report }) => {
+        const changed = updates.flatMap(({ taskId, status: report }) => {
           const task = this.#store.view.get("task", taskId);
           if (!task || !report) return [];
           if (task.nodeId !== nodeId) {
@@ -143,7 +143,7 @@ export class Dispatcher {
           }
           return isKnown(task, report) ? [] : [{ taskId, report }];
         });
-        await Promise.all(news.map(({ taskId, report }) => this.#statuses.task(taskId, bounded(report))));
+        await Promise.all(changed.map(({ taskId, report }) => this.#statuses.task(taskId, bounded(report))));
         return {};
       },
       updateVolumeStatus: () => {
@@ -156,7 +156,7 @@ export class Dispatcher {
     };
   }
 
-  /** Tells every node that this manager goes, so that it looks for another or comes back soon. */
+  /** Disconnects all nodes, so that they switch to another manager or reconnect soon. */
   close(): void {
     this.#stopWatching();
     this.#closing.abort(new GrpcError(status.ABORTED, "node must disconnect"));
@@ -170,7 +170,7 @@ export class Dispatcher {
     return this.#store.view.get("cluster", this.#clusterId);
   }
 
-  /** After a start: nodes that were up get time to come back; those that were down are down since now. */
+  /** At startup, gives nodes that were up time to reconnect, and restarts the orphan timer of nodes that were down. */
   #expectNodes(): void {
     for (const node of this.#store.view.all("node")) {
       if (node.status?.state === NodeStatus_State.DOWN) {
@@ -185,15 +185,15 @@ export class Dispatcher {
     }
   }
 
-  /** The node says that it leaves the swarm: nobody needs to wait for it. */
+  /** Marks a node that is leaving the swarm as down without waiting for a heartbeat timeout. */
   left(nodeId: string, peer: string): void {
-    // A clone that has not been refused yet cannot sign the original off.
+    // A clone that has not been rejected yet must not mark the original as down.
     if (this.#claims.isHeldElsewhere(nodeId, peer)) return;
     this.#liveness.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not registered"));
     this.#lost(nodeId, "node went down or left the swarm");
   }
 
-  /** The host at `peer` stays out of the swarm because another one has its identity. */
+  /** Records that the host at `peer` was refused because another host has the same identity. */
   duplicate(nodeId: string, peer: string): void {
     const holder = this.#claims.holderOf(nodeId);
     if (holder) this.#records.duplicate(nodeId, holder.host, claimantOf(peer, undefined).host);
@@ -202,7 +202,7 @@ export class Dispatcher {
   #lost(nodeId: string, message: string): void {
     this.#claims.release(nodeId);
     if (!this.#store.view.get("node", nodeId)) return;
-    this.#log.warn("a node is lost", { node: nodeId, reason: message });
+    this.#log.warn("node is down", { node: nodeId, reason: message });
     void this.#statuses.node(nodeId, { state: NodeStatus_State.DOWN, message });
     this.#orphanLater(nodeId);
   }
@@ -214,7 +214,7 @@ export class Dispatcher {
       this.#clock.after(ORPHAN_MS, () => {
         this.#orphans.delete(nodeId);
         void this.#orphan(nodeId).catch((error) =>
-          this.#log.warn("the tasks of a lost node could not be marked as orphaned", { node: nodeId, error }),
+          this.#log.warn("failed to mark the tasks of a lost node as orphaned", { node: nodeId, error }),
         );
       }),
     );
@@ -234,7 +234,7 @@ export class Dispatcher {
     { description, instance, sessionId }: SessionRequest,
     context: CallContext,
   ): AsyncIterable<SessionMessage> {
-    // A node that comes back while this manager goes would have timers made that nobody stops.
+    // A session opened during shutdown would start timers that are never cancelled.
     if (this.#closing.signal.aborted) throw new GrpcError(status.UNAVAILABLE, "the dispatcher is stopped");
     if (!this.#store.view.get("node", nodeId)) throw new GrpcError(status.UNKNOWN, "node not found");
     if (description && toBinary(NodeDescriptionSchema, description).length > MAX_DESCRIPTION) {
@@ -251,11 +251,11 @@ export class Dispatcher {
     const addr = nodeId === this.#managerId ? this.#managerHost : hostOf(context.peer);
     const ready = this.#statuses.node(nodeId, { state: NodeStatus_State.READY, message: "", addr, description });
     await this.#liveness.excuse(nodeId, ready);
-    this.#log.info("a node has a session", { node: nodeId, addr });
+    this.#log.info("node session opened", { node: nodeId, addr });
     let last: SessionMessage | undefined;
     do {
       const message = this.#message(session);
-      // Removed: there is no more to say than what it is to end.
+      // The node was removed. Only the assignment stream has anything left to send.
       if (!message) continue;
       if (!last || !sameMessage(last, message)) {
         session.balancers.tell(message.node, this.#clock.steady());
@@ -287,14 +287,14 @@ export class Dispatcher {
     });
   }
 
-  /** The same object for all nodes until it changes. */
+  /** Cached, so that all sessions share one object until it changes. */
   #wireguardHosts(): WireguardHosts {
     const hosts = this.#wireguard ?? wireguardHosts(this.#store.view);
     this.#wireguard = hosts;
     return hosts;
   }
 
-  /** Keys of hosts came, changed or went. */
+  /** Notifies all sessions if the hosts' WireGuard keys changed. */
   #followWireguard(changes: StoreChange[]): void {
     const before = this.#wireguard;
     if (!before || !changes.some((change) => concernsWireguard(change, before))) return;
@@ -322,15 +322,15 @@ export class Dispatcher {
     };
     const set = new AssignmentSet(nodeId, mayBegin);
     try {
-      // Nothing may be missing in the first message: a node ends what it is not told.
+      // The first message must be complete: a node stops every task that it does not list.
       while (!this.#store.view.tasksOfNode(nodeId).every(mayBegin)) if (!(await feed.next(signal))) break;
       yield set.complete(this.#store.view);
-      let told = this.#clock.steady();
+      let sentAt = this.#clock.steady();
       while (await feed.next(signal)) {
-        const early = told + BATCH_MS - this.#clock.steady();
+        const early = sentAt + BATCH_MS - this.#clock.steady();
         if (early > 0) await sleep(this.#clock, early, signal).catch(() => {});
         if (signal.aborted) break;
-        told = this.#clock.steady();
+        sentAt = this.#clock.steady();
         const tasks = [...feed.tasks];
         const dependencies = [...feed.dependencies.values()];
         feed.tasks.clear();
@@ -345,7 +345,7 @@ export class Dispatcher {
     }
   }
 
-  /** Milliseconds until a node can be given a task. */
+  /** Milliseconds until a task can be sent to its node. */
   #waitFor(task: Task, { balancers, nodeId }: AgentSession): number {
     if (task.status?.state !== TaskState.ASSIGNED || isSkeinNode(this.#store.view.get("node", nodeId))) return 0;
     return balancers.waitFor(task, this.#clock.steady());
@@ -384,7 +384,7 @@ export class Dispatcher {
     }
   }
 
-  /** A node that was removed while it has a session is told to end its tasks; then the session ends. */
+  /** Sends a removed node the removal of its tasks, then closes its session. */
   #dismiss(nodeId: string): void {
     for (const feed of this.#assignmentFeeds.of(nodeId)) feed.mark();
     this.#orphans.get(nodeId)?.();
@@ -393,7 +393,7 @@ export class Dispatcher {
       this.#claims.release(nodeId);
       this.#liveness.forget(nodeId, new GrpcError(status.NOT_FOUND, "node not found"));
     };
-    this.#orphans.set(nodeId, this.#clock.after(FAREWELL_MS, forget));
+    this.#orphans.set(nodeId, this.#clock.after(REMOVAL_GRACE_MS, forget));
   }
 
   #markTask(nodeId: string, taskId: string): void {
@@ -408,12 +408,12 @@ export class Dispatcher {
   }
 }
 
-/** A node hears of a change of itself, the managers, the keys or the root; not of its own status. */
+/** Compares session messages, ignoring the node's own status, description and metadata. */
 function sameMessage(a: SessionMessage, b: SessionMessage): boolean {
   const stable = (node: Node | undefined) =>
     node ? { ...node, meta: undefined, status: undefined, description: undefined } : create(NodeSchema);
   if (!equals(NodeSchema, stable(a.node), stable(b.node))) return false;
-  // A thousand nodes with a thousand keys each are not compared key by key.
+  // Compare WireGuard hosts by reference: there may be a thousand sessions with a thousand keys each.
   const rest = (message: SessionMessage): SessionMessage => ({ ...message, node: undefined, wireguard: undefined });
   return a.wireguard === b.wireguard && equals(SessionMessageSchema, rest(a), rest(b));
 }

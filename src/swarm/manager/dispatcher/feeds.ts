@@ -1,6 +1,8 @@
-/** What the open streams to nodes wait for: a change that concerns their node, and what has changed meanwhile. */
+/**
+ * Change notification for the streams to nodes: each stream waits on a feed that accumulates the changes for its node.
+ */
 
-/** Of one stream. */
+/** The pending changes of one stream. */
 export class Feed implements Disposable {
   readonly tasks = new Set<string>();
   readonly dependencies = new Map<string, ["secret" | "config", string]>();
@@ -18,7 +20,7 @@ export class Feed implements Disposable {
     this.#wake?.();
   }
 
-  /** Resolves true after a mark, false when the signal ends the wait. */
+  /** Resolves to true after a `mark`, or to false when the signal is aborted. */
   next(signal: AbortSignal): Promise<boolean> {
     return new Promise((resolve) => {
       const finish = () => {
@@ -39,11 +41,11 @@ export class Feed implements Disposable {
   }
 }
 
-/** Of all streams of a kind, by node: one that comes back may have two for a moment. */
+/** The feeds of all streams of one kind, by node. A reconnecting node may briefly have two. */
 export class Feeds {
   readonly #byNode = new Map<string, Set<Feed>>();
 
-  /** For a stream that begins; disposed of when it ends. */
+  /** Opens a feed for a new stream. The caller disposes of it when the stream closes. */
   open(nodeId: string): Feed {
     const set = this.#byNode.get(nodeId) ?? new Set();
     this.#byNode.set(nodeId, set);

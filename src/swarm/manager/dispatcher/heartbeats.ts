@@ -8,7 +8,9 @@ import { type NodeEvidence, nodeTimeoutMs, shortestTimeoutMs } from "./node-time
 
 /** A node's next heartbeat is due within this many periods. */
 const DUE_PERIODS = 1.1;
-/** After this many periods every node that can reach this manager has sent a heartbeat since the silent one's was due. */
+/**
+ * After this many periods, every node that can reach this manager has sent a heartbeat since the missed one was due.
+ */
 const OTHERS_HEARD_PERIODS = 2.6;
 /** A timer that fires this late means that this process was stalled, and heartbeats may be waiting to be read. */
 const STALL_MS = 500;
@@ -16,7 +18,7 @@ const STALL_MS = 500;
 const LATE_BEATS = 3;
 const LATE_WINDOW_MS = 120_000;
 const LATE_PERIODS = 1.5;
-/** This host's node is lost with this manager or not at all, and each beat is 2 ms of an idle daemon's time. */
+/** The local node fails only together with this manager, and each heartbeat costs an idle daemon 2 ms of CPU time. */
 export const OWN_PERIOD_MS = 5_000;
 const RATE_LIMIT = 3;
 const RATE_WINDOW_MS = 8_000;
@@ -25,7 +27,7 @@ const JITTER_MS = 500;
 export interface AgentSession {
   readonly nodeId: string;
   readonly id: string;
-  /** Aborted when another session takes its place or the node is lost. */
+  /** Aborted when another session replaces this one or the node is lost. */
   readonly ended: AbortController;
   readonly balancers: SentLbAttachments;
 }
@@ -35,41 +37,46 @@ export class Heartbeats {
   readonly #periodMs: () => number;
   readonly #onLost: (nodeId: string, message: string) => void;
   readonly #isSilent: (nodeId: string) => boolean | undefined;
-  readonly #knock: ((nodeId: string) => Promise<TcpProbeResult>) | undefined;
+  readonly #probe: ((nodeId: string) => Promise<TcpProbeResult>) | undefined;
   readonly #ownId: string | undefined;
-  /** When each of the other hosts' nodes was last heard. */
-  readonly #heard = new Map<string, number>();
+  /** The time of each remote node's last heartbeat. */
+  readonly #lastSeen = new Map<string, number>();
   /** When each node's latest late heartbeats arrived. */
   readonly #lateBeats = new Map<string, number[]>();
   readonly #sessions = new Map<string, AgentSession>();
   readonly #timers = new Map<string, () => void>();
   readonly #registrations = new Map<string, number[]>();
-  /** How many calls of a node wait for this manager. */
+  /** The number of each node's calls that are blocked on this manager. */
   readonly #excused = new Map<string, number>();
 
-  /** `isSilent`: gossip's opinion of a node; undefined where it has none. `knock`: asks its host's kernel. `ownId`: this host's node. */
+  /**
+   * `isSilent` returns whether gossip suspects a node, or undefined if it does not know it. `probe` sends a TCP probe
+   * to its host. `ownId` is the local node.
+   */
   constructor(
     clock: Clock,
     periodMs: () => number,
     onLost: (nodeId: string, message: string) => void,
     isSilent: (nodeId: string) => boolean | undefined = () => undefined,
-    knock?: (nodeId: string) => Promise<TcpProbeResult>,
+    probe?: (nodeId: string) => Promise<TcpProbeResult>,
     ownId?: string,
   ) {
     this.#clock = clock;
     this.#periodMs = periodMs;
     this.#onLost = onLost;
     this.#isSilent = isSilent;
-    this.#knock = knock;
+    this.#probe = probe;
     this.#ownId = ownId;
   }
 
-  /** The node was known before this manager started: give it time to find us. */
+  /** Gives a node that was known before this manager started time to reconnect. */
   expect(nodeId: string): void {
     this.#arm(nodeId);
   }
 
-  /** A new session, which ends the node's former one. Throws UNAVAILABLE past three in eight seconds. */
+  /**
+   * Opens a new session and invalidates the node's previous one. Throws UNAVAILABLE after three within eight seconds.
+   */
   register(nodeId: string): AgentSession {
     const now = this.#clock.steady();
     const recent = (this.#registrations.get(nodeId) ?? []).filter((at) => now - at < RATE_WINDOW_MS);
@@ -84,7 +91,7 @@ export class Heartbeats {
     return session;
   }
 
-  /** The node's session with this id; throws as the protocol wants. */
+  /** Returns the node's session with this id, or throws SwarmKit's error. */
   check(nodeId: string, sessionId: string): AgentSession {
     const session = this.#sessions.get(nodeId);
     if (!session) throw new GrpcError(status.NOT_FOUND, "node not registered");
@@ -97,19 +104,22 @@ export class Heartbeats {
     return session && session.id === sessionId ? session : undefined;
   }
 
-  /** A beat; returns after how many milliseconds the next one is wanted. */
+  /** Records a heartbeat. Returns the milliseconds until the next one, with jitter. */
   beat(nodeId: string, sessionId: string): number {
     this.check(nodeId, sessionId);
     const period = this.#periodOf(nodeId);
     const now = this.#clock.steady();
-    if (now - (this.#heard.get(nodeId) ?? now) > period * LATE_PERIODS) {
+    if (now - (this.#lastSeen.get(nodeId) ?? now) > period * LATE_PERIODS) {
       this.#lateBeats.set(nodeId, [...(this.#lateBeats.get(nodeId) ?? []), now].slice(-LATE_BEATS));
     }
     this.#arm(nodeId);
     return period + (Math.random() * 2 - 1) * Math.min(JITTER_MS, period / 10);
   }
 
-  /** A node cannot beat before it is told its session. While that waits for a slow store, its silence does not count. */
+  /**
+   * Suspends the node's timeout until `until` settles. A node cannot send heartbeats while its session is waiting for a
+   * slow store.
+   */
   async excuse(nodeId: string, until: Promise<void>): Promise<void> {
     this.#excused.set(nodeId, (this.#excused.get(nodeId) ?? 0) + 1);
     try {
@@ -122,12 +132,12 @@ export class Heartbeats {
     }
   }
 
-  /** Ends the node's session, if it has one. */
+  /** Closes the node's session, if any, and cancels its timer. */
   forget(nodeId: string, reason: GrpcError): void {
     this.#timers.get(nodeId)?.();
     this.#timers.delete(nodeId);
     this.#registrations.delete(nodeId);
-    this.#heard.delete(nodeId);
+    this.#lastSeen.delete(nodeId);
     this.#lateBeats.delete(nodeId);
     this.#sessions.get(nodeId)?.ended.abort(reason);
     this.#sessions.delete(nodeId);
@@ -145,11 +155,11 @@ export class Heartbeats {
     return Math.max(this.#periodMs(), nodeId === this.#ownId ? OWN_PERIOD_MS : 0);
   }
 
-  /** One alone proves nothing either way. */
+  /** Whether most nodes have missed a heartbeat. A single node is not enough evidence. */
   #areMostSilent(since: number): boolean {
     let silent = 0;
-    for (const at of this.#heard.values()) if (at <= since) silent++;
-    return silent > 1 && 2 * silent > this.#heard.size;
+    for (const at of this.#lastSeen.values()) if (at <= since) silent++;
+    return silent > 1 && 2 * silent > this.#lastSeen.size;
   }
 
   #isOverloaded(nodeId: string): boolean {
@@ -161,7 +171,7 @@ export class Heartbeats {
   #arm(nodeId: string): void {
     const periodMs = this.#periodOf(nodeId);
     let since = this.#clock.steady();
-    if (nodeId !== this.#ownId) this.#heard.set(nodeId, since);
+    if (nodeId !== this.#ownId) this.#lastSeen.set(nodeId, since);
     const silentMs = () => this.#clock.steady() - since;
     const evidence: { -readonly [K in keyof NodeEvidence]: NodeEvidence[K] } = {
       periodMs,
@@ -187,15 +197,15 @@ export class Heartbeats {
       const isAmongMost = this.#areMostSilent(since + periodMs * DUE_PERIODS);
       evidence.isOwnViewUnreliable ||= isAmongMost && silentMs() >= periodMs * OTHERS_HEARD_PERIODS;
       evidence.isSuspected = this.#isSilent(nodeId);
-      if (this.#knock && silentMs() >= nodeTimeoutMs(evidence)) {
+      if (this.#probe && silentMs() >= nodeTimeoutMs(evidence)) {
         const timer = this.#timers.get(nodeId);
-        evidence.probe = await this.#knock(nodeId);
+        evidence.probe = await this.#probe(nodeId);
         // A heartbeat arrived meanwhile, or the node was removed.
         if (this.#timers.get(nodeId) !== timer) return;
       }
       const leftMs = nodeTimeoutMs(evidence) - silentMs();
       if (leftMs > 0) schedule(Math.min(leftMs, periodMs / 4));
-      else if (this.#knock && isAmongMost && !evidence.isOwnViewUnreliable) schedule(periodMs / 10);
+      else if (this.#probe && isAmongMost && !evidence.isOwnViewUnreliable) schedule(periodMs / 10);
       else this.#expire(nodeId, evidence);
     };
     schedule(shortestTimeoutMs(evidence));

@@ -1,4 +1,7 @@
-/** What sessions change in a node's object besides its state: the notice of a duplicate, and a manager's address. */
+/**
+ * Updates to a node object that sessions cause, other than its state: the duplicate-identity notice and a manager's
+ * address.
+ */
 import { isIP } from "node:net";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
@@ -37,7 +40,10 @@ export class NodeRecords {
     this.#setMessage(nodeId, text);
   }
 
-  /** `addr` is what the holder of the node's session advertises. The leader's own is written by the membership keeper. */
+  /**
+   * `addr` is the address that the session's holder advertises. The membership reconciler writes the leader's own
+   * address.
+   */
   managerAddress(nodeId: string, addr: string): void {
     this.#change(nodeId, (node) => {
       const { managerStatus } = node;

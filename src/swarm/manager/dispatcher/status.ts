@@ -18,7 +18,7 @@ import type { ObjectStore } from "../../store/store.ts";
 import type { Transaction } from "../../store/transaction.ts";
 import { ReconcileLoop } from "../loop.ts";
 
-/** Reports are held back this long, so that many share a commit. */
+/** Reports are debounced for this long, so that many share a commit. */
 const HOLD_MS = 1;
 
 interface NodeReport {
@@ -33,7 +33,7 @@ interface Waiting<T> {
   readonly done: (() => void)[];
 }
 
-/** The newest report of each id, until it is written. */
+/** Buffers the newest report for each id until it is written. */
 class Reports<T> {
   readonly #write: (reports: [string, T][]) => Promise<void>;
   readonly #loop: ReconcileLoop;
@@ -48,7 +48,7 @@ class Reports<T> {
     this.#loop.close();
   }
 
-  /** Resolves when it is written, or was found to be old. */
+  /** Resolves when the report has been written or discarded as stale. */
   add(id: string, report: T): Promise<void> {
     return new Promise((resolve) => {
       this.#hold(id, { report, done: [resolve] }, true);
@@ -83,8 +83,9 @@ export class StatusWriter {
   readonly #tasks: Reports<TaskStatus>;
 
   constructor(store: ObjectStore, managerId: string, clock: Clock, log: Logger) {
-    // Nodes wait for their session and give up after seconds: they do not queue behind thousands of tasks.
-    this.#nodes = new Reports("reports of nodes", clock, log, (reports) => {
+    // Node reports have their own queue: agents time out within seconds, and must not wait behind thousands of task
+    // reports.
+    this.#nodes = new Reports("node status update", clock, log, (reports) => {
       const write = (tx: Transaction, [id, report]: [string, NodeReport]) => {
         const node = tx.get("node", id);
         const told = node && withReport(node, report);
@@ -92,7 +93,7 @@ export class StatusWriter {
       };
       return store.batch(reports, write, true);
     });
-    this.#tasks = new Reports("reports of tasks", clock, log, (reports) =>
+    this.#tasks = new Reports("task status update", clock, log, (reports) =>
       store.batch(reports, (tx, [id, report]) => {
         const task = tx.get("task", id);
         if (!task || report.state < (task.status?.state ?? TaskState.NEW) || isKnown(task, report)) return;
@@ -112,17 +113,19 @@ export class StatusWriter {
     return this.#nodes.add(nodeId, report);
   }
 
-  /** Resolves when the task's status is in the store, or was found to be old. */
+  /** Resolves when the task's status has been written or discarded as stale. */
   task(taskId: string, status: TaskStatus): Promise<void> {
     return this.#tasks.add(taskId, status);
   }
 }
 
-/** Bytes of a report that are kept whole, and characters of its texts that are when it is larger. */
+/**
+ * Reports up to `MAX_REPORT` bytes are stored whole. In larger ones the texts are truncated to `MAX_TEXT` characters.
+ */
 const MAX_REPORT = 32 << 10;
 const MAX_TEXT = 4096;
 
-/** What is kept of a report: every report is replicated and stays in the history. */
+/** Limits the size of a report, since every report is replicated and stays in the history. */
 export function bounded(report: TaskStatus): TaskStatus {
   if (toBinary(TaskStatusSchema, report).length <= MAX_REPORT) return report;
   const { err, message, state, timestamp } = report;
@@ -132,17 +135,17 @@ export function bounded(report: TaskStatus): TaskStatus {
   });
 }
 
-/** Whether a report says nothing that the store does not: nodes tell all again to each new leader. */
+/** Whether the store already has this status. Nodes resend all statuses to each new leader. */
 export function isKnown({ status }: Task, report: TaskStatus): boolean {
   if (!status?.appliedAt || status.state !== report.state) return false;
   const applied = { ...report, appliedBy: status.appliedBy, appliedAt: status.appliedAt };
   return equals(TaskStatusSchema, applied, status);
 }
 
-/** Undefined where that is nothing new: a node that asks again for its session would keep a slow store busy. */
+/** Returns undefined if nothing changes, so that a node that retries its session does not add load to a slow store. */
 function withReport(node: Node, { state, message, addr, description }: NodeReport): Node | undefined {
   const status = create(NodeStatusSchema, { state, message, addr: addr ?? node.status?.addr ?? "" });
-  // Others compare it by reference.
+  // Reuse an equal description, because other components compare it by reference.
   const told = description && node.description && equals(NodeDescriptionSchema, description, node.description);
   if ((told || !description) && node.status && equals(NodeStatusSchema, status, node.status)) return undefined;
   return { ...node, status, description: told ? node.description : (description ?? node.description) };

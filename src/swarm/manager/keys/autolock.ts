@@ -1,4 +1,4 @@
-/** The key that unlocks the managers: in the store, where every manager learns it, and with the users. */
+/** The autolock key that unlocks the managers. Users hold a copy, and every manager reads it from the store. */
 import { randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import type { Cluster } from "#proto/docker/swarmkit/objects_pb.js";
@@ -8,7 +8,7 @@ import { KEY_BYTES } from "../../ca/encryption-at-rest.ts";
 
 const SUBSYSTEM = "manager";
 
-/** The cluster's unlock keys under this spec: none, the one there is, or a new one. */
+/** The cluster's unlock keys under this spec: none, the existing key, or a new one. */
 export function unlockKeysFor(spec: ClusterSpec, present: readonly EncryptionKey[], rotate: boolean): EncryptionKey[] {
   if (!spec.encryptionConfig?.autoLockManagers) return [];
   const own = present.filter(({ subsystem }) => subsystem === SUBSYSTEM);
@@ -16,13 +16,13 @@ export function unlockKeysFor(spec: ClusterSpec, present: readonly EncryptionKey
   return [create(EncryptionKeySchema, { subsystem: SUBSYSTEM, key: randomBytes(KEY_BYTES) })];
 }
 
-/** Whether `unlockKeysFor` makes a new one. */
+/** Whether `unlockKeysFor` would generate a new key. */
 export function generatesUnlockKey(spec: ClusterSpec, { unlockKeys }: Cluster, rotate: boolean): boolean {
   if (!spec.encryptionConfig?.autoLockManagers) return false;
   return rotate || !unlockKeys.some(({ subsystem }) => subsystem === SUBSYSTEM);
 }
 
-/** With what this cluster's managers are to be locked; undefined when they are not. */
+/** The key that locks this cluster's managers; undefined if autolock is off. */
 export function unlockKeyOf(cluster: Cluster | undefined): Uint8Array | undefined {
   if (!cluster?.spec?.encryptionConfig?.autoLockManagers) return undefined;
   return cluster.unlockKeys.find(({ subsystem }) => subsystem === SUBSYSTEM)?.key;

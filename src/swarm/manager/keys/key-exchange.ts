@@ -1,7 +1,4 @@
-/**
- * How data keys come from one manager to another: only in calls between managers, whose certificates both sides check, and
- * never through the store.
- */
+/** Transfers data keys between managers. Keys travel only over mutual TLS between managers, never through the store. */
 import { type DataKey as Message, DataKeys as Service } from "#proto/skein/swarm/managers_pb.js";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 import { messageOf, unavailable } from "../../../base/errors.ts";
@@ -15,21 +12,21 @@ import type { KeyringResponse } from "../../store/keyring.ts";
 import { type Authorizer, managersOnly } from "../server/auth.ts";
 
 const CALL_MS = 2_000;
-const ASK_AGAIN_MS = 500;
+const RETRY_INTERVAL_MS = 500;
 const MAX_KEYS = 64;
 
-/** What a manager brought; throws INVALID_ARGUMENT for what are no keys. */
+/** Validates keys received from a manager. Throws INVALID_ARGUMENT if they are malformed. */
 export function receivedKeys(keys: readonly Message[]): DataKey[] {
   if (keys.length > MAX_KEYS || keys.some(({ key }) => key.length !== KEY_BYTES)) {
-    throw new GrpcError(status.INVALID_ARGUMENT, "these are no data keys");
+    throw new GrpcError(status.INVALID_ARGUMENT, "invalid data keys");
   }
   return keys.map(({ generation, key }) => ({ generation, key }));
 }
 
-/** `open`: this manager has its store open, and with that knows which managers were removed. */
-export function keyHandlers(keys: DataKeys, authority: Authorizer, open: () => boolean): Handlers<typeof Service> {
+/** `open` returns whether this manager's store is open, and so whether it knows which managers were removed. */
+export function keyHandlers(keys: DataKeys, authorizer: Authorizer, open: () => boolean): Handlers<typeof Service> {
   const check = (context: Parameters<Authorizer["require"]>[0]) => {
-    authority.require(context, managersOnly);
+    authorizer.require(context, managersOnly);
     if (!open()) throw new GrpcError(status.UNAVAILABLE, "this manager's store is not open yet");
   };
   return {
@@ -48,7 +45,7 @@ export function keyHandlers(keys: DataKeys, authority: Authorizer, open: () => b
 
 export type Connect = (addr: string) => Channel;
 
-/** Brings a manager a new key. */
+/** Sends a new key to a manager. */
 export async function pushKey(connect: Connect, addr: string, key: DataKey, log: Logger): Promise<KeyringResponse> {
   const channel = connect(addr);
   try {
@@ -56,7 +53,10 @@ export async function pushKey(connect: Connect, addr: string, key: DataKey, log:
     return "kept";
   } catch (error) {
     if (grpcCodeOf(error) === status.UNIMPLEMENTED) return "older";
-    log.warn("a manager did not take the new data key: it has to ask for it later", { manager: addr, error });
+    log.warn("failed to send the new data key to a manager; it will have to request it later", {
+      manager: addr,
+      error,
+    });
     return "away";
   } finally {
     channel.close();
@@ -66,14 +66,14 @@ export async function pushKey(connect: Connect, addr: string, key: DataKey, log:
 export interface KeyRequestOptions {
   /** The other managers, "host:port". */
   readonly others: () => readonly string[];
-  /** Nobody else will come: one round of questions is all there is. */
+  /** Whether no other manager can be expected, in which case only one round of requests is made. */
   readonly alone: () => boolean;
   readonly connect: Connect;
   readonly clock: Clock;
   readonly log: Logger;
 }
 
-/** Asks one manager after the other until one tells the key with this name. */
+/** Queries the other managers in turn until one returns the key with this id. */
 export async function requestKey(options: KeyRequestOptions, id: string, signal: AbortSignal): Promise<DataKey[]> {
   const { alone, clock, connect, log, others } = options;
   for (;;) {
@@ -82,8 +82,8 @@ export async function requestKey(options: KeyRequestOptions, id: string, signal:
       signal.throwIfAborted();
       const channel = connect(addr);
       try {
-        const told = receivedKeys((await channel.client(Service).tell({}, { timeoutMs: CALL_MS, signal })).keys);
-        if (told.some(({ key }) => keyId(key) === id)) return told;
+        const received = receivedKeys((await channel.client(Service).tell({}, { timeoutMs: CALL_MS, signal })).keys);
+        if (received.some(({ key }) => keyId(key) === id)) return received;
         why.push(`${addr}: does not have it`);
       } catch (error) {
         why.push(`${addr}: ${messageOf(error)}`);
@@ -92,7 +92,7 @@ export async function requestKey(options: KeyRequestOptions, id: string, signal:
       }
     }
     if (alone()) throw unavailable("the swarm store is encrypted under a data key that this manager does not have");
-    log.warn("the data key of the swarm store is not here, asking the other managers", { why: why.join("; ") });
-    await sleep(clock, ASK_AGAIN_MS, signal);
+    log.warn("the swarm store's data key is missing; requesting it from the other managers", { why: why.join("; ") });
+    await sleep(clock, RETRY_INTERVAL_MS, signal);
   }
 }

@@ -1,6 +1,6 @@
 /**
- * After the data key changed: takes what was encrypted under former keys out of this manager's own database, then forgets
- * the keys. Each manager does it for itself, one after another; the former keys on disk tell that it is still to be done.
+ * After a data key rotation, purges ciphertext under old keys from this manager's etcd database and then deletes those
+ * keys. The managers do this one at a time. Old keys on disk mark the purge as pending.
  */
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
@@ -9,14 +9,17 @@ import type { EtcdClient } from "../../store/etcd/client.ts";
 import { purgeHistory } from "../../store/etcd/reencrypt.ts";
 import { ReconcileLoop } from "../loop.ts";
 
-/** Between two managers: longer than a database of usual size is silent, so that the others keep the quorum. */
-const APART_MS = 1_000;
+/**
+ * The delay between managers. It exceeds the time for which a typical database is blocked, so the others retain a
+ * quorum.
+ */
+const STAGGER_MS = 1_000;
 
 export interface KeyPurgeOptions {
   readonly keys: DataKeys;
   readonly client: () => EtcdClient;
   readonly nodeId: string;
-  /** This manager's place among all. */
+  /** This manager's index among all managers. */
   readonly turn: () => number;
   readonly clock: Clock;
   readonly log: Logger;
@@ -32,7 +35,7 @@ export class KeyPurge {
     this.#options = options;
     const { clock, keys, log } = options;
     this.#loop = new ReconcileLoop({
-      name: "forgetting data keys",
+      name: "data key purge",
       clock,
       log,
       debounceMs: 0,
@@ -43,14 +46,14 @@ export class KeyPurge {
   }
 
   close(): void {
-    this.#closing.abort(new Error("the manager stops"));
+    this.#closing.abort(new Error("the manager is stopping"));
     this.#stopFollowing();
     this.#loop.close();
   }
 
   #mark(): void {
     const { keys, turn } = this.#options;
-    if (keys.unneeded.length > 0) this.#loop.markIn(turn() * APART_MS);
+    if (keys.unneeded.length > 0) this.#loop.markIn(turn() * STAGGER_MS);
   }
 
   async #purge(): Promise<void> {
@@ -58,8 +61,8 @@ export class KeyPurge {
     const { unneeded } = keys;
     if (unneeded.length === 0) return;
     await purgeHistory(client, nodeId, this.#closing.signal);
-    // A key that is needed no more is never needed again.
+    // A key that is unneeded never becomes needed again.
     keys.forget(unneeded);
-    log.info("former data keys are forgotten", { generations: unneeded.map(({ generation }) => generation).join() });
+    log.info("deleted old data keys", { generations: unneeded.map(({ generation }) => generation).join() });
   }
 }

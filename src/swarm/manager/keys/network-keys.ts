@@ -1,6 +1,6 @@
 /**
- * Network keys: for gossip and for IPsec a ring of three AES-128 keys each. Senders use the middle one, receivers take
- * all three, so a rotation loses nothing while nodes are at most one rotation apart.
+ * Network encryption keys: one ring of three AES-128 keys each for gossip and IPsec. Senders use the middle key and
+ * receivers accept all three, so no traffic is lost while nodes are at most one rotation apart.
  */
 
 import { randomBytes, randomInt } from "node:crypto";
@@ -29,7 +29,7 @@ function newKey(subsystem: string, clock: bigint, random: (size: number) => Uint
   return create(EncryptionKeySchema, { subsystem, key: random(KEY_BYTES), lamportTime: clock });
 }
 
-/** The first ring of a cluster. */
+/** Generates a cluster's initial ring. */
 export function firstKeys(random: (size: number) => Uint8Array = randomBytes, start = randomInt(65536)): KeyRing {
   let clock = BigInt(start);
   const keys = subsystems.flatMap((subsystem) =>
@@ -53,14 +53,17 @@ export function rotateKeys(ring: KeyRing, random: (size: number) => Uint8Array =
 }
 
 /**
- * A node that leaves for good takes the ring along, with which it could read encrypted networks: so many rotations and none
- * of its keys counts. Without such networks the others' patience with a manager that is away is worth more.
+ * The rotations needed after a node is removed. The node still has the ring and could decrypt encrypted networks, so
+ * all of its keys are rotated out. Without such networks, it is more valuable to stay compatible with a manager that is
+ * down.
  */
 export function rotationsDue(cluster: Cluster, networks: readonly Network[]): number {
   return networks.some(({ spec }) => encryptionOf(spec)) ? RING : cluster.keyRotationsDue;
 }
 
-/** Rotates every twelve hours, counted from the manager's start, as SwarmKit's leader does, and where rotations are due. */
+/**
+ * Rotates the keys every twelve hours from the start of leadership, like SwarmKit, and sooner while rotations are due.
+ */
 export class KeyManager {
   readonly #store: ObjectStore;
   readonly #clusterId: string;
@@ -83,7 +86,7 @@ export class KeyManager {
     this.#next();
   }
 
-  /** Nodes must see each ring: they are told at once, and may be a moment late. */
+  /** Rotations are spaced out because every node must see each ring, and delivery may be delayed. */
   #waitMs(): number {
     const due = (this.#store.view.get("cluster", this.#clusterId)?.keyRotationsDue ?? 0) > 0;
     return this.#rotatedAt + (due ? SOON_MS : ROTATION_MS) - this.#clock.steady();

@@ -1,4 +1,4 @@
-/** Where the managers are: from the store, and on disk for the time before the store can be read. */
+/** The managers' addresses. They come from the store and are cached on disk for use before the store can be read. */
 import { join } from "node:path";
 import * as z from "zod";
 import { readFileIfAny, writeFileAtomic } from "../../../base/storage/file.ts";
@@ -6,7 +6,7 @@ import type { Reader } from "../../store/memory.ts";
 
 const schema = z.record(z.string(), z.string());
 
-/** None where there is no such file, or a damaged one: the store tells them again. */
+/** A missing or damaged file counts as empty; the store will supply the addresses again. */
 function readAddresses(path: string): Record<string, string> {
   try {
     return schema.parse(JSON.parse(readFileIfAny(path) ?? "{}"));
@@ -24,20 +24,22 @@ export class AddressBook {
     this.#addresses = readAddresses(this.#path);
   }
 
-  /** False while the disk has no room: then it is tried with each look at the store, and the addresses are used all the same. */
+  /**
+   * False after a failed write (disk full). The write is retried on each update, and the addresses are used meanwhile.
+   */
   #saved = true;
 
-  /** "host:port" of a node's manager. */
+  /** The "host:port" of a manager. */
   addrOf(nodeId: string): string | undefined {
     return this.#addresses[nodeId];
   }
 
-  /** The managers' nodes. */
+  /** The managers' node ids. */
   get nodes(): string[] {
     return Object.keys(this.#addresses);
   }
 
-  /** True when that is something new. */
+  /** Returns true if the addresses changed or had not been saved yet. */
   set(addresses: Record<string, string>): boolean {
     const next = Object.fromEntries(Object.entries(addresses).sort(([a], [b]) => (a < b ? -1 : 1)));
     const text = JSON.stringify(next);
@@ -52,7 +54,7 @@ export class AddressBook {
     return true;
   }
 
-  /** Takes over what the store says; a store that knows no manager yet is not believed. */
+  /** Copies the addresses from the store, unless the store lists no manager yet. */
   follow(view: Reader): boolean {
     const known = view
       .all("node")

@@ -1,6 +1,5 @@
 /**
- * What users ask of any manager: it reads its own copy of the store; what has to be written, and logs, the one that leads
- * does, wherever it is.
+ * The control API as served by any manager. Reads use the local copy of the store; writes and logs go to the leader.
  */
 import type { Duplex } from "node:stream";
 import { type LogMessage, Logs } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -34,7 +33,7 @@ export interface ControlProxyOptions extends ReadBarrierOptions {
   readonly link: LeaderLink;
   readonly standing: Pick<LeaderWatch, "look">;
   readonly upkeep: Pick<StoreMaintenance, "refusal" | "warning">;
-  /** What is wrong with other managers. */
+  /** The faults of other managers. */
   readonly faults: () => string[];
   readonly clock: Clock;
 }
@@ -46,10 +45,10 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
     (Object.keys(forwarded) as (keyof typeof forwarded)[]).map((name) => [
       name,
       async (...given: never[]) => {
-        // What is there can be changed and removed, or nobody could make room.
+        // Updates and removals stay possible in a full store; otherwise users could not free space.
         const full = name.startsWith("create") ? options.upkeep.refusal : undefined;
         if (full) throw full;
-        const here = await whoWrites(options);
+        const here = await localWriter(options);
         const act = (here ?? forwarded)[name] as (...given: never[]) => Promise<unknown>;
         return act(...given);
       },
@@ -61,14 +60,14 @@ export function createControlProxy(options: ControlProxyOptions): ControlApi {
     catchUp: (signal) => readBarrier(options, signal),
     isLeader: () => options.lead.reign !== undefined,
     warnings: () => [options.upkeep.warning ?? [], options.faults().map((fault) => `WARNING: ${fault}`)].flat(),
-    logs: (selector, wanted, signal) => logs(options, selector, wanted, signal),
+    logs: (selector, logOptions, signal) => logs(options, selector, logOptions, signal),
     connect: (nodeId, signal) => connect(options, nodeId, signal),
   };
 }
 
 function createReads({ clock, clusterId, store }: ControlProxyOptions): ControlApi {
-  const nobody = { caller: () => undefined, require: () => ({ cn: "", ou: "", o: "" }), isDemoted: () => false };
-  const unused = new LogBroker(store, nobody, clock);
+  const anonymous = { caller: () => undefined, require: () => ({ cn: "", ou: "", o: "" }), isDemoted: () => false };
+  const unused = new LogBroker(store, anonymous, clock);
   unused.close();
   return createControl({
     ...{ store, clusterId, clock },
@@ -82,9 +81,10 @@ function createReads({ clock, clusterId, store }: ControlProxyOptions): ControlA
   });
 }
 
-/** Waits for a leader to be there; throws Docker's words when there is none for too long. */
+/** Waits for a leader. Throws Docker's error if there has been none for too long. */
 async function awaitLeader({ lead, link, looks, refusal, standing }: ControlProxyOptions): Promise<void> {
-  // One that is frozen or cut off keeps its connections: what is sent to it after its successor is known would be lost.
+  // Refresh first: a frozen or partitioned leader keeps its connections open, so requests sent to it after an election
+  // would be lost.
   if (!lead.reign) await standing.look();
   for (;;) {
     if (lead.reign || (await link.answering())) return;
@@ -94,8 +94,8 @@ async function awaitLeader({ lead, link, looks, refusal, standing }: ControlProx
   }
 }
 
-/** This manager's own control when a quorum says that it leads; undefined when another does. */
-async function whoWrites(options: ControlProxyOptions): Promise<ControlApi | undefined> {
+/** Returns the local control API if a quorum confirms this manager as leader, or undefined if another manager leads. */
+async function localWriter(options: ControlProxyOptions): Promise<ControlApi | undefined> {
   const { lead, looks } = options;
   for (;;) {
     await awaitLeader(options);
@@ -135,7 +135,10 @@ function isLeaderLost(error: unknown): boolean {
   return code === status.UNAVAILABLE || code === status.CANCELLED || code === status.DEADLINE_EXCEEDED;
 }
 
-/** A manager that is demoted or cut off just then never hears of what the leader has done for it. */
+/**
+ * Waits until the local store has the leader's write. A manager that is demoted or partitioned at that moment never
+ * gets it.
+ */
 async function seen({ clock, store }: ControlProxyOptions, revision: bigint): Promise<void> {
   using limit = timeLimit(clock, WRITE_MS);
   try {
@@ -145,32 +148,32 @@ async function seen({ clock, store }: ControlProxyOptions, revision: bigint): Pr
   }
 }
 
-type LogsWish = Parameters<ControlApi["logs"]>;
+type LogsRequest = Parameters<ControlApi["logs"]>;
 
-/** What is followed goes on with the next leader. */
+/** Followed logs resume on the next leader. */
 async function* logs(
   all: ControlProxyOptions,
-  ...[selector, options, signal]: LogsWish
+  ...[selector, options, signal]: LogsRequest
 ): ReturnType<ControlApi["logs"]> {
   if (!options.follow) {
     if (yield* logsOfLeader(all, selector, options, signal)) return;
     throw new GrpcError(status.UNKNOWN, "warning: incomplete log stream. the leading manager was lost");
   }
   const followed = new LogDeduplicator(options, selectedTasks(all.store.view, selector), all.clock.now());
-  for (let isAgain = false; !signal.aborted; isAgain = true) {
-    if (isAgain) await all.looks.next();
-    const sieve = followed.sieve(isAgain);
-    for await (const messages of logsOfLeader(all, selector, isAgain ? followed.again : options, signal)) {
-      const news = sieve(messages);
-      if (news.length > 0) yield news;
+  for (let isResumed = false; !signal.aborted; isResumed = true) {
+    if (isResumed) await all.looks.next();
+    const filter = followed.sieve(isResumed);
+    for await (const messages of logsOfLeader(all, selector, isResumed ? followed.again : options, signal)) {
+      const unseen = filter(messages);
+      if (unseen.length > 0) yield unseen;
     }
   }
 }
 
-/** Ends with false where the way to the leader broke. */
+/** Returns false if the connection to the leader was lost. */
 async function* logsOfLeader(
   all: ControlProxyOptions,
-  ...[selector, options, signal]: LogsWish
+  ...[selector, options, signal]: LogsRequest
 ): AsyncGenerator<LogMessage[], boolean> {
   await awaitLeader(all);
   const here = all.lead.reign?.control;
@@ -186,13 +189,13 @@ async function* logsOfLeader(
       yield messages;
     return true;
   } catch (error) {
-    // ABORTED: from one that led no more, and had passed the call on.
+    // ABORTED comes from a former leader that had forwarded the call.
     if (!signal.aborted && (isLeaderLost(error) || grpcCodeOf(error) === status.ABORTED)) return false;
     throw error;
   }
 }
 
-/** Nodes listen to the manager that leads. */
+/** Opens a reverse tunnel to a node through the leader, which the nodes are connected to. */
 async function connect(all: ControlProxyOptions, nodeId: string, signal: AbortSignal): Promise<Duplex> {
   await awaitLeader(all);
   const here = all.lead.reign?.control;
@@ -203,7 +206,7 @@ async function connect(all: ControlProxyOptions, nodeId: string, signal: AbortSi
   const stream = leader.channel.client(Hosts).call({ signal: AbortSignal.any([signal, leader.gone, over.signal]) });
   await stream.write({ id: nodeId });
   const chunks = stream[Symbol.asyncIterator]();
-  // Empty: the node has answered. Its refusal is thrown here.
+  // An empty first chunk means that the node has connected. A refusal is thrown here.
   await chunks.next();
   const [mine, theirs] = connectionPair();
   mine.once("close", () => theirs.destroy());

@@ -1,10 +1,10 @@
 /**
- * Changes the data key; runs on the leading manager only. `use` makes a key and has it on the disks of a quorum before
- * the ring names it; what then is to be encrypted anew goes on in the background, also after a change of leader.
+ * Rotates the data key; runs on the leader only. `use` generates a key and persists it on a quorum of managers before
+ * the keyring refers to it. Re-encryption continues in the background and survives a leader change.
  *
- * It is changed before the unlock key is: that lies in the store like everything else, and written under the old data key
- * it would open all later ones to whoever copied a disk earlier. For the same reason data keys never go through the store,
- * not even encrypted: the node's private key, for which that could be done, was on the copied disk, too.
+ * The data key is rotated before the unlock key changes. The unlock key is in the store, so under the old data key it
+ * would expose all later keys to anyone who had copied a disk. For the same reason data keys never pass through the
+ * store, even encrypted: the node's private key, which could be used for that, was on the copied disk too.
  */
 import { randomBytes } from "node:crypto";
 import { Mutex } from "../../../base/async.ts";
@@ -28,7 +28,7 @@ export interface DataKeyRotationOptions {
   readonly client: () => EtcdClient;
   readonly members: { list(): Promise<EtcdMember[]> };
   readonly nodeId: string;
-  /** Brings a node's manager the key. */
+  /** Sends the key to a manager. */
   readonly bring: (nodeId: string, key: DataKey) => Promise<KeyringResponse>;
   readonly clock: Clock;
   readonly log: Logger;
@@ -44,7 +44,13 @@ export class DataKeyRotation {
   constructor(options: DataKeyRotationOptions) {
     this.#options = options;
     const { clock, keys, log } = options;
-    this.#loop = new ReconcileLoop({ name: "encrypting anew", clock, log, debounceMs: 50, work: () => this.#reseal() });
+    this.#loop = new ReconcileLoop({
+      name: "re-encryption",
+      clock,
+      log,
+      debounceMs: 50,
+      work: () => this.#reencrypt(),
+    });
     this.#stopFollowing = keys.onRing(() => this.#loop.mark());
     this.#loop.mark();
   }
@@ -55,7 +61,7 @@ export class DataKeyRotation {
     this.#loop.close();
   }
 
-  /** Does `work` when everything is written under a new data key and nothing is encrypted anew yet. One after the other. */
+  /** Runs `work` after writes have switched to a new data key and before re-encryption starts. Calls are serialized. */
   use(work: () => Promise<void>): Promise<void> {
     return this.#changes.run(async () => {
       await this.#change();
@@ -69,32 +75,31 @@ export class DataKeyRotation {
     keys.add([key]);
     keys.save();
     const others = (await members.list()).filter((member) => member.nodeId !== nodeId);
-    const answers = await Promise.all(
+    const responses = await Promise.all(
       others.map(async (member) => ({ member, answer: await bring(member.nodeId, key) })),
     );
-    const older = answers.find(({ answer }) => answer === "older");
+    const older = responses.find(({ answer }) => answer === "older");
     if (older) {
-      const why =
-        "runs a version of skein that does not know the change of the data key: update it, or demote it, first";
+      const why = "runs a version of skein that does not support data key rotation: update or demote it first";
       throw rpcError("FailedPrecondition", `manager ${older.member.nodeId} ${why}`);
     }
-    const voting = answers.filter(({ member }) => !member.learner).map(({ answer }) => answer);
+    const voting = responses.filter(({ member }) => !member.learner).map(({ answer }) => answer);
     if (!isSafe(voting)) throw noLeader();
     if (!(await backend.putRing(changedTo(key)))) throw noLeader();
-    log.info("the swarm store is written under a new data key", { generation: key.generation });
+    log.info("rotated the swarm store's data key", { generation: key.generation });
   }
 
-  async #reseal(): Promise<void> {
+  async #reencrypt(): Promise<void> {
     const { backend, client, clock, keys, log } = this.#options;
-    // Values encrypted anew have other versions: what began before writes first.
+    // Re-encryption changes object versions, so let pending writes finish first.
     await this.#changes.run(() => {});
     const { revision, ring } = keys;
     if (!ring?.changing) return;
     const signal = this.#closing.signal;
     const count = await reencryptValues({ backend, client, clock, keys, signal });
-    // The ring that was begun with: after another change everything is to be looked at again.
+    // If the keyring changed again meanwhile, all values must be checked again.
     if (keys.revision !== revision) return this.#loop.mark();
     if (!(await backend.putRing(settled(ring)))) throw noLeader();
-    log.info("the swarm store is encrypted under the new data key", { generation: ring.generation, values: count });
+    log.info("re-encrypted the swarm store with the new data key", { generation: ring.generation, values: count });
   }
 }

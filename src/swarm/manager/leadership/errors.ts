@@ -1,4 +1,4 @@
-/** What nodes and users are told when nobody leads. (SwarmKit: manager/state/raft) */
+/** The errors that nodes and users get when there is no leader. (SwarmKit: manager/state/raft) */
 import { unavailable } from "../../../base/errors.ts";
 import { GrpcError, grpcMessageOf, status } from "../../../base/grpc/grpc.ts";
 import { rpcText } from "../../../base/grpc/rpc-error.ts";
@@ -10,7 +10,7 @@ const NO_LEADER =
 export const noLeader = (causes: readonly string[] = []) =>
   unavailable(rpcText("Unknown", causes.length > 0 ? `${NO_LEADER} Cause: ${causes.join("; ")}` : NO_LEADER));
 
-/** For nodes: try again, or elsewhere. */
+/** For nodes, which retry here or on another manager. */
 export const noLeaderNow = () => new GrpcError(status.UNAVAILABLE, NO_LEADER);
 
 /** Whether a call failed with `noLeaderNow`, which managers throw only before they handle the call. */

@@ -1,4 +1,4 @@
-/** A swarm begun anew from one manager's data: the managers that are not there any more are managers no more. */
+/** For `--force-new-cluster`: demotes all other managers and marks them as down. */
 
 import { create } from "@bufbuild/protobuf";
 import { NodeRole, NodeStatus_State, NodeStatusSchema } from "#proto/docker/swarmkit/types_pb.js";

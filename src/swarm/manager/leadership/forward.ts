@@ -1,6 +1,6 @@
 /**
- * A service whose calls are answered by the leading manager, wherever they come in. A manager that passes a call on does
- * not look into its messages: after a change of leader a thousand nodes are told all their tasks again.
+ * Routes a gRPC service's calls to the leader from any manager. Messages are forwarded without decoding, because after
+ * a leader change a thousand nodes receive all their tasks again.
  */
 import { type DescMethod, type DescService, toBinary } from "@bufbuild/protobuf";
 import {
@@ -25,18 +25,18 @@ import {
 
 const notServed = (method: DescMethod) => new GrpcError(status.UNIMPLEMENTED, `no handler for ${method.name}`);
 
-/** Where the calls of the moment go: handled here, or on a connection to the leader. */
+/** Where calls currently go: to local handlers, or over a connection to the leader. */
 export type Destination<H> =
   | { readonly here: H; readonly context: CallContext }
-  /** `signal`: that leader leads no more. */
+  /** `signal` is aborted when that manager loses leadership. */
   | { readonly channel: Channel; readonly metadata: Record<string, string>; readonly signal: AbortSignal };
 
 type AnyCall = (...given: unknown[]) => unknown;
 type AnyStream = ClientStream<never, never> & BidiStream<never, never>;
 
 /**
- * `destination` waits a while for a leader, and throws UNAVAILABLE when there is none. A call that began at one leader
- * ends with it.
+ * `destination` waits briefly for a leader and throws UNAVAILABLE if there is none. A call is aborted when its leader
+ * changes.
  */
 export function addRoutedService<S extends DescService>(
   server: Server,
@@ -50,10 +50,10 @@ export function addRoutedService<S extends DescService>(
       if ("here" in to) {
         const handler = (to.here as Record<string, AnyHandler>)[method.localName];
         if (!handler) throw notServed(method);
-        return answering(method, handler, to.context);
+        return handleLocally(method, handler, to.context);
       }
       const signal = AbortSignal.any([context.signal, to.signal]);
-      return passing(method, to.channel.passing(method), { signal, metadata: to.metadata }, to.signal);
+      return forwardCall(method, to.channel.passing(method), { signal, metadata: to.metadata }, to.signal);
     };
     return streamsOut(method)
       ? async function* (input, context) {
@@ -67,8 +67,8 @@ export function addRoutedService<S extends DescService>(
 const streamsIn = ({ methodKind }: DescMethod) => methodKind === "client_streaming" || methodKind === "bidi_streaming";
 const streamsOut = ({ methodKind }: DescMethod) => methodKind === "server_streaming" || methodKind === "bidi_streaming";
 
-/** A call answered here: its messages are read and written as for any other service. */
-function answering(method: DescMethod, handler: AnyHandler, context: CallContext): (input: unknown) => unknown {
+/** Handles a call locally, decoding and encoding its messages as for any other service. */
+function handleLocally(method: DescMethod, handler: AnyHandler, context: CallContext): (input: unknown) => unknown {
   const read = (bytes: unknown) => readRequest(method, bytes as Uint8Array);
   const write = (message: unknown) => Buffer.from(toBinary(method.output, answerOf(method, message)));
   return (input) => {
@@ -81,8 +81,8 @@ async function* each<T>(items: unknown, change: (item: unknown) => T): AsyncIter
   for await (const item of items as AsyncIterable<unknown>) yield change(item);
 }
 
-/** A call passed on. `over`: the leader that it goes to leads no more. */
-function passing(
+/** Forwards a call. `over` is aborted when the target loses leadership. */
+function forwardCall(
   method: DescMethod,
   call: AnyCall,
   options: CallOptions,
@@ -92,7 +92,7 @@ function passing(
     case "unary":
       return (input) => call(input, options);
     case "server_streaming":
-      return (input) => whileLed(call(input, options), over);
+      return (input) => relay(call(input, options), over);
     case "client_streaming":
     case "bidi_streaming":
       return (input) => {
@@ -102,18 +102,18 @@ function passing(
           stream.end();
         })();
         sent.catch(() => {});
-        if (method.methodKind === "bidi_streaming") return whileLed(stream, over);
-        // The leader may have enough before the caller has told all.
+        if (method.methodKind === "bidi_streaming") return relay(stream, over);
+        // The leader may respond before the caller has finished sending.
         return Promise.race([stream.response, sent.then(() => stream.response)]);
       };
   }
 }
 
 /**
- * What the leader streams. When it is lost the caller hears ABORTED: nothing is wrong with the way to this manager, and
- * the next leader is reached the same way.
+ * Relays the leader's stream. If the leader is lost, the caller gets ABORTED: its connection to this manager is fine
+ * and will also reach the next leader.
  */
-async function* whileLed(stream: unknown, over: AbortSignal): AsyncIterable<unknown> {
+async function* relay(stream: unknown, over: AbortSignal): AsyncIterable<unknown> {
   try {
     yield* stream as AsyncIterable<unknown>;
   } catch (error) {

@@ -1,7 +1,7 @@
 /**
- * Who makes a call that another manager passed on. A manager that does not lead forwards the calls of its nodes and says
- * whose they are in the metadata (SwarmKit: ca/forward.go, protobuf/plugin/raftproxy); only a manager of this swarm is
- * believed, and a call is passed on once.
+ * Caller identity for forwarded calls. A follower forwards its nodes' calls with their identity in the metadata
+ * (SwarmKit: ca/forward.go, protobuf/plugin/raftproxy). Only managers of this swarm are trusted to do so, and a call is
+ * forwarded at most once.
  */
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext } from "../../../base/grpc/grpc-server.ts";
@@ -22,7 +22,7 @@ const text = (context: CallContext, name: string): string => {
   return typeof value === "string" ? value : "";
 };
 
-/** What to send along with a call that is passed on. */
+/** The metadata to send with a forwarded call. */
 export function forwardingMetadata(caller: Identity | undefined, from: string): Record<string, string> {
   return {
     [key.redirect]: from,
@@ -36,7 +36,7 @@ export function forwardingMetadata(caller: Identity | undefined, from: string): 
 
 export const isForwarded = (context: CallContext): boolean => text(context, key.redirect) !== "";
 
-/** Refuses to pass on what was passed on already. */
+/** Throws if the call has already been forwarded. */
 export function refuseSecondHop(context: CallContext): void {
   const from = text(context, key.redirect);
   if (from) throw new GrpcError(status.RESOURCE_EXHAUSTED, `more than one redirect to leader from: ${from}`);
@@ -46,7 +46,7 @@ export class Callers {
   readonly #direct: (context: CallContext) => Identity | undefined;
   readonly #forwarded = new WeakMap<CallContext, { identity: Identity | undefined }>();
 
-  /** `direct`: whose certificate the connection showed. */
+  /** `direct` returns the identity in the connection's certificate. */
   constructor(direct: (context: CallContext) => Identity | undefined) {
     this.#direct = direct;
   }
@@ -57,16 +57,17 @@ export class Callers {
   };
 
   /**
-   * The call as its first caller made it. Throws PERMISSION_DENIED when it was passed on by anyone but a manager. One
-   * that was just demoted may still speak for itself, to get a worker's certificate.
+   * Returns the call's context with the original caller's identity. Throws PERMISSION_DENIED if the forwarder is not a
+   * manager. A manager that was just demoted may still forward its own calls, to get a worker certificate.
    */
-  unwrap(context: CallContext, authority: Authorizer): CallContext {
+  unwrap(context: CallContext, authorizer: Authorizer): CallContext {
     if (text(context, key.forwarded) !== "true") return context;
-    const from = authority.require(context, anyNode);
-    const demoted = authority.isDemoted(from);
-    if (!demoted) authority.require(context, managersOnly);
+    const from = authorizer.require(context, anyNode);
+    const demoted = authorizer.isDemoted(from);
+    if (!demoted) authorizer.require(context, managersOnly);
     const cn = text(context, key.cn);
-    if (demoted && cn !== from.cn) throw new GrpcError(status.UNAVAILABLE, "the manager that passed this on is none");
+    if (demoted && cn !== from.cn)
+      throw new GrpcError(status.UNAVAILABLE, "the forwarding node is no longer a manager");
     const identity = cn ? { cn, o: text(context, key.org), ou: text(context, key.ou) } : undefined;
     const inner = { ...context, peer: text(context, key.remote) || context.peer };
     this.#forwarded.set(inner, { identity: demoted ? from : identity });

@@ -1,4 +1,4 @@
-/** How a manager asks the others to take it in. */
+/** The client side of joining the set of managers. */
 import { type JoinResponse, Managers } from "#proto/skein/swarm/managers_pb.js";
 import type { Clock } from "../../../base/time/clock.ts";
 import { SkeinError } from "../../../base/errors.ts";
@@ -10,7 +10,7 @@ const CALL_MS = 10_000;
 const joinBackoff = { firstMs: 200, maxMs: 2_000 };
 
 export interface JoinOptions {
-  /** Where this manager is reached. */
+  /** This manager's advertised address. */
   readonly addr: string;
   /** The other managers. */
   readonly remotes: () => readonly string[];
@@ -21,8 +21,8 @@ export interface JoinOptions {
 }
 
 /**
- * Asks one manager after the other until this one is a member. Only one manager joins at a time, and a swarm may be
- * without a leader for a moment: those refusals pass.
+ * Tries the managers round-robin, with backoff, until this one is a member. Refusals are transient: only one manager
+ * joins at a time, and the swarm may briefly have no leader.
  */
 export async function requestJoin(options: JoinOptions): Promise<JoinResponse> {
   const { addr, clock, connect, log, remotes, signal } = options;
@@ -30,7 +30,8 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResponse> {
   for (let turn = 0; ; turn++) {
     const known = remotes().filter((remote) => remote !== addr);
     const remote = known[turn % known.length];
-    if (remote === undefined) throw new SkeinError("unavailable", "no manager is known that could take this one in");
+    if (remote === undefined)
+      throw new SkeinError("unavailable", "failed to join the managers: no other manager is known");
     const channel = connect(remote);
     try {
       return await channel.client(Managers).join({ addr }, { timeoutMs: CALL_MS, signal });
@@ -40,10 +41,10 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResponse> {
       if (code === status.UNIMPLEMENTED) {
         throw new SkeinError(
           "notImplemented",
-          "this swarm is managed by Docker, whose managers keep their state otherwise: a Skein node can join it as a worker only",
+          "this swarm is managed by Docker, whose managers store their state differently: a Skein node can join it as a worker only",
         );
       }
-      log.warn("the managers did not take this one in, asking again", {
+      log.warn("failed to join the managers; retrying", {
         manager: remote,
         reason: grpcMessageOf(error),
       });

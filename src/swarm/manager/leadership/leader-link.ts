@@ -1,11 +1,11 @@
-/** The way to the manager that leads, while that is another one. */
+/** A follower's connection to the leader. */
 import { type Channel, GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { Reader } from "../../store/memory.ts";
 import type { LeaderState } from "./leader-watch.ts";
 
 const CONNECT_MS = 500;
 
-/** "ip:port" of the manager that leads; undefined when that is this one, or nobody. */
+/** The leader's "ip:port"; undefined if this manager is the leader or there is none. */
 export function leaderAddr({ leader, self }: LeaderState, view: Reader): string | undefined {
   if (leader === 0n || leader === self) return undefined;
   return view.all("node").find(({ managerStatus }) => managerStatus?.raftId === leader)?.managerStatus?.addr;
@@ -13,7 +13,7 @@ export function leaderAddr({ leader, self }: LeaderState, view: Reader): string 
 
 interface Link {
   readonly channel: Channel;
-  /** Aborted when that manager leads no more, or is to be reached otherwise. */
+  /** Aborted when that manager loses leadership or the connection is replaced. */
   readonly gone: AbortSignal;
 }
 
@@ -27,7 +27,7 @@ export class LeaderLink {
     this.#connect = connect;
   }
 
-  /** A connection to the leading manager, which may not answer; undefined when that is this one, or nobody. */
+  /** A connection to the leader, which may be unreachable. Undefined if this manager is the leader or there is none. */
   get(): Link | undefined {
     const addr = this.#addr();
     if (addr === undefined) return undefined;
@@ -39,13 +39,16 @@ export class LeaderLink {
     return link;
   }
 
-  /** The same when it answers. One that does not is replaced soon: who calls waits for that instead of failing. */
+  /**
+   * Like `get`, but only if the leader is reachable. An unreachable one is replaced soon, so callers wait instead of
+   * failing.
+   */
   async answering(): Promise<Link | undefined> {
     const link = this.get();
     return link && (await link.channel.ready(CONNECT_MS)) && !link.gone.aborted ? link : undefined;
   }
 
-  /** To be called when another manager may lead: ends what goes to the last one. */
+  /** Call when the leader may have changed. Aborts the calls to the previous one. */
   follow(): void {
     if (this.#current && this.#addr() !== this.#current.addr) this.forget("another manager leads");
   }

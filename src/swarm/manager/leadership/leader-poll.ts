@@ -1,7 +1,7 @@
-/** One timer for all that wait for a leader: the calls of a thousand nodes do, when one was lost. */
+/** One shared timer for all calls that wait for a leader. After a leader is lost, there may be a thousand. */
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 
-const LOOK_MS = 50;
+const POLL_INTERVAL_MS = 50;
 
 export class LeaderPoll {
   readonly #clock: Clock;
@@ -13,10 +13,10 @@ export class LeaderPoll {
     this.#closing = closing;
   }
 
-  /** Resolves when it is time to look again; rejects when the manager stops. */
+  /** Resolves when it is time to poll again; rejects when the manager stops. */
   async next(): Promise<void> {
     this.#closing.throwIfAborted();
-    this.#next ??= sleep(this.#clock, LOOK_MS, this.#closing).finally(() => {
+    this.#next ??= sleep(this.#clock, POLL_INTERVAL_MS, this.#closing).finally(() => {
       this.#next = undefined;
     });
     await this.#next;

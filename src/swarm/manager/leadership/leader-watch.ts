@@ -1,34 +1,36 @@
 /**
- * Who leads. The manager whose etcd member leads the store leads the swarm: no second election, and a leader that is cut
- * off, stopped or dead is replaced as fast as the store's is. What this tells may be late; the store's fence (`EtcdBackend`)
- * is what keeps a leader of yesterday from writing.
+ * Tracks the leader. The manager whose etcd member is the Raft leader also leads the swarm, so there is no second
+ * election, and a partitioned, stopped or dead leader is replaced as fast as etcd's. This view may be stale; the
+ * fencing token in `EtcdBackend` is what stops a former leader from writing.
  */
 import type { StatusResponse } from "#proto/etcd/rpc_pb.js";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
 
 export interface LeaderState {
-  /** This host's member; 0 = etcd did not answer yet. */
+  /** This host's member id; 0 until etcd has responded. */
   readonly self: bigint;
-  /** The leading member; 0 = none, as far as this host knows. */
+  /** The leader's member id; 0 if this host knows of none. */
   readonly leader: bigint;
   readonly term: bigint;
-  /** Does not vote yet. */
+  /** Whether this member is a Raft learner, which does not vote. */
   readonly learner: boolean;
 }
 
-/** While nobody leads; while somebody does, which is nearly always, and each question is 2 ms of an idle manager's time. */
+/**
+ * Polling is slower while there is a leader, which is nearly always: each poll costs an idle manager 2 ms of CPU time.
+ */
 const LEADERLESS_POLL_MS = 100;
 const POLL_MS = 300;
 const ALONE_POLL_MS = 1_000;
-/** Of so many turns of a single manager one asks; the others see whether it is still alone. */
-const ALONE_TURNS = 5;
-/** How long a single manager waits for an etcd that is slow, as on a busy disk: nobody would do better in its place. */
+/** A single manager polls etcd once in this many iterations. The others only check whether it is still alone. */
+const ALONE_POLL_EVERY = 5;
+/** How long a single manager waits for a slow etcd, for example on a busy disk. No other manager could take over. */
 export const ALONE_MS = 30_000;
 
 export interface LeaderWatchOptions {
   /** The local member's own view. */
   readonly status: (signal: AbortSignal) => Promise<StatusResponse>;
-  /** A single manager has nobody to lose the lead to. */
+  /** Whether this is the only manager, which cannot lose leadership. */
   readonly alone: () => boolean;
   readonly clock: Clock;
   readonly onChange: () => void;
@@ -39,8 +41,8 @@ export class LeaderWatch {
   readonly #closing = new AbortController();
   #current: LeaderState = { self: 0n, leader: 0n, term: 0n, learner: false };
   #leaderlessSince: number;
-  #asked = 0;
-  #answered = 0;
+  #lastRequest = 0;
+  #lastResponse = 0;
 
   constructor(options: LeaderWatchOptions) {
     this.#options = options;
@@ -57,38 +59,38 @@ export class LeaderWatch {
     return self !== 0n && leader === self && !learner;
   }
 
-  /** Milliseconds since there was a leader; 0 while there is one. */
+  /** Milliseconds without a leader; 0 while there is one. */
   get leaderlessMs(): number {
     return this.#current.leader === 0n ? this.#options.clock.steady() - this.#leaderlessSince : 0;
   }
 
   close(): void {
-    this.#closing.abort(new Error("the manager stops"));
+    this.#closing.abort(new Error("the manager is stopping"));
   }
 
-  /** Asks now, for who cannot do with what was so a moment ago. */
+  /** Polls immediately, for callers that cannot use a stale view. */
   async look(): Promise<void> {
-    const turn = ++this.#asked;
-    const told = await this.#options.status(this.#closing.signal).catch(() => undefined);
-    if (turn < this.#answered) return;
-    this.#answered = turn;
-    if (!told) this.#set({ ...this.#current, leader: 0n });
+    const turn = ++this.#lastRequest;
+    const response = await this.#options.status(this.#closing.signal).catch(() => undefined);
+    if (turn < this.#lastResponse) return;
+    this.#lastResponse = turn;
+    if (!response) this.#set({ ...this.#current, leader: 0n });
     else
       this.#set({
-        self: told.header?.memberId ?? 0n,
-        leader: told.leader,
-        term: told.raftTerm,
-        learner: told.isLearner,
+        self: response.header?.memberId ?? 0n,
+        leader: response.leader,
+        term: response.raftTerm,
+        learner: response.isLearner,
       });
   }
 
   async #run(): Promise<void> {
     const { alone, clock } = this.#options;
     const { signal } = this.#closing;
-    const isCalm = () => alone() && this.leading;
+    const isSoleLeader = () => alone() && this.leading;
     for (let turn = 0; !signal.aborted; turn++) {
-      if (!isCalm() || turn % ALONE_TURNS === 0) await this.look();
-      const pause = isCalm() ? ALONE_POLL_MS : this.#current.leader === 0n ? LEADERLESS_POLL_MS : POLL_MS;
+      if (!isSoleLeader() || turn % ALONE_POLL_EVERY === 0) await this.look();
+      const pause = isSoleLeader() ? ALONE_POLL_MS : this.#current.leader === 0n ? LEADERLESS_POLL_MS : POLL_MS;
       await sleep(clock, pause, signal).catch(() => {});
     }
   }

@@ -1,6 +1,6 @@
 /**
- * This manager's lead: takes it when its member of the store leads, runs a reign while it does, ends that at once when it
- * does no more, and hands it over.
+ * This manager's leadership: acquires it when the local etcd member becomes the Raft leader, runs the leader services
+ * for that term, stops them as soon as leadership is lost, and transfers leadership on request.
  */
 import { create } from "@bufbuild/protobuf";
 import { ManagerStatusSchema, RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
@@ -21,13 +21,13 @@ const STEP_ASIDE_MS = 15_000;
 
 export interface LeadershipOptions {
   readonly nodeId: string;
-  /** "ip:port" told to others. */
+  /** The advertised "ip:port". */
   readonly addr: () => string;
   readonly members: Members;
-  /** Before a reign begins: what the store must hold. */
+  /** Writes the objects that must exist before the leader services start. */
   readonly prepare: (store: ObjectStore) => Promise<void>;
   readonly begin: (store: ObjectStore) => LeaderServices;
-  /** Nobody can take the lead from a manager without others. */
+  /** Whether this is the only manager, which cannot lose leadership. */
   readonly alone: () => boolean;
   readonly onChange: () => void;
   readonly closing: AbortSignal;
@@ -54,29 +54,29 @@ export class Leadership {
     this.#options = options;
   }
 
-  /** While this manager leads. */
+  /** The leader services; undefined unless this manager is the leader. */
   get reign(): LeaderServices | undefined {
     return this.#current?.reign;
   }
 
-  /** For the store's commits; throws when this manager does not lead. */
+  /** The fencing token for commits. Throws unless this manager is the leader. */
   get fence(): bigint {
     if (this.#fence === undefined) throw noLeader();
     return this.#fence;
   }
 
-  /** The store is open: takes the lead if it is this manager's. */
+  /** Call once the store is open. Acquires leadership if the local member is the Raft leader. */
   async open(open: Open): Promise<void> {
     this.#open = open;
     this.follow();
     await this.#settling;
   }
 
-  /** To be called when the lead may have moved. */
+  /** Call when the leader may have changed. */
   follow(): void {
     if (!this.#open) return;
     const { leading, current } = this.#open.standing;
-    // Whoever is alone leads on when its etcd was only started again.
+    // A single manager stays leader across a restart of its etcd.
     const same = leading && (current.term === this.#current?.term || this.#options.alone());
     if (!same) this.end();
     if (this.#settling) {
@@ -95,8 +95,8 @@ export class Leadership {
   }
 
   /**
-   * The store tells that the lead was taken. After another's taking this manager can write nothing: where its member still leads,
-   * nobody else will either, so it takes the lead again.
+   * Called when the store reports that a manager acquired leadership. A newer fencing token blocks this manager's
+   * writes. If its member is still the Raft leader, no other manager will lead either, so it acquires leadership again.
    */
   taken(revision: bigint): void {
     if (this.#fence === undefined || revision <= this.#fence) return;
@@ -104,7 +104,7 @@ export class Leadership {
     this.follow();
   }
 
-  /** Whether a quorum says, now, that this manager leads. */
+  /** Whether a quorum currently confirms that this manager is the leader. */
   async confirm(): Promise<boolean> {
     const over = this.#current?.over.signal;
     if (!over || !this.#open) return false;
@@ -118,23 +118,23 @@ export class Leadership {
     if (!current) return;
     this.#current = undefined;
     const { log, nodeId } = this.#options;
-    log.info("this manager leads the swarm no more", { node: nodeId });
+    log.info("this manager is no longer the leader", { node: nodeId });
     current.over.abort(noLeader());
     current.reign.close();
   }
 
-  /** Gives the lead to another manager that answers, so that nobody has to wait for an election. */
+  /** Transfers leadership to a reachable manager, which avoids waiting for an election. */
   async handOver(): Promise<void> {
     const { members, nodeId } = this.#options;
     if (!this.#open?.standing.leading) return;
-    const heirs = this.#open.store.view
+    const candidates = this.#open.store.view
       .all("node")
       .filter(({ id, managerStatus }) => {
         return id !== nodeId && managerStatus?.reachability === RaftMemberStatus_Reachability.REACHABLE;
       })
       .map(({ id }) => id);
-    const heir = (await members.list()).find((member) => !member.learner && heirs.includes(member.nodeId));
-    if (heir) await members.moveLead(heir.id);
+    const successor = (await members.list()).find((member) => !member.learner && candidates.includes(member.nodeId));
+    if (successor) await members.moveLead(successor.id);
   }
 
   #scheduleStepAside(): void {
@@ -148,7 +148,7 @@ export class Leadership {
     });
   }
 
-  /** Takes the lead when it is this manager's. */
+  /** Acquires leadership if the local member is the Raft leader. */
   async #settle({ backend, standing, store }: Open): Promise<void> {
     if (this.#current) return;
     const { alone, clock, closing, log, nodeId, prepare } = this.#options;
@@ -171,7 +171,7 @@ export class Leadership {
         this.#begin(store, term);
         return;
       } catch (error) {
-        log.warn("the lead could not be taken, trying again", { error });
+        log.warn("failed to acquire leadership; retrying", { error });
         await backoff.wait(closing).catch(() => {});
       }
     }
@@ -184,7 +184,7 @@ export class Leadership {
     onChange();
   }
 
-  /** Tells in the store who leads; a single write, so that a swarm's first start stays quick. */
+  /** Records the leader in the store. It is a single write, to keep a swarm's first start fast. */
   async #announce(store: ObjectStore, member: bigint): Promise<void> {
     const { addr, nodeId } = this.#options;
     await store.update((tx) => {

@@ -1,19 +1,19 @@
-/** A manager that leaves has the others take it out of their number, so that they do not count on it for a quorum. */
+/** A leaving manager has the leader remove its etcd member, so that it no longer counts towards the quorum. */
 import type { Clock } from "../../../base/time/clock.ts";
 import { noLeader } from "./errors.ts";
 
 export interface LeaveOptions {
   readonly clock: Clock;
-  /** Gives the lead away where this manager has it. */
+  /** Transfers leadership if this manager has it. */
   readonly handOver: () => Promise<void>;
-  /** Resolves when it is taken out; undefined while no other manager leads. */
+  /** Requests the removal and resolves when it is done. Returns undefined while no other manager is the leader. */
   readonly ask: (timeoutMs: number) => Promise<unknown> | undefined;
   readonly isRemoved: () => boolean;
   /** Rejects when the manager stops. */
   readonly pause: () => Promise<void>;
 }
 
-/** It has just changed the leader itself, so a step that fails is taken again as long as there is time. */
+/** Retries until the timeout, because the leadership transfer itself can make the request fail. */
 export async function leaveManagers(
   { clock, handOver, ask, isRemoved, pause }: LeaveOptions,
   timeoutMs: number,

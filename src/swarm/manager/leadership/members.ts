@@ -1,4 +1,4 @@
-/** The store's members: etcd's own list, under the names of the swarm's nodes. */
+/** etcd's membership API, with members named by swarm node id. */
 import type { Member } from "#proto/etcd/rpc_pb.js";
 import type { EtcdClient } from "../../store/etcd/client.ts";
 import { nodeOfPeerUrl, peerUrl } from "../../store/etcd/tunnel.ts";
@@ -24,8 +24,8 @@ export class Members {
   }
 
   /**
-   * Takes a node's member in, without a vote. A learner that has never started is reused. Any other member of the node has lost
-   * its log, and must not return under its old id.
+   * Adds a node's member as a learner. A learner that has never started is reused. Any other member of the node has
+   * lost its log, and must not return under its old id.
    */
   async add(nodeId: string): Promise<EtcdMember[]> {
     await this.#beforeAdd();

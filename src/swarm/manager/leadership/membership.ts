@@ -1,6 +1,6 @@
 /**
- * Keeps the store's members and the nodes' roles as they are wanted, and tells in each manager's node whether it leads
- * and answers. Runs on the leading manager only.
+ * Reconciles etcd's members and the nodes' roles with their desired roles, and records each manager's leadership and
+ * reachability in its node object. Runs on the leader only.
  */
 import { create } from "@bufbuild/protobuf";
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
@@ -16,18 +16,18 @@ import { type ProbeLink, Probes } from "./probes.ts";
 import { probeOnce, STORE_SERVICE } from "./store-health.ts";
 
 const TICK_MS = 1_000;
-/** A single manager has nobody to probe, and whoever joins it says so. */
+/** A single manager has no peers to probe, and a join triggers a tick. */
 const ALONE_MS = 30_000;
-/** While something is under way. */
+/** The interval while a membership change is in progress. */
 const BUSY_MS = 100;
-/** A member that does not vote after this long makes room for another one that wants to. */
-const LEARNER_PATIENCE_MS = 20_000;
+/** A learner that has not been promoted after this long is removed when another manager joins. */
+const LEARNER_TIMEOUT_MS = 20_000;
 
 export interface MembershipReconcilerOptions {
   readonly store: ObjectStore;
   readonly members: Members;
   readonly nodeId: string;
-  /** Where this manager is reached. */
+  /** This manager's advertised address. */
   readonly addr: string;
   /** See `healthProbe`. */
   readonly probe: (addr: string, service: string) => ProbeLink;
@@ -49,7 +49,7 @@ export class MembershipReconciler {
     const { clock, log, store } = options;
     this.#probes = new Probes((addr) => options.probe(addr, STORE_SERVICE));
     this.#loop = new ReconcileLoop({
-      name: "keeping the managers",
+      name: "manager membership reconciliation",
       clock,
       log,
       debounceMs: 0,
@@ -73,12 +73,12 @@ export class MembershipReconciler {
     this.#probes.close();
   }
 
-  /** Takes the caller in as a member without a vote; it is made to vote when it has caught up. */
+  /** Adds the caller as a learner. It is promoted to a voting member once it has caught up. */
   async join(nodeId: string, addr: string): Promise<EtcdMember[]> {
     const { clock, log, members, probe, store } = this.#options;
     const node = store.view.get("node", nodeId);
     if (node?.spec?.desiredRole !== NodeRole.MANAGER) {
-      throw new GrpcError(status.FAILED_PRECONDITION, `node ${nodeId} is not to be a manager`);
+      throw new GrpcError(status.FAILED_PRECONDITION, `node ${nodeId} has not been promoted to manager`);
     }
     try {
       await probeOnce(probe(addr, ""));
@@ -90,7 +90,7 @@ export class MembershipReconciler {
       );
     }
     for (const [id, since] of this.#learners) {
-      if (clock.steady() - since > LEARNER_PATIENCE_MS) await members.remove(id);
+      if (clock.steady() - since > LEARNER_TIMEOUT_MS) await members.remove(id);
     }
     const list = await members.add(nodeId);
     const own = list.find((member) => member.nodeId === nodeId);
@@ -101,7 +101,7 @@ export class MembershipReconciler {
       const managerStatus = create(ManagerStatusSchema, { raftId: own?.id ?? 0n, addr, reachability });
       tx.update("node", { ...current, managerStatus });
     });
-    log.info("a manager joins", { node: nodeId, addr });
+    log.info("manager is joining", { node: nodeId, addr });
     this.#loop.mark();
     return list;
   }
@@ -120,7 +120,7 @@ export class MembershipReconciler {
     return working;
   }
 
-  /** Makes a manager a worker; resolves when it is no member any more. */
+  /** Demotes a manager. Resolves when its member has been removed. */
   async leave(nodeId: string, signal: AbortSignal): Promise<void> {
     const { store } = this.#options;
     await store.update((tx) => {
@@ -128,15 +128,15 @@ export class MembershipReconciler {
       if (node?.spec) tx.update("node", { ...node, spec: { ...node.spec, desiredRole: NodeRole.WORKER } });
     });
     await new Promise<void>((resolve) => {
-      const look = () => {
+      const check = () => {
         if (store.view.get("node", nodeId)?.managerStatus && !signal.aborted) return;
         off();
-        signal.removeEventListener("abort", look);
+        signal.removeEventListener("abort", check);
         resolve();
       };
-      const off = store.onCommit(look);
-      signal.addEventListener("abort", look);
-      look();
+      const off = store.onCommit(check);
+      signal.addEventListener("abort", check);
+      check();
     });
   }
 
@@ -154,30 +154,30 @@ export class MembershipReconciler {
       if (this.#closed) return;
       busy = (await this.#do(step)) || busy;
     }
-    await this.#tell(list, reachable);
+    await this.#writeStatuses(list, reachable);
     const isAlone = list.length === 1 && steps.length === 0;
     this.#loop.markIn(busy ? BUSY_MS : isAlone ? ALONE_MS : TICK_MS);
   }
 
-  /** True when there will be more to do soon. */
+  /** Returns true if another step is expected soon. */
   async #do(step: MembershipStep): Promise<boolean> {
     const { log, members } = this.#options;
     switch (step.kind) {
       case "promoteMember":
         try {
           await members.promote(step.member.id);
-          log.info("a manager votes now", { node: step.member.nodeId });
+          log.info("promoted an etcd learner to a voting member", { node: step.member.nodeId });
         } catch (error) {
-          log.debug("a member has not caught up yet", { node: step.member.nodeId, error });
+          log.debug("etcd learner has not caught up yet", { node: step.member.nodeId, error });
         }
         return true;
       case "removeMember":
         if (!(await this.#isStillRemovable(step.member))) return this.#do({ kind: "wait", nodeId: step.member.nodeId });
-        log.info("a manager is no member any more", { node: step.member.nodeId });
+        log.info("removing a manager's etcd member", { node: step.member.nodeId });
         await members.remove(step.member.id);
         return true;
       case "moveLead":
-        log.info("handing over the lead", { to: step.to.nodeId });
+        log.info("transferring leadership", { to: step.to.nodeId });
         await members.moveLead(step.to.id);
         return true;
       case "makeManager":
@@ -187,7 +187,7 @@ export class MembershipReconciler {
         await this.#setRole(step.nodeId, NodeRole.WORKER);
         return false;
       case "wait":
-        log.warn("a manager cannot leave now: too few of the others answer", { node: step.nodeId });
+        log.warn("cannot remove a manager yet: too few of the others are reachable", { node: step.nodeId });
         return false;
     }
   }
@@ -209,31 +209,31 @@ export class MembershipReconciler {
     });
   }
 
-  async #tell(list: readonly EtcdMember[], reachable: (nodeId: string) => boolean): Promise<void> {
+  async #writeStatuses(list: readonly EtcdMember[], reachable: (nodeId: string) => boolean): Promise<void> {
     const { addr, nodeId: self, store } = this.#options;
-    const told = new Map<string, NonNullable<Node["managerStatus"]>>();
+    const changed = new Map<string, NonNullable<Node["managerStatus"]>>();
     for (const { id: raftId, nodeId } of list) {
       const last = store.view.get("node", nodeId)?.managerStatus;
       const leader = nodeId === self;
       if (!last && !leader) continue;
-      const answers = leader || reachable(nodeId);
+      const isReachable = leader || reachable(nodeId);
       const { REACHABLE, UNREACHABLE } = RaftMemberStatus_Reachability;
       const next = create(ManagerStatusSchema, {
         raftId,
         leader,
         addr: leader ? addr : (last?.addr ?? ""),
-        reachability: answers ? REACHABLE : UNREACHABLE,
+        reachability: isReachable ? REACHABLE : UNREACHABLE,
       });
       const same =
         last?.raftId === raftId &&
         last.leader === leader &&
         last.addr === next.addr &&
         last.reachability === next.reachability;
-      if (!same) told.set(nodeId, next);
+      if (!same) changed.set(nodeId, next);
     }
-    if (told.size === 0) return;
+    if (changed.size === 0) return;
     await store.update((tx) => {
-      for (const [nodeId, managerStatus] of told) {
+      for (const [nodeId, managerStatus] of changed) {
         const node = tx.get("node", nodeId);
         if (node) tx.update("node", { ...node, managerStatus });
       }

@@ -1,6 +1,6 @@
 /**
- * What the leading manager does about the set of managers: who joins the vote, who leaves it, who is a manager in name
- * only. Pure; at most one change of the membership at a time, and none that would leave the store without a quorum.
+ * Plans the leader's changes to the set of managers: promoting learners, removing members and updating node roles.
+ * Pure. It removes at most one member at a time, and never if that would lose the quorum.
  */
 import type { Node } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
@@ -16,21 +16,21 @@ export interface MembershipState {
   readonly members: readonly EtcdMember[];
   /** The leader's own node. */
   readonly self: string;
-  /** Whether the manager of this node answers. */
+  /** Whether the manager on this node is reachable. */
   readonly reachable: (nodeId: string) => boolean;
 }
 
 export type MembershipStep =
   | { readonly kind: "promoteMember"; readonly member: EtcdMember }
   | { readonly kind: "removeMember"; readonly member: EtcdMember }
-  /** Hand over the lead, so that the new leader can remove this manager. */
+  /** Transfer leadership, so that the new leader can remove this manager. */
   | { readonly kind: "moveLead"; readonly to: EtcdMember }
   | { readonly kind: "makeManager"; readonly nodeId: string }
   | { readonly kind: "makeWorker"; readonly nodeId: string }
   /** Not possible now without losing the quorum. */
   | { readonly kind: "wait"; readonly nodeId: string };
 
-/** True when the others keep a quorum without this member. */
+/** Whether the remaining members retain a quorum without this one. */
 export function removable(member: EtcdMember, { members, self, reachable }: MembershipState): boolean {
   if (member.learner) return true;
   const rest = members.filter((other) => !other.learner && other.id !== member.id);
@@ -42,28 +42,28 @@ export function planMembership(state: MembershipState): MembershipStep[] {
   const { members, nodes, reachable, self } = state;
   const steps: MembershipStep[] = [];
   const byNode = new Map(members.map((member) => [member.nodeId, member]));
-  const wanted = new Set<string>();
+  const desired = new Set<string>();
   for (const node of nodes) {
     const member = byNode.get(node.id);
     if (node.spec?.desiredRole === NodeRole.MANAGER) {
-      wanted.add(node.id);
+      desired.add(node.id);
       if (node.role !== NodeRole.MANAGER) steps.push({ kind: "makeManager", nodeId: node.id });
       if (member?.learner) steps.push({ kind: "promoteMember", member });
     } else if (!member && (node.role === NodeRole.MANAGER || node.managerStatus)) {
       steps.push({ kind: "makeWorker", nodeId: node.id });
     }
   }
-  const leaving = members.find((member) => !wanted.has(member.nodeId));
+  const leaving = members.find((member) => !desired.has(member.nodeId));
   if (!leaving) return steps;
   if (!removable(leaving, state)) {
     steps.push({ kind: "wait", nodeId: leaving.nodeId });
   } else if (leaving.nodeId !== self) {
     steps.push({ kind: "removeMember", member: leaving });
   } else {
-    const heir = members.find(
-      ({ learner, nodeId }) => !learner && nodeId !== self && wanted.has(nodeId) && reachable(nodeId),
+    const successor = members.find(
+      ({ learner, nodeId }) => !learner && nodeId !== self && desired.has(nodeId) && reachable(nodeId),
     );
-    steps.push(heir ? { kind: "moveLead", to: heir } : { kind: "wait", nodeId: self });
+    steps.push(successor ? { kind: "moveLead", to: successor } : { kind: "wait", nodeId: self });
   }
   return steps;
 }

@@ -1,10 +1,13 @@
-/** Whether the other managers answer. Each is asked over one connection for as long as it does: a handshake costs more than a question. */
+/**
+ * Health probes of the other managers. Each connection is reused until a probe fails, since a TLS handshake costs more
+ * than a probe.
+ */
 
 /** Two probes in a row must fail before a manager counts as unreachable. */
 const FAILURES = 2;
 
 export interface ProbeLink {
-  /** Throws when the manager does not serve. */
+  /** Throws if the manager is not serving. */
   ask(): Promise<unknown>;
   close(): void;
 }
@@ -27,17 +30,17 @@ export class Probes {
     return (this.#probed.get(nodeId)?.failures ?? 0) < FAILURES;
   }
 
-  /** Asks these managers, addresses by node, and forgets all others. */
+  /** Probes these managers (addresses by node id) and drops all others. */
   async round(managers: ReadonlyMap<string, string>): Promise<void> {
     for (const [nodeId, { addr, link }] of this.#probed) {
       if (managers.get(nodeId) === addr) continue;
       link?.close();
       this.#probed.delete(nodeId);
     }
-    await Promise.all([...managers].map(([nodeId, addr]) => this.#ask(nodeId, addr)));
+    await Promise.all([...managers].map(([nodeId, addr]) => this.#probe(nodeId, addr)));
   }
 
-  async #ask(nodeId: string, addr: string): Promise<void> {
+  async #probe(nodeId: string, addr: string): Promise<void> {
     const probed = this.#probed.get(nodeId) ?? { addr, link: undefined, failures: 0 };
     this.#probed.set(nodeId, probed);
     try {
@@ -46,7 +49,7 @@ export class Probes {
       probed.failures = 0;
     } catch {
       probed.failures++;
-      // The next one dials at once, and with the certificates of then.
+      // Drop the connection, so that the next probe dials without backoff and with the current certificates.
       probed.link?.close();
       probed.link = undefined;
     }

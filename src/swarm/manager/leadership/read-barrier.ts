@@ -1,7 +1,7 @@
 /**
- * A manager's copy of the store may be behind: by a moment, or by all the time that it was cut off. Whoever changed something
- * through another manager would not find it here, and `docker node demote` would take a node for a worker that is none. So before
- * users are answered a quorum is asked for the last commit, and the copy has to reach it.
+ * Linearizable reads. A manager's copy of the store may lag, briefly or for a whole network partition. A user would
+ * then not see a change made through another manager, and `docker node demote` could mistake a manager for a worker. So
+ * before serving a user, the manager reads the last commit's revision from a quorum and waits for its copy to reach it.
  */
 import { orAbort } from "../../../base/async.ts";
 import type { SkeinError } from "../../../base/errors.ts";
@@ -9,24 +9,24 @@ import type { EtcdBackend } from "../../store/etcd/backend.ts";
 import type { ObjectStore } from "../../store/store.ts";
 import type { LeaderPoll } from "./leader-poll.ts";
 
-/** Of one question; between two it is looked whether there is still a leader. */
-const ASK_MS = 2_000;
+/** The timeout of one attempt. Between attempts the barrier checks whether there is still a leader. */
+const ATTEMPT_TIMEOUT_MS = 2_000;
 
 export interface ReadBarrierOptions {
   readonly backend: Pick<EtcdBackend, "lastCommit">;
   readonly store: Pick<ObjectStore, "reached">;
   readonly looks: LeaderPoll;
-  /** Without other managers nobody else writes. */
+  /** Whether this is the only manager, and therefore the only writer. */
   readonly alone: () => boolean;
-  /** Why users are refused now. */
+  /** The error with which user requests are currently refused, if any. */
   readonly refusal: () => SkeinError | undefined;
 }
 
-/** Throws the refusal where the quorum is lost, and the signal's reason. */
+/** Throws the refusal if the quorum is lost, or the signal's reason if it is aborted. */
 export async function readBarrier(options: ReadBarrierOptions, signal: AbortSignal): Promise<void> {
   const { alone, backend, looks, refusal, store } = options;
   while (!alone()) {
-    const revision = await backend.lastCommit(ASK_MS, signal).catch(() => undefined);
+    const revision = await backend.lastCommit(ATTEMPT_TIMEOUT_MS, signal).catch(() => undefined);
     signal.throwIfAborted();
     if (revision !== undefined) return await orAbort(store.reached(revision), signal);
     const refused = refusal();

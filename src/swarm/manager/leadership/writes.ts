@@ -1,6 +1,6 @@
 /**
- * The writing calls of the control API as messages, so that a manager that does not lead can pass them on. One table
- * tells both sides how each call is said.
+ * Encodes the control API's write calls as messages, so that a follower can forward them to the leader. Both directions
+ * are defined here.
  */
 import { create } from "@bufbuild/protobuf";
 import {
@@ -43,7 +43,7 @@ function specOf<C extends SpecCase>(request: WriteRequest, kind: C): SpecOf<C> {
   return request.spec.value as SpecOf<C>;
 }
 
-/** What the leader does for each call; the id of the object is what it gives. */
+/** The leader's handler for each call. The id of the resulting object goes into the response. */
 const perform: Record<WriteMethod, (control: Writes, request: WriteRequest) => Promise<unknown>> = {
   updateCluster: (control, request) => {
     const [worker = false, manager = false, unlockKey = false] = request.flags;
@@ -74,7 +74,7 @@ const hasId = (object: unknown): object is { id: string } =>
 
 const isWrite = (method: string): method is WriteMethod => Object.hasOwn(perform, method);
 
-/** On the leader: does what was asked; an error goes back as it is, with its words. */
+/** Performs a forwarded write on the leader. Errors are returned in the response with their code and message. */
 export async function performWrite(
   control: Writes,
   request: WriteRequest,
@@ -95,12 +95,12 @@ export async function performWrite(
 
 const isCode = (text: string): text is ErrorCode => errorCodes.some((code) => code === text);
 
-/** The leader's refusal as it was thrown there. */
+/** Reconstructs the error that the leader threw. */
 export function writeError({ code, hint, message }: { code: string; message: string; hint: string }): SkeinError {
   return new SkeinError(isCode(code) ? code : "internal", message, hint ? { hint } : {});
 }
 
-/** On any manager: `send` brings a request to the leader and waits until its effect is visible here. */
+/** The follower's side. `send` forwards a request to the leader and waits until its effect is visible locally. */
 export function forwardedWrites(send: (request: WriteRequest) => Promise<string>, read: ControlApi): Writes {
   const request = (method: WriteMethod, fields: Omit<Partial<WriteRequest>, "$typeName"> = {}) =>
     send(create(WriteRequestSchema, { ...fields, method }));

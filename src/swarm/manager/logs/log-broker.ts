@@ -1,11 +1,12 @@
 /**
- * Logs of services and tasks: a subscriber's wish goes to the nodes that have matching tasks; what they publish comes
- * back to the subscriber. Without `follow` it ends when every asked node is done.
+ * The log broker for services and tasks. It sends a subscription to the nodes that have matching tasks and relays what
+ * they publish to the subscriber. Without `follow`, the stream closes when all those nodes are done.
  *
- * Nothing piles up here: a node's next lines are read when the subscriber has taken its last ones. So a slow reader holds the nodes
- * back, and what it has not read stays in their files.
+ * There is backpressure instead of buffering: a node's next batch is read only when the subscriber has consumed the
+ * previous one, so unread lines stay in the nodes' files.
  *
- * A host that is lost closes no connection. That it is away is told by the store, and that it is back by its listening anew.
+ * A lost host does not close its connections. The broker learns from the store that it is down, and from a new listen
+ * call that it is back.
  */
 import { create } from "@bufbuild/protobuf";
 import {
@@ -39,12 +40,15 @@ export interface Selector {
   readonly taskIds: string[];
 }
 
-/** Of one subscription. A node has one, and more for a while after its link was lost; each may hold lines in this process's memory. */
+/**
+ * Per subscription. A node normally has one stream, and briefly more after a lost connection. Each may hold lines in
+ * memory.
+ */
 const STREAMS_PER_NODE = 4;
 
 const DISCONNECTED = "disconnected unexpectedly";
 
-interface Parcel {
+interface Batch {
   readonly messages: LogMessage[];
   readonly taken: Deferred<void>;
 }
@@ -53,24 +57,24 @@ interface Subscription {
   readonly id: string;
   readonly selector: LogSelector;
   readonly options: LogSubscriptionOptions;
-  readonly queue: AsyncQueue<Parcel>;
-  /** Those in the queue. */
-  readonly waiting: Set<Parcel>;
-  /** How many each node publishes by. */
+  readonly queue: AsyncQueue<Batch>;
+  /** The batches in the queue. */
+  readonly waiting: Set<Batch>;
+  /** The number of open publish streams of each node. */
   readonly streams: Map<string, number>;
-  /** Why lines of a node are missing, by its id. */
+  /** Why a node's lines are missing, by node id. */
   readonly troubles: Map<string, string>;
-  /** Nodes that were asked and are not done. */
+  /** Nodes that received the subscription and have not finished. */
   readonly pending: Set<string>;
-  /** How often each node was. */
+  /** How many times each node was sent the subscription. */
   readonly asked: Map<string, number>;
-  /** With `follow`. */
+  /** Set with `follow`. */
   readonly followed: LogDeduplicator | undefined;
 }
 
 export class LogBroker {
   readonly #store: ObjectStore;
-  readonly #authority: Authorizer;
+  readonly #authorizer: Authorizer;
   readonly #clock: Clock;
   readonly #subscriptions = new Map<string, Subscription>();
   readonly #listeners = new Map<string, AsyncQueue<SubscriptionMessage>>();
@@ -78,7 +82,7 @@ export class LogBroker {
 
   constructor(store: ObjectStore, authority: Authorizer, clock: Clock) {
     this.#store = store;
-    this.#authority = authority;
+    this.#authorizer = authority;
     this.#clock = clock;
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
   }
@@ -121,16 +125,17 @@ export class LogBroker {
       if (signal.aborted) return;
       for (const nodeId of new Set([...selector.nodeIds, ...tasks.map((task) => task.nodeId)])) {
         const node = this.#store.view.get("node", nodeId);
-        const isAway = node !== undefined && isLost(node);
-        if (nodeId && (isAway || !this.#ask(subscription, nodeId))) troubles.set(nodeId, "is not available");
+        const isDown = node !== undefined && isLost(node);
+        if (nodeId && (isDown || !this.#sendSubscription(subscription, nodeId)))
+          troubles.set(nodeId, "is not available");
       }
       this.#endIfDone(subscription);
-      // Docker's nodes tell everything.
+      // Docker's nodes do not filter by search text.
       const fits = searchOf(options.search);
-      for await (const parcel of queue) {
-        waiting.delete(parcel);
-        parcel.taken.resolve();
-        const messages = parcel.messages.filter(({ data }) => fits(data));
+      for await (const batch of queue) {
+        waiting.delete(batch);
+        batch.taken.resolve();
+        const messages = batch.messages.filter(({ data }) => fits(data));
         if (messages.length > 0) yield messages;
       }
       if (troubles.size > 0 && !options.follow && !signal.aborted) {
@@ -146,12 +151,12 @@ export class LogBroker {
     }
   }
 
-  /** Nobody reads it any more. */
+  /** Closes a subscription whose subscriber is gone. */
   #end(subscription: Subscription): void {
     if (!this.#subscriptions.delete(subscription.id)) return;
     subscription.queue.end();
     for (const { taken } of subscription.waiting) taken.resolve();
-    // The end of a stream from before a node came back says nothing of the one that it has now.
+    // When following, notify all nodes: the end of a stream from before a reconnect says nothing about the current one.
     const busy = subscription.followed ? subscription.asked.keys() : subscription.pending;
     for (const nodeId of busy) this.#listeners.get(nodeId)?.push(this.#message(subscription, true));
   }
@@ -161,7 +166,7 @@ export class LogBroker {
     return {
       listenSubscriptions: (_request, context) => this.#listen(context),
       publishLogs: async (requests, context) => {
-        await this.#receive(requests, this.#authority.require(context, anyNode).cn, context.signal);
+        await this.#receive(requests, this.#authorizer.require(context, anyNode).cn, context.signal);
         return {};
       },
     };
@@ -169,7 +174,7 @@ export class LogBroker {
 
   async #receive(requests: AsyncIterable<PublishLogsMessage>, nodeId: string, signal: AbortSignal): Promise<void> {
     let subscription: Subscription | undefined;
-    let sieve: LogFilter | undefined;
+    let filter: LogFilter | undefined;
     let trouble: string | undefined;
     try {
       for await (const { subscriptionId, messages, close } of requests) {
@@ -178,9 +183,9 @@ export class LogBroker {
         if (messages.some((message) => message.context?.nodeId !== nodeId)) {
           throw new GrpcError(status.PERMISSION_DENIED, "nodes may only publish messages that they own");
         }
-        sieve ??= subscription.followed?.sieve((subscription.asked.get(nodeId) ?? 0) > 1);
-        const news = sieve?.(messages) ?? messages;
-        if (news.length > 0 && this.#subscriptions.has(subscriptionId)) await handOver(subscription, news);
+        filter ??= subscription.followed?.sieve((subscription.asked.get(nodeId) ?? 0) > 1);
+        const unseen = filter?.(messages) ?? messages;
+        if (unseen.length > 0 && this.#subscriptions.has(subscriptionId)) await deliver(subscription, unseen);
         if (close) return;
       }
       if (signal.aborted) trouble = DISCONNECTED;
@@ -206,7 +211,7 @@ export class LogBroker {
     return subscription;
   }
 
-  /** No more is waited for of this node. */
+  /** Stops waiting for this node. */
   #done(subscription: Subscription, nodeId: string, trouble: string | undefined): void {
     if (!subscription.pending.delete(nodeId)) return;
     if (trouble !== undefined) subscription.troubles.set(nodeId, trouble);
@@ -216,12 +221,12 @@ export class LogBroker {
   /** Handlers of the `Logs` service, which managers call. */
   logs(): Handlers<typeof Logs> {
     const subscribe = this.subscribe.bind(this);
-    const authority = this.#authority;
+    const authority = this.#authorizer;
     return {
       async *subscribeLogs({ selector, options }, context) {
         authority.require(context, managersOnly);
-        const wanted = options ?? create(LogSubscriptionOptionsSchema);
-        for await (const messages of subscribe(selector ?? create(LogSelectorSchema), wanted, context.signal)) {
+        const logOptions = options ?? create(LogSubscriptionOptionsSchema);
+        for await (const messages of subscribe(selector ?? create(LogSelectorSchema), logOptions, context.signal)) {
           yield { messages };
         }
       },
@@ -229,7 +234,7 @@ export class LogBroker {
   }
 
   async *#listen(context: CallContext): AsyncIterable<SubscriptionMessage> {
-    const nodeId = this.#authority.require(context, anyNode).cn;
+    const nodeId = this.#authorizer.require(context, anyNode).cn;
     const queue = new AsyncQueue<SubscriptionMessage>();
     this.#listeners.get(nodeId)?.end();
     this.#disconnected(nodeId);
@@ -238,7 +243,8 @@ export class LogBroker {
     context.signal.addEventListener("abort", stop, { once: true });
     try {
       for (const subscription of this.#subscriptions.values()) {
-        if (subscription.options.follow && this.#concerns(subscription, nodeId)) this.#ask(subscription, nodeId);
+        if (subscription.options.follow && this.#concerns(subscription, nodeId))
+          this.#sendSubscription(subscription, nodeId);
       }
       yield* queue;
     } finally {
@@ -258,13 +264,14 @@ export class LogBroker {
     return this.#store.view.tasksOfNode(nodeId).some((task) => selects(selector, task));
   }
 
-  /** False when the node does not listen. */
-  #ask(subscription: Subscription, nodeId: string): boolean {
+  /** Sends the subscription to a node. Returns false if the node is not listening. */
+  #sendSubscription(subscription: Subscription, nodeId: string): boolean {
     const listener = this.#listeners.get(nodeId);
     if (!listener) return false;
     const { asked, followed, options, pending } = subscription;
     const times = asked.get(nodeId) ?? 0;
-    // Docker's nodes remember a subscription beyond their session, and would take this one for a duplicate.
+    // Docker's nodes remember a subscription across sessions and would ignore this one as a duplicate, so close it
+    // first.
     if (times > 0) listener.push(this.#message(subscription, true));
     listener.push(this.#message({ ...subscription, options: followed && times > 0 ? followed.again : options }, false));
     asked.set(nodeId, times + 1);
@@ -289,7 +296,7 @@ export class LogBroker {
       for (const subscription of this.#subscriptions.values()) {
         const { asked, options, selector } = subscription;
         if (options.follow && !asked.has(change.object.nodeId) && selects(selector, change.object)) {
-          this.#ask(subscription, change.object.nodeId);
+          this.#sendSubscription(subscription, change.object.nodeId);
         }
       }
     }
@@ -298,12 +305,12 @@ export class LogBroker {
 
 const noSubscription = (id: string) => new GrpcError(status.NOT_FOUND, `no matching subscription found: ${id}`);
 
-/** Resolves when the subscriber has taken them, or has gone. */
-function handOver({ queue, waiting }: Subscription, messages: LogMessage[]): Promise<void> {
-  const parcel = { messages, taken: deferred<void>() };
-  waiting.add(parcel);
-  queue.push(parcel);
-  return parcel.taken.promise;
+/** Resolves when the subscriber has consumed the messages or is gone. */
+function deliver({ queue, waiting }: Subscription, messages: LogMessage[]): Promise<void> {
+  const batch = { messages, taken: deferred<void>() };
+  waiting.add(batch);
+  queue.push(batch);
+  return batch.taken.promise;
 }
 
 export const selectedTasks = (view: Reader, selector: Selector): Task[] =>

@@ -1,9 +1,9 @@
-/** What a planner wants done with the tasks of one service, and the doing of it. */
+/** The changes that a planner requests for one service's tasks, and their application to the store. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import type { Transaction } from "../../store/transaction.ts";
 
-/** Writes per step: what is left over is for the next one. */
+/** The maximum number of writes per step. The remainder is deferred to the next step. */
 const MAX_WRITES = 1000;
 
 export class Actions {
@@ -11,9 +11,9 @@ export class Actions {
   readonly desired = new Map<string, TaskState>();
   /** New values of `Task.waitReason`, by task id. */
   readonly waitReasons = new Map<string, string>();
-  /** Changes of the service itself. */
+  /** A change to the service itself. */
   service: ((service: Service) => Service) | undefined;
-  /** When to look again although nothing happened, steady milliseconds. */
+  /** When to plan again even without an event, in monotonic milliseconds. */
   wakeAt = Number.POSITIVE_INFINITY;
 
   create(task: Task): Task {
@@ -26,7 +26,7 @@ export class Actions {
     this.desired.set(task.id, state);
   }
 
-  /** One that is only about to be made is not made. */
+  /** Sets a task's desired state, or cancels its creation if it has not been written yet. */
   giveUp(task: Task, state: TaskState): void {
     const at = this.created.indexOf(task);
     if (at >= 0) this.created.splice(at, 1);
@@ -42,15 +42,15 @@ export class Actions {
   }
 
   /**
-   * Writes the actions, or so many of them as fit into a step; gives the others. A desired state never goes back.
-   * `planned`: the service as the planner saw it.
+   * Writes as many actions as fit into one step and returns the rest. A desired state never decreases. `planned` is the
+   * service as the planner saw it.
    */
   apply(tx: Transaction, planned: Service | undefined): Actions {
     const service = planned && tx.get("service", planned.id);
     const left = new Actions();
-    let room = MAX_WRITES;
+    let budget = MAX_WRITES;
     for (const [id, state] of this.desired) {
-      if (room-- <= 0) {
+      if (budget-- <= 0) {
         left.desired.set(id, state);
         continue;
       }
@@ -59,15 +59,15 @@ export class Actions {
     }
     for (const [id, waitReason] of this.waitReasons) {
       const task = tx.get("task", id);
-      if (room-- <= 0) left.waitReasons.set(id, waitReason);
+      if (budget-- <= 0) left.waitReasons.set(id, waitReason);
       else if (task) tx.update("task", { ...task, waitReason });
     }
     if (!service) return left;
     for (const task of this.created) {
-      if (room-- > 0) tx.create("task", task);
+      if (budget-- > 0) tx.create("task", task);
       else left.created.push(task);
     }
-    // What became of an update says nothing of one that a user has made meanwhile.
+    // An update's status does not apply to a newer spec that a user has written meanwhile.
     if (this.service && service.spec === planned.spec) tx.update("service", this.service(service));
     return left;
   }

@@ -1,6 +1,6 @@
 /**
- * Takes tasks off nodes that no longer meet their constraints or have room for them (labels were changed, resources
- * shrank). The orchestrator then replaces them elsewhere.
+ * The constraint enforcer rejects tasks whose node no longer meets their constraints or reservations (changed labels,
+ * fewer resources). The orchestrator then replaces them on other nodes.
  */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -19,11 +19,11 @@ import { byAge } from "./task.ts";
 const DEBOUNCE_MS = 100;
 
 /**
- * Tasks of a node that may not stay on it. Pure. What counts is their service's present placement: a task that fits a new
- * one keeps the spec it was made by.
+ * The tasks that must leave a node. Pure. The service's current placement applies, because a task that satisfies new
+ * constraints is not replaced and retains its old spec.
  */
 export function misplaced(node: Node, tasks: readonly Task[], service: (id: string) => Service | undefined): Task[] {
-  // A drained node's tasks are the orchestrator's business, and those of a paused one stay where they are.
+  // The orchestrator handles drained nodes, and a paused node retains its tasks.
   if (isLost(node) || node.spec?.availability !== NodeSpec_Availability.ACTIVE) return [];
   const has = node.description?.resources;
   let cpus = has?.nanoCpus ?? 0n;

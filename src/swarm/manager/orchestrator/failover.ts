@@ -39,7 +39,7 @@ function failoverDelayMs(service: Service, task: Task, world: Nodes): number {
   return isFast ? durationMs(restartDelay, 0) : DOCKER_DOWN_MS + durationMs(restartDelay, RESTART_DELAY_MS);
 }
 
-/** Until when a task is assumed to run unless it reports otherwise, in steady milliseconds. */
+/** Until when a task is assumed to run unless it reports otherwise, in monotonic milliseconds. */
 export function assumedRunningUntil(service: Service, task: Task, world: Nodes): number {
   const node = world.node(task.nodeId);
   if (!node || !isOnNode(task)) return Number.NEGATIVE_INFINITY;

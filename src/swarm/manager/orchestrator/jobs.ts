@@ -1,7 +1,6 @@
 /**
- * Jobs: services whose tasks are to finish. Each change of a job begins a new iteration; tasks of older ones that are not
- * over are removed, the others are its history.
- * Pure: (service, its tasks, nodes, time) -> actions.
+ * Plans jobs: services whose tasks run to completion. Each update starts a new iteration. Unfinished tasks of older
+ * iterations are removed, and finished ones remain as history. Pure: (service, its tasks, nodes, time) -> actions.
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
@@ -71,7 +70,9 @@ export function planJob(service: Service, tasks: readonly Task[], world: Orchest
   }
 }
 
-/** What is past the history limit, which counts the present iteration; Docker keeps the tasks of all of them. */
+/**
+ * The tasks beyond the history limit, which includes the current iteration. Docker retains the tasks of all iterations.
+ */
 function surplus(service: Service, over: readonly Task[], { cluster }: OrchestratorInputs): Task[] {
   const limit = Number(cluster?.spec?.orchestration?.taskHistoryRetentionLimit ?? BigInt(TASK_HISTORY));
   if (limit < 0) return [];
@@ -80,7 +81,7 @@ function surplus(service: Service, over: readonly Task[], { cluster }: Orchestra
   return [...places.values()].flatMap((tasks) => tasks.sort(byAge).slice(0, Math.max(0, tasks.length - limit + 1)));
 }
 
-/** Makes a task for a place, after the restart delay when the last one there failed. */
+/** Creates a task for a slot or node, after the restart delay if the previous one failed. */
 function replace(
   service: Service,
   before: readonly Task[],

@@ -1,6 +1,7 @@
 /**
- * Keeps services true: commits mark services, a tick plans each marked one and writes what it wants. One tick does
- * restarts, scaling, updates and delayed starts of a service together, on one view of it.
+ * The orchestrator reconciles services with their tasks. Commits mark services as dirty; a tick plans each one and
+ * writes the actions. Restarts, scaling, updates and delayed starts of a service are planned together, from one
+ * snapshot.
  */
 
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -31,12 +32,12 @@ export class Orchestrator {
   readonly #history = new RestartHistory();
   readonly #runs = new Map<string, UpdateRun>();
   readonly #dirty = new Set<string>();
-  /** When each service wants to be looked at again. */
+  /** When each service must be planned again. */
   readonly #wakeAt = new Map<string, number>();
-  /** Of each service what `OrchestratorInputs.since` said in its last plan. */
+  /** The values that `OrchestratorInputs.since` returned in each service's last plan. */
   readonly #since = new Map<string, ReadonlyMap<string, number>>();
-  /** Of large plans what is still to be written, while nothing happens that would change them. */
-  readonly #rest = new Map<string, { readonly service: Service | undefined; readonly actions: Actions }>();
+  /** The unwritten remainder of large plans. It is discarded when the service becomes dirty. */
+  readonly #remainders = new Map<string, { readonly service: Service | undefined; readonly actions: Actions }>();
 
   constructor(store: ObjectStore, clusterId: string, clock: Clock, log: Logger) {
     this.#store = store;
@@ -84,8 +85,8 @@ export class Orchestrator {
   }
 
   /**
-   * Whether a change of a task may ask for another plan. Its way to RUNNING does not, unless an update waits for that:
-   * a large service would be planned anew with every report of its nodes.
+   * Whether a task change requires a new plan. Progress towards RUNNING does only during an update; otherwise a large
+   * service would be replanned for every status report.
    */
   #taskMatters({ action, object, old }: Extract<StoreChange, { kind: "task" }>): boolean {
     if (!this.#store.view.get("service", object.serviceId)) return object.desiredState < TaskState.REMOVE;
@@ -103,37 +104,37 @@ export class Orchestrator {
       this.#wakeAt.delete(id);
       this.#dirty.add(id);
     }
-    for (const id of this.#dirty) this.#rest.delete(id);
-    const ids = [...new Set([...this.#dirty, ...this.#rest.keys()])];
+    for (const id of this.#dirty) this.#remainders.delete(id);
+    const ids = [...new Set([...this.#dirty, ...this.#remainders.keys()])];
     this.#dirty.clear();
     const results = await Promise.allSettled(ids.map((id) => this.#service(id, now)));
     for (const [at, result] of results.entries()) {
       const id = ids[at];
       if (result.status === "fulfilled" || id === undefined) continue;
-      this.#log.warn("a service could not be reconciled, trying again", {
+      this.#log.warn("failed to reconcile a service; retrying", {
         service: id,
         error: messageOf(result.reason),
       });
       this.#runs.delete(id);
-      this.#rest.delete(id);
+      this.#remainders.delete(id);
       this.#wakeAt.set(id, now + 500);
     }
-    if (this.#rest.size > 0) this.#loop.mark();
+    if (this.#remainders.size > 0) this.#loop.mark();
     const next = minOf(this.#wakeAt.values());
     if (next !== Number.POSITIVE_INFINITY) this.#loop.markIn(next - this.#clock.steady());
   }
 
   async #service(id: string, now: number): Promise<void> {
     const service = this.#store.view.get("service", id);
-    const rest = this.#rest.get(id);
-    this.#rest.delete(id);
+    const rest = this.#remainders.get(id);
+    this.#remainders.delete(id);
     const actions = rest && rest.service === service ? rest.actions : this.#plan(id, service, now);
     if (actions.isEmpty) return;
     let left = new Actions();
     await this.#store.update((tx) => {
       left = actions.apply(tx, service);
     });
-    if (!left.isEmpty) this.#rest.set(id, { service: this.#store.view.get("service", id), actions: left });
+    if (!left.isEmpty) this.#remainders.set(id, { service: this.#store.view.get("service", id), actions: left });
   }
 
   #plan(id: string, service: Service | undefined, now: number): Actions {
@@ -179,7 +180,7 @@ export class Orchestrator {
   }
 }
 
-/** Whether a change of a node may move tasks. That it found its way to a new leader does not. */
+/** Whether a node change may move tasks. Reconnecting to a new leader does not. */
 function nodeMatters(old: Node | undefined, node: Node | undefined): boolean {
   return isLost(old) !== isLost(node) || old?.spec !== node?.spec || old?.description !== node?.description;
 }

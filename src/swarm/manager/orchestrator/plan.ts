@@ -1,10 +1,10 @@
 /**
- * One service's tasks as they should be. Pure: (service, its tasks, nodes, time) -> actions.
+ * Plans one service's tasks. Pure: (service, its tasks, nodes, time) -> actions.
  *
- *  - a task that ended, or whose node is drained or stays lost (`failover.ts`), is shut down and replaced as the restart
- *    policy says;
- *  - a replicated service has as many filled slots as replicas, a global one a task on each node that takes it;
- *  - a replacement waits in READY until what it replaces has stopped and the restart delay is over.
+ * - A task that exited, or whose node is drained or stays down (`failover.ts`), is shut down and replaced according to
+ *   the restart policy.
+ * - A replicated service has one filled slot per replica; a global service has one task per eligible node.
+ * - A replacement waits in READY until its predecessor has stopped and the restart delay has passed.
  */
 import type { Cluster, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability, NodeSpec_Membership } from "#proto/docker/swarmkit/specs_pb.js";
@@ -20,7 +20,7 @@ import { assumedRunningUntil, awaitsNode, neverRestarts } from "./failover.ts";
 import { type RestartHistory, restartDelayMs, shouldRestart } from "./restarts.ts";
 import { byAge, createdAt, isDirty, newTask } from "./task.ts";
 
-/** A task that has waited this long for its predecessor says so. The default grace period is shorter. */
+/** A task that has waited this long for its predecessor reports the reason. The default grace period is shorter. */
 const EXPLAIN_WAIT_MS = 15_000;
 
 export interface OrchestratorInputs {
@@ -28,28 +28,31 @@ export interface OrchestratorInputs {
   readonly node: (id: string) => Node | undefined;
   readonly nodes: () => Node[];
   readonly history: RestartHistory;
-  /** Why this service cannot go back to its former spec; undefined when it can. */
+  /** Why this service cannot be rolled back; undefined if it can. */
   readonly rollbackObstacle: () => string | undefined;
-  /** Steady milliseconds: for what has to wait. */
+  /** Monotonic milliseconds, for delays. */
   readonly now: number;
-  /** Wall milliseconds: for stamps. */
+  /** Wall-clock milliseconds, for timestamps. */
   readonly wall: number;
-  /** A wall stamp of the store in steady time: the same each time it is asked, whatever is done to the clocks meanwhile. */
+  /**
+   * Converts a stored timestamp to monotonic time. The result is cached under `what`, so later clock steps do not
+   * affect it.
+   */
   readonly since: (what: string, stamp: number) => number;
 }
 
-/** When the managers heard of a task's present state, steady milliseconds. */
+/** When the managers recorded a task's current state, in monotonic milliseconds. */
 export const stateSince = (task: Task, world: OrchestratorInputs): number =>
   world.since(`${task.id} ${stateOf(task)}`, timestampMs(task.status?.appliedAt ?? task.meta?.updatedAt));
 
-/** Tasks of a service by the place they fill, oldest first. */
+/** Groups a service's tasks by slot (by node in global mode), oldest first. */
 export function slotsOf(tasks: readonly Task[]): Map<string, Task[]> {
   const slots = Map.groupBy(tasks, slotOf);
   for (const slot of slots.values()) if (slot.length > 1) slot.sort(byAge);
   return slots;
 }
 
-/** Replaces tasks that ended or whose node is gone. Returns the tasks as they will be, with the new ones. */
+/** Replaces tasks that exited or whose node is gone. Returns the resulting tasks, including the new ones. */
 export function planRestarts(
   service: Service,
   tasks: readonly Task[],
@@ -60,7 +63,7 @@ export function planRestarts(
   for (const task of tasks) {
     const node = task.nodeId ? world.node(task.nodeId) : undefined;
     const misplaced = task.nodeId !== "" && isInvalid(node);
-    // What failed while it waited for its turn waits on: its own replacement comes no sooner (`planStarts`).
+    // A task that failed while waiting in READY keeps waiting, so that its replacement starts no sooner (`planStarts`).
     const waits = task.desiredState === TaskState.READY && !misplaced;
     if (!isDesiredRunning(task) || waits || !(isOver(task) || misplaced) || awaitsNode(service, task, world, actions)) {
       after.push(task);
@@ -83,7 +86,7 @@ export function planRestarts(
   return after;
 }
 
-/** A slot counts as filled by a wanted task, or by one that ended and is not to be restarted. */
+/** A slot is filled if it has a task that should run, or one that exited and must not be restarted. */
 export function isFilled(service: Service, slot: readonly Task[], world: OrchestratorInputs): boolean {
   const newest = slot.at(-1);
   if (slot.some(isDesiredRunning)) return true;
@@ -93,7 +96,7 @@ export function isFilled(service: Service, slot: readonly Task[], world: Orchest
   return isPermanentlyStopped(service, newest, world);
 }
 
-/** Ended by itself, and not to be restarted. */
+/** Whether the task exited by itself and must not be restarted. */
 export function isPermanentlyStopped(service: Service, task: Task, world: OrchestratorInputs): boolean {
   return (
     isOver(task) &&
@@ -141,7 +144,10 @@ export function planReplicas(
   }
 }
 
-/** Which slots to give up: those that do not run first, then from the fullest nodes, then the highest numbers. */
+/**
+ * Chooses the slots to remove: those that are not running first, then those on the fullest nodes, then the highest
+ * numbers.
+ */
 function surplus(filled: [string, Task[]][], keep: number, world: OrchestratorInputs): Task[][] {
   const perNode = new Map<string, number>();
   const runner = (slot: Task[]) =>
@@ -164,12 +170,12 @@ function surplus(filled: [string, Task[]][], keep: number, world: OrchestratorIn
   return ranked.slice(keep).map(({ slot }) => slot);
 }
 
-/** True when a global service wants a task on this node. */
+/** Whether a global service should have a task on this node. */
 export function isEligible(node: Node, constraints: readonly Constraint[]): boolean {
   return !isInvalid(node) && node.spec?.membership === NodeSpec_Membership.ACCEPTED && meets(node, constraints);
 }
 
-/** One task of a global service on each eligible node. */
+/** Plans one task of a global service on each eligible node. */
 export function planGlobal(
   service: Service,
   tasks: readonly Task[],
@@ -196,7 +202,10 @@ export function planGlobal(
   }
 }
 
-/** Restarts and scales. Gives the tasks as the updater is to see them: what is given up as given up, and not yet what is made. */
+/**
+ * Plans restarts and scaling. Returns the tasks for the updater: with their new desired states, and without the newly
+ * created ones.
+ */
 export function planTasks(
   service: Service,
   tasks: readonly Task[],
@@ -206,17 +215,17 @@ export function planTasks(
   const after = planRestarts(service, tasks, world, actions);
   planReplicas(service, after, world, actions);
   planGlobal(service, after, world, actions);
-  const made = new Set(actions.created);
+  const created = new Set(actions.created);
   return after
-    .filter((task) => !made.has(task))
+    .filter((task) => !created.has(task))
     .map((task) => {
       const desiredState = actions.desired.get(task.id) ?? task.desiredState;
-      // What is known of a task goes by its object (`isDirty`).
+      // Reuse unchanged objects, because `isDirty` caches by object identity.
       return desiredState === task.desiredState ? task : { ...task, desiredState };
     });
 }
 
-/** Lets tasks that wait in READY run when their turn has come. */
+/** Moves tasks from READY to RUNNING once their predecessors have stopped and the restart delay has passed. */
 export function planStarts(
   service: Service,
   tasks: readonly Task[],
@@ -228,7 +237,7 @@ export function planStarts(
   const slots = slotsOf(tasks);
   for (const task of waiting) {
     const before = (slots.get(slotOf(task)) ?? []).filter((other) => other.id !== task.id && byAge(other, task) < 0);
-    // What serves on beside it (start-first) is not waited for.
+    // Do not wait for a predecessor that keeps serving (start-first).
     const leaving = before.filter((other) => !isDesiredRunning(other) || actions.desired.has(other.id));
     const since = world.since(task.id, createdAt(task));
     const stopping = leaving.find((other) => assumedRunningUntil(service, other, world) > world.now);
@@ -244,7 +253,7 @@ export function planStarts(
   }
 }
 
-/** The restart delay, if it applies to a waiting task, given what was in its place before. */
+/** The restart delay for a waiting task, if its predecessor in the slot exited by itself. */
 function delayAfter(service: Service, task: Task, before: readonly Task[], world: OrchestratorInputs): number {
   const last = before.at(-1);
   const endedByItself =

@@ -1,4 +1,7 @@
-/** Forgets tasks: those that were to be removed and have ended, orphans, and old ones past the history limit. */
+/**
+ * The task reaper deletes stopped tasks that are marked for removal, orphaned tasks, and tasks beyond the history
+ * limit.
+ */
 
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -13,24 +16,24 @@ import { byAge } from "./task.ts";
 
 const DEBOUNCE_MS = 100;
 
-/** Nobody has it any more: it ended, or was never handed to a node. */
-const isAtRest = (task: Task) => stateOf(task) >= TaskState.COMPLETE || stateOf(task) < TaskState.ASSIGNED;
+/** Whether no node runs the task: it is terminal or was never assigned. */
+const isInactive = (task: Task) => stateOf(task) >= TaskState.COMPLETE || stateOf(task) < TaskState.ASSIGNED;
 
 const isWaiting = (task: Task | undefined) => task?.desiredState === TaskState.READY;
 
-/** True when the task is to be deleted without regard to its fellows. */
+/** Whether the task can be deleted regardless of the other tasks in its slot. */
 function isReapable(task: Task): boolean {
   if (stateOf(task) === TaskState.ORPHANED) return true;
-  // An attachment has no service that would look at how it ended.
+  // An attachment has no service that needs its exit status.
   if (task.serviceId === "") return isOver(task);
-  return task.desiredState === TaskState.REMOVE && isAtRest(task);
+  return task.desiredState === TaskState.REMOVE && isInactive(task);
 }
 
-/** Of the tasks of one slot those beyond the limit, oldest first; running ones are never among them. */
+/** The tasks of one slot beyond the history limit, oldest first. Running tasks are never included. */
 function surplusHistory(slot: readonly Task[], limit: number): Task[] {
   if (limit < 0 || slot.length <= limit) return [];
-  const past = [...slot].sort(byAge).filter((task) => task.desiredState > TaskState.COMPLETE && isAtRest(task));
-  // How the last one ended tells how long its replacement has to wait.
+  const past = [...slot].sort(byAge).filter((task) => task.desiredState > TaskState.COMPLETE && isInactive(task));
+  // Retain the last task: its exit status determines the restart delay of its replacement.
   if (slot.some(isWaiting)) past.pop();
   return past.slice(0, slot.length - limit);
 }
@@ -54,7 +57,7 @@ export class Reaper {
       work: () => this.#tick(),
     });
     this.#stopWatching = store.onCommit((changes) => this.#onCommit(changes));
-    for (const task of store.view.all("task")) this.#look(task);
+    for (const task of store.view.all("task")) this.#consider(task);
   }
 
   close(): void {
@@ -64,11 +67,11 @@ export class Reaper {
 
   #onCommit(changes: StoreChange[]): void {
     for (const { kind, action, object, old } of changes) {
-      if (kind === "task" && action !== "remove") this.#look(object, isWaiting(old) && !isWaiting(object));
+      if (kind === "task" && action !== "remove") this.#consider(object, isWaiting(old) && !isWaiting(object));
     }
   }
 
-  #look(task: Task, hasWaited = false): void {
+  #consider(task: Task, hasWaited = false): void {
     if (isReapable(task)) this.#reapable.add(task.id);
     else if ((hasWaited || task.desiredState > TaskState.COMPLETE) && task.serviceId)
       this.#slots.add(`${task.serviceId} ${slotOf(task)}`);

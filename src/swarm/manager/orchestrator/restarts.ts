@@ -1,4 +1,4 @@
-/** Whether what ended begins again: restart policies, and how often each place was restarted already. */
+/** Restart policies, and the restart history of each slot. */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { RestartPolicy_RestartCondition, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 import { durationMs, RESTART_DELAY_MS } from "../defaults.ts";
@@ -7,10 +7,10 @@ import { byAge, createdAt } from "./task.ts";
 
 export const restartDelayMs = (service: Service) => durationMs(service.spec?.task?.restart?.delay, RESTART_DELAY_MS);
 
-/** Of a task, by the policy it was made under; 0 = without end. */
+/** The limit in the policy that the task was created with; 0 means unlimited. */
 const maxAttempts = ({ spec }: Pick<Task, "spec">) => Number(spec?.restart?.maxAttempts ?? 0n);
 
-/** The place a task fills. Slots of jobs begin at 0, which elsewhere says that there are none. */
+/** The key of a task's slot. Job slots start at 0, which for other services means "no slot". */
 const placeOf = (service: Service, task: Task) =>
   service.spec?.mode.case === "replicatedJob" ? String(task.slot) : slotOf(task);
 
@@ -20,15 +20,15 @@ export const hasExitedByItself = (task: Task) =>
   [TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
 
 /**
- * Restarts of each place of a service, for `max_attempts` and `window`: of the version that was restarted last, and only
- * where they are counted.
+ * The restart times of each slot, for `max_attempts` and `window`. It covers only the spec version that was restarted
+ * last, and only policies with a limit.
  */
 export class RestartHistory {
   readonly #services = new Map<string, Map<string, { readonly version: bigint; times: number[] }>>();
 
   /**
-   * What another leader did, as far as the tasks that are kept tell (the reaper keeps as many as are counted). `ahead`: of
-   * steady time, the wall clock.
+   * Rebuilds the history after a leader change from the retained tasks; the reaper retains enough of them. `ahead` is
+   * the wall clock minus the monotonic clock.
    */
   recall(service: Service, tasks: readonly Task[], ahead: number): void {
     for (const place of Map.groupBy(tasks, (task) => placeOf(service, task)).values()) {
@@ -42,7 +42,7 @@ export class RestartHistory {
     }
   }
 
-  /** `task` ended and is replaced at `now`. */
+  /** Records that `task` exited and is replaced at `now`. */
   record(service: Service, task: Task, now: number): void {
     if (maxAttempts(task) === 0) return;
     const places = this.#services.get(service.id) ?? new Map<string, { version: bigint; times: number[] }>();
@@ -69,7 +69,10 @@ function within({ spec }: Task, times: readonly number[], now: number): readonly
   return windowMs > 0 ? times.filter((at) => now - at < windowMs) : times;
 }
 
-/** Whether an ended task is to be replaced, by the restart policy it was made under: another one comes with an update. */
+/**
+ * Whether an exited task should be replaced, under the policy that it was created with. A new policy takes effect
+ * through an update.
+ */
 export function shouldRestart(service: Service, task: Task, history: RestartHistory, now: number): boolean {
   const condition = task.spec?.restart?.condition ?? RestartPolicy_RestartCondition.ANY;
   if (condition === RestartPolicy_RestartCondition.NONE) return false;
@@ -78,7 +81,7 @@ export function shouldRestart(service: Service, task: Task, history: RestartHist
   return max === 0 || history.attempts(service, task, now) < max;
 }
 
-/** How many tasks of a place are kept: never fewer than tell whether, and when, it may be restarted. Negative: all. */
+/** How many tasks to retain per slot: at least enough to decide whether and when to restart. Negative means all. */
 export function historyLimit(service: Service | undefined, limit: number): number {
   if (!service || limit < 0) return limit;
   const policy = service.spec?.task?.restart;

@@ -1,4 +1,4 @@
-/** Making tasks, and telling whether one still is what its service asks for. */
+/** Creates tasks, and determines whether a task still matches its service's spec. */
 import { create, equals } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import {
@@ -32,8 +32,8 @@ export interface NewTask {
 }
 
 /**
- * `before`: the tasks that had its place. It counts as younger than they are, also when a clock was set back, or another
- * manager's is ahead: which task of a place is the last one is told by age.
+ * `before` are the slot's earlier tasks. The new task's creation time is later than theirs even if a clock was set back
+ * or another manager's is ahead, because the tasks of a slot are ordered by it.
  */
 export function newTask(
   { service, slot, nodeId, desiredState }: NewTask,
@@ -66,25 +66,25 @@ export function newTask(
 }
 
 /**
- * True when the task's spec asks for the same as the service's. A default that is said is the same as one that is not:
- * clients that send back the whole spec as they were shown it (Docker's SDK for Python, to scale) change nothing by it.
- * Fresh credentials of a registry are nothing to start a task anew for, nor is another placement that its node fits.
+ * Whether the task's spec is equivalent to the service's. An explicit default equals an omitted one, so clients that
+ * send back the whole spec (such as Docker's Python SDK when scaling) cause no update. New registry credentials do not
+ * restart a task, and neither does a new placement that its node satisfies.
  */
 function isSameWork({ spec }: Service, task: Task, node: Node | undefined): boolean {
-  const wanted = spec?.task ?? create(TaskSpecSchema);
+  const desired = spec?.task ?? create(TaskSpecSchema);
   const has = task.spec ?? create(TaskSpecSchema);
-  if (equals(TaskSpecSchema, wanted, has)) return true;
+  if (equals(TaskSpecSchema, desired, has)) return true;
   const mode = spec?.mode ?? { case: undefined };
-  const [a, b] = [taskWithDefaults(wanted, mode), taskWithDefaults(has, mode)];
+  const [a, b] = [taskWithDefaults(desired, mode), taskWithDefaults(has, mode)];
   if (a.runtime.case === "container" && b.runtime.case === "container" && hasItsImage(task)) {
     a.runtime.value.pullOptions = b.runtime.value.pullOptions;
   }
-  const constraints = constraintsOf(wanted);
+  const constraints = constraintsOf(desired);
   if (node && constraints && meets(node, constraints)) a.placement = b.placement;
   return equals(TaskSpecSchema, a, b);
 }
 
-/** The last answer for each task: an update asks about all that it has not reached, at each of its steps. */
+/** Caches the last comparison for each task: at every step, an update checks all tasks that it has not reached. */
 const compared = new WeakMap<Task, { spec: Service["spec"]; node: Node | undefined; isSame: boolean }>();
 
 function isKnownSameWork(service: Service, task: Task, node: Node | undefined): boolean {
@@ -99,7 +99,7 @@ function hasItsImage({ status }: Task): boolean {
   return status !== undefined && status.state >= TaskState.READY && status.state <= TaskState.RUNNING;
 }
 
-/** Labels of a service concern its tasks no further than that some say how their ports are published. */
+/** Compares only the service labels that affect tasks: those that control how ports are published. */
 function hasSameLabels({ spec }: Service, { serviceAnnotations }: Task): boolean {
   const relevant = (labels: Record<string, string> = {}) =>
     JSON.stringify([publishLabels(labels), serviceOptions(labels).masquerade]);
@@ -108,26 +108,26 @@ function hasSameLabels({ spec }: Service, { serviceAnnotations }: Task): boolean
 
 const noEndpoint = create(EndpointSpecSchema);
 
-/** Undefined until the allocator has seen the service's present spec. */
+/** Undefined until the allocator has processed the service's current spec. */
 const endpointOf = memoize(({ spec, endpoint }: Service) =>
   equals(EndpointSpecSchema, spec?.endpoint ?? noEndpoint, endpoint?.spec ?? noEndpoint) ? endpoint : undefined,
 );
 
 /**
- * Whether a task has the networks, virtual IPs and ports of its service. Its spec does not tell: it was given those that the
- * service had at that time, and a service that goes back to a former spec does not get its former addresses.
+ * Whether a task has its service's networks, virtual IPs and ports. The spec is not enough: the task got the
+ * allocations that the service had at the time, and a rollback does not restore previous addresses.
  */
 function hasSameEndpoint(service: Service, task: Task): boolean {
   if (stateOf(task) < TaskState.PENDING || isOver(task)) return true;
   const networks = attachmentConfigs(service).map(({ target }) => target);
   const attached = task.networks.slice(hasIngressPort(service) ? 1 : 0).map(({ network }) => network?.id);
   if (!sameList(networks, attached)) return false;
-  const [wanted, has] = [endpointOf(service), task.endpoint];
-  if (!wanted || !has || wanted === has) return true;
+  const [desired, has] = [endpointOf(service), task.endpoint];
+  if (!desired || !has || desired === has) return true;
   return (
-    (wanted.spec ?? noEndpoint).mode === (has.spec ?? noEndpoint).mode &&
-    sameList(portsOf(wanted), portsOf(has)) &&
-    !wanted.virtualIps.some((a) => has.virtualIps.some((b) => a.networkId === b.networkId && a.addr !== b.addr))
+    (desired.spec ?? noEndpoint).mode === (has.spec ?? noEndpoint).mode &&
+    sameList(portsOf(desired), portsOf(has)) &&
+    !desired.virtualIps.some((a) => has.virtualIps.some((b) => a.networkId === b.networkId && a.addr !== b.addr))
   );
 }
 
@@ -139,7 +139,7 @@ const portsOf = ({ ports }: Endpoint): number[] =>
     publishMode,
   ]);
 
-/** True when the task is not what its service asks for now. `node`: where it is. */
+/** Whether the task differs from its service's current spec. `node` is the task's node. */
 export function isDirty(service: Service, task: Task, node: Node | undefined): boolean {
   if (!hasSameEndpoint(service, task)) return true;
   if (service.specVersion && task.specVersion && service.specVersion.index === task.specVersion.index) return false;

@@ -1,7 +1,7 @@
 /**
- * Rolling updates and rollbacks of one service. A state machine stepped by the orchestrator: what it remembers is only
- * which slots are in hand and which of its tasks are still being watched; all else is in the store, so a manager that
- * starts again goes on where the last one stopped.
+ * Rolling updates and rollbacks of one service, as a state machine that the orchestrator steps. In memory it has only
+ * the slots being updated and the tasks being monitored. Everything else is in the store, so a new leader resumes the
+ * update.
  */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
@@ -26,13 +26,13 @@ import { createdAt, isDirty, newTask } from "./task.ts";
 const { UPDATING, PAUSED, COMPLETED, ROLLBACK_STARTED, ROLLBACK_PAUSED, ROLLBACK_COMPLETED } = UpdateStatus_UpdateState;
 
 interface Worker {
-  /** The slot in hand and the task that shall fill it. */
+  /** The slot being updated and its new task. */
   job: { slot: string; taskId: string } | undefined;
-  /** Not before this time the next slot. */
+  /** The earliest time to start on the next slot. */
   nextAt: number;
 }
 
-/** What is remembered of one update. */
+/** The in-memory state of one update. */
 export interface UpdateRun {
   /** The version that is being rolled out. */
   readonly version: bigint;
@@ -40,7 +40,7 @@ export interface UpdateRun {
   readonly workers: Worker[];
   /** Slots that had to be updated when the run began. */
   readonly total: number;
-  /** Tasks of this update, and when each was seen running (0 = not yet). */
+  /** The tasks of this update, and when each was first seen running (0 = not yet). */
   readonly watched: Map<string, number>;
   readonly failed: Set<string>;
 }
@@ -72,7 +72,9 @@ export function rolledBack(service: Service, message: string, now: number): Serv
   };
 }
 
-/** One step. `run` is what the last step returned; undefined = nothing in hand. */
+/**
+ * Advances the update by one step. `run` is the previous step's result; undefined means that no update is in progress.
+ */
 export function stepUpdate(
   service: Service,
   tasks: readonly Task[],
@@ -105,19 +107,25 @@ export function stepUpdate(
   return work(service, tasks, dirty, config, world, fresh, actions);
 }
 
-/** What another leader has made for this update, a task for each slot. What it saw failing is the restart policy's business. */
+/**
+ * The tasks that a previous leader created for this update, one per slot. Failures that it handled are left to the
+ * restart policy.
+ */
 function begunTasks(service: Service, tasks: readonly Task[], actions: Actions): Task[] {
   const startedAt = timestampMs(service.updateStatus?.startedAt);
-  const wasWanted = (task: Task) => isDesiredRunning(task) || actions.desired.has(task.id);
+  const wasDesired = (task: Task) => isDesiredRunning(task) || actions.desired.has(task.id);
   return [...slotsOf(tasks).values()].flatMap((slot) => {
     const own = slot.filter((task) => isOfVersion(service, task) && createdAt(task) >= startedAt);
-    if (own.some((task) => hasExitedByItself(task) && !wasWanted(task))) return [];
-    // A further replica that finds no node holds up no update.
-    return own.findLast((task) => wasWanted(task) && (slot.length > 1 || stateOf(task) >= TaskState.ASSIGNED)) ?? [];
+    if (own.some((task) => hasExitedByItself(task) && !wasDesired(task))) return [];
+    // An additional replica that cannot be scheduled does not block the update.
+    return own.findLast((task) => wasDesired(task) && (slot.length > 1 || stateOf(task) >= TaskState.ASSIGNED)) ?? [];
   });
 }
 
-/** Watches these tasks on. Workers wait for those that do not run yet, then for the delay after those that ran last. */
+/**
+ * Resumes monitoring these tasks. Workers wait for those that are not running yet, or for the update delay after the
+ * latest ones.
+ */
 function resume(
   run: UpdateRun,
   begun: readonly Task[],
@@ -125,41 +133,41 @@ function resume(
   world: OrchestratorInputs,
 ): void {
   const busy: Worker[] = [];
-  const resting: Worker[] = [];
+  const delayed: Worker[] = [];
   for (const task of begun) {
     const since = stateOf(task) === TaskState.RUNNING ? stateSince(task, world) : 0;
     run.watched.set(task.id, since);
     if (since === 0) busy.push({ job: { slot: slotOf(task), taskId: task.id }, nextAt: 0 });
-    else resting.push({ job: undefined, nextAt: since + durationMs(config?.delay, 0) });
+    else delayed.push({ job: undefined, nextAt: since + durationMs(config?.delay, 0) });
   }
-  const former = [...busy, ...resting.sort((a, b) => b.nextAt - a.nextAt)];
+  const former = [...busy, ...delayed.sort((a, b) => b.nextAt - a.nextAt)];
   for (const [at, worker] of former.slice(0, run.workers.length).entries()) run.workers[at] = worker;
 }
 
 const isOfVersion = (service: Service, task: Task): boolean => task.specVersion?.index === service.specVersion?.index;
 
 /**
- * The slots that are to do what the service says, with the tasks that do it. That is also one whose task ended for good
- * (its job is done, its attempts are used up): the next version begins there anew. Nothing is done on a paused or lost node,
- * where no other task could follow.
+ * The slots that should run the service's spec, with their tasks. This includes a slot whose task stopped permanently
+ * (it completed or used up its attempts), because the next version starts there again. Paused and lost nodes are
+ * skipped, since no replacement could start there.
  */
 function slotsToKeep(service: Service, tasks: readonly Task[], world: OrchestratorInputs): [string, Task[]][] {
   const global = isGlobal(service);
   return [...slotsOf(tasks)].flatMap(([key, slot]): [string, Task[]][] => {
     const node = global ? world.node(key) : undefined;
     if (node && (isLost(node) || node.spec?.availability === NodeSpec_Availability.PAUSE)) return [];
-    const wanted = slot.filter(isDesiredRunning);
+    const desired = slot.filter(isDesiredRunning);
     const last = slot.at(-1);
-    // Start-first, and the new one ended for good: the old one serves on until there is another version.
-    if (wanted.length === 1 && last && isOfVersion(service, last) && isPermanentlyStopped(service, last, world))
+    // With start-first, if the new task stopped permanently, the old one keeps serving until the next version.
+    if (desired.length === 1 && last && isOfVersion(service, last) && isPermanentlyStopped(service, last, world))
       return [];
-    if (wanted.length > 0) return [[key, wanted]];
+    if (desired.length > 0) return [[key, desired]];
     if (!last || (global && isInvalid(node)) || !isFilled(service, slot, world)) return [];
     return [[key, [last]]];
   });
 }
 
-/** Those whose tasks are not what the service asks for now. */
+/** The slots whose tasks do not match the current spec. */
 export function slotsToUpdate(service: Service, tasks: readonly Task[], world: OrchestratorInputs): [string, Task[]][] {
   return slotsToKeep(service, tasks, world).filter(
     ([, slot]) => slot.length > 1 || slot.some((task) => isDirty(service, task, world.node(task.nodeId))),
@@ -167,16 +175,16 @@ export function slotsToUpdate(service: Service, tasks: readonly Task[], world: O
 }
 
 /**
- * While an update stands still each place has one task: the new one where it runs already, else the old one, which serves
- * on. Without this, what a start-first update was trying would be tried beside it for ever.
+ * Leaves one task per slot while an update is paused: the new one if it is running, otherwise the old one. Without
+ * this, a failing start-first task would be restarted forever next to the old one.
  */
 function settleSlots(service: Service, tasks: readonly Task[], world: OrchestratorInputs, actions: Actions): void {
   for (const slot of slotsOf([...tasks, ...actions.created]).values()) {
-    const wanted = slot.filter(isDesiredRunning);
-    const running = wanted.filter((task) => stateOf(task) === TaskState.RUNNING);
+    const desired = slot.filter(isDesiredRunning);
+    const running = desired.filter((task) => stateOf(task) === TaskState.RUNNING);
     const keep = running.findLast((task) => !isDirty(service, task, world.node(task.nodeId))) ?? running.at(-1);
     if (!keep) continue;
-    for (const task of wanted) if (task !== keep) actions.giveUp(task, TaskState.SHUTDOWN);
+    for (const task of desired) if (task !== keep) actions.giveUp(task, TaskState.SHUTDOWN);
   }
 }
 
@@ -197,9 +205,10 @@ function work(
   const { now } = world;
   const monitorMs = durationMs(config?.monitor, UPDATE_MONITOR_MS);
   const byId = new Map([...tasks, ...actions.created].map((task) => [task.id, task]));
-  passOn(run, byId, actions);
+  monitorReplacements(run, byId, actions);
   const failure = watch(run, byId, monitorMs, now, actions);
-  if (failure !== undefined && act(service, tasks, run, config, failure, actions, world)) return undefined;
+  if (failure !== undefined && applyFailureAction(service, tasks, run, config, failure, actions, world))
+    return undefined;
 
   const startFirst = config?.order === UpdateConfig_UpdateOrder.START_FIRST;
   const todo = dirty.filter(([slot]) => !run.workers.some((worker) => worker.job?.slot === slot));
@@ -208,7 +217,8 @@ function work(
       const task = byId.get(worker.job.taskId);
       const running = task && stateOf(task) === TaskState.RUNNING;
       if (task && isDesiredRunning(task) && !running && !isOver(task)) continue;
-      // Running, or failed and now the restart policy's business. Start-first: the old one goes when the new one runs.
+      // The task is running, or it failed and the restart policy takes over. With start-first, the old task stops once
+      // the new one runs.
       if (running)
         for (const other of tasks)
           if (sameSlot(other, task) && isDesiredRunning(other)) actions.want(other, TaskState.SHUTDOWN);
@@ -224,7 +234,7 @@ function work(
   }
   const busy = run.workers.some((worker) => worker.job !== undefined);
   if (busy || dirty.length > 0) return run;
-  // All replaced: the last ones are watched to the end before the update counts as done.
+  // All slots are replaced. The update completes when the last monitoring period is over.
   const end = maxOf(
     [...run.watched.values()].map((since) => since + monitorMs),
     0,
@@ -239,7 +249,7 @@ function work(
 
 const sameSlot = (a: Task, b: Task) => a.id !== b.id && a.slot === b.slot && (a.slot > 0n || a.nodeId === b.nodeId);
 
-/** Replaces the tasks of a slot; a task in it that is right already is kept. */
+/** Replaces the tasks of a slot, retaining one that is already up to date. */
 function begin(
   service: Service,
   [slot, tasks]: [string, Task[]],
@@ -255,21 +265,21 @@ function begin(
   const nodeId = first.slot > 0n ? "" : first.nodeId;
   const place = { service, slot: first.slot, nodeId, desiredState };
   const fresh = clean ?? actions.create(newTask(place, tasks, world));
-  // One that has not run yet is as much on trial as a new one.
+  // A retained task that has not run yet is monitored like a new one.
   if (!clean || stateOf(clean) < TaskState.RUNNING) run.watched.set(fresh.id, 0);
   const old = tasks.filter((task) => task !== fresh);
-  // One serves on, also where an earlier update has left two.
+  // Only one old task keeps serving, even if an earlier update left two.
   const serving = startFirst ? (old.findLast((task) => stateOf(task) === TaskState.RUNNING) ?? old.at(-1)) : undefined;
   for (const task of old) if (task !== serving) actions.want(task, TaskState.SHUTDOWN);
   return { slot, taskId: fresh.id };
 }
 
-/** A starting task whose node is lost or drained has proved nothing: its replacement is on trial in its place. */
-function passOn(run: UpdateRun, tasks: Map<string, Task>, actions: Actions): void {
-  const made = new Map(actions.created.map((task) => [slotOf(task), task]));
+/** If a starting task's node is lost or drained, its replacement is monitored instead. */
+function monitorReplacements(run: UpdateRun, tasks: Map<string, Task>, actions: Actions): void {
+  const created = new Map(actions.created.map((task) => [slotOf(task), task]));
   for (const { job } of run.workers) {
     if (!job) continue;
-    const [task, next] = [tasks.get(job.taskId), made.get(job.slot)];
+    const [task, next] = [tasks.get(job.taskId), created.get(job.slot)];
     if (!task || !next || isDesiredRunning(task) || hasExitedByItself(task)) continue;
     run.watched.delete(task.id);
     run.watched.set(next.id, 0);
@@ -277,7 +287,7 @@ function passOn(run: UpdateRun, tasks: Map<string, Task>, actions: Actions): voi
   }
 }
 
-/** Looks at the tasks of this update; returns one that has just failed within its time of watching. */
+/** Checks the monitored tasks. Returns the id of one that has just failed within its monitoring period. */
 function watch(
   run: UpdateRun,
   tasks: Map<string, Task>,
@@ -295,7 +305,7 @@ function watch(
     if (since !== 0 && now - since >= monitorMs) continue;
     if (isOver(task)) {
       run.watched.delete(id);
-      // Shut down by somebody else (scale, drain) is no failure.
+      // A shutdown for another reason (scaling, drain) is not a failure.
       if (stateOf(task) === TaskState.SHUTDOWN || stateOf(task) === TaskState.ORPHANED) continue;
       run.failed.add(id);
       failure = id;
@@ -307,8 +317,8 @@ function watch(
   return failure;
 }
 
-/** Does what the failure action says; true when the run ends by it. */
-function act(
+/** Applies the failure action. Returns true if that stops the run. */
+function applyFailureAction(
   service: Service,
   tasks: readonly Task[],
   run: UpdateRun,
@@ -318,7 +328,7 @@ function act(
   world: OrchestratorInputs,
 ): boolean {
   const { wall } = world;
-  // The limit has 32 bits: 0.7 is a little less than seven of ten.
+  // The limit is a 32-bit float, in which 0.7 is slightly less than 7/10.
   if (Math.fround(run.failed.size / run.total) <= (config?.maxFailureRatio ?? 0)) return false;
   let why = `due to failure or early termination of task ${taskId}`;
   switch (config?.failureAction ?? UpdateConfig_FailureAction.PAUSE) {

@@ -1,7 +1,7 @@
 /**
- * Which nodes can be on an encrypted overlay network. Nodes of ours tell what their kernel can do. Docker's do not: they are
- * taken to have ESP, but for those that would join the network and reach nobody: on Windows, and before a release that encrypts
- * on another data path port than the usual one (moby 45635).
+ * Determines which nodes can join an encrypted overlay network. Skein nodes advertise what their kernel supports.
+ * Docker's nodes do not, and are assumed to support ESP, except those that would join the network without connectivity:
+ * Windows nodes, and releases that cannot encrypt on a non-default data path port (moby 45635).
  */
 import type { Network, Node } from "#proto/docker/swarmkit/objects_pb.js";
 import type { Reader } from "../../store/memory.ts";
@@ -9,13 +9,13 @@ import { driverName } from "../allocator/drivers.ts";
 import { isSkeinNode } from "../control/roles.ts";
 import { releaseOf, shown } from "./overlay-support.ts";
 
-/** The plugins by which an engine of ours tells how it can encrypt. */
+/** The plugin type with which Skein advertises its encryption methods. */
 const PLUGIN_TYPE = "Encryption";
 
 export type RequiredEncryption = "esp" | "wireguard";
 export const words: Readonly<Record<RequiredEncryption, string>> = { esp: "ESP with AES-GCM", wireguard: "WireGuard" };
 
-/** How a network is encrypted; undefined for those that are not. By presence of the option, as with Docker. */
+/** A network's encryption method, or undefined. As in Docker, the presence of the option enables it. */
 export function encryptionOf(spec: Network["spec"]): RequiredEncryption | undefined {
   const options = spec?.driverConfig?.options ?? {};
   if (driverName(spec) !== "overlay" || !Object.hasOwn(options, "encrypted")) return undefined;
@@ -30,7 +30,7 @@ export function canEncrypt(node: Node, how: RequiredEncryption): boolean {
 
 const isUsualPort = ({ VXLANUDPPort }: Node): boolean => VXLANUDPPort === 0 || VXLANUDPPort === 4789;
 
-/** Since 23.0.7 and 24.0.3. An engine that tells no release is taken for a new one. */
+/** Fixed in 23.0.7 and 24.0.3. An engine that reports no version is assumed to be recent. */
 function encryptsOnAnyPort(node: Node): boolean {
   const release = releaseOf(node);
   if (!release) return true;
@@ -39,16 +39,16 @@ function encryptsOnAnyPort(node: Node): boolean {
   return first === undefined || minor > 0 ? major > 24 : patch >= first;
 }
 
-/** Whether no node that is known can be on such a network. */
+/** Whether none of the known nodes supports this encryption method. */
 export function noCapableNode(how: RequiredEncryption, store: Reader): boolean {
   const nodes = store.all("node").filter(({ description }) => description);
   return nodes.length > 0 && !nodes.some((node) => canEncrypt(node, how));
 }
 
-/** For people: the nodes that get no task on encrypted networks, where there are such networks. */
+/** A warning that lists the nodes that get no tasks on encrypted networks, if such networks exist. */
 export function skippedNodes(networks: readonly Network[], nodes: readonly Node[]): string | undefined {
-  const ways = new Set(networks.flatMap(({ spec }) => encryptionOf(spec) ?? []));
-  const sentences = [...ways].sort().flatMap((how) => {
+  const methods = new Set(networks.flatMap(({ spec }) => encryptionOf(spec) ?? []));
+  const sentences = [...methods].sort().flatMap((how) => {
     const lacking = nodes.filter((node) => node.description && !canEncrypt(node, how));
     if (lacking.length === 0) return [];
     const names = shown(lacking.map(({ description, id }) => description?.hostname || id));

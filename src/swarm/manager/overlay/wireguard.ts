@@ -1,6 +1,6 @@
 /**
- * The public keys by which hosts encrypt to each other (`--opt encrypted=wireguard`). A node tells its own in its description,
- * over a connection that its certificate vouches for; the managers tell them all to all. Who is removed is in nobody's list.
+ * Distributes the hosts' WireGuard public keys (`--opt encrypted=wireguard`). Each node reports its key in its
+ * description over mutual TLS, and the managers send all keys to all nodes. A removed node drops out of the list.
  */
 import { isDeepStrictEqual } from "node:util";
 import { create } from "@bufbuild/protobuf";
@@ -13,25 +13,25 @@ import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { encryptionOf } from "./encryption.ts";
 
-/** The plugin whose name is a node's public key and where it listens: "KEY@192.0.2.1:51872". */
+/** The plugin whose name holds a node's public key and endpoint: "KEY@192.0.2.1:51872". */
 const PLUGIN_TYPE = "WireGuard";
 const KEY_BYTES = 32;
 
-interface ToldKey {
+interface AdvertisedKey {
   readonly publicKey: string;
   readonly address: string;
   readonly port: number;
 }
 
-export const wireguardPlugin = ({ publicKey, address, port }: ToldKey): { type: string; name: string } => ({
+export const wireguardPlugin = ({ publicKey, address, port }: AdvertisedKey): { type: string; name: string } => ({
   type: PLUGIN_TYPE,
   name: `${publicKey}@${formatHostPort({ host: address, port })}`,
 });
 
-export function keyOf(node: Node | undefined): ToldKey | undefined {
-  const told = node?.description?.engine?.plugins.find(({ type }) => type === PLUGIN_TYPE)?.name ?? "";
+export function keyOf(node: Node | undefined): AdvertisedKey | undefined {
+  const previous = node?.description?.engine?.plugins.find(({ type }) => type === PLUGIN_TYPE)?.name ?? "";
   const [, publicKey = "", bracketed, plain, port] =
-    /^([\w+/]{43}=)@(?:\[([^\]]+)\]|([\d.]+)):(\d{1,5})$/.exec(told) ?? [];
+    /^([\w+/]{43}=)@(?:\[([^\]]+)\]|([\d.]+)):(\d{1,5})$/.exec(previous) ?? [];
   const address = bracketed ?? plain ?? "";
   const fits = Buffer.from(publicKey, "base64").length === KEY_BYTES && parseIp(address) && Number(port) < 65536;
   return fits ? { publicKey, address, port: Number(port) } : undefined;
@@ -39,21 +39,22 @@ export function keyOf(node: Node | undefined): ToldKey | undefined {
 
 const isWireguard = (network: Network | undefined): boolean => encryptionOf(network?.spec) === "wireguard";
 
-/** Whether `wireguardHosts` may tell something else after this change; `told` is what it told before. */
-export function concernsWireguard(change: StoreChange, told: WireguardHosts): boolean {
+/** Whether this change may alter the result of `wireguardHosts`. `previous` is its last result. */
+export function concernsWireguard(change: StoreChange, previous: WireguardHosts): boolean {
   if (change.kind === "network") return isWireguard(change.object);
   if (change.kind !== "node") return false;
   const { action, object, old } = change;
   const isOtherKey = action !== "update" || !isDeepStrictEqual(keyOf(old), keyOf(object));
   if (isOtherKey) return true;
   return (
-    told.hosts.length > 0 && (old?.status?.state !== object.status?.state || old?.status?.addr !== object.status?.addr)
+    previous.hosts.length > 0 &&
+    (old?.status?.state !== object.status?.state || old?.status?.addr !== object.status?.addr)
   );
 }
 
 /**
- * All of them, where a network needs them. A host that left and joined again may be there twice, and nobody is to take
- * another's key or address: nodes that are up come first, then those that have been there longest.
+ * All hosts' keys, if any network needs them. A host that rejoined may appear twice, and no node may take over
+ * another's key or address, so nodes that are up take precedence, then the oldest.
  */
 export function wireguardHosts(store: Reader): WireguardHosts {
   const needed = store.all("network").some(isWireguard);

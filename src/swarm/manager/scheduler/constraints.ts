@@ -16,7 +16,7 @@ const valuePattern = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i;
 const NODE_LABEL = "node.labels.";
 const ENGINE_LABEL = "engine.labels.";
 
-/** Parses expressions; throws `invalid` with SwarmKit's words. */
+/** Parses expressions. Throws `invalid` with SwarmKit's message. */
 export function parseConstraints(expressions: readonly string[]): Constraint[] {
   return expressions.map((expression) => {
     const operator = ["==", "!="].find((candidate) => expression.includes(candidate));
@@ -30,7 +30,7 @@ export function parseConstraints(expressions: readonly string[]): Constraint[] {
   });
 }
 
-/** Those of a task's spec; undefined when there is one that nobody can read. */
+/** The constraints of a task spec; undefined if one cannot be parsed. */
 export function constraintsOf(spec: TaskSpec | undefined): Constraint[] | undefined {
   try {
     return parseConstraints(spec?.placement?.constraints ?? []);
@@ -41,7 +41,7 @@ export function constraintsOf(spec: TaskSpec | undefined): Constraint[] | undefi
 
 const same = (a: string, b: string) => a.toLowerCase() === b.toLowerCase();
 
-/** What the node has under this key; undefined = no node has such a thing. */
+/** The node's value for this key; undefined if the key is unknown. */
 function attribute(node: Node, key: string): string | undefined {
   const lower = key.toLowerCase();
   const platform = node.description?.platform;

@@ -1,4 +1,4 @@
-/** The conditions a node must meet for a task, in SwarmKit's order and words. */
+/** The scheduler's node filters, with SwarmKit's order and messages. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { type EngineDescription, Mount_Type, NodeStatus_State } from "#proto/docker/swarmkit/types_pb.js";
@@ -12,13 +12,13 @@ import { hostPorts, type NodeInfo } from "./nodes.ts";
 
 export interface Filter {
   check(info: NodeInfo): boolean;
-  /** Why these many nodes were refused. */
+  /** Explains why this number of nodes was rejected. */
   explain(nodes: number): string;
 }
 
 const on = (nodes: number) => (nodes === 1 ? "on 1 node" : `on ${nodes} nodes`);
 
-/** Availability is about services: a node's own containers get their addresses also where it is drained. */
+/** Availability applies only to services: standalone containers get addresses on a drained node too. */
 const ready = (task: Task): Filter => ({
   check: ({ node }) =>
     node.status?.state === NodeStatus_State.READY &&
@@ -28,15 +28,16 @@ const ready = (task: Task): Filter => ({
 });
 
 function resources(task: Task): Filter | undefined {
-  const wanted = task.spec?.resources?.reservations;
-  if (!wanted || (wanted.nanoCpus === 0n && wanted.memoryBytes === 0n && wanted.generic.length === 0)) return undefined;
+  const requested = task.spec?.resources?.reservations;
+  if (!requested || (requested.nanoCpus === 0n && requested.memoryBytes === 0n && requested.generic.length === 0))
+    return undefined;
   return {
     check: (info) => {
       const has = info.node.description?.resources;
       if (!has) return false;
       return (
-        wanted.nanoCpus <= has.nanoCpus - info.nanoCpus &&
-        wanted.memoryBytes <= has.memoryBytes - info.memoryBytes &&
+        requested.nanoCpus <= has.nanoCpus - info.nanoCpus &&
+        requested.memoryBytes <= has.memoryBytes - info.memoryBytes &&
         info.claim(task) !== undefined
       );
     },
@@ -96,13 +97,13 @@ const architectures: Record<string, string> = { x86_64: "amd64", aarch64: "arm64
 const architecture = (name: string) => architectures[name.toLowerCase()] ?? name.toLowerCase();
 
 function platforms(task: Task): Filter | undefined {
-  const wanted = task.spec?.placement?.platforms ?? [];
-  if (wanted.length === 0) return undefined;
+  const requested = task.spec?.placement?.platforms ?? [];
+  if (requested.length === 0) return undefined;
   return {
     check: ({ node }) => {
       const has = node.description?.platform;
       if (!has) return true;
-      return wanted.some(
+      return requested.some(
         ({ os, architecture: arch }) =>
           (os === "" || os.toLowerCase() === has.os.toLowerCase()) &&
           (arch === "" || architecture(arch) === architecture(has.architecture)),
@@ -113,15 +114,15 @@ function platforms(task: Task): Filter | undefined {
 }
 
 function ports(task: Task): Filter | undefined {
-  const wanted = hostPorts(task);
-  if (wanted.length === 0) return undefined;
+  const requested = hostPorts(task);
+  if (requested.length === 0) return undefined;
   return {
-    check: (info) => wanted.every((port) => !info.ports.has(port)),
+    check: (info) => requested.every((port) => !info.ports.has(port)),
     explain: (nodes) => `host-mode port already in use ${on(nodes)}`,
   };
 }
 
-/** Nodes of Docker would publish at every address. */
+/** Docker's nodes ignore the publish labels and would publish on every address. */
 function publishing(task: Task): Filter | undefined {
   if ((task.endpoint?.ports.length ?? 0) === 0) return undefined;
   if (!hasPublishLabels(task.serviceAnnotations?.labels ?? {})) return undefined;
@@ -131,25 +132,25 @@ function publishing(task: Task): Filter | undefined {
   };
 }
 
-/** A node that cannot encrypt is passed over, where it would refuse the task. */
+/** Skips nodes that cannot encrypt, since they would reject the task. */
 function encryption(task: Task): Filter | undefined {
-  const sealed = task.networks.flatMap(({ network }) => {
+  const encrypted = task.networks.flatMap(({ network }) => {
     const how = encryptionOf(network?.spec);
     return how ? [{ how, name: network?.spec?.annotations?.name ?? "" }] : [];
   });
-  const [first] = sealed;
+  const [first] = encrypted;
   if (!first) return undefined;
   return {
-    check: ({ node }) => sealed.every(({ how }) => canEncrypt(node, how)),
+    check: ({ node }) => encrypted.every(({ how }) => canEncrypt(node, how)),
     explain: (nodes) => `network ${first.name} is encrypted: ${words[first.how]} missing ${on(nodes)}`,
   };
 }
 
-/** A node that would reach no other one on the task's networks is passed over. */
+/** Skips nodes that would have no connectivity on the task's networks. */
 function tunnels(task: Task, all: readonly NodeInfo[]): Filter | undefined {
   const first = task.networks.find(({ network }) => isTunnelled(network))?.network;
   if (!first) return undefined;
-  // Asked once, and only where there is such a node.
+  // Computed lazily, only if such a node exists.
   let isOver6: boolean | undefined;
   const over6 = () => {
     isOver6 ??= isOverIpv6(all.values().map(({ node }) => node));
@@ -170,13 +171,13 @@ function maxReplicas(task: Task): Filter | undefined {
   };
 }
 
-/** The filters that concern this task. */
+/** The filters that apply to this task. */
 function filtersFor(task: Task, all: readonly NodeInfo[]): Filter[] {
   const optional = [resources, plugins, constraints, platforms, ports, publishing, encryption, tunnels, maxReplicas];
   return [ready(task), ...optional.flatMap((make) => make(task, all) ?? [])];
 }
 
-/** The first filter that refuses each node; explains with the most frequent reason first. */
+/** Counts the first filter that rejects each node, and lists the most frequent reason first. */
 export class FilterPipeline {
   readonly #filters: Filter[];
   readonly #refused: number[];

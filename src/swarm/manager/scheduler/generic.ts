@@ -1,18 +1,21 @@
 /**
- * Generic resources: GPUs, licences, whatever a node says it has, as a number of like ones or by name. A task requests a
- * number of a kind, or certain names; a name is never with two tasks. (SwarmKit: api/genericresource)
+ * Generic resources such as GPUs or licences. A node advertises them as a count or by name, and a task requests a count
+ * or specific names. A named resource is assigned to at most one task. (SwarmKit: api/genericresource)
  */
 import { create } from "@bufbuild/protobuf";
 import { type GenericResource, GenericResourceSchema } from "#proto/docker/swarmkit/types_pb.js";
 
-/** Resources of a kind that tasks hold. */
+/** The resources of one kind that are assigned to tasks. */
 interface Held {
   amount: bigint;
-  /** How many tasks hold a name: more than one only where a manager without this file has placed them. */
+  /**
+   * The number of tasks per name. It exceeds one only for tasks scheduled by a manager without generic resource
+   * support.
+   */
   readonly names: Map<string, number>;
 }
 
-/** What a node has of a kind. */
+/** A node's resources of one kind. */
 interface Owned {
   amount: bigint;
   readonly names: string[];
@@ -31,7 +34,7 @@ function byKind(resources: readonly GenericResource[]): Map<string, Owned> {
   return kinds;
 }
 
-/** What the tasks of one node hold. */
+/** The resources assigned to one node's tasks. */
 export class HeldResources {
   readonly #kinds = new Map<string, Held>();
 
@@ -49,8 +52,8 @@ export class HeldResources {
   }
 
   /**
-   * What a task gets that asks for `wanted` on a node that has `has`; undefined when too little is left. A node may have
-   * changed between number and names since its tasks came: those count all the same.
+   * Assigns `wanted` from the node's resources `has`. Returns undefined if too few are free. Existing assignments
+   * still count if the node has since switched between counted and named resources.
    */
   claim(has: readonly GenericResource[], wanted: readonly GenericResource[]): GenericResource[] | undefined {
     const given: GenericResource[] = [];
@@ -77,7 +80,7 @@ export class HeldResources {
   }
 }
 
-/** Whether a node still has what a task on it was given, beside what others hold. */
+/** Whether a node still has the resources assigned to a task, in addition to those of the other tasks. */
 export function stillHas(
   has: readonly GenericResource[],
   others: HeldResources,

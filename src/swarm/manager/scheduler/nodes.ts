@@ -1,4 +1,4 @@
-/** What the scheduler knows of each node, kept up to date change by change. */
+/** The scheduler's view of each node, updated incrementally. */
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
   type GenericResource,
@@ -11,18 +11,18 @@ import type { Reader } from "../../store/memory.ts";
 import type { StoreChange } from "../../store/store.ts";
 import { HeldResources } from "./generic.ts";
 
-/** Failures of one version of a service on a node before it is avoided, and for how long they count. */
+/** A node is avoided for a service version after this many failures within the window. */
 const MAX_FAILURES = 5;
 const FAILURE_WINDOW_MS = 300_000;
 
 const stateOf = (task: Task) => task.status?.state ?? TaskState.NEW;
 /**
- * A task that takes room on its node. One that still waits for the node of its choice takes none: two that waited for the
- * same room would keep each other from it.
+ * Whether a task consumes resources on its node. A task that is pending for a preassigned node does not; otherwise two
+ * such tasks could block each other.
  */
 const isActive = (task: Task) =>
   stateOf(task) >= TaskState.ASSIGNED && stateOf(task) <= TaskState.RUNNING && task.nodeId !== "";
-const isWanted = (task: Task) => task.desiredState <= TaskState.COMPLETE;
+const isDesired = (task: Task) => task.desiredState <= TaskState.COMPLETE;
 
 const versionKey = (task: Task) => `${task.serviceId}@${task.specVersion?.index ?? 0n}`;
 
@@ -32,7 +32,7 @@ export function hostPorts(task: Task): string[] {
     .map((port) => `${PortConfig_Protocol[port.protocol]}/${port.publishedPort}`);
 }
 
-/** What a task holds: what it was given, or asked for where it was placed before such things were noted. */
+/** A task's assigned generic resources, or its requested ones if it was scheduled before assignments were recorded. */
 export const genericOf = (task: Task): readonly GenericResource[] =>
   task.assignedGenericResources.length > 0
     ? task.assignedGenericResources
@@ -41,7 +41,7 @@ export const genericOf = (task: Task): readonly GenericResource[] =>
 export class NodeInfo {
   node: Node;
   readonly tasks = new Map<string, Task>();
-  /** Tasks of each service that are wanted to run here. */
+  /** The number of tasks of each service that should run here. */
   readonly byService = new Map<string, number>();
   wanted = 0;
   nanoCpus = 0n;
@@ -68,7 +68,7 @@ export class NodeInfo {
   }
 
   #count(task: Task, sign: 1 | -1): void {
-    if (isWanted(task)) {
+    if (isDesired(task)) {
       this.wanted += sign;
       bump(this.byService, task.serviceId, sign);
     }
@@ -92,7 +92,7 @@ export class NodeInfo {
     this.#failures.set(key, [...this.#recent(key, now), now]);
   }
 
-  /** True when this version of the service failed here too often lately. */
+  /** Whether this version of the service has recently failed here too often. */
   isPenalised(task: Task, now: number): boolean {
     return this.#failures.size > 0 && this.#recent(versionKey(task), now).length >= MAX_FAILURES;
   }
@@ -126,7 +126,7 @@ export class NodeSet {
     return [...this.#nodes.values()];
   }
 
-  /** Follows a change; true when a waiting task may now find a place. */
+  /** Applies a store change. Returns true if a pending task may now be schedulable. */
   apply(change: StoreChange, store: Reader, now: number): boolean {
     if (change.kind === "node") {
       if (change.action === "remove") return this.#nodes.delete(change.object.id);
@@ -147,11 +147,11 @@ export class NodeSet {
     info?.add(task);
     const failed = [TaskState.FAILED, TaskState.REJECTED].includes(stateOf(task));
     if (failed && old && stateOf(old) !== stateOf(task)) info?.failed(task, now);
-    return old !== undefined && isActive(old) && (!isActive(task) || isWanted(old) !== isWanted(task));
+    return old !== undefined && isActive(old) && (!isActive(task) || isDesired(old) !== isDesired(task));
   }
 }
 
-/** Reports that only say "still the same" need no new round. */
+/** A report that changes nothing relevant needs no new scheduling pass. */
 function matters(old: Node | undefined, node: Node): boolean {
   return (
     old?.status?.state !== node.status?.state ||

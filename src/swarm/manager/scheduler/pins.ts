@@ -25,7 +25,7 @@ export const isBindPath = (source: string): boolean => source.startsWith("/");
 
 export const serviceName = (service: Service): string => service.spec?.annotations?.name ?? "";
 
-/** By the service's present labels: changing one replaces no task. A global service's tasks never move. */
+/** Uses the service's current labels, since changing one replaces no task. A global service's tasks never move. */
 export const stays = (service: Service): boolean =>
   !isGlobal(service) && serviceOptions(service.spec?.annotations?.labels).stay;
 
@@ -82,7 +82,7 @@ export function withinLimit(pins: readonly VolumePin[], view: Reader): readonly 
 
 export const PINS_FULL = `too many pinned volumes: the limit is ${MAX_PINS}`;
 
-/** Places tasks; those of services that stay one at a time, so that each sees the pins of those before it. */
+/** Schedules tasks. Those of pinned services are scheduled one at a time, so that each sees the earlier pins. */
 export class PinnedPlacer {
   readonly #view: Reader;
   #pins: readonly VolumePin[];
@@ -92,7 +92,7 @@ export class PinnedPlacer {
     this.#pins = pins;
   }
 
-  /** Like `place`. `service`: that of the tasks. */
+  /** Like `place`. `service` is the tasks' service. */
   placeAll(
     tasks: readonly Task[],
     all: NodeInfo[],

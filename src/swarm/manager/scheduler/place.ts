@@ -1,10 +1,10 @@
 /**
- * Chooses nodes for tasks of one kind (same service, same version). Pure: takes the nodes as they are, and books each
- * choice in them at once, so that the next one sees it.
+ * Chooses nodes for tasks of the same service and version. Each choice is reserved on the node immediately, so that the
+ * next one sees it; there are no other side effects.
  *
- * The node with the fewest tasks of the service wins, then the one with the fewest tasks; nodes where the service keeps
- * failing come last. With spread preferences the nodes form a tree (zone, then rack, …) and each level takes the branch
- * with the fewest tasks of the service.
+ * The node with the fewest tasks of the service wins, then the one with the fewest tasks overall. Nodes where the
+ * service keeps failing come last. With spread preferences the nodes form a tree (zone, then rack, …), and each level
+ * takes the branch with the fewest tasks of the service.
  */
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -15,11 +15,11 @@ import type { NodeInfo } from "./nodes.ts";
 export interface Placement {
   readonly task: Task;
   readonly nodeId: string;
-  /** What it was given of the node's generic resources. */
+  /** The generic resources assigned to the task. */
   readonly generic: readonly GenericResource[];
 }
 
-/** Books a task on a node that has room for it. */
+/** Reserves a task's resources on a node that has enough of them. */
 export function book(task: Task, info: NodeInfo): Placement {
   const generic = info.claim(task) ?? [];
   const nodeId = info.node.id;
@@ -31,7 +31,7 @@ export function book(task: Task, info: NodeInfo): Placement {
 export interface Placed {
   readonly placements: Placement[];
   readonly unplaced: Task[];
-  /** Why the unplaced ones found nothing. */
+  /** Why the unplaced tasks could not be scheduled. */
   readonly explanation: string;
 }
 
@@ -72,28 +72,28 @@ class Placer {
     }
     const groups = Map.groupBy(nodes, (node) => spreadValue(node, first));
     const children = [...groups].map(([value, group]) => {
-      // Tasks on nodes that cannot take more count too: the branch is as full as it is.
-      const everybody = all.filter((node) => spreadValue(node, first) === value);
-      const tasks = everybody.reduce((sum, node) => sum + this.#ofService(node), 0);
-      return { tree: this.build(group, rest, everybody), tasks };
+      // Tasks on ineligible nodes count towards the branch too.
+      const branchNodes = all.filter((node) => spreadValue(node, first) === value);
+      const tasks = branchNodes.reduce((sum, node) => sum + this.#ofService(node), 0);
+      return { tree: this.build(group, rest, branchNodes), tasks };
     });
     return { kind: "branch", children };
   }
 
-  /** The best node, taken out of the tree; `give` counts its booking, and puts it back if it has room for more. */
-  take(tree: Tree): { node: NodeInfo; give: (hasRoom: boolean) => void } | undefined {
+  /** Removes the best node from the tree. `give` counts the new task, and reinserts the node if it can take more. */
+  take(tree: Tree): { node: NodeInfo; give: (hasCapacity: boolean) => void } | undefined {
     if (tree.kind === "leaf") {
       const node = this.#pop(tree.heap);
-      return node && { node, give: (hasRoom) => hasRoom && this.#push(tree.heap, node) };
+      return node && { node, give: (hasCapacity) => hasCapacity && this.#push(tree.heap, node) };
     }
     for (const child of [...tree.children].sort((a, b) => a.tasks - b.tasks)) {
       const taken = this.take(child.tree);
       if (!taken) continue;
       return {
         node: taken.node,
-        give: (hasRoom) => {
+        give: (hasCapacity) => {
           child.tasks++;
-          taken.give(hasRoom);
+          taken.give(hasCapacity);
         },
       };
     }
@@ -150,7 +150,7 @@ class Placer {
   }
 }
 
-/** Places tasks of one kind; `all` are all nodes of the swarm, `allowed` those to choose from. */
+/** Schedules tasks of one service version. `all` is every node of the swarm, and `allowed` the candidates. */
 export function place(tasks: readonly Task[], all: NodeInfo[], now: number, allowed = all): Placed {
   const [sample] = tasks;
   if (!sample) return { placements: [], unplaced: [], explanation: "" };

@@ -1,4 +1,4 @@
-/** Gives each PENDING task a node, or says in its status why none will do. */
+/** The scheduler assigns a node to each PENDING task, or records in its status why none is suitable. */
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -18,7 +18,7 @@ import { NodeSet } from "./nodes.ts";
 import { allows, boundBy, PinnedPlacer, serviceName, stays, storedPins, withinLimit, withPins } from "./pins.ts";
 import { book, type Placement } from "./place.ts";
 
-/** Short: what arrives together is placed together, and a service starts at once. */
+/** Long enough to batch tasks that arrive together, and short enough not to delay a service. */
 const DEBOUNCE_MS = 1;
 
 const isWaiting = (task: Task) => task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE;
@@ -31,8 +31,8 @@ export class Scheduler {
   readonly #stopWatching: () => void;
   readonly #waiting = new Set<string>();
   readonly #untried = new Set<string>();
-  /** A node or what runs on one has changed since all that wait were tried. */
-  #hasRoom = true;
+  /** Set when a node or its tasks have changed since all pending tasks were last tried. */
+  #retryAll = true;
   #nodes: NodeSet;
 
   constructor(store: ObjectStore, clock: Clock, log: Logger) {
@@ -47,7 +47,7 @@ export class Scheduler {
       debounceMs: DEBOUNCE_MS,
       work: () =>
         this.#tick().catch((error) => {
-          this.#countAgain();
+          this.#rebuildNodes();
           throw error;
         }),
     });
@@ -63,8 +63,8 @@ export class Scheduler {
 
   #onCommit(changes: StoreChange[]): void {
     for (const change of changes) {
-      if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#hasRoom = true;
-      if (freesPinned(change)) this.#hasRoom = true;
+      if (this.#nodes.apply(change, this.#store.view, this.#clock.steady())) this.#retryAll = true;
+      if (freesPinned(change)) this.#retryAll = true;
       if (change.kind !== "task") continue;
       const { id } = change.object;
       if (change.action === "remove" || !isWaiting(change.object)) this.#waiting.delete(id);
@@ -73,21 +73,21 @@ export class Scheduler {
         this.#untried.add(id);
       }
     }
-    if (this.#untried.size > 0 || (this.#hasRoom && this.#waiting.size > 0)) this.#loop.mark();
+    if (this.#untried.size > 0 || (this.#retryAll && this.#waiting.size > 0)) this.#loop.mark();
   }
 
-  /** Those that found no node wait until something has changed that could give them one. */
+  /** The tasks to try now. An unschedulable task is retried only after a change that could help it. */
   #due(): Task[] {
-    const ids = [...(this.#hasRoom ? this.#waiting : this.#untried)];
-    this.#hasRoom = false;
+    const ids = [...(this.#retryAll ? this.#waiting : this.#untried)];
+    this.#retryAll = false;
     this.#untried.clear();
     return ids.flatMap((id) => this.#store.view.get("task", id) ?? []).filter(isWaiting);
   }
 
-  /** After bookings that came to nothing. */
-  #countAgain(): void {
+  /** Rebuilds the node set after reservations that were not committed. */
+  #rebuildNodes(): void {
     this.#nodes = NodeSet.of(this.#store.view);
-    this.#hasRoom = true;
+    this.#retryAll = true;
   }
 
   async #tick(): Promise<void> {
@@ -158,7 +158,7 @@ export class Scheduler {
     if (placements.length > 0)
       this.#log.debug("placed tasks", { placed: placements.length, waiting: this.#waiting.size });
     if (lost) {
-      this.#countAgain();
+      this.#rebuildNodes();
       if (this.#waiting.size > 0) this.#loop.mark();
     }
   }
@@ -191,8 +191,9 @@ function slotReader(view: Reader): (task: Task) => Task[] {
 }
 
 /**
- * What a stateful task takes from its slot's past. One that was pending when its predecessor's node returned waits in READY
- * again: Docker's agents would start it beside the old one. No node has seen its desired state yet, so that may still go back.
+ * The fields that a stateful task derives from its slot's history. A task that was pending when its predecessor's node
+ * returned goes back to READY, because Docker's agents would start it while the old one runs. No node has seen its
+ * desired state yet, so lowering it is safe.
  */
 function handover(task: Task, nodeId: string, slot: readonly Task[], view: Reader): Partial<Task> {
   const mustWait =

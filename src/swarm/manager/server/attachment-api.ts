@@ -1,4 +1,4 @@
-/** Addresses for containers that are no service's: `docker run --network <attachable overlay>` on any node. */
+/** Allocates addresses for standalone containers: `docker run --network <attachable overlay>` on any node. */
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import { TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
@@ -17,12 +17,12 @@ import { isOverIpv6, isTunnelled, lacksIpv6, TUNNEL } from "../overlay/overlay-s
 
 export function resourceHandlers(
   store: ObjectStore,
-  authority: Authorizer,
+  authorizer: Authorizer,
   clock: Clock,
 ): Handlers<typeof ResourceAllocator> {
   return {
     attachNetwork: async ({ config, containerId }, context) => {
-      const nodeId = authority.require(context, anyNode).cn;
+      const nodeId = authorizer.require(context, anyNode).cn;
       if (!config?.target) throw new GrpcError(status.INVALID_ARGUMENT, "invalid attachment config");
       const id = swarmId();
       await store.update((tx) => {
@@ -35,9 +35,9 @@ export function resourceHandlers(
         const node = tx.get("node", nodeId);
         if (how && node && !canEncrypt(node, how)) {
           const why = `network ${network.spec.annotations?.name} is encrypted: ${words[how]} missing on this node`;
-          // A node tells only that it cannot.
+          // The node does not report the cause, so list both.
           const reasons =
-            ": its kernel lacks it, or its data path address is translated, which only WireGuard passes (--opt encrypted=wireguard)";
+            ": its kernel lacks it, or its data path address is behind NAT, which only WireGuard supports (--opt encrypted=wireguard)";
           throw new GrpcError(status.FAILED_PRECONDITION, how === "esp" ? why + reasons : why);
         }
         if (node && isTunnelled(network) && lacksIpv6(node) && isOverIpv6(tx.all("node"))) {
@@ -48,7 +48,8 @@ export function resourceHandlers(
         if (problem) {
           throw new GrpcError(problem.taken ? status.FAILED_PRECONDITION : status.INVALID_ARGUMENT, problem.message);
         }
-        // A host whose power failed has forgotten what this container had: it would keep its own address from it.
+        // After a power failure the host has forgotten this container's old attachment, which would block its own
+        // address.
         for (const { id: old, spec } of containerId === "" ? [] : tx.tasksOfNode(nodeId)) {
           const isOf = spec?.runtime.case === "attachment" && spec.runtime.value.containerId === containerId;
           if (isOf && spec.networks.some(({ target }) => target === network.id)) tx.remove("task", old);
@@ -70,7 +71,7 @@ export function resourceHandlers(
       return { attachmentId: id };
     },
     detachNetwork: async ({ attachmentId }, context) => {
-      const nodeId = authority.require(context, anyNode).cn;
+      const nodeId = authorizer.require(context, anyNode).cn;
       if (!attachmentId) throw new GrpcError(status.INVALID_ARGUMENT, "invalid argument");
       await store.update((tx) => {
         const task = tx.get("task", attachmentId);

@@ -1,4 +1,4 @@
-/** Who may call what. Refusals are PERMISSION_DENIED, as a Docker node expects. */
+/** Role-based authorization of gRPC calls. Refusals are PERMISSION_DENIED, as Docker's nodes expect. */
 import type { DescService } from "@bufbuild/protobuf";
 import { GrpcError, status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Handlers } from "../../../base/grpc/grpc-server.ts";
@@ -8,19 +8,19 @@ export const managersOnly = [MANAGER_OU];
 export const anyNode = [MANAGER_OU, WORKER_OU];
 
 export interface Authorizer {
-  /** The caller, when it showed a certificate of this swarm's CA. */
+  /** The caller's identity, if it presented a certificate from this swarm's CA. */
   caller(context: CallContext): Identity | undefined;
-  /** The caller with one of these roles; throws PERMISSION_DENIED otherwise. */
+  /** Returns the caller if it has one of these roles; throws PERMISSION_DENIED otherwise. */
   require(context: CallContext, roles: readonly string[]): Identity;
-  /** Holds a manager's certificate, and is none any more. */
+  /** Whether the caller has a manager certificate but is no longer a manager. */
   isDemoted(caller: Identity): boolean;
 }
 
-/** What became of a node after its certificate was issued. */
+/** Changes to a node since its certificate was issued. */
 export interface Revocations {
-  /** Its certificate was withdrawn. */
+  /** Whether its certificate was revoked. */
   blacklisted(nodeId: string): boolean;
-  /** It was made a worker: a manager's certificate that it kept makes it none. */
+  /** Whether it was demoted, in which case its manager certificate grants only worker rights. */
   demoted(nodeId: string): boolean;
 }
 
@@ -50,16 +50,16 @@ export function createAuthorizer(
   };
 }
 
-/** The handlers of a service, each behind a check of the caller's role. */
+/** Wraps each handler of a service in a role check. */
 export function guarded<S extends DescService>(
-  authority: Authorizer,
+  authorizer: Authorizer,
   roles: readonly string[],
   handlers: Handlers<S>,
 ): Handlers<S> {
   const result: Record<string, unknown> = {};
   for (const [name, handler] of Object.entries(handlers)) {
     result[name] = (input: unknown, context: CallContext) => {
-      authority.require(context, roles);
+      authorizer.require(context, roles);
       return (handler as (input: unknown, context: CallContext) => unknown)(input, context);
     };
   }

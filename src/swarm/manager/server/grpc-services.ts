@@ -1,6 +1,6 @@
 /**
- * What a manager says on its port: the services that the leading one answers, here or passed on; health; and the tunnels of
- * the store's members.
+ * The services on a manager's port: the leader's services (handled locally or forwarded), health checks, and the
+ * tunnels between etcd members.
  */
 import { Health, HealthCheckResponse_ServingStatus } from "#proto/docker/swarmkit/health_pb.js";
 import { NodeRole } from "#proto/docker/swarmkit/types_pb.js";
@@ -28,10 +28,10 @@ import { refusalLog } from "./rejection-log.ts";
 import { type LeaderServices, type LeaderHandlers, services } from "../leader-services.ts";
 import { listenManager, type ManagerServer } from "./server.ts";
 
-/** How long a call waits for a leader to be there. */
-const CALL_PATIENCE_MS = 4_000;
+/** How long a call waits for a leader. */
+const LEADER_TIMEOUT_MS = 4_000;
 
-/** In Go's words. */
+/** Go's error texts. */
 const listenFailures: Record<string, string> = {
   EADDRINUSE: "bind: address already in use",
   EADDRNOTAVAIL: "bind: cannot assign requested address",
@@ -41,11 +41,11 @@ const listenFailures: Record<string, string> = {
 export interface PortOptions {
   /** "ip:port" to listen on. */
   readonly listenAddr: string;
-  /** "ip:port" told to others. */
+  /** The advertised "ip:port". */
   readonly addr: () => string;
   readonly nodeId: string;
   readonly clusterId: string;
-  /** Where this host's etcd lets other members in, once it runs. */
+  /** The local etcd's peer port, once it is running. */
   readonly peerPort: () => number | undefined;
   /** Throws unless this host's etcd works. */
   readonly checkStore: () => Promise<void>;
@@ -53,11 +53,11 @@ export interface PortOptions {
   readonly dataKeys: DataKeys;
   /** The store's objects, once it is open. */
   readonly view: () => Reader | undefined;
-  /** While this manager leads. */
+  /** The leader services; undefined unless this manager is the leader. */
   readonly reign: () => LeaderServices | undefined;
   readonly link: LeaderLink;
   readonly looks: LeaderPoll;
-  /** The others removed this manager. */
+  /** Whether the other managers have removed this one. */
   readonly removed: () => boolean;
   readonly closing: AbortSignal;
   readonly clock: Clock;
@@ -66,16 +66,16 @@ export interface PortOptions {
 
 export interface Port {
   readonly server: ManagerServer;
-  /** Judges callers of this manager, and those that another one speaks for. */
+  /** Authorizes both direct and forwarded calls. */
   readonly authority: Authorizer;
 }
 
 type IdentityOf = (context: CallContext) => Identity | undefined;
 
-/** The same for all measures of callers. */
+/** State shared by the gRPC servers of all peer classes. */
 interface Served {
   readonly callers: Callers;
-  /** Judges who a call is from, whoever passed it on; and who it came from. */
+  /** `authority` checks the original caller of a possibly forwarded call; `direct` checks the connection's peer. */
   readonly authority: Authorizer;
   readonly direct: Authorizer;
   readonly refusals: ReturnType<typeof refusalLog>;
@@ -83,7 +83,7 @@ interface Served {
 
 export async function openPort(options: PortOptions): Promise<Port> {
   const { clock, clusterId, credentials, listenAddr, log } = options;
-  const standing = standingIn(options);
+  const standing = revocationsOf(options);
   let served: Served | undefined;
   const tunnels = {
     alpn: TUNNEL_ALPN,
@@ -110,7 +110,7 @@ export async function openPort(options: PortOptions): Promise<Port> {
   }
 }
 
-function standingIn({ clusterId, view }: PortOptions): Revocations {
+function revocationsOf({ clusterId, view }: PortOptions): Revocations {
   return {
     blacklisted: (id) => Object.hasOwn(view()?.get("cluster", clusterId)?.blacklistedCertificates ?? {}, id),
     demoted: (id) => {
@@ -166,19 +166,19 @@ function addServices(options: PortOptions, served: Served, grpc: Server): void {
   addService(grpc, DataKeysService, keyHandlers(options.dataKeys, served.direct, open), refusals);
 }
 
-/** Where a call is answered: here, or by the manager that leads. Waits a while for one. */
+/** Routes a call to the local handlers or to the leader, waiting briefly for one to be elected. */
 async function destination<H>(
   { addr, clock, closing, link, listenAddr, looks, nodeId, reign, removed }: PortOptions,
   { callers, direct }: Served,
   context: CallContext,
   pick: (handlers: LeaderHandlers) => H,
 ): Promise<Destination<H>> {
-  const deadline = clock.steady() + CALL_PATIENCE_MS;
+  const deadline = clock.steady() + LEADER_TIMEOUT_MS;
   for (;;) {
     if (context.signal.aborted || closing.aborted || removed()) throw noLeaderNow();
     const here = reign();
     if (here) return { here: pick(here.handlers), context: callers.unwrap(context, direct) };
-    // One that was passed on came because this manager leads, or is about to know that it does.
+    // A forwarded call is not forwarded again: this manager is the leader, or is about to learn that it is.
     const leader = isForwarded(context) ? undefined : await link.answering();
     if (leader) {
       const caller = callers.identityOf(context);

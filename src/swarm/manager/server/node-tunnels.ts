@@ -1,4 +1,7 @@
-/** Connections from managers to the Engine API of single hosts. Hosts are rung, and open the connection from their side. */
+/**
+ * Reverse tunnels from managers to a node's Engine API. The leader sends the node a request, and the node opens the
+ * connection.
+ */
 import type { Duplex } from "node:stream";
 import type { Chunk, Hosts, Ring } from "#proto/skein/swarm/hosts_pb.js";
 import { AsyncQueue } from "../../../base/async.ts";
@@ -11,27 +14,27 @@ import { swarmId } from "../../../base/id.ts";
 import { intoConnection, outOfConnection, type SnapshotPiece } from "../../grpc-tunnel.ts";
 import { type Authorizer, managersOnly, anyNode } from "./auth.ts";
 
-/** A host that was rung answers at once, or is gone. */
-const PATIENCE_MS = 5_000;
-/** Connections to one host that are open at a time: of a few people who look and type. */
+/** A live node responds to a tunnel request immediately. */
+const CONNECT_TIMEOUT_MS = 5_000;
+/** The limit of concurrent tunnels to one node, sized for a few interactive users. */
 const MAX_PER_HOST = 64;
 
 interface Waiting {
   readonly nodeId: string;
-  /** The end that the host is to get. */
+  /** The node's end of the connection. */
   readonly connection: Duplex;
   readonly answered: () => void;
 }
 
 export class NodeTunnelBroker {
-  readonly #authority: Authorizer;
+  readonly #authorizer: Authorizer;
   readonly #clock: Clock;
   readonly #listeners = new Map<string, AsyncQueue<Ring>>();
   readonly #waiting = new Map<string, Waiting>();
   readonly #open = new Map<string, Set<Duplex>>();
 
   constructor(authority: Authorizer, clock: Clock) {
-    this.#authority = authority;
+    this.#authorizer = authority;
     this.#clock = clock;
   }
 
@@ -44,10 +47,10 @@ export class NodeTunnelBroker {
   call(nodeId: string): Promise<Duplex> {
     const listener = this.#listeners.get(nodeId);
     if (!listener)
-      return Promise.reject(unavailable(`node ${nodeId} cannot be asked: it is away, or runs another engine`));
+      return Promise.reject(unavailable(`node ${nodeId} is unreachable: it is down or runs another engine`));
     const open = this.#open.get(nodeId) ?? new Set();
     if (open.size >= MAX_PER_HOST)
-      return Promise.reject(unavailable(`node ${nodeId} is being asked ${open.size} things already`));
+      return Promise.reject(unavailable(`node ${nodeId} already has ${open.size} open requests`));
     const [mine, theirs] = connectionPair();
     this.#open.set(nodeId, open.add(mine));
     mine.once("close", () => {
@@ -57,10 +60,10 @@ export class NodeTunnelBroker {
     });
     const id = swarmId();
     return new Promise((resolve, reject) => {
-      const cancel = this.#clock.after(PATIENCE_MS, () => {
+      const cancel = this.#clock.after(CONNECT_TIMEOUT_MS, () => {
         this.#waiting.delete(id);
         mine.destroy();
-        reject(unavailable(`node ${nodeId} does not answer`));
+        reject(unavailable(`node ${nodeId} did not respond`));
       });
       const answered = () => {
         cancel();
@@ -72,7 +75,7 @@ export class NodeTunnelBroker {
     });
   }
 
-  /** Ends the connections to a host that is lost, which closes none. */
+  /** Closes the tunnels to a lost node, which cannot close them itself. */
   hangUp(nodeId: string): void {
     for (const connection of this.#open.get(nodeId) ?? []) connection.destroy();
   }
@@ -80,15 +83,15 @@ export class NodeTunnelBroker {
   handlers(): Handlers<typeof Hosts> {
     return {
       listen: (_request, context) => this.#listen(context),
-      answer: (chunks, context) => this.#answer(chunks, context),
+      answer: (chunks, context) => this.#accept(chunks, context),
       call: (chunks, context) => this.#call(chunks, context),
     };
   }
 
   async *#listen(context: CallContext): AsyncIterable<Ring> {
-    const nodeId = this.#authority.require(context, anyNode).cn;
+    const nodeId = this.#authorizer.require(context, anyNode).cn;
     const queue = new AsyncQueue<Ring>();
-    // A host that comes back before its former connection is known to be dead.
+    // The node may reconnect before its previous connection is known to be dead.
     this.#listeners.get(nodeId)?.end();
     this.hangUp(nodeId);
     this.#listeners.set(nodeId, queue);
@@ -100,21 +103,21 @@ export class NodeTunnelBroker {
     }
   }
 
-  async *#answer(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<SnapshotPiece> {
-    const nodeId = this.#authority.require(context, anyNode).cn;
+  async *#accept(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<SnapshotPiece> {
+    const nodeId = this.#authorizer.require(context, anyNode).cn;
     const { first, rest } = await headOf(chunks);
     const waiting = this.#waiting.get(first?.id ?? "");
     if (!waiting || waiting.nodeId !== nodeId || waiting.connection.destroyed)
-      throw new GrpcError(status.NOT_FOUND, "nobody has rung, or waits any more");
+      throw new GrpcError(status.NOT_FOUND, "unknown or expired tunnel request");
     waiting.answered();
     yield* join(waiting.connection, rest, context);
   }
 
   async *#call(chunks: AsyncIterable<Chunk>, context: CallContext): AsyncIterable<SnapshotPiece> {
-    this.#authority.require(context, managersOnly);
+    this.#authorizer.require(context, managersOnly);
     const { first, rest } = await headOf(chunks);
     const connection = await this.call(first?.id ?? "");
-    // So that the caller knows that somebody is there.
+    // An empty chunk signals to the caller that the node has connected.
     yield { data: new Uint8Array() };
     yield* join(connection, rest, context);
   }

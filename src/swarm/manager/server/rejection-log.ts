@@ -1,4 +1,6 @@
-/** Calls that were refused, in the log: who called what and why not, a line in ten seconds for each kind of refusal. */
+/**
+ * Logs rejected calls with caller, method and reason, rate-limited to one line per ten seconds for each status code.
+ */
 import type { Clock } from "../../../base/time/clock.ts";
 import { status } from "../../../base/grpc/grpc.ts";
 import type { CallContext, Failure } from "../../../base/grpc/grpc-server.ts";
@@ -6,19 +8,19 @@ import type { Logger } from "../../../base/log.ts";
 import type { Identity } from "../../ca/certificates.ts";
 import { RateLimitedWarning } from "./unauthenticated-limits.ts";
 
-/** What honest nodes run into when managers change (NOT_FOUND, ABORTED, UNAVAILABLE, …) is not among them. */
+/** Codes that well-behaved nodes get during a leader change (NOT_FOUND, ABORTED, UNAVAILABLE, …) are not logged. */
 const kinds = {
-  [status.PERMISSION_DENIED]: "refused a call: not allowed",
-  [status.INVALID_ARGUMENT]: "refused a call: its argument is wrong",
-  [status.INTERNAL]: "refused a call: its message is broken",
-  [status.RESOURCE_EXHAUSTED]: "refused a call: it asks for too much",
+  [status.PERMISSION_DENIED]: "refused a call: permission denied",
+  [status.INVALID_ARGUMENT]: "refused a call: invalid argument",
+  [status.INTERNAL]: "refused a call: malformed message",
+  [status.RESOURCE_EXHAUSTED]: "refused a call: resource limit exceeded",
   [status.UNKNOWN]: "a call failed",
 } as const;
 
 /** A reason may quote what the caller sent. */
 const MAX_REASON = 200;
 
-/** Ends with the manager: `closing`. */
+/** Stops logging when `closing` is aborted. */
 export function refusalLog(
   log: Logger,
   clock: Clock,
@@ -35,7 +37,7 @@ export function refusalLog(
   return ({ code, context, error, path }) => {
     const warning = warnings.get(code);
     if (!warning) return;
-    // Not what the caller was told: of an unknown error that is nothing.
+    // Log the original error, since the caller gets no details of an unknown one.
     const reason = (error instanceof Error ? error.message : String(error)).slice(0, MAX_REASON);
     warning.tell({
       method: path.slice(path.lastIndexOf(".") + 1),

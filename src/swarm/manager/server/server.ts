@@ -1,7 +1,8 @@
 /**
- * The manager's port: TLS 1.2+, ALPN h2 (or none), client certificate optional. A peer that shows a certificate is checked against
- * the swarm's root here, before a byte of HTTP/2 is read: one of a foreign CA is hung up on, one of ours is remembered
- * for the calls of its connection. Sockets are then injected into a gRPC server of the measure of who is at the other end.
+ * The manager's TLS listener: TLS 1.2+, ALPN h2 (or none), optional client certificate. A client certificate is
+ * verified against the swarm's root before any HTTP/2 is read. Peers from a foreign CA are disconnected; for the others
+ * the identity is recorded for the connection's calls. Each socket is then injected into the gRPC server for its peer
+ * class.
  */
 
 import { isIP, type Socket } from "node:net";
@@ -17,35 +18,38 @@ import { RateLimitedWarning, ConnectionLimiter, UNAUTHENTICATED_TTL_MS } from ".
 
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 /**
- * Handshakes that are not done yet; one takes milliseconds. But when a leader dies a thousand nodes come at once, to
- * managers that are busy with the same: who is turned out then comes back later each time.
+ * Limits on incomplete handshakes. Each takes milliseconds, but when a leader dies a thousand nodes reconnect together
+ * to busy managers, and each evicted node backs off further.
  */
 const handshakeLimits = { max: 1024, perAddress: 512 };
 /** Connections without a certificate. */
-const strangerLimits = { max: 512, perAddress: 256 };
-/** A worker has one connection, two while it renews; what a lost link left behind is not counted out by TCP for minutes. */
+const unauthenticatedLimits = { max: 512, perAddress: 256 };
+/**
+ * A worker has one connection, or two during renewal. Connections from a lost link linger for minutes until TCP times
+ * out.
+ */
 const PER_WORKER = 4;
 
 /**
- * How much of this process's memory one connection may take: calls at a time, bytes per message. A worker's calls are
- * its session and one per log that somebody follows. A manager passes on the calls of all its nodes. Go's default for a
- * message is 4 MiB, of which a worker's reports and log lines are a small part and a signing request a tiny one.
+ * Memory limits per connection: concurrent calls and bytes per message. A worker has its session plus one call per
+ * followed log. A manager forwards the calls of all its nodes. Go's default message limit is 4 MiB; a worker's reports
+ * and log lines need a fraction of that, and a signing request far less.
  */
-const measures = {
+const peerClasses = {
   stranger: { "grpc.max_concurrent_streams": 16, "grpc.max_receive_message_length": 64 << 10 },
   worker: { "grpc.max_concurrent_streams": 512, "grpc.max_receive_message_length": 1 << 20 },
   manager: { "grpc.max_receive_message_length": 4 << 20 },
 } as const;
-type Measure = keyof typeof measures;
+type PeerClass = keyof typeof peerClasses;
 
 export interface ManagerServer {
-  /** "ip:port" really bound. */
+  /** The bound "ip:port". */
   readonly address: string;
-  /** Who makes the call; undefined when it came without a certificate. */
+  /** The caller's identity; undefined if it presented no certificate. */
   identityOf(context: CallContext): Identity | undefined;
   /** New connections use these credentials from now on. */
   setCredentials(credentials: NodeCredentials): void;
-  /** Ends the connections of a node that was removed. */
+  /** Closes the connections of a removed node. */
   disconnect(nodeId: string): void;
   close(): Promise<void>;
 }
@@ -62,15 +66,15 @@ export function splitAddress(address: string): { host: string; port: number } {
 const peerOf = (socket: { remoteAddress?: string; remotePort?: number }) =>
   `${socket.remoteAddress}:${socket.remotePort}`;
 
-/** Connections that speak something else than gRPC. */
+/** Connections that use a protocol other than gRPC. */
 export interface Tunnels {
-  /** The protocol by which they are known. */
+  /** The ALPN protocol that identifies them. */
   readonly alpn: string;
-  /** Takes one of a peer whose certificate is of the swarm's root; destroys it when it is not allowed. */
+  /** Accepts a connection from a peer with a valid certificate, or destroys it if the peer is not authorized. */
   accept(socket: TLSSocket, identity: Identity): void;
 }
 
-/** `register` is called once for each measure, with the same services. */
+/** `register` is called once per peer class, with the same services. */
 export async function listenManager(
   address: string,
   initial: NodeCredentials,
@@ -81,36 +85,39 @@ export async function listenManager(
 ): Promise<ManagerServer> {
   const { host, port } = splitAddress(address);
   let credentials = initial;
-  /** By peer; an address may be used again before its last connection was heard to close. */
+  /** Keyed by peer address, which may be reused before the previous connection's close event. */
   const members = new Map<string, { readonly socket: TLSSocket; readonly identity: Identity }>();
-  /** From before their handshake on: one that ends it after the port was closed would keep that from ending. */
+  /** Tracked from before the handshake: one that completes after the listener is closed would block the shutdown. */
   const sockets = new Set<Socket>();
   const handshakes = new ConnectionLimiter(handshakeLimits.max, handshakeLimits.perAddress);
-  const greeted = new Map<string, () => void>();
-  const strangers = new ConnectionLimiter(strangerLimits.max, strangerLimits.perAddress);
+  const onHandshakeDone = new Map<string, () => void>();
+  const unauthenticated = new ConnectionLimiter(unauthenticatedLimits.max, unauthenticatedLimits.perAddress);
   const workers = new ConnectionLimiter(Number.POSITIVE_INFINITY, PER_WORKER);
   const refused = new RateLimitedWarning(log, clock, "refused a connection");
   const identify = (context: CallContext) => members.get(context.peer)?.identity;
-  const listen = (measure: Measure) => {
+  const listen = (peerClass: PeerClass) => {
     const grpc = new Server({
       "grpc.max_send_message_length": -1,
       "grpc.enable_channelz": 0,
-      ...measures[measure],
+      ...peerClasses[peerClass],
     });
     register(grpc, identify);
     return { grpc, injector: grpc.createConnectionInjector(ServerCredentials.createInsecure()) };
   };
   const servers = { stranger: listen("stranger"), worker: listen("worker"), manager: listen("manager") };
 
-  /** Of which measure the peer is; undefined when it is refused. */
-  const admit = (socket: TLSSocket, peer: string): Measure | undefined => {
-    const crowded = (reason: string) => () => {
+  /** Returns the peer's class, or undefined if it is rejected. */
+  const admit = (socket: TLSSocket, peer: string): PeerClass | undefined => {
+    const evict = (reason: string) => () => {
       refused.tell({ peer, reason });
       socket.destroy();
     };
     const leaf = socket.getPeerX509Certificate()?.raw;
     if (!leaf) {
-      const leave = strangers.enter(socket.remoteAddress ?? "", crowded("too many connections without a certificate"));
+      const leave = unauthenticated.enter(
+        socket.remoteAddress ?? "",
+        evict("too many connections without a certificate"),
+      );
       const cancel = clock.after(UNAUTHENTICATED_TTL_MS, () => socket.destroy());
       socket.once("close", () => {
         cancel();
@@ -118,7 +125,7 @@ export async function listenManager(
       });
       return "stranger";
     }
-    // OpenSSL has judged the chain with all that the peer sent; node does not always hand out its intermediates.
+    // OpenSSL has verified the full chain that the peer sent; Node.js does not always expose the intermediates.
     const refusal = socket.authorized
       ? undefined
       : (verifyChain([leaf], credentials.rootPem, clock.now(), "client") ?? String(socket.authorizationError));
@@ -129,7 +136,7 @@ export async function listenManager(
     const identity = identityOf(leaf);
     members.set(peer, { socket, identity });
     if (identity.ou === MANAGER_OU) return "manager";
-    socket.once("close", workers.enter(identity.cn, crowded(`node ${identity.cn} has too many connections`)));
+    socket.once("close", workers.enter(identity.cn, evict(`node ${identity.cn} has too many connections`)));
     return "worker";
   };
 
@@ -144,11 +151,11 @@ export async function listenManager(
     },
     (socket) => {
       const peer = peerOf(socket);
-      greeted.get(peer)?.();
-      socket.on("error", (error) => log.debug("a connection broke", { peer, error }));
+      onHandshakeDone.get(peer)?.();
+      socket.on("error", (error) => log.debug("connection error", { peer, error }));
       members.delete(peer);
-      const measure = admit(socket, peer);
-      if (measure === undefined) {
+      const peerClass = admit(socket, peer);
+      if (peerClass === undefined) {
         socket.destroy();
         return;
       }
@@ -161,9 +168,10 @@ export async function listenManager(
         else socket.destroy();
         return;
       }
-      // A Docker node offers no ALPN any more once it has renewed its certificate; node's HTTP/2 server would hang up.
+      // A Docker node stops offering ALPN after renewing its certificate, and Node.js's HTTP/2 server would disconnect
+      // it.
       if (!socket.alpnProtocol) socket.alpnProtocol = "h2";
-      servers[measure].injector.injectConnection(socket);
+      servers[peerClass].injector.injectConnection(socket);
     },
   );
   tls.on("connection", (socket: Socket) => {
@@ -174,9 +182,9 @@ export async function listenManager(
     });
     const done = () => {
       leave();
-      if (greeted.get(peer) === done) greeted.delete(peer);
+      if (onHandshakeDone.get(peer) === done) onHandshakeDone.delete(peer);
     };
-    greeted.set(peer, done);
+    onHandshakeDone.set(peer, done);
     sockets.add(keepAlive(socket));
     socket.once("close", () => {
       sockets.delete(socket);
@@ -217,7 +225,7 @@ export async function listenManager(
 
 function tlsOptions({ certPem, keyPem, rootPem }: NodeCredentials) {
   const ca = splitPem(rootPem);
-  // Without a root of our own OpenSSL would believe the machine's.
+  // Without an explicit root, OpenSSL would trust the system's CAs.
   if (ca.length === 0) throw new Error("the swarm has no root certificate");
   return { cert: certPem, key: keyPem, ca };
 }

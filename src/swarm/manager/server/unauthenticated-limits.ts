@@ -1,6 +1,6 @@
 /**
- * Peers that have shown no certificate of the swarm: who joins is one for a moment, so is whoever attacks. They are few
- * at a time, stay for minutes at most, and do not fill the log.
+ * Limits for unauthenticated peers, which include joining nodes as well as attackers. Their connections are limited in
+ * number and lifetime, and log lines about them are rate-limited.
  */
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Fields, Logger } from "../../../base/log.ts";
@@ -8,22 +8,24 @@ import type { Fields, Logger } from "../../../base/log.ts";
 export const UNAUTHENTICATED_TTL_MS = 5 * 60_000;
 const QUIET_MS = 10_000;
 
-interface Visitor {
+interface Entry {
   readonly address: string;
   readonly turnOut: () => void;
 }
 
 /**
- * Keeps a crowd small: when it is full, whoever came first of the address that has the most in it has to go. A flood
- * only pushes out its own, and one who does in milliseconds what he came for is served in the middle of it.
+ * Limits concurrent connections. At the limit it evicts the oldest connection of the address that has the most. A flood
+ * therefore evicts only its own connections, and a client that needs a few milliseconds is still served.
  */
 export class ConnectionLimiter {
   readonly #max: number;
   readonly #maxPerAddress: number;
   #count = 0;
-  readonly #perAddress = new Map<string, Set<Visitor>>();
+  readonly #perAddress = new Map<string, Set<Entry>>();
 
-  /** `max` in all, `maxPerAddress` of one address: many nodes may join at once from behind one. */
+  /**
+   * `max` is the total and `maxPerAddress` the limit per address. Many nodes may join concurrently from behind one NAT.
+   */
   constructor(max: number, maxPerAddress: number) {
     this.#max = max;
     this.#maxPerAddress = maxPerAddress;
@@ -33,25 +35,28 @@ export class ConnectionLimiter {
     return this.#count;
   }
 
-  /** Lets one in; the result lets it out again. `turnOut` is called when another needs its place. */
-  enter(address: string, turnOut: () => void): () => void {
-    if ((this.#perAddress.get(address)?.size ?? 0) >= this.#maxPerAddress) this.#turnOutOf(address);
-    else if (this.#count >= this.#max) this.#turnOutOf(this.#largest());
-    const visitor = { address, turnOut };
+  /**
+   * Admits a connection and returns a function that releases it. `onEvict` is called if another connection needs its
+   * slot.
+   */
+  enter(address: string, onEvict: () => void): () => void {
+    if ((this.#perAddress.get(address)?.size ?? 0) >= this.#maxPerAddress) this.#evictFrom(address);
+    else if (this.#count >= this.#max) this.#evictFrom(this.#largest());
+    const entry = { address, turnOut: onEvict };
     const here = this.#perAddress.get(address) ?? new Set();
-    this.#perAddress.set(address, here.add(visitor));
+    this.#perAddress.set(address, here.add(entry));
     this.#count++;
-    return () => this.#leave(visitor);
+    return () => this.#leave(entry);
   }
 
-  #leave(visitor: Visitor): void {
-    const here = this.#perAddress.get(visitor.address);
-    if (!here?.delete(visitor)) return;
+  #leave(entry: Entry): void {
+    const here = this.#perAddress.get(entry.address);
+    if (!here?.delete(entry)) return;
     this.#count--;
-    if (here.size === 0) this.#perAddress.delete(visitor.address);
+    if (here.size === 0) this.#perAddress.delete(entry.address);
   }
 
-  #turnOutOf(address: string): void {
+  #evictFrom(address: string): void {
     const [first] = this.#perAddress.get(address) ?? [];
     if (!first) return;
     this.#leave(first);
@@ -70,13 +75,15 @@ export class ConnectionLimiter {
   }
 }
 
-/** Warns of the first at once, then of all others within ten seconds in one line; once closed, of nothing more. */
+/**
+ * Logs the first warning immediately and summarizes the others in one line per ten seconds. Logs nothing after `close`.
+ */
 export class RateLimitedWarning {
   readonly #log: Logger;
   readonly #clock: Clock;
   readonly #message: string;
   #quiet = false;
-  #untold = 0;
+  #suppressed = 0;
   #last: Fields = {};
   #closed = false;
   #cancel: (() => void) | undefined;
@@ -90,27 +97,27 @@ export class RateLimitedWarning {
   tell(fields: Fields): void {
     if (this.#closed) return;
     if (this.#quiet) {
-      this.#untold++;
+      this.#suppressed++;
       this.#last = fields;
       return;
     }
     this.#quiet = true;
     this.#log.warn(this.#message, fields);
-    this.#cancel = this.#clock.after(QUIET_MS, () => this.#speakUp());
+    this.#cancel = this.#clock.after(QUIET_MS, () => this.#flush());
   }
 
-  /** Tells at once what was kept back. */
+  /** Flushes the suppressed warnings. */
   close(): void {
     this.#cancel?.();
-    if (this.#untold > 0) this.#log.warn(this.#message, { ...this.#last, times: this.#untold });
-    this.#untold = 0;
+    if (this.#suppressed > 0) this.#log.warn(this.#message, { ...this.#last, times: this.#suppressed });
+    this.#suppressed = 0;
     this.#closed = true;
   }
 
-  #speakUp(): void {
+  #flush(): void {
     this.#quiet = false;
-    const times = this.#untold;
-    this.#untold = 0;
+    const times = this.#suppressed;
+    this.#suppressed = 0;
     if (times > 0) this.tell({ ...this.#last, times });
   }
 }
