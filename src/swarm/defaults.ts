@@ -1,4 +1,7 @@
-/** SwarmKit's defaults where a spec says nothing: shown by `service inspect`, and the same as said when tasks are compared. */
+/**
+ * SwarmKit's defaults for omitted spec fields. `service inspect` shows them, and task comparison treats them like
+ * explicit values.
+ */
 import { clone, create } from "@bufbuild/protobuf";
 import { DurationSchema } from "@bufbuild/protobuf/wkt";
 import { type Service, ServiceSchema } from "#proto/docker/swarmkit/objects_pb.js";

@@ -1,6 +1,6 @@
 /**
- * A connection whose bytes travel in messages of a gRPC stream. Each side says when it has said all, as TCP does: a call that
- * ends in one direction ends in both. One that ends without that was broken off.
+ * Tunnels a byte stream through a gRPC stream. Half-close is signalled in a message, because a call that ends in one
+ * direction ends in both. A call that ends without that signal was aborted.
  */
 import type { Duplex } from "node:stream";
 import { finished } from "node:stream/promises";
@@ -12,10 +12,13 @@ export interface SnapshotPiece {
   readonly end?: boolean;
 }
 
-/** Far below what a manager takes as one message of a worker. */
+/** Well below the size limit for a worker's messages. */
 const PIECE = 64 << 10;
 
-/** Writes what comes to the connection, as fast as it takes it. `said`: it has taken all, or is broken off; `over`: the call is. */
+/**
+ * Writes incoming messages to the connection, with backpressure. `said` resolves when the connection has consumed
+ * everything or is destroyed, and `over` when the call has finished.
+ */
 export function intoConnection(
   from: AsyncIterable<SnapshotPiece>,
   to: Duplex,
@@ -25,7 +28,7 @@ export function intoConnection(
     for await (const { data, end } of from) {
       if (to.destroyed) return;
       if (data.length > 0) await writeTo(to, data);
-      // What may still come is the end of the call.
+      // Keep reading until the call finishes.
       if (end) to.end();
     }
     if (!to.writableEnded) to.destroy();
@@ -33,7 +36,7 @@ export function intoConnection(
   return { said, over: read().catch(() => void to.destroy()) };
 }
 
-/** What the other end of the connection writes, in pieces. */
+/** Reads the connection as a series of messages. */
 export async function* outOfConnection(from: Duplex): AsyncIterable<SnapshotPiece> {
   try {
     for await (const part of from.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
@@ -45,7 +48,7 @@ export async function* outOfConnection(from: Duplex): AsyncIterable<SnapshotPiec
   yield { data: new Uint8Array(), end: true };
 }
 
-/** Joins a connection to a call that this side has made, until both are done or one is broken off. */
+/** Pipes a connection through an outgoing call until both directions are done or one is aborted. */
 export async function joinCall(
   stream: Pick<BidiStream<never, never>, "end"> & {
     write(piece: SnapshotPiece): Promise<void>;
@@ -61,6 +64,6 @@ export async function joinCall(
   if (!isWhole) return;
   await received.said;
   stream.end();
-  // Ended sooner, what was written last would not arrive.
+  // Returning earlier would cancel the call and lose the last writes.
   await received.over;
 }

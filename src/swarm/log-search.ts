@@ -1,8 +1,8 @@
-/** Lines that have certain words in them, at the nodes: what is not looked for does not travel. */
-const words = new TextDecoder();
+/** A case-insensitive substring filter for log lines. It runs on the nodes, so that other lines are never sent. */
+const decoder = new TextDecoder();
 
 export function searchOf(search: string): (line: Uint8Array) => boolean {
   if (search === "") return () => true;
-  const wanted = search.toLowerCase();
-  return (line) => words.decode(line).toLowerCase().includes(wanted);
+  const needle = search.toLowerCase();
+  return (line) => decoder.decode(line).toLowerCase().includes(needle);
 }

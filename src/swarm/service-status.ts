@@ -1,4 +1,4 @@
-/** How many tasks of a service run and how many should: the REPLICAS column. And a task's ERROR column. */
+/** Computes the REPLICAS column of a service and the ERROR column of a task. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeStatus_State, TaskState } from "#proto/docker/swarmkit/types_pb.js";
 
@@ -16,7 +16,7 @@ export interface ServiceStatus {
 
 interface Counts {
   running: number;
-  /** Wanted to run or to complete: what a global service should have. */
+  /** Tasks whose desired state is to run or complete. This is a global service's desired count. */
   wanted: number;
   completed: number;
 }
@@ -30,7 +30,7 @@ function desired(service: Service, counts: Counts): number {
     case "replicated":
       return Number(mode.value.replicas);
     case "replicatedJob":
-      // How many may run at a time, also when all are done.
+      // The concurrency limit, even when all tasks are done.
       return Number(mode.value.maxConcurrent);
     case "globalJob":
       return counts.wanted - counts.completed;
@@ -39,7 +39,10 @@ function desired(service: Service, counts: Counts): number {
   }
 }
 
-/** Status per service id. Tasks of a node that is down do not run; a job counts its present iteration only. */
+/**
+ * The status of each service by id. Tasks on a node that is down do not count as running, and a job counts only its
+ * current iteration.
+ */
 export function serviceStatuses(
   services: readonly Service[],
   tasks: readonly Task[],
@@ -54,10 +57,10 @@ export function serviceStatuses(
       if ((task.jobIteration?.index ?? 0n) !== (entry.service.jobStatus?.jobIteration?.index ?? 0n)) continue;
       if (task.status?.state === TaskState.COMPLETE) entry.completed++;
     }
-    const isWanted = task.desiredState <= TaskState.COMPLETE;
-    if (isWanted) entry.wanted++;
-    // Of a global service the wanted tasks are the measure: one that still stops would make it 4 of 2.
-    const counts = isWanted || entry.service.spec?.mode.case !== "global";
+    const isDesired = task.desiredState <= TaskState.COMPLETE;
+    if (isDesired) entry.wanted++;
+    // For a global service, ignore tasks that are stopping; they would show as 4/2.
+    const counts = isDesired || entry.service.spec?.mode.case !== "global";
     if (counts && task.status?.state === TaskState.RUNNING && !down.has(task.nodeId)) entry.running++;
   }
   return new Map(

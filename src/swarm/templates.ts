@@ -1,4 +1,7 @@
-/** Templates in a container's spec: filled in where the task runs, tried when the service is made. The words are SwarmKit's. */
+/**
+ * Go templates in a container spec. They are expanded on the task's node and validated when the service is created. The
+ * error texts are SwarmKit's.
+ */
 import { clone, create } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
 import { type ContainerSpec, ContainerSpecSchema } from "#proto/docker/swarmkit/specs_pb.js";
@@ -12,7 +15,7 @@ export function taskContainerName(task: Task): string {
   return `${task.serviceAnnotations?.name ?? ""}.${task.slot ? task.slot : task.nodeId}.${task.id}`;
 }
 
-/** What a task's templates see; the types are named as Go's errors name them. */
+/** The data available to a task's templates. The type names are those in Go's error messages. */
 export function templateContext(task: Task, node: NodeDescription): TemplateValue {
   const { architecture = "", os = "" } = node.platform ?? {};
   return new GoStruct("*template.Context", {
@@ -34,7 +37,7 @@ export function templateContext(task: Task, node: NodeDescription): TemplateValu
   });
 }
 
-/** Runs `work`; its error is told with what it was about in front. */
+/** Runs `work` and prefixes its error with `what`. */
 function about<T>(what: string, work: () => T): T {
   try {
     return work();
@@ -85,7 +88,7 @@ export function expandContainerSpec(spec: ContainerSpec, context: TemplateValue)
   return out;
 }
 
-/** Throws where a service's templates could not be expanded on any node. */
+/** Throws if a service's templates would fail to expand on every node. */
 export function checkTemplates(spec: ContainerSpec, service: Annotations | undefined): void {
   const serviceAnnotations = { name: service?.name ?? "", labels: service?.labels ?? {} };
   const task = create(TaskSchema, {

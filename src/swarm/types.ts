@@ -1,6 +1,6 @@
 /**
- * The door of the swarm room. Objects are SwarmKit's own messages (`#proto/docker/swarmkit/*`).
- * `Executor` is what the agent asks of its host; `SwarmNode` is what the engine and the API ask of the swarm.
+ * The public interface of the swarm module. Objects are SwarmKit's messages (`#proto/docker/swarmkit/*`). `Executor` is
+ * what the agent needs from its host; `SwarmNode` is what the engine and the API use.
  */
 import type { Duplex } from "node:stream";
 import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
@@ -23,7 +23,7 @@ export interface Dependencies {
   config(id: string): Config | undefined;
 }
 
-/** What the agent asks of its host. Implemented by the engine. */
+/** The host operations that the agent needs. Implemented by the engine. */
 export interface Executor {
   describe(): Promise<NodeDescription>;
   /** For changes of the description that should not wait for the next poll. */
@@ -32,29 +32,32 @@ export interface Executor {
   configure(node: Node): Promise<void>;
   /** Gossip and IPsec keys, each time the set changes. */
   setNetworkKeys(keys: EncryptionKey[]): Promise<void>;
-  /** Hosts and their keys for WireGuard, each time they change; undefined where the managers tell none. */
+  /** The hosts' WireGuard keys, each time they change; undefined if the managers send none. */
   setWireguardHosts?(hosts: WireguardHosts | undefined): Promise<void>;
   /** Hosts of the managers (no port), each time the set changes. */
   setManagers(hosts: string[]): void;
-  /** Whether gossip has lost a host; undefined where it knows nothing of it. */
+  /** Whether gossip suspects a host; undefined if gossip does not know it. */
   isSilent?(host: string): boolean | undefined;
   /** Throws `TaskRejected` when this host cannot run such a task. */
   controller(task: Task, dependencies: Dependencies): Promise<TaskController>;
-  /** What earlier tasks left on this host goes, but for these: a task may have been forgotten with the node's state. */
+  /** Removes the resources of all tasks except these. A task may have been lost along with the node's state. */
   keepOnly?(taskIds: ReadonlySet<string>): Promise<void>;
-  /** Whether a container here has the address of this attachment task; those of others are given back. */
+  /** Whether a local container uses this attachment task's address. Unused attachments are released. */
   isAttached?(taskId: string): boolean;
-  /** This host is in no swarm any more; resolves when nothing of one is left on it. `swarm leave` waits for it. */
+  /**
+   * Called when the host is no longer in a swarm. Resolves when all swarm resources are removed; `swarm leave` waits
+   * for it.
+   */
   left?(): Promise<void>;
-  /** A manager's connection to this host's Engine API, for what may be asked from there. */
+  /** Serves a manager's reverse tunnel with the part of the Engine API that managers may use. */
   answer?(connection: Duplex): void;
 }
 
-/** One task on this host. Calls are serialised by the agent; every wait obeys the signal. */
+/** Controls one task on this host. The agent serializes the calls, and each one honours its signal. */
 export interface TaskController {
   /** The task changed in a way that does not need a new container. */
   update(task: Task): Promise<void>;
-  /** Networks, volumes, image, container. */
+  /** Creates the networks, volumes, image and container. */
   prepare(signal: AbortSignal): Promise<void>;
   /** Resolves when running, and healthy where there is a health check. */
   start(signal: AbortSignal): Promise<void>;
@@ -63,8 +66,8 @@ export interface TaskController {
   /** Withdraws from discovery, stops with the grace period. */
   shutdown(signal: AbortSignal): Promise<void>;
   /**
-   * Removes container and network use; called once no more is wanted of it. `volumes`: those made for it alone go as well;
-   * they stay where the managers did not say that the task is over.
+   * Removes the container and releases its networks. With `volumes`, its anonymous volumes are removed too; they are
+   * retained unless the managers have unassigned the task.
    */
   remove(signal: AbortSignal, options: { volumes: boolean }): Promise<void>;
   close(): Promise<void>;
@@ -77,7 +80,7 @@ export interface TaskController {
 
 export type TaskLogLine = Pick<LogMessage, "timestamp" | "stream" | "data"> & Partial<Pick<LogMessage, "attrs">>;
 
-/** The task failed by itself; `exitCode` where a process said so. */
+/** The task failed. `exitCode` is set if its process exited. */
 export class TaskFailed extends Error {
   readonly exitCode: number | undefined;
   constructor(message: string, exitCode?: number) {
@@ -87,12 +90,12 @@ export class TaskFailed extends Error {
   }
 }
 
-/** Cannot be run here at all. */
+/** The task cannot run on this host. */
 export class TaskRejected extends Error {
   override readonly name = "TaskRejected";
 }
 
-/** A temporary trouble: the agent tries again after a second. */
+/** A transient error. The agent retries after a second. */
 export class TaskRetry extends Error {
   override readonly name = "TaskRetry";
 }
@@ -130,12 +133,15 @@ export interface LocalNode {
   readonly clusterId: string;
   /** Advertised host, no port. */
   readonly nodeAddr: string;
-  /** Where it listens; unspecified: everywhere. */
+  /** The listen address; absent means all addresses. */
   readonly listenAddr?: string;
   readonly dataPathAddr: string;
   readonly dataPathPort: number;
   readonly isManager: boolean;
-  /** A manager after a start, which takes up its part for the first time: who waits a moment is answered. */
+  /**
+   * True while a manager is starting for the first time after a daemon start. Callers should wait briefly instead of
+   * failing.
+   */
   readonly preparing?: boolean;
   readonly error: string;
   /** For `docker info`: addresses of the node that the host has lost. */
@@ -143,33 +149,33 @@ export interface LocalNode {
   /** In a swarm, but possibly in a state that `join` repairs. */
   readonly mayRejoin?: boolean;
   readonly remoteManagers: { nodeId: string; addr: string }[];
-  /** Life of this node's certificate, milliseconds since the epoch. */
+  /** The validity period of this node's certificate, in milliseconds since the epoch. */
   readonly certificate?: { readonly notBefore: number; readonly notAfter: number };
 }
 
-/** This host's part in a swarm. */
+/** This host's swarm membership. */
 export interface SwarmNode extends AsyncDisposable {
   local(): LocalNode;
   onChange(listener: (local: LocalNode) => void): () => void;
-  /** Goes on where the daemon stopped; does nothing when it was in no swarm. */
+  /** Resumes the membership stored on disk, if any. */
   restore(): Promise<void>;
   init(request: InitRequest): Promise<string>;
   /**
-   * Resolves, as `init` does, when the node is registered and its host has the swarm's own networks. Without a registration it
-   * throws Docker's time-out message after 20 s and goes on trying. A member that cannot work rejoins with its ID and data
-   * (`node/rejoin.ts`).
+   * Like `init`, resolves when the node is registered and its host has the swarm's built-in networks. After 20 s
+   * without a registration it throws Docker's timeout error and keeps trying. A member that cannot work rejoins with
+   * its ID and data (`node/rejoin.ts`).
    */
   join(request: JoinRequest): Promise<void>;
   leave(force: boolean): Promise<void>;
   /**
-   * The machine goes down: takes no more tasks, withdraws and stops those that are here with their grace, and tells the
-   * managers, so that they run elsewhere. The membership stays.
+   * For host shutdown: accepts no more tasks, withdraws and gracefully stops the local ones, and notifies the managers
+   * so that they are rescheduled. The node remains a member.
    */
   powerOff(): Promise<void>;
   unlock(key: string): Promise<void>;
-  /** Throws unavailable with Docker's words ("This node is not a swarm manager. …") where there is none. */
+  /** Throws Docker's error ("This node is not a swarm manager. …") if there is no local manager. */
   control(): ControlApi;
-  /** Asks the managers for an address on an attachable network; resolves when the task is assigned here. */
+  /** Requests an address on an attachable network. Resolves when the attachment task is assigned here. */
   attachNetwork(request: {
     target: string;
     addresses: string[];
@@ -188,9 +194,12 @@ export interface NamedObjects {
   config: Config;
 }
 
-/** What a manager can be asked; every answer comes from the replicated store. Followers forward to the leader. */
+/** A manager's control API. Reads come from the replicated store, and followers forward writes to the leader. */
 export interface ControlApi {
-  /** Resolves when what is read here has every change that any manager had confirmed at the call. Needs a quorum. */
+  /**
+   * A read barrier: resolves when local reads include every change that any manager had confirmed before the call.
+   * Needs a quorum.
+   */
   catchUp(signal: AbortSignal): Promise<void>;
   cluster(): Cluster;
   updateCluster(
@@ -200,15 +209,15 @@ export interface ControlApi {
   ): Promise<Cluster>;
   unlockKey(): Promise<string>;
   isLeader(): boolean;
-  /** What users are to know before it hurts. */
+  /** Warnings for `docker info`. */
   warnings(): string[];
-  /** By its whole name, of which there is one only. */
+  /** Looks up an object by its exact name. */
   named<K extends keyof NamedObjects>(kind: K, name: string): NamedObjects[K] | undefined;
 
   nodes(): Node[];
   node(id: string): Node | undefined;
   updateNode(id: string, version: bigint, spec: NodeSpec): Promise<Node>;
-  /** What `updateNode` would do to tasks and managers. Changes nothing; throws what that would. */
+  /** A dry run of `updateNode`: returns its effect on tasks and managers, and throws the same errors. */
   previewNode(id: string, version: bigint, spec: NodeSpec): Preview;
   removeNode(id: string, force: boolean): RemoveResult;
 
@@ -216,7 +225,7 @@ export interface ControlApi {
   service(id: string): Service | undefined;
   createService(spec: ServiceSpec): Promise<Service>;
   updateService(id: string, version: bigint, spec: ServiceSpec, rollback: boolean): Promise<Service>;
-  /** What `updateService` would do to tasks. Changes nothing; throws what that would. */
+  /** A dry run of `updateService`: returns its effect on tasks, and throws the same errors. */
   previewService(id: string, version: bigint, spec: ServiceSpec, rollback: boolean): Preview;
   removeService(id: string): RemoveResult;
   /** Lets a slot that stays with its volumes start on another node. Throws while a task runs with them. */
@@ -249,7 +258,7 @@ export interface ControlApi {
     options: LogSubscriptionOptions,
     signal: AbortSignal,
   ): AsyncIterable<LogMessage[]>;
-  /** A connection to the Engine API of one node, for what may be asked of it from here. Throws unavailable where nobody answers. */
+  /** Opens a reverse tunnel to a node's restricted Engine API. Throws unavailable if the node is unreachable. */
   connect(nodeId: string, signal: AbortSignal): Promise<Duplex>;
   /** Changes of the store, for `docker events`. */
   onChange(
@@ -262,16 +271,16 @@ export interface ControlApi {
   ): () => void;
 }
 
-/** What a change will do, as the managers' own planners have it. Nodes are named by their ids. */
+/** The predicted effect of a change, computed by the managers' planners. Nodes are identified by id. */
 export interface Preview {
-  /** Tasks that go on as they are. */
+  /** The number of unaffected tasks. */
   readonly stay: number;
   readonly steps: readonly PreviewStep[];
-  /** How many tasks are replaced at a time, where an update does it; 0: all at once. */
+  /** How many tasks an update replaces at a time; 0 means all. */
   readonly parallelism: number;
   /** The new task runs before the old one stops. */
   readonly startFirst: boolean;
-  /** Of the swarm, where their number changes: how many there are, and how many may fail. */
+  /** Set if the number of managers changes: how many there are, and how many may fail. */
   readonly managers?: { readonly before: ManagerCount; readonly after: ManagerCount };
 }
 
@@ -284,12 +293,12 @@ export interface PreviewStep {
   readonly serviceId: string;
   /** 0 in global mode. */
   readonly slot: number;
-  /** "" for a task that is new. */
+  /** "" for a new task. */
   readonly from: string;
-  /** "" for one that goes, or finds no place. */
+  /** "" for a task that stops or cannot be scheduled. */
   readonly to: string;
   readonly what: "starts" | "stops" | "is replaced" | "moves";
-  /** Why it finds no place. */
+  /** Why the task cannot be scheduled. */
   readonly why: string;
   /** Set if it moves away from a local volume. */
   readonly warning?: string;

@@ -1,6 +1,6 @@
 /**
- * The agent: keeps a session with some manager, and through it does what the swarm wants of this node.
- * It goes on with its tasks while no manager answers.
+ * The agent maintains a session with a manager and runs the tasks assigned to this node. Tasks keep running while no
+ * manager is reachable.
  */
 import { create, equals } from "@bufbuild/protobuf";
 import { AgentInstanceSchema, type SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
@@ -23,7 +23,7 @@ import { type Connection, type RegisteredSession, runSession } from "./session.t
 import type { TaskDb } from "./task-db.ts";
 import { Worker } from "./worker.ts";
 
-/** The host describes itself anew this often; a change is told by a new session. */
+/** How often the node description is refreshed. A change is reported by opening a new session. */
 const DESCRIBE_MS = 20_000;
 const sessionBackoff = { firstMs: 100, maxMs: 8_000, stepMs: 100, jitter: 1 };
 
@@ -34,18 +34,21 @@ export interface AgentOptions {
   readonly executor: Executor;
   /** Shared with the node, which persists it. */
   readonly remotes: Remotes;
-  /** On a manager, its own while it serves: then always the one to talk to. */
+  /** On a manager node, returns the local manager while it is serving. It is always preferred. */
   readonly localManager?: () => ManagerPeer | undefined;
   readonly db: TaskDb;
   readonly clock: Clock;
   readonly log: Logger;
   /** Uniform in [0,1). */
   readonly random?: () => number;
-  /** Opens a connection under this node's present certificate. */
+  /** Opens a connection with this node's current certificate. */
   connect(addr: string): Connection;
-  /** Told to the managers with the description; root rotation waits for it. */
+  /** Sent to the managers with the description; a root rotation waits for it. */
   tlsInfo(): NodeTLSInfo;
-  /** Each session message, after the host was told: for certificates, roles, the list of managers. */
+  /**
+   * Called for each session message after it has been applied to the host, to handle certificates, roles and the
+   * manager list.
+   */
   onMessage?(message: SessionMessage): void;
 }
 
@@ -63,16 +66,16 @@ export class Agent implements AsyncDisposable {
   #registered = deferred<void>();
   #refused = deferred<string>();
   readonly #instanceId = swarmId();
-  /** Steady time of the first registration. */
+  /** The monotonic time of the first registration. */
   #registeredAt: number | undefined;
   #connected = false;
   #lastError: unknown;
   #loop: Promise<void> | undefined;
   /**
-   * Of a session that its manager ended (ABORTED) while it stayed itself: another manager leads now, and the next session
-   * comes the same way. A thousand nodes need no new handshakes for that.
+   * The connection of a session that was closed with ABORTED because the leader changed. The next session reuses it,
+   * which saves a thousand nodes their TLS handshakes.
    */
-  #kept: { readonly peer: ManagerPeer; readonly connection: Connection } | undefined;
+  #reusable: { readonly peer: ManagerPeer; readonly connection: Connection } | undefined;
 
   constructor(options: AgentOptions) {
     const { executor, db, clock, log, remotes } = options;
@@ -109,7 +112,7 @@ export class Agent implements AsyncDisposable {
     return this.#refused.promise;
   }
 
-  /** Whether it has a session now. */
+  /** Whether the agent currently has a session. */
   get connected(): boolean {
     return this.#connected;
   }
@@ -124,29 +127,32 @@ export class Agent implements AsyncDisposable {
     return this.#lastError;
   }
 
-  /** This node as the managers last told it. */
+  /** This node's object, as last received from the managers. */
   get node(): Node | undefined {
     return this.#host.node;
   }
 
-  /** Takes up the tasks of the last run, then looks for a manager, for ever. */
+  /** Restores the tasks of the previous run, then keeps connecting to a manager until closed. */
   async start(): Promise<void> {
     await this.worker.restore();
-    this.#giveBack();
+    this.#releaseStaleAttachments();
     this.#loop = this.#run();
   }
 
-  /** The host went down without a word: containers of its last run have their addresses no more, and may ask for them. */
-  #giveBack(): void {
+  /**
+   * Releases the attachments of containers that lost their addresses when the host crashed, so that they can request
+   * them again.
+   */
+  #releaseStaleAttachments(): void {
     const { executor } = this.#options;
     for (const { id, spec } of this.worker.tasks()) {
       if (spec?.runtime.case === "attachment" && executor.isAttached?.(id) === false) this.#attached.detached(id);
     }
   }
 
-  /** Ends the session and opens a new one: after a new certificate or a changed description. */
+  /** Closes the session and opens a new one, after a certificate renewal or a description change. */
   restartSession(): void {
-    this.#restart.abort(new Error("a new session is wanted"));
+    this.#restart.abort(new Error("session restart requested"));
   }
 
   attachNetwork(request: {
@@ -162,20 +168,23 @@ export class Agent implements AsyncDisposable {
     return this.#attachments.detach(attachmentId);
   }
 
-  /** For a node that leaves: the managers would keep its containers' addresses, and their networks, until it is removed. */
+  /**
+   * Releases all attachments before leaving. Otherwise the managers would retain the addresses and networks until the
+   * node is removed.
+   */
   detachNetworks(): Promise<void> {
     return this.#attachments.detachAll();
   }
 
-  /** Ends the session. The tasks go on, unwatched. */
+  /** Closes the session. The tasks keep running unsupervised. */
   async close(): Promise<void> {
     await this.#endSession();
     await this.worker.close();
   }
 
   /**
-   * For a node that leaves: ends the session, so that no more is assigned, then stops and removes every task.
-   * The agent is still to be closed.
+   * For leaving the swarm: closes the session so that no new tasks arrive, then stops and removes all tasks. The caller
+   * must still close the agent.
    */
   async removeTasks(): Promise<void> {
     await this.#endSession();
@@ -183,8 +192,8 @@ export class Agent implements AsyncDisposable {
   }
 
   /**
-   * For a host that goes down: ends the session, so that no more is assigned, then stops every task. They stay assigned.
-   * The agent is still to be closed.
+   * For host shutdown: closes the session so that no new tasks arrive, then stops all tasks. They stay assigned. The
+   * caller must still close the agent.
    */
   async stopTasks(): Promise<void> {
     await this.#endSession();
@@ -192,7 +201,7 @@ export class Agent implements AsyncDisposable {
   }
 
   async #endSession(): Promise<void> {
-    this.#closing.abort(new Error("the agent stops"));
+    this.#closing.abort(new Error("the agent is stopping"));
     this.#host.close();
     this.#reporter.connect(undefined);
     await this.#loop;
@@ -207,24 +216,24 @@ export class Agent implements AsyncDisposable {
     const { signal } = this.#closing;
     let attempt = 0;
     while (!signal.aborted) {
-      const peer = localManager?.() ?? this.#kept?.peer ?? remotes.select(random);
+      const peer = localManager?.() ?? this.#reusable?.peer ?? remotes.select(random);
       if (!peer) log.warn("no manager is known");
       const registered = peer !== undefined && (await this.#runOnce(peer));
       if (registered) attempt = 0;
       await sleep(clock, backoffDelay(sessionBackoff, attempt++, random), signal).catch(() => {});
     }
-    this.#kept?.connection.close();
+    this.#reusable?.connection.close();
   }
 
   #connect(peer: ManagerPeer): Connection {
-    const kept = this.#kept;
-    this.#kept = undefined;
-    if (kept?.peer.addr === peer.addr) return kept.connection;
-    kept?.connection.close();
+    const reusable = this.#reusable;
+    this.#reusable = undefined;
+    if (reusable?.peer.addr === peer.addr) return reusable.connection;
+    reusable?.connection.close();
     return this.#options.connect(peer.addr);
   }
 
-  /** One session to its end; says whether this node got registered. */
+  /** Runs one session until it closes. Returns whether the node registered. */
   async #runOnce(peer: ManagerPeer): Promise<boolean> {
     const { clock, executor, log, remotes, nodeId } = this.#options;
     this.#restart = new AbortController();
@@ -259,16 +268,16 @@ export class Agent implements AsyncDisposable {
     } catch (error) {
       if (!signal.aborted) {
         this.#lastError = error;
-        if (registered && connection && grpcCodeOf(error) === status.ABORTED) this.#kept = { peer, connection };
+        if (registered && connection && grpcCodeOf(error) === status.ABORTED) this.#reusable = { peer, connection };
         else remotes.observeKnown(peer, FAILURE_WEIGHT);
-        log.warn("the session with a manager ended", { manager: peer.addr, registered, error });
+        log.warn("manager session closed", { manager: peer.addr, registered, error });
         this.#endIfRemoved(error);
         this.#endIfDuplicate(error);
       }
     } finally {
-      if (this.#kept?.connection !== connection) connection?.close();
-      // Ends the watch of the description too.
-      this.#restart.abort(new Error("the session is over"));
+      if (this.#reusable?.connection !== connection) connection?.close();
+      // This also stops the description watcher.
+      this.#restart.abort(new Error("the session is closed"));
       this.#reporter.connect(undefined);
       this.#connected = false;
       if (registered) this.#session = deferred();
@@ -277,14 +286,14 @@ export class Agent implements AsyncDisposable {
   }
 
   /**
-   * A node that was removed while it was away hears so from the first manager it finds: what ran here runs elsewhere now,
-   * and the addresses are others'.
+   * A node that was removed while disconnected learns it from the first manager that it reaches. Its tasks have been
+   * rescheduled and their addresses reassigned, so it must stop them.
    */
   #endIfRemoved(error: unknown): void {
     const { log, nodeId } = this.#options;
     if (grpcCodeOf(error) !== status.PERMISSION_DENIED || this.worker.tasks().length === 0) return;
     if (!grpcMessageOf(error).includes(`node ${nodeId} was removed from swarm`)) return;
-    log.warn("this node was removed from the swarm: its tasks are ended");
+    log.warn("this node was removed from the swarm; stopping its tasks");
     void this.worker.removeAll();
   }
 
@@ -310,7 +319,7 @@ export class Agent implements AsyncDisposable {
     this.#sessionId = session.id;
     this.#registeredAt ??= this.#options.clock.steady();
     this.#connected = true;
-    // The managers may have forgotten, or never heard, how our tasks are.
+    // Resend all statuses, since the managers may have lost or never received them.
     for (const task of this.worker.tasks()) {
       if (task.status) this.#reporter.report(task.id, task.status);
     }
@@ -332,7 +341,7 @@ export class Agent implements AsyncDisposable {
     return { ...(await this.#options.executor.describe()), tlsInfo: this.#options.tlsInfo() };
   }
 
-  async #watchDescription(told: NodeDescription, signal: AbortSignal): Promise<void> {
+  async #watchDescription(reported: NodeDescription, signal: AbortSignal): Promise<void> {
     const { clock, executor, log } = this.#options;
     const stopListening = executor.onDescriptionChange?.(() => {
       if (!signal.aborted) this.restartSession();
@@ -340,11 +349,11 @@ export class Agent implements AsyncDisposable {
     while (!signal.aborted) {
       try {
         await sleep(clock, DESCRIBE_MS, signal);
-        if (equals(NodeDescriptionSchema, told, await this.#describe())) continue;
+        if (equals(NodeDescriptionSchema, reported, await this.#describe())) continue;
         log.info("the host's description changed");
         this.restartSession();
       } catch (error) {
-        if (!signal.aborted) log.warn("the host could not be described", { error });
+        if (!signal.aborted) log.warn("failed to describe the host", { error });
       }
     }
     stopListening?.();

@@ -1,6 +1,4 @@
-/**
- * Assignment messages: a complete set first, then changes, each naming the set that it applies to. Pure.
- */
+/** Parses assignment messages: a complete set first, then increments that each name the set they apply to. Pure. */
 import {
   AssignmentChange_AssignmentAction as Action,
   type AssignmentsMessage,
@@ -8,9 +6,9 @@ import {
 } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Config, Secret, Task } from "#proto/docker/swarmkit/objects_pb.js";
 
-/** A message taken apart by kind; the order of application is secrets, configs, tasks. */
+/** A message split by kind. Secrets are applied first, then configs, then tasks. */
 export interface Changes {
-  /** Whatever is not listed is no longer assigned. */
+  /** If true, anything not listed is no longer assigned. */
   readonly complete: boolean;
   readonly secrets: { put: Secret[]; remove: string[] };
   readonly configs: { put: Config[]; remove: string[] };
@@ -53,7 +51,7 @@ export function changesOf(message: AssignmentsMessage): Changes {
   return changes;
 }
 
-/** Whether `message` follows on the set `held` ("" when the stream has just begun). */
+/** Whether `message` applies to the set `held` ("" at the start of a stream). */
 export function follows(held: string, message: AssignmentsMessage): boolean {
   return held === "" || message.appliesTo === held;
 }

@@ -1,18 +1,18 @@
 /**
- * Containers outside services on attachable networks. The managers answer a request for an address with a task
- * of this node ("attachment task"): its assignment carries the address, its removal gives it back. There is
- * nothing to run: the task only stands for the container that the engine connects by itself.
+ * Attachments of standalone containers to attachable networks. The managers respond to an address request with an
+ * "attachment task" for this node: its assignment contains the address, and its removal releases it. The task runs
+ * nothing; it represents a container that the engine connects itself.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type Deferred, deferred, Emitter } from "../../base/async.ts";
 import type { TaskController } from "../types.ts";
 
 export class Attachments {
-  /** A task has come with its addresses. */
+  /** Emitted when a task arrives with its addresses. */
   readonly arrivals = new Emitter<void>();
   #assigned = new Map<string, Task>();
   #waiting = new Map<string, Deferred<Task>>();
-  /** Resolved when the container is done with its address. */
+  /** Resolved when the container no longer needs its address. */
   #detached = new Map<string, Deferred<void>>();
 
   /** Resolves with the task once it is assigned here with its addresses. */
@@ -32,12 +32,14 @@ export class Attachments {
     }
   }
 
-  /** Those that came in this run of the daemon, and that nobody is done with. */
+  /** The tasks that arrived in this run of the daemon and have not been detached. */
   assigned(): Task[] {
     return [...this.#assigned.values()];
   }
 
-  /** The container is done with its address: its task is complete, and stays so until the managers remove it. */
+  /**
+   * Completes the task of a container that no longer needs its address. The task remains until the managers remove it.
+   */
   detached(id: string): void {
     this.#assigned.delete(id);
     this.#end(id).resolve();
@@ -49,7 +51,7 @@ export class Attachments {
     return end;
   }
 
-  /** The runtime of attachment tasks. */
+  /** The controller for attachment tasks. */
   controller(task: Task): TaskController {
     let current = task;
     const gone = async () => {

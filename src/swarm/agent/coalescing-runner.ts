@@ -1,4 +1,4 @@
-/** Runs a job for the newest of a series of values, one at a time, and again after a failure. */
+/** Runs a job for the latest of a series of values, one run at a time, and retries failures with backoff. */
 import { type Deferred, deferred } from "../../base/async.ts";
 import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
@@ -6,7 +6,7 @@ import { Backoff } from "../../base/time/backoff.ts";
 
 const retryBackoff = { firstMs: 500, maxMs: 8_000 };
 
-interface Turn<T> {
+interface Pending<T> {
   readonly value: T;
   readonly tried: Deferred<void>;
 }
@@ -16,7 +16,7 @@ export class CoalescingRunner<T> {
   #what: string;
   #clock: Clock;
   #log: Logger;
-  #next: Turn<T> | undefined;
+  #next: Pending<T> | undefined;
   #tried: Promise<void> = Promise.resolve();
   #busy = false;
   #closed = new AbortController();
@@ -28,7 +28,7 @@ export class CoalescingRunner<T> {
     this.#log = log;
   }
 
-  /** Values that are overtaken before their turn are skipped. */
+  /** A value that is superseded before its run starts is skipped. */
   set(value: T): void {
     if (this.#closed.signal.aborted) return;
     this.#next = { value, tried: this.#next?.tried ?? deferred() };
@@ -36,7 +36,10 @@ export class CoalescingRunner<T> {
     void this.#pump();
   }
 
-  /** Resolves when the job has run once, well or not, for the value that is the newest now or for a later one; or never will. */
+  /**
+   * Resolves when the job has run once, successfully or not, for the current value or a later one, or when the runner
+   * is closed.
+   */
   tried(): Promise<void> {
     return this.#tried;
   }
@@ -52,13 +55,13 @@ export class CoalescingRunner<T> {
     this.#busy = true;
     const backoff = new Backoff(this.#clock, retryBackoff);
     while (this.#next && !this.#closed.signal.aborted) {
-      const current: Turn<T> = this.#next;
+      const current: Pending<T> = this.#next;
       this.#next = undefined;
       try {
         await this.#job(current.value).finally(() => current.tried.resolve());
         backoff.reset();
       } catch (error) {
-        this.#log.warn(`${this.#what} failed; it is tried again`, { error });
+        this.#log.warn(`${this.#what} failed; retrying`, { error });
         await backoff.wait(this.#closed.signal).catch(() => {});
         this.#next ??= current;
       }

@@ -7,7 +7,7 @@ export class DependencyStore {
   #secrets = new Map<string, Secret>();
   #configs = new Map<string, Config>();
 
-  /** Forgets everything; a complete set follows. */
+  /** Clears the store before a complete assignment set is applied. */
   reset(): void {
     this.#secrets.clear();
     this.#configs.clear();
@@ -30,8 +30,8 @@ export class DependencyStore {
   }
 
   /**
-   * What one task may see: only what its spec references. A driver-backed secret that must not be reused
-   * comes as `<secret id>.<task id>`.
+   * The dependencies visible to one task: only those that its spec references. A driver-backed secret that must not be
+   * reused has the id `<secret id>.<task id>`.
    */
   of(task: Task): Dependencies {
     const { secrets, configs } = references(task);
@@ -41,7 +41,7 @@ export class DependencyStore {
     };
   }
 
-  /** Whether everything that the task references is here. */
+  /** Whether all secrets and configs that the task references are present. */
   satisfies(task: Task): boolean {
     const { secrets, configs } = references(task);
     const view = this.of(task);

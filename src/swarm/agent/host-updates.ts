@@ -1,6 +1,6 @@
 /**
- * What session messages tell this host: its own node object, the gossip keys, the managers. Every message is
- * complete; the host is told only of what differs from the last one.
+ * Applies session messages to this host: its node object, the network keys and the manager list. Every message is
+ * complete, so only differences from the previous one are passed on.
  */
 import { equals } from "@bufbuild/protobuf";
 import {
@@ -18,7 +18,10 @@ import type { Executor } from "../types.ts";
 import { CoalescingRunner } from "./coalescing-runner.ts";
 import type { Remotes } from "./remotes.ts";
 
-/** A new node may be registered before it has its address on ingress, and in a swarm without that network none comes. */
+/**
+ * How long to wait for the ingress address. A new node may register before it has one, and gets none if the swarm has
+ * no ingress network.
+ */
 const INGRESS_ADDRESS_MS = 1_000;
 
 export class HostUpdates {
@@ -29,7 +32,7 @@ export class HostUpdates {
   #configure: CoalescingRunner<Node>;
   #keys: CoalescingRunner<EncryptionKey[]>;
   #wireguard: CoalescingRunner<{ hosts: WireguardHosts | undefined }>;
-  #wireguardTold: { readonly hosts: WireguardHosts | undefined } | undefined;
+  #lastWireguard: { readonly hosts: WireguardHosts | undefined } | undefined;
   #node: Node | undefined;
   #lamportTimes = new Set<bigint>();
   #hosts = "";
@@ -39,14 +42,9 @@ export class HostUpdates {
     this.#clock = clock;
     this.#executor = executor;
     this.#remotes = remotes;
-    this.#configure = new CoalescingRunner(
-      "configuring this host for its node",
-      (n) => executor.configure(n),
-      clock,
-      log,
-    );
+    this.#configure = new CoalescingRunner("applying the node configuration", (n) => executor.configure(n), clock, log);
     const setHosts = async ({ hosts }: { hosts: WireguardHosts | undefined }) => executor.setWireguardHosts?.(hosts);
-    this.#wireguard = new CoalescingRunner("setting the hosts' keys for WireGuard", setHosts, clock, log);
+    this.#wireguard = new CoalescingRunner("setting the WireGuard keys", setHosts, clock, log);
     this.#keys = new CoalescingRunner("setting the network keys", (k) => executor.setNetworkKeys(k), clock, log);
   }
 
@@ -57,10 +55,10 @@ export class HostUpdates {
 
   apply(message: SessionMessage): void {
     this.#applyManagers(message);
-    // Keys before the node: its ingress network can then join gossip at once.
+    // Set the keys before the node, so that its ingress network can join gossip immediately.
     const { wireguard } = message;
-    if (!this.#wireguardTold || !sameHosts(this.#wireguardTold.hosts, wireguard)) {
-      this.#wireguardTold = { hosts: wireguard };
+    if (!this.#lastWireguard || !sameHosts(this.#lastWireguard.hosts, wireguard)) {
+      this.#lastWireguard = { hosts: wireguard };
       this.#wireguard.set({ hosts: wireguard });
     }
     const keys = message.networkBootstrapKeys;
@@ -77,7 +75,7 @@ export class HostUpdates {
     this.#nodeChanged.emit();
   }
 
-  /** For a node that has just registered: resolves when its host has the swarm's own networks, or has failed to make them. */
+  /** After registration, resolves when the host has created the swarm's built-in networks or has failed to. */
   async configured(): Promise<void> {
     const lacksAddress = () => !this.#node?.attachments.length;
     await sleepWhile(this.#clock, INGRESS_ADDRESS_MS, lacksAddress, (changed) => this.#nodeChanged.on(changed));
@@ -106,7 +104,7 @@ export class HostUpdates {
 const sameHosts = (a: WireguardHosts | undefined, b: WireguardHosts | undefined): boolean =>
   a && b ? equals(WireguardHostsSchema, a, b) : a === b;
 
-/** A node without what this host does not act on. */
+/** The node without the fields that this host ignores. */
 function stable(node: Node): Node {
   return { ...node, meta: undefined, status: undefined };
 }

@@ -1,6 +1,6 @@
 /**
- * Service logs: a manager asks for the logs of services, nodes or tasks (a subscription); this node answers with
- * what its own tasks have. One publishing stream per subscription. (SwarmKit: agent/agent.go, worker.go)
+ * Publishes service logs. A manager sends a subscription for services, nodes or tasks, and this node streams the logs
+ * of its matching tasks, on one stream per subscription. (SwarmKit: agent/agent.go, worker.go)
  */
 import { create } from "@bufbuild/protobuf";
 import {
@@ -19,9 +19,11 @@ import type { TaskLogLine } from "../types.ts";
 import type { TaskRunner } from "./task-runner.ts";
 import type { Worker } from "./worker.ts";
 
-/** Lines that are ready together travel together. A manager takes 1 MiB at most, and holds sixteen parcels that nobody reads yet. */
-const PARCEL_BYTES = 32 * 1024;
-/** On the wire beside the texts: three ids and a time. */
+/**
+ * The target size of a batch of lines. A manager accepts at most 1 MiB per message and buffers sixteen unread batches.
+ */
+const BATCH_BYTES = 32 * 1024;
+/** The wire overhead of a line: three ids and a timestamp. */
 const PER_LINE = 112;
 const PER_ATTRIBUTE = 8;
 
@@ -34,8 +36,8 @@ export interface LogPublisherOptions {
 }
 
 /**
- * Serves subscriptions until aborted. Rejects when the stream of subscriptions breaks; a manager that does not
- * know the call (UNIMPLEMENTED) is tolerated by waiting for ever.
+ * Serves subscriptions until aborted. Rejects if the subscription stream fails. If the manager does not implement the
+ * call, it just waits.
  */
 export async function serveLogSubscriptions(options: LogPublisherOptions): Promise<never> {
   const { broker, log, signal } = options;
@@ -50,10 +52,10 @@ export async function serveLogSubscriptions(options: LogPublisherOptions): Promi
       const abort = new AbortController();
       active.set(message.id, abort);
       publish(options, message, AbortSignal.any([signal, abort.signal]))
-        .catch((error) => log.warn("publishing logs ended early", { subscription: message.id, error }))
+        .catch((error) => log.warn("failed to publish logs", { subscription: message.id, error }))
         .finally(() => active.delete(message.id));
     }
-    throw new GrpcError(status.ABORTED, "the managers ended the stream of log subscriptions");
+    throw new GrpcError(status.ABORTED, "the manager closed the log subscription stream");
   } catch (error) {
     if (grpcCodeOf(error) !== status.UNIMPLEMENTED) throw error;
     log.warn("the managers do not collect logs");
@@ -64,7 +66,7 @@ export async function serveLogSubscriptions(options: LogPublisherOptions): Promi
   }
 }
 
-/** Whether a subscription asks for the logs of this task. */
+/** Whether a subscription selects this task. */
 export function selects(subscription: Pick<SubscriptionMessage, "selector">, task: Task, nodeId: string): boolean {
   const selector = subscription.selector;
   if (!selector || task.spec?.runtime.case === "attachment") return false;
@@ -80,17 +82,17 @@ async function publish(
   subscription: SubscriptionMessage,
   signal: AbortSignal,
 ): Promise<void> {
-  const wanted = subscription.options ?? create(LogSubscriptionOptionsSchema);
+  const logOptions = subscription.options ?? create(LogSubscriptionOptionsSchema);
   const stream = broker.publishLogs({ signal: session });
   // The call may fail long before it is awaited.
   stream.response.catch(() => {});
-  const fits = searchOf(wanted.search);
+  const fits = searchOf(logOptions.search);
   const writing = new Mutex();
 
   const pump = async (runner: TaskRunner) => {
     const { id: taskId, serviceId } = runner.task;
     const context = create(LogContextSchema, { taskId, serviceId, nodeId });
-    // Whole, so that it is not made once more on its way.
+    // Build a complete message, so that the protobuf library does not copy it.
     const messageOf = ({ timestamp, stream, data, attrs = [] }: TaskLogLine): LogMessage => ({
       $typeName: "docker.swarmkit.v1.LogMessage",
       context,
@@ -100,14 +102,14 @@ async function publish(
       attrs,
     });
     try {
-      for await (const lines of runner.controller.logs(wanted, signal)) {
-        for (const parcel of parcels(lines.filter(({ data }) => fits(data)))) {
-          const messages = parcel.map(messageOf);
+      for await (const lines of runner.controller.logs(logOptions, signal)) {
+        for (const batch of batches(lines.filter(({ data }) => fits(data)))) {
+          const messages = batch.map(messageOf);
           await writing.run(() => stream.write({ subscriptionId: subscription.id, messages }));
         }
       }
     } catch (error) {
-      if (!signal.aborted) log.warn("reading a task's logs failed", { task: taskId, error });
+      if (!signal.aborted) log.warn("failed to read a task's logs", { task: taskId, error });
     }
   };
 
@@ -118,19 +120,20 @@ async function publish(
     seen.add(runner);
     pumps.push(pump(runner));
   };
-  const stopWatching = wanted.follow ? worker.started.on(consider) : () => {};
+  const stopWatching = logOptions.follow ? worker.started.on(consider) : () => {};
   try {
     for (const runner of worker.runners()) consider(runner);
-    if (wanted.follow) await ended(signal);
+    if (logOptions.follow) await ended(signal);
     await Promise.all(pumps);
   } finally {
     stopWatching();
   }
-  // With the session its connection is gone.
+  // The connection closed with the session.
   if (session.aborted) return;
   await stream.write({ subscriptionId: subscription.id, close: true });
   stream.end();
-  // A real manager ends the call well but without its answer, which grpc-js calls unimplemented.
+  // Docker's managers close the call successfully but without a response message, which grpc-js reports as
+  // UNIMPLEMENTED.
   await stream.response.catch((error) => {
     if (grpcCodeOf(error) !== status.UNIMPLEMENTED) throw error;
   });
@@ -143,17 +146,17 @@ function ended(signal: AbortSignal): Promise<void> {
   return promise;
 }
 
-/** Lines in parts of `PARCEL_BYTES` on the wire, or of one line that is longer. */
-function* parcels(lines: readonly TaskLogLine[]): Generator<TaskLogLine[]> {
-  let parcel: TaskLogLine[] = [];
+/** Splits lines into batches of about `BATCH_BYTES` on the wire. A longer line is not split. */
+function* batches(lines: readonly TaskLogLine[]): Generator<TaskLogLine[]> {
+  let batch: TaskLogLine[] = [];
   let bytes = 0;
   for (const line of lines) {
-    parcel.push(line);
+    batch.push(line);
     bytes += PER_LINE + line.data.length;
     for (const { key, value } of line.attrs ?? []) bytes += PER_ATTRIBUTE + Buffer.byteLength(key + value);
-    if (bytes < PARCEL_BYTES) continue;
-    yield parcel;
-    [parcel, bytes] = [[], 0];
+    if (bytes < BATCH_BYTES) continue;
+    yield batch;
+    [batch, bytes] = [[], 0];
   }
-  if (parcel.length > 0) yield parcel;
+  if (batch.length > 0) yield batch;
 }

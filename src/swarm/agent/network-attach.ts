@@ -1,6 +1,6 @@
 /**
- * Asks the managers for an address on an attachable network, and gives it back.
- * (SwarmKit: manager/resourceapi; moby: daemon/cluster/networks.go)
+ * Requests and releases addresses on attachable networks. (SwarmKit: manager/resourceapi; moby:
+ * daemon/cluster/networks.go)
  */
 
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -14,12 +14,12 @@ import type { Attachments } from "./attachments.ts";
 import type { RegisteredSession } from "./session.ts";
 import { isTerminal } from "./transitions.ts";
 
-/** Docker's own limit for an attachment, in all. */
+/** Docker's overall timeout for an attachment. */
 const ATTACH_MS = 20_000;
 const DETACH_MS = 5_000;
-const AGAIN_MS = 100;
+const RETRY_INTERVAL_MS = 100;
 
-/** What the managers refuse, by the API's kinds. */
+/** Maps the managers' status codes to API error kinds. */
 const kinds: Partial<Record<number, "notFound" | "forbidden" | "invalid">> = {
   [status.NOT_FOUND]: "notFound",
   [status.PERMISSION_DENIED]: "forbidden",
@@ -33,22 +33,22 @@ export interface AttachmentClientOptions {
   readonly log: Logger;
   /** Every task assigned here. */
   tasks(): Task[];
-  /** False where it is sure that no container has this task's address. */
+  /** Returns false only if it is certain that no container has this task's address. */
   isAttached(taskId: string): boolean;
-  /** The session of now, or the next one. */
+  /** The current session, or the next one. */
   session(signal: AbortSignal): Promise<RegisteredSession>;
 }
 
 export class AttachmentClient {
   #options: AttachmentClientOptions;
-  /** Requests that are under way. */
-  readonly #asking = new Set<{ readonly containerId: string }>();
-  /** Tasks that `attach` has given out. */
+  /** The requests in flight. */
+  readonly #inFlight = new Set<{ readonly containerId: string }>();
+  /** The tasks that `attach` has returned. */
   readonly #given = new Set<string>();
 
   constructor(options: AttachmentClientOptions) {
     this.#options = options;
-    options.attachments.arrivals.on(() => this.#giveBackUnclaimed());
+    options.attachments.arrivals.on(() => this.#releaseUnclaimed());
   }
 
   async attach(request: {
@@ -59,21 +59,21 @@ export class AttachmentClient {
   }): Promise<{ attachmentId: string; task: Task }> {
     const { target, addresses, containerId } = request;
     using limit = timeLimit(this.#options.clock, ATTACH_MS, request.signal);
-    const asking = { containerId };
-    this.#asking.add(asking);
+    const pending = { containerId };
+    this.#inFlight.add(pending);
     using over = new DisposableStack();
     over.defer(() => {
-      this.#asking.delete(asking);
-      this.#giveBackUnclaimed();
+      this.#inFlight.delete(pending);
+      this.#releaseUnclaimed();
     });
-    const attachmentId = await this.#ask(target, addresses, containerId, limit.signal);
+    const attachmentId = await this.#request(target, addresses, containerId, limit.signal);
     try {
       const task = await this.#options.attachments.wait(attachmentId, limit.signal);
       this.#given.add(attachmentId);
       return { attachmentId, task };
     } catch (error) {
       void this.detach(attachmentId);
-      // The managers tell a node nothing of a task that waits for its address.
+      // The managers do not tell a node why a task is waiting for its address.
       const hint = `Another container, a service or a node's load balancer may have ${addresses.join(" or ")}.`;
       throw new SkeinError(
         "internal",
@@ -84,8 +84,8 @@ export class AttachmentClient {
   }
 
   /**
-   * Resolves also when no manager answers. The task is then complete, here and on disk, and its address is given
-   * back with the next session, even after a restart.
+   * Resolves even if no manager is reachable. The task is then marked complete in memory and on disk, and its address
+   * is released in the next session, even after a restart.
    */
   async detach(attachmentId: string): Promise<void> {
     this.#given.delete(attachmentId);
@@ -96,7 +96,10 @@ export class AttachmentClient {
       await connection.client(ResourceAllocator).detachNetwork({ attachmentId }, { signal: limit.signal });
     } catch (error) {
       if (grpcCodeOf(error) !== status.NOT_FOUND) {
-        this.#options.log.warn("a network attachment is not yet given back", { attachment: attachmentId, error });
+        this.#options.log.warn("failed to release a network attachment; retrying in the next session", {
+          attachment: attachmentId,
+          error,
+        });
       }
     }
   }
@@ -106,17 +109,20 @@ export class AttachmentClient {
     await Promise.all(all.map(({ id }) => this.detach(id)));
   }
 
-  /** A new session is there: gives back what could not be before. */
+  /** Retries the pending releases in a new session. */
   resume(): void {
     for (const { id, spec, status: state } of this.#options.tasks()) {
       if (spec?.runtime.case === "attachment" && state && isTerminal(state.state)) void this.detach(id);
     }
   }
 
-  /** The managers' answer was lost, or the daemon that asked is gone: such a task would keep its network from being removed. */
-  #giveBackUnclaimed(): void {
+  /**
+   * Releases attachments whose response was lost or whose requester is gone. They would block the removal of their
+   * network.
+   */
+  #releaseUnclaimed(): void {
     const { attachments, isAttached } = this.#options;
-    const awaited = new Set([...this.#asking].map(({ containerId }) => containerId));
+    const awaited = new Set([...this.#inFlight].map(({ containerId }) => containerId));
     for (const { id, spec } of attachments.assigned()) {
       const isAwaited = spec?.runtime.case === "attachment" && awaited.has(spec.runtime.value.containerId);
       if (!isAwaited && !this.#given.has(id) && !isAttached(id)) void this.detach(id);
@@ -124,12 +130,12 @@ export class AttachmentClient {
   }
 
   /**
-   * Asks until a manager has answered: one that is lost, or has lost its leader, has not. What it may have made all the same is
-   * replaced by the next request, or given back as unclaimed.
+   * Retries while the manager is unreachable or has no leader. An attachment that a failed attempt did create is
+   * replaced by the next request or released as unclaimed.
    */
-  async #ask(target: string, addresses: string[], containerId: string, signal: AbortSignal): Promise<string> {
+  async #request(target: string, addresses: string[], containerId: string, signal: AbortSignal): Promise<string> {
     const { clock, session } = this.#options;
-    let unanswered: unknown;
+    let lastError: unknown;
     try {
       for (;;) {
         const { connection, over } = await session(signal);
@@ -138,13 +144,13 @@ export class AttachmentClient {
           const call = { signal: AbortSignal.any([signal, over]) };
           return (await connection.client(ResourceAllocator).attachNetwork(request, call)).attachmentId;
         } catch (error) {
-          if (signal.aborted || !(over.aborted || isPassing(error))) throw error;
-          if (!over.aborted) unanswered = error;
+          if (signal.aborted || !(over.aborted || isTransient(error))) throw error;
+          if (!over.aborted) lastError = error;
         }
-        await sleep(clock, AGAIN_MS, signal);
+        await sleep(clock, RETRY_INTERVAL_MS, signal);
       }
     } catch (thrown) {
-      const error = signal.aborted ? (unanswered ?? signal.reason) : thrown;
+      const error = signal.aborted ? (lastError ?? signal.reason) : thrown;
       const code = grpcCodeOf(error);
       const kind = (code !== undefined && kinds[code]) || "internal";
       throw new SkeinError(kind, `Could not attach to network ${target}: ${rpcErrorText(error)}`, { cause: error });
@@ -152,8 +158,11 @@ export class AttachmentClient {
   }
 }
 
-/** By these words managers say that the lead has changed, or that nobody has it. */
-const isPassing = (error: unknown): boolean =>
+/**
+ * Whether the error means a leader change or no leader. It matches the texts of Docker's managers and of all Skein
+ * versions.
+ */
+const isTransient = (error: unknown): boolean =>
   [status.UNAVAILABLE, status.ABORTED, status.CANCELLED].some((code) => code === grpcCodeOf(error)) ||
   /lost leader status|no elected cluster leader|does not have a leader|another manager leads|redirect to leader|outcome is unknown/.test(
     grpcMessageOf(error),

@@ -1,6 +1,6 @@
 /**
- * Which manager to talk to: a weighted random choice that learns from experience.
- * (SwarmKit: remotes/remotes.go)
+ * Chooses the manager to connect to: a weighted random choice, with weights adjusted by success and failure. (SwarmKit:
+ * remotes/remotes.go)
  */
 export interface ManagerPeer {
   readonly nodeId: string;
@@ -8,19 +8,19 @@ export interface ManagerPeer {
   readonly addr: string;
 }
 
-/** A good experience with a manager adds this to what is remembered of it, a bad one takes it away. */
+/** The observations for a successful and a failed connection. */
 export const SUCCESS_WEIGHT = 10;
 export const FAILURE_WEIGHT = -10;
 
-/** Observations are averaged with what is remembered: half of each. */
+/** The factor of the exponentially weighted moving average. */
 const SMOOTHING = 0.5;
 const MAX_WEIGHT = 256;
-/** So that a manager with weight 0 is still chosen when there is no better; less so the worse it was. */
+/** Gives a manager with a weight of 0 or less a small chance, which shrinks with its weight. */
 const BIAS = 0.001;
 const HALVED = 1.25;
 const shareOf = (weight: number) => Math.max(0, weight) + BIAS * 2 ** (Math.min(0, weight) / HALVED);
 
-/** The known managers and their weights. Keyed by address: a manager that moved is another choice. */
+/** The known managers and their weights. They are keyed by address, so a manager that moved is a new entry. */
 export class Remotes {
   #weights = new Map<string, { peer: ManagerPeer; weight: number }>();
 
@@ -36,24 +36,24 @@ export class Remotes {
     return this.#weights.get(addr)?.weight;
   }
 
-  /** Remembers an experience (positive good, negative bad) with a manager. */
+  /** Records an observation (positive for success, negative for failure). */
   observe(peer: ManagerPeer, observation: number): void {
     const old = this.#weights.get(peer.addr);
     const weight = Math.ceil(SMOOTHING * observation + (1 - SMOOTHING) * (old?.weight ?? 0));
     const clipped = Math.max(-MAX_WEIGHT, Math.min(MAX_WEIGHT, weight));
-    // An address read from a join request has no node id until a session tells it.
+    // An address from a join request has no node id until a session supplies it.
     const nodeId = peer.nodeId || (old?.peer.nodeId ?? "");
     this.#weights.set(peer.addr, { peer: { nodeId, addr: peer.addr }, weight: clipped });
   }
 
-  /** As `observe`, but only of managers that are still known: a late failure must not bring one back. */
+  /** Like `observe`, but ignores unknown managers: a late failure must not bring back a removed one. */
   observeKnown(peer: ManagerPeer, observation: number): void {
     if (this.#weights.has(peer.addr)) this.observe(peer, observation);
   }
 
   /**
-   * The managers' own list. Those missing from it are forgotten; an empty list is not believed, because
-   * nothing would be left to come back to.
+   * Replaces the set with the managers' list. An empty list is ignored, because it would leave no manager to reconnect
+   * to.
    */
   replace(list: readonly { peer: ManagerPeer; weight: number }[]): void {
     if (list.length === 0) return;
@@ -64,7 +64,7 @@ export class Remotes {
     for (const { peer, weight } of list) this.observe(peer, weight);
   }
 
-  /** Chooses one; `random` is uniform in [0,1). Undefined when none is known. */
+  /** Chooses a manager, or undefined if none is known. `random` is uniform in [0,1). */
   select(random: () => number): ManagerPeer | undefined {
     const entries = [...this.#weights.values()].map(({ peer, weight }) => ({
       peer,

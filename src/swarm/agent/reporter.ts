@@ -1,10 +1,9 @@
 /**
- * Tells the managers how tasks are, one call at a time: managers apply the updates of one task in the order in
- * which they arrive, so two calls under way at once could leave the older state standing.
- * Between calls only the newest status of each task is kept.
+ * Reports task statuses to the managers, one call at a time. Managers apply a task's updates in arrival order, so
+ * concurrent calls could leave an older state in place. Between calls only each task's latest status is retained.
  *
- * States that a task only passes through wait a moment for the next one: a start of half a second would otherwise be
- * five reports, each with its write to the managers' disks, while the processors are wanted for the containers.
+ * Transitional states are debounced. Otherwise a half-second start would cause five reports, each with a write to the
+ * managers' disks, while the containers need the CPU.
  */
 import type { TaskStatus } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../base/time/clock.ts";
@@ -15,20 +14,20 @@ export interface StatusUpdate {
   readonly status: TaskStatus;
 }
 
-/** Sends updates to the managers; rejects when they did not take them. */
+/** Sends updates to the managers. Rejects if they were not accepted. */
 export type SendUpdates = (updates: StatusUpdate[]) => Promise<void>;
 
-/** Bytes of one call, about; managers take a megabyte from a worker, Docker's four. */
+/** The approximate size limit of one call. Skein's managers accept 1 MiB from a worker, and Docker's 4 MiB. */
 const CALL_BYTES = 256 << 10;
-/** Of an update without its texts. */
+/** The size of an update without its texts. */
 const UPDATE_BYTES = 512;
-/** Characters of a text that are told: an error may quote a whole page of a registry's. */
+/** Texts are truncated to this many characters: an error may quote a whole page from a registry. */
 const MAX_TEXT = 4096;
-/** Milliseconds that a state on the way may wait: the time of a usual start, and nothing to somebody who watches. */
-const PASSING_MS = 250;
+/** The debounce for transitional states: as long as a typical start, and not noticeable to a user. */
+const DEBOUNCE_MS = 250;
 
-/** The first of these updates that fit into one call, at least one. */
-function callful(pending: ReadonlyMap<string, TaskStatus>): Map<string, TaskStatus> {
+/** The first updates that fit into one call; at least one. */
+function nextBatch(pending: ReadonlyMap<string, TaskStatus>): Map<string, TaskStatus> {
   const taken = new Map<string, TaskStatus>();
   let bytes = 0;
   for (const [taskId, status] of pending) {
@@ -41,11 +40,11 @@ function callful(pending: ReadonlyMap<string, TaskStatus>): Map<string, TaskStat
 
 export class Reporter {
   #pending = new Map<string, TaskStatus>();
-  /** What the call under way carries; goes back to `#pending` when it fails. */
-  #underWay = new Map<string, TaskStatus>();
+  /** The updates of the call in flight. They return to `#pending` if it fails. */
+  #inFlight = new Map<string, TaskStatus>();
   #send: SendUpdates | undefined;
   #busy = false;
-  /** When what is pending has to be told. */
+  /** When the pending updates must be sent. */
   #due = Number.POSITIVE_INFINITY;
   #cancelTimer: (() => void) | undefined;
   #clock: Clock;
@@ -56,30 +55,30 @@ export class Reporter {
     this.#log = log;
   }
 
-  /** Updates not yet taken by the managers. */
+  /** The number of updates waiting to be sent. */
   get pending(): number {
     return this.#pending.size;
   }
 
-  /** `passing`: the task is on its way and will soon have another status; whatever is told meanwhile takes it along. */
-  report(taskId: string, status: TaskStatus, passing = false): void {
-    // Set anew, so that the order of sending is that of the latest changes.
+  /** A `transitional` status will be superseded soon, so it is delayed unless another update is sent first. */
+  report(taskId: string, status: TaskStatus, transitional = false): void {
+    // Reinsert, so that updates are sent in the order of their latest change.
     this.#pending.delete(taskId);
     const { err, message } = status;
     const long = err.length > MAX_TEXT || message.length > MAX_TEXT;
-    const told = long ? { ...status, err: err.slice(0, MAX_TEXT), message: message.slice(0, MAX_TEXT) } : status;
-    this.#pending.set(taskId, told);
-    this.#dueIn(passing ? PASSING_MS : 0);
+    const truncated = long ? { ...status, err: err.slice(0, MAX_TEXT), message: message.slice(0, MAX_TEXT) } : status;
+    this.#pending.set(taskId, truncated);
+    this.#dueIn(transitional ? DEBOUNCE_MS : 0);
     void this.#pump();
   }
 
-  /** The task is gone: nobody wants to hear of it any more. */
+  /** Drops the pending updates of a removed task. */
   forget(taskId: string): void {
     this.#pending.delete(taskId);
-    this.#underWay.delete(taskId);
+    this.#inFlight.delete(taskId);
   }
 
-  /** A session is there, or (undefined) has gone; what is not yet told waits for the next. */
+  /** Sets the session's sender, or undefined when there is no session. Pending updates wait for the next one. */
   connect(send: SendUpdates | undefined): void {
     this.#send = send;
     if (this.#pending.size > 0) this.#dueIn(0);
@@ -101,30 +100,30 @@ export class Reporter {
       this.#busy = false;
     }
     if (!this.#send || this.#pending.size === 0) return;
-    // By the timer, not by the time: that may be set back.
-    this.#cancelTimer = this.#clock.after(Math.min(this.#due - this.#clock.steady(), PASSING_MS), () => {
+    // Rely on the timer instead of comparing times again, since the clock may be set back.
+    this.#cancelTimer = this.#clock.after(Math.min(this.#due - this.#clock.steady(), DEBOUNCE_MS), () => {
       this.#due = 0;
       void this.#pump();
     });
   }
 
   async #round(send: SendUpdates): Promise<void> {
-    this.#underWay = callful(this.#pending);
-    for (const taskId of this.#underWay.keys()) this.#pending.delete(taskId);
+    this.#inFlight = nextBatch(this.#pending);
+    for (const taskId of this.#inFlight.keys()) this.#pending.delete(taskId);
     if (this.#pending.size === 0) this.#due = Number.POSITIVE_INFINITY;
-    const updates = [...this.#underWay].map(([taskId, status]) => ({ taskId, status }));
+    const updates = [...this.#inFlight].map(([taskId, status]) => ({ taskId, status }));
     try {
       await send(updates);
     } catch (error) {
-      this.#log.warn("task statuses were not taken; they are sent again", { count: updates.length, error });
-      for (const [taskId, status] of this.#underWay) {
+      this.#log.warn("failed to report task statuses; retrying", { count: updates.length, error });
+      for (const [taskId, status] of this.#inFlight) {
         if (!this.#pending.has(taskId)) this.#pending.set(taskId, status);
       }
       this.#dueIn(0);
-      // Whoever failed is not asked again; its session is over and the next one connects anew.
+      // Do not reuse a failed sender: its session is closed, and the next session supplies a new one.
       if (this.#send === send) this.#send = undefined;
     } finally {
-      this.#underWay = new Map();
+      this.#inFlight = new Map();
     }
   }
 }

@@ -1,4 +1,7 @@
-/** This host answers what managers ask of it: each connection is opened from here, as everything between nodes and managers. */
+/**
+ * The node's side of the reverse tunnels to its Engine API. Like all connections between nodes and managers, the node
+ * opens them.
+ */
 import type { Hosts } from "#proto/skein/swarm/hosts_pb.js";
 import { connectionPair } from "../../base/net/connection-pair.ts";
 import { type GrpcClient, GrpcError, grpcCodeOf, status } from "../../base/grpc/grpc.ts";
@@ -13,14 +16,14 @@ export interface ReverseTunnelOptions {
   readonly signal: AbortSignal;
 }
 
-/** Rejects when the stream of rings breaks. Managers that know no such thing never ring. */
+/** Rejects if the stream of tunnel requests fails. If the managers do not implement it, it just waits. */
 export async function serveReverseTunnels({ hosts, answer, log, signal }: ReverseTunnelOptions): Promise<never> {
   try {
     if (answer) {
       for await (const { id } of hosts.listen({}, { signal })) {
-        void connect(hosts, id, answer, signal).catch((error) => log.debug("a manager's question ended", { error }));
+        void connect(hosts, id, answer, signal).catch((error) => log.debug("reverse tunnel closed", { error }));
       }
-      throw new GrpcError(status.ABORTED, "the managers ended the stream of their questions");
+      throw new GrpcError(status.ABORTED, "the manager closed the tunnel request stream");
     }
   } catch (error) {
     if (grpcCodeOf(error) !== status.UNIMPLEMENTED) throw error;

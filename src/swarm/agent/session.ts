@@ -1,6 +1,6 @@
 /**
- * One session with one manager: registration, heartbeats, assignments, log subscriptions. It lives until any of
- * them fails; then all end together. (SwarmKit: agent/session.go)
+ * One session with one manager: registration, heartbeats, assignments and log subscriptions. If any of them fails, all
+ * are cancelled. (SwarmKit: agent/session.go)
  */
 import type { DescService } from "@bufbuild/protobuf";
 import { durationMs } from "@bufbuild/protobuf/wkt";
@@ -25,12 +25,15 @@ import { serveLogSubscriptions } from "./log-publisher.ts";
 import type { StatusUpdate } from "./reporter.ts";
 import type { Worker } from "./worker.ts";
 
-/** The first message of a session, and each heartbeat's answer, must come within this. */
-const ANSWER_MS = 5_000;
-/** A report is answered when it is on the managers' disks, which may be busy. That a manager is lost, heartbeats tell sooner. */
+/** The timeout for a session's first message and for each heartbeat response. */
+const RESPONSE_TIMEOUT_MS = 5_000;
+/**
+ * A status report is acknowledged only once it is on the managers' disks, which may be busy. Heartbeats detect a lost
+ * manager sooner.
+ */
 const REPORT_MS = 60_000;
 
-/** A connection that can make clients; `base/grpc/grpc.ts`'s Channel is one. */
+/** A connection that creates gRPC clients, such as the `Channel` of `base/grpc/grpc.ts`. */
 export interface Connection {
   client<S extends DescService>(service: S): GrpcClient<S>;
   close(): void;
@@ -44,15 +47,15 @@ interface SessionOptions {
   readonly instance?: AgentInstance;
   readonly nodeId: string;
   readonly worker: Worker;
-  /** Takes what managers ask of this host. */
+  /** Serves a reverse tunnel from a manager. */
   readonly answer?: Executor["answer"];
   readonly clock: Clock;
   readonly log: Logger;
-  /** Ends the session. */
+  /** Aborts the session. */
   readonly signal: AbortSignal;
-  /** Each message of the managers; the first one means that this node is registered. */
+  /** Called for each session message. The first one means that the node is registered. */
   onMessage(message: SessionMessage, first: boolean): void;
-  /** This node is registered: statuses can be sent, from now on until the session ends. */
+  /** Called on registration. Statuses can be sent until the session closes. */
   onRegistered(session: RegisteredSession): void;
 }
 
@@ -60,11 +63,11 @@ export interface RegisteredSession {
   readonly id: string;
   sendUpdates(updates: StatusUpdate[]): Promise<void>;
   readonly connection: Connection;
-  /** Aborted at its end. A call to a manager that is lost does not end by itself. */
+  /** Aborted when the session closes. A call to a lost manager would otherwise hang. */
   readonly over: AbortSignal;
 }
 
-/** Runs a session to its end, and rejects with the reason of that. The connection stays open. */
+/** Runs a session until it fails, and rejects with the reason. The connection stays open. */
 export async function runSession(options: SessionOptions): Promise<never> {
   const { connection, clock, log, nodeId, worker } = options;
   const abort = new AbortController();
@@ -77,8 +80,8 @@ export async function runSession(options: SessionOptions): Promise<never> {
         { signal },
       )
       [Symbol.asyncIterator]();
-    const first = await within(clock, messages.next(), "the manager did not answer the session in time");
-    if (first.done) throw new Error("the manager ended the session at once");
+    const first = await within(clock, messages.next(), "timed out waiting for the manager to open the session");
+    if (first.done) throw new Error("the manager closed the session immediately");
     const id = first.value.sessionId;
     options.onMessage(first.value, true);
     options.onRegistered({
@@ -97,7 +100,7 @@ export async function runSession(options: SessionOptions): Promise<never> {
     const read = async (): Promise<never> => {
       for (;;) {
         const next = await messages.next();
-        if (next.done) throw new GrpcError(status.ABORTED, "the manager ended the session");
+        if (next.done) throw new GrpcError(status.ABORTED, "the manager closed the session");
         options.onMessage(next.value, false);
       }
     };
@@ -112,7 +115,7 @@ export async function runSession(options: SessionOptions): Promise<never> {
     for (const part of parts) part.catch(() => {});
     return await Promise.race(parts);
   } finally {
-    abort.abort(new Error("the session is over"));
+    abort.abort(new Error("the session is closed"));
   }
 }
 
@@ -123,7 +126,7 @@ async function heartbeat(
   clock: Clock,
   signal: AbortSignal,
 ) {
-  using limit = responsiveLimit(clock, ANSWER_MS);
+  using limit = responsiveLimit(clock, RESPONSE_TIMEOUT_MS);
   return await orAbort(dispatcher.heartbeat({ sessionId }, { signal }), limit.signal);
 }
 
@@ -134,24 +137,28 @@ async function heartbeats(
   signal: AbortSignal,
 ): Promise<never> {
   for (;;) {
-    const asked = clock.steady();
+    const sentAt = clock.steady();
     const { period } = await heartbeat(dispatcher, sessionId, clock, signal);
-    const pause = period ? durationMs(period) : ANSWER_MS;
-    const answered = clock.steady();
-    const tell = (words: string, ms: number) => ms > pause / 2 && log.warn(words, { lateMs: Math.round(ms) });
-    tell("a heartbeat's answer came late: the manager, the way there or this daemon stood still", answered - asked);
-    // From beat to beat: behind a full queue of a second, the pause and the way together would be two missed ones.
-    const rest = Math.max(0, pause - (answered - asked));
-    // Who thaws may hear that its session has ended before the timer is looked at.
-    await sleep(clock, rest, signal).finally(() =>
-      tell("this daemon stood still: managers may take its node for lost", clock.steady() - answered - rest),
+    const pause = period ? durationMs(period) : RESPONSE_TIMEOUT_MS;
+    const receivedAt = clock.steady();
+    const warnIfLate = (words: string, ms: number) => ms > pause / 2 && log.warn(words, { lateMs: Math.round(ms) });
+    warnIfLate("slow heartbeat response: the manager, the network or this daemon stalled", receivedAt - sentAt);
+    // Measure the period from send to send. With a second of queueing delay, period plus round trip would look like two
+    // missed heartbeats.
+    const remaining = Math.max(0, pause - (receivedAt - sentAt));
+    // After a freeze, the session may be aborted before the timer fires.
+    await sleep(clock, remaining, signal).finally(() =>
+      warnIfLate(
+        "this daemon stalled; the managers may mark its node as down",
+        clock.steady() - receivedAt - remaining,
+      ),
     );
   }
 }
 
 /**
- * Follows the chain of assignment sets. A message that does not follow on what is held means that something was
- * missed: a new stream begins with a complete set. The odd message is applied all the same.
+ * Follows the chain of assignment sets. If a message does not apply to the current set, one was missed: the message is
+ * still applied, and a new stream fetches the complete set.
  */
 async function watchAssignments(
   dispatcher: GrpcClient<typeof Dispatcher>,
@@ -173,7 +180,7 @@ async function watchAssignments(
         held = message.resultsIn;
         await worker.apply(message);
         if (broken) {
-          log.warn("an assignment set was missed; asking for all of them again", { appliesTo: message.appliesTo });
+          log.warn("missed an assignment message; requesting the complete set", { appliesTo: message.appliesTo });
           break;
         }
       }
@@ -181,7 +188,7 @@ async function watchAssignments(
       stream.abort();
     }
     signal.throwIfAborted();
-    if (held === "") throw new GrpcError(status.ABORTED, "the manager ended the stream of assignments");
+    if (held === "") throw new GrpcError(status.ABORTED, "the manager closed the assignment stream");
   }
 }
 
@@ -195,9 +202,9 @@ async function sendUpdates(
     await dispatcher.updateTaskStatus({ sessionId, updates }, { signal, timeoutMs: REPORT_MS });
   } catch (error) {
     const code = grpcCodeOf(error);
-    // The task is gone on the managers.
+    // The managers have deleted the task.
     if (code === status.NOT_FOUND) return;
-    // One task that is no longer ours makes the whole call fail: find it.
+    // A single task that is no longer assigned here fails the whole call, so send them one by one.
     if (code !== status.PERMISSION_DENIED) throw error;
     if (updates.length === 1) return;
     for (const update of updates) await sendUpdates(dispatcher, sessionId, [update], signal);
@@ -206,7 +213,7 @@ async function sendUpdates(
 
 async function within<T>(clock: Clock, promise: Promise<T>, message: string): Promise<T> {
   const done = new AbortController();
-  const timeout = sleep(clock, ANSWER_MS, done.signal).then(() => Promise.reject(new Error(message)));
+  const timeout = sleep(clock, RESPONSE_TIMEOUT_MS, done.signal).then(() => Promise.reject(new Error(message)));
   timeout.catch(() => {});
   try {
     return await Promise.race([promise, timeout]);

@@ -1,10 +1,10 @@
 /**
- * The tasks that were assigned to this node, on disk: a worker that restarts without managers keeps what it
- * runs. One file per task (the `Task` message with its status), so that a status change writes one small file.
+ * Persists the tasks assigned to this node, so that a worker that restarts without a manager keeps running them. Each
+ * task has its own file (the `Task` message with its status), so a status change is one small write.
  *
- * Files are replaced whole, but not forced to the platter: after a crash of the daemon everything is there; after a
- * power failure the containers are gone with whatever was not written, and a task that is taken up in an older state
- * only finds again what it did. A burst of tasks would otherwise spend its time in fsync.
+ * Files are replaced atomically but not fsynced, because a burst of tasks would spend its time in fsync. They survive a
+ * daemon crash. A power failure loses the containers along with the unwritten data, and a task restored in an older
+ * state only repeats idempotent steps.
  */
 import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -16,15 +16,15 @@ import { replaceFile, TEMPORARY_SUFFIX } from "../../base/storage/file.ts";
 
 export interface StoredTask {
   readonly task: Task;
-  /** No longer assigned; what it left on this host is not yet removed. */
+  /** The task is no longer assigned, but its resources have not been removed yet. */
   readonly removing: boolean;
 }
 
 export interface TaskDb {
   load(): StoredTask[];
-  /** Ids of tasks whose files `load` could not read, until they are written anew or deleted. */
+  /** The ids of tasks whose files `load` could not read, until they are rewritten or deleted. */
   unread(): string[];
-  /** Throws when there is no room for it; what was there before stays. */
+  /** Throws if the disk is full, leaving the previous file intact. */
   put(task: Task, removing?: boolean): void;
   delete(id: string): void;
 }
@@ -34,7 +34,7 @@ const REMOVING = ".removing";
 /** Earlier versions named their temporary files with this suffix. */
 const LEGACY_TEMPORARY = ".new";
 
-/** Tasks in `dir`; files that cannot be read are logged and left. */
+/** Opens the task files in `dir`. Unreadable files are logged and left in place. */
 export function openTaskDb(dir: string, log: Logger): TaskDb {
   mkdirSync(dir, { recursive: true, mode: 0o700 });
   const path = (id: string, suffix: string) => join(dir, `${id}${suffix}`);
@@ -43,7 +43,7 @@ export function openTaskDb(dir: string, log: Logger): TaskDb {
     try {
       removeTree(join(dir, name));
     } catch (error) {
-      log.warn("the file of a task stays", { file: name, error });
+      log.warn("failed to remove a task file", { file: name, error });
     }
   };
   return {
@@ -54,10 +54,11 @@ export function openTaskDb(dir: string, log: Logger): TaskDb {
         if (!name.endsWith(ASSIGNED) && !name.endsWith(REMOVING)) continue;
         try {
           const task = fromBinary(TaskSchema, readFileSync(join(dir, name)));
-          if (`${task.id}${ASSIGNED}` !== name && `${task.id}${REMOVING}` !== name) throw new Error("not this task");
+          if (`${task.id}${ASSIGNED}` !== name && `${task.id}${REMOVING}` !== name)
+            throw new Error("the task id does not match the file name");
           found.push({ task, removing: name.endsWith(REMOVING) });
         } catch (error) {
-          log.error("a stored task is not readable: its container stays until the managers tell of it", {
+          log.error("failed to read a stored task; keeping its container until the managers send the assignments", {
             file: name,
             error,
           });

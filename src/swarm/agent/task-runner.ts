@@ -1,7 +1,6 @@
 /**
- * Drives one task: one controller call after another as the table of transitions says, until the task rests.
- * A change of the task cuts a call short only when it has to: when the new task asks for another step, or
- * when the call waits for an end that may be far away.
+ * Drives one task through the state table in `transitions.ts`, one controller call at a time. A task update cancels the
+ * current call only if it requires a different step, or if the call is waiting for the task to exit.
  */
 import { create, equals, toBinary } from "@bufbuild/protobuf";
 import { type Task, TaskSchema } from "#proto/docker/swarmkit/objects_pb.js";
@@ -13,7 +12,7 @@ import type { Logger } from "../../base/log.ts";
 import { type TaskController, TaskFailed, TaskRetry } from "../types.ts";
 import { isTerminal, nextStep, type Outcome, settle, type TaskStep } from "./transitions.ts";
 
-/** A temporary trouble is tried again after this long. */
+/** The delay before a transient error is retried. */
 const RETRY_MS = 1000;
 
 export interface TaskRunnerOptions {
@@ -23,7 +22,7 @@ export interface TaskRunnerOptions {
   readonly log: Logger;
   /** Called with each new status, before the next step begins. */
   report(task: Task): void;
-  /** Resolves when the secrets and configs of the task are known; asked before `prepare` and `start`. */
+  /** Resolves when the task's secrets and configs are known. Awaited before `prepare` and `start`. */
   dependenciesKnown(signal: AbortSignal): Promise<void>;
   /** Why the task must not start yet ("" to wait without a message); undefined if it may. Checked again after `wake`. */
   startBlocker?(task: Task): string | undefined;
@@ -34,7 +33,7 @@ export class TaskRunner {
   #options: TaskRunnerOptions;
   #task: Task;
   #changed: Deferred<void> = deferred();
-  /** The controller has not yet been told of the task as it is now. */
+  /** The controller has not received the latest version of the task yet. */
   #stale = false;
   #running: { step: TaskStep; abort: AbortController } | undefined;
   #closing = new AbortController();
@@ -50,7 +49,7 @@ export class TaskRunner {
     this.#loop = this.#run();
   }
 
-  /** The task with this worker's own view of its status. */
+  /** The task with its local status. */
   get task(): Task {
     return this.#task;
   }
@@ -67,11 +66,11 @@ export class TaskRunner {
     if (this.#blocked) this.#changed.resolve();
   }
 
-  /** A new version of the task from the managers; ours stays the truth about its status. */
+  /** Applies a new version of the task from the managers. The local status remains authoritative. */
   update(task: Task): void {
     const mine = this.#task;
     if (task.desiredState < mine.desiredState) {
-      this.#options.log.error("a task update that lowers the desired state is ignored", {
+      this.#options.log.error("ignoring a task update that lowers the desired state", {
         task: task.id,
         from: mine.desiredState,
         to: task.desiredState,
@@ -85,21 +84,21 @@ export class TaskRunner {
     this.#changed.resolve();
     const running = this.#running;
     if (!running) return;
-    const wanted = nextStep(status(next).state, next.desiredState);
+    const required = nextStep(status(next).state, next.desiredState);
     if (running.step.kind !== "call" || running.step.call === "shutdown") return;
-    if (running.step.call === "wait" || wanted.kind !== "call" || wanted.call !== running.step.call) {
+    if (running.step.call === "wait" || required.kind !== "call" || required.call !== running.step.call) {
       running.abort.abort(new Error("the task changed"));
     }
   }
 
-  /** Stops driving the task, which goes on as it is: for the end of the agent. */
+  /** Stops driving the task and leaves it as it is, for agent shutdown. */
   async stop(): Promise<void> {
-    this.#closing.abort(new Error("the agent stops"));
+    this.#closing.abort(new Error("the agent is stopping"));
     this.#changed.resolve();
     await this.#loop;
   }
 
-  /** The task is no longer assigned: stops it, removes what it left and closes the controller. Throws on failure. */
+  /** Stops an unassigned task, removes its resources and closes the controller. Throws on failure. */
   async remove(signal: AbortSignal, options: { volumes: boolean }): Promise<void> {
     await this.stop();
     if (!isTerminal(status(this.#task).state)) await this.controller.shutdown(signal);
@@ -110,13 +109,13 @@ export class TaskRunner {
 
   async #run(): Promise<void> {
     const { log } = this.#options;
-    // Let the constructor finish, so that a report sees a whole runner.
+    // Let the constructor finish, so that a report sees a fully initialized runner.
     await Promise.resolve();
     while (!this.#closing.signal.aborted) {
       try {
         await this.#tick();
       } catch (error) {
-        log.error("driving a task failed", { task: this.#task.id, error });
+        log.error("failed to advance a task; retrying", { task: this.#task.id, error });
         await this.#pause(RETRY_MS);
       }
     }
@@ -131,12 +130,13 @@ export class TaskRunner {
     const task = this.#task;
     const step = nextStep(status(task).state, task.desiredState);
     if (step.kind === "rest" && task.desiredState >= TaskState.SHUTDOWN && this.controller.isRunning?.()) {
-      // Reported as ended while its process runs: it would block its slot until the managers delete the task.
+      // The task was reported as terminal but its process still runs. It would block its slot until the managers delete
+      // the task.
       await this.#call({ kind: "call", call: "shutdown", to: TaskState.SHUTDOWN, message: "shutdown" });
       return await this.#pause(RETRY_MS);
     }
     if (step.kind === "rest") {
-      // A change may have come while the controller was being told of the last one.
+      // Another update may have arrived while the controller was handling the last one.
       if (!this.#stale && !this.#closing.signal.aborted) await this.#changed.promise;
       return;
     }
@@ -182,7 +182,7 @@ export class TaskRunner {
     }
   }
 
-  /** Waits, but not longer than until the task changes. */
+  /** Sleeps, but wakes early if the task changes. */
   async #pause(ms: number): Promise<void> {
     const woken = new AbortController();
     const waiting = sleep(this.#options.clock, ms, AbortSignal.any([woken.signal, this.#closing.signal]));
@@ -195,14 +195,14 @@ function status(task: Task): TaskStatus {
   return task.status ?? create(TaskStatusSchema);
 }
 
-/** Compares bytes first: that is many times faster, and after a change of leader every task comes again. */
+/** Compares the encoded bytes first, which is much faster: every task is resent after a leader change. */
 function sameTask(a: Task, b: Task): boolean {
   const [one, other] = [stable(a), stable(b)];
   if (Buffer.compare(toBinary(TaskSchema, one), toBinary(TaskSchema, other)) === 0) return true;
   return equals(TaskSchema, one, other);
 }
 
-/** A task without what says nothing to its controller: version and times of the record. */
+/** The task without the fields that its controller ignores: metadata and status. */
 function stable(task: Task): Task {
   return { ...task, meta: undefined, status: undefined };
 }

@@ -1,9 +1,10 @@
 /**
- * The life of a task on a worker, as a table. Pure: `nextStep` says what to do in a state, `settle` what
- * came of it. One controller call per step; going backwards is a bug. (SwarmKit: agent/exec/controller.go)
+ * The state table of a task on a worker. Pure: `nextStep` returns the step for a state, and `settle` applies its
+ * outcome. Each step is at most one controller call, and states never go backwards. (SwarmKit:
+ * agent/exec/controller.go)
  *
  *   ASSIGNED -> ACCEPTED -> PREPARING -prepare-> READY -> STARTING -start-> RUNNING -wait-> COMPLETE
- *                                                  any of them -shutdown-> SHUTDOWN   (desired >= SHUTDOWN)
+ *   any of them -shutdown-> SHUTDOWN (desired >= SHUTDOWN)
  *   an error before STARTING -> REJECTED, from STARTING on -> FAILED
  */
 import { create } from "@bufbuild/protobuf";
@@ -22,33 +23,33 @@ export type ControllerCall = "prepare" | "start" | "wait" | "shutdown";
 export type TaskStep =
   /** Nothing to do until the task changes. */
   | { readonly kind: "rest" }
-  /** Move on without asking anybody. */
+  /** Advance without calling the controller. */
   | { readonly kind: "advance"; readonly to: TaskState; readonly message: string }
-  /** Move on when the call succeeds. */
+  /** Advance when the controller call succeeds. */
   | { readonly kind: "call"; readonly call: ControllerCall; readonly to: TaskState; readonly message: string };
 
 export type Outcome =
   | { readonly kind: "done" }
   | { readonly kind: "failed"; readonly error: string; readonly exitCode?: number | undefined }
-  /** Try the same step again later; `error` is shown meanwhile. */
+  /** Retry the step later; `error` is shown meanwhile. */
   | { readonly kind: "retry"; readonly error: string }
-  /** The step was cut short because the task changed. */
+  /** The step was cancelled because the task changed. */
   | { readonly kind: "cancelled" };
 
 const rest: TaskStep = { kind: "rest" };
 
 /**
- * Steps that are finished even when the desired state does not go beyond the present one:
- * PREPARING, STARTING and RUNNING are states in motion, the others are resting places.
+ * The steps of the in-progress states PREPARING, STARTING and RUNNING. They complete even if the desired state has been
+ * reached.
  */
-const inMotion: Partial<Record<TaskState, TaskStep>> = {
+const inProgressSteps: Partial<Record<TaskState, TaskStep>> = {
   [TaskState.PREPARING]: { kind: "call", call: "prepare", to: TaskState.READY, message: "prepared" },
   [TaskState.STARTING]: { kind: "call", call: "start", to: TaskState.RUNNING, message: "started" },
   [TaskState.RUNNING]: { kind: "call", call: "wait", to: TaskState.COMPLETE, message: "finished" },
 };
 
-/** Steps that are taken only while the desired state lies beyond. */
-const atRest: Partial<Record<TaskState, TaskStep>> = {
+/** The steps that are taken only if the desired state is higher. */
+const idleSteps: Partial<Record<TaskState, TaskStep>> = {
   [TaskState.NEW]: { kind: "advance", to: TaskState.ACCEPTED, message: "accepted" },
   [TaskState.PENDING]: { kind: "advance", to: TaskState.ACCEPTED, message: "accepted" },
   [TaskState.ASSIGNED]: { kind: "advance", to: TaskState.ACCEPTED, message: "accepted" },
@@ -58,30 +59,30 @@ const atRest: Partial<Record<TaskState, TaskStep>> = {
 
 const shutdown: TaskStep = { kind: "call", call: "shutdown", to: TaskState.SHUTDOWN, message: "shutdown" };
 
-/** No way leads on from here. */
+/** Whether the state is final. */
 export function isTerminal(state: TaskState): boolean {
   return state >= TaskState.COMPLETE;
 }
 
-/** On the way to RUNNING, with nothing to complain of: the next state follows by itself. */
+/** Whether the task is on its way to RUNNING without an error, so that the next state follows automatically. */
 export function isTransitional({ state, err }: TaskStatus, desired: TaskState): boolean {
   return state < TaskState.RUNNING && err === "" && nextStep(state, desired).kind !== "rest";
 }
 
-/** What to do with a task in `state` that is wanted in `desired`. */
+/** The next step for a task in `state` with the desired state `desired`. */
 export function nextStep(state: TaskState, desired: TaskState): TaskStep {
   if (isTerminal(state)) return rest;
   if (desired >= TaskState.SHUTDOWN) return shutdown;
   if (state > desired) return rest;
-  const moving = inMotion[state];
+  const moving = inProgressSteps[state];
   if (moving) return moving;
-  return state < desired ? (atRest[state] ?? rest) : rest;
+  return state < desired ? (idleSteps[state] ?? rest) : rest;
 }
 
-/** What is known of the task's container; see `TaskController.status`. */
+/** The status of the task's container; see `TaskController.status`. */
 export type KnownContainer = ReturnType<TaskController["status"]>;
 
-/** The status after `step` came out as `outcome`; the same object when nothing changed. */
+/** The status after `step` had this `outcome`. Returns the same object if nothing changed. */
 export function settle(
   status: TaskStatus,
   step: TaskStep,
@@ -101,18 +102,18 @@ export function settle(
   }
 }
 
-/** The status of a task for which no controller could be made. */
+/** The status of a task whose controller could not be created. */
 export function rejected(status: TaskStatus, error: string, nowMs: number): TaskStatus {
   if (isTerminal(status.state)) return status;
   return moved(status, { state: failure(status.state), message: "resolving controller failed", err: error }, { nowMs });
 }
 
-/** The status of a task that was ended from outside and is still wanted. */
+/** The status of a task that was stopped externally although it should be running. */
 export function ended(status: TaskStatus, reason: string, nowMs: number): TaskStatus {
   return isTerminal(status.state) ? status : moved(status, { state: failure(status.state), err: reason }, { nowMs });
 }
 
-/** Before anything was started it is a refusal, from then on a failure. */
+/** An error is a rejection before STARTING, and a failure from then on. */
 function failure(state: TaskState): TaskState {
   return state < TaskState.STARTING ? TaskState.REJECTED : TaskState.FAILED;
 }

@@ -1,6 +1,6 @@
 /**
- * The tasks of this node: takes assignments, keeps one runner per task, remembers them on disk, removes what is
- * no longer assigned.
+ * The worker manages this node's tasks: it applies assignments, runs one `TaskRunner` per task, persists the tasks and
+ * removes those that are no longer assigned.
  */
 import { clone } from "@bufbuild/protobuf";
 import type { AssignmentsMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
@@ -30,43 +30,43 @@ export interface WorkerOptions {
   readonly db: TaskDb;
   readonly clock: Clock;
   readonly log: Logger;
-  /** A task's status changed; `passing`: it will soon change again. */
-  report(taskId: string, status: TaskStatus, passing: boolean): void;
-  /** A task is no longer assigned. */
+  /** Called when a task's status changes. A `transitional` status will change again soon. */
+  report(taskId: string, status: TaskStatus, transitional: boolean): void;
+  /** Called when a task is no longer assigned. */
   forget(taskId: string): void;
 }
 
-/** A task without a runner is one that no controller could be made for. */
+/** A task has no runner if its controller could not be created. */
 interface Entry {
   task: Task;
   runner?: TaskRunner;
 }
 
 export class Worker {
-  /** Tasks newly driven by this worker. */
+  /** Emitted for each new runner. */
   readonly started = new Emitter<TaskRunner>();
   #options: WorkerOptions;
   #entries = new Map<string, Entry>();
   #removals = new Map<string, Promise<void>>();
   /** Tasks that are no longer assigned and may still run, with the desired state REMOVE. */
   #leaving = new Set<Required<Entry>>();
-  /** A message or the stored tasks are applied only in part: no task starts on that view. */
+  /** True while a message or the stored tasks are only partly applied. No task starts in that state. */
   #isPartial = false;
-  /** A task that had been started got no controller. */
+  /** Set when the controller of an already started task could not be created. */
   #hasUncontrolled = false;
   #dependencies = new DependencyStore();
-  /** Resolves with the first complete set: from then on a missing secret is missing. */
+  /** Resolves with the first complete assignment set. From then on, a missing secret is an error. */
   #synced = deferred<void>();
   #mutex = new Mutex();
   #closing = new AbortController();
-  /** Tasks as their files have them. */
+  /** The task objects that match their files. */
   #written = new WeakSet<Task>();
 
   constructor(options: WorkerOptions) {
     this.#options = options;
   }
 
-  /** Goes on with the tasks of the last run of this agent. */
+  /** Resumes the tasks of the agent's previous run. */
   restore(): Promise<void> {
     return this.#change(async () => {
       const stored = this.#options.db.load();
@@ -81,7 +81,7 @@ export class Worker {
     });
   }
 
-  /** Applies a message of assignments; resolves when its tasks have their runners. */
+  /** Applies an assignment message. Resolves when its tasks have runners. */
   apply(message: AssignmentsMessage): Promise<void> {
     return this.#change(async () => {
       if (this.#closing.signal.aborted) return;
@@ -97,16 +97,16 @@ export class Worker {
 
       const listed = new Set(tasks.put.map((task) => task.id));
       const gone = complete ? [...this.#entries.keys()].filter((id) => !listed.has(id)) : tasks.remove;
-      // Hundreds may come or go at once, each with a file.
-      const breath = createYielder();
+      // Yield to the event loop: a message may add or remove hundreds of tasks, each with a file.
+      const maybeYield = createYielder();
       for (const id of gone) {
-        await breath();
+        await maybeYield();
         this.#remove(id, { volumes: true });
       }
       if (complete) await this.#forgetUnread(listed);
       const taken: Promise<void>[] = [];
       for (const task of tasks.put) {
-        await breath();
+        await maybeYield();
         taken.push(this.#put(task));
       }
       await Promise.all(taken);
@@ -151,7 +151,7 @@ export class Worker {
     return undefined;
   }
 
-  /** Tasks whose files could not be read are known again when the managers tell of them, or they are over. */
+  /** Removes the tasks with unreadable files that the complete assignment set does not list. */
   async #forgetUnread(listed: ReadonlySet<string>): Promise<void> {
     const { db, executor } = this.#options;
     const over = db.unread().filter((id) => !listed.has(id));
@@ -160,7 +160,7 @@ export class Worker {
     await executor.keepOnly?.(new Set([...listed, ...this.#entries.keys(), ...this.#removals.keys()]));
   }
 
-  /** Every task assigned here, with this worker's own view of its status. */
+  /** All tasks assigned here, with their local status. */
   tasks(): Task[] {
     return [...this.#entries.values()].map((entry) => entry.runner?.task ?? entry.task);
   }
@@ -169,15 +169,15 @@ export class Worker {
     return [...this.#entries.values()].flatMap((entry) => entry.runner ?? []);
   }
 
-  /** Stops driving; the tasks themselves go on. */
+  /** Stops the runners. The tasks keep running. */
   async close(): Promise<void> {
-    this.#closing.abort(new Error("the agent stops"));
+    this.#closing.abort(new Error("the agent is stopping"));
     await this.#mutex.run(() => Promise.all(this.runners().map((runner) => runner.stop())));
     await Promise.all(this.#removals.values());
     await Promise.all(this.runners().map((runner) => runner.controller.close().catch(() => {})));
   }
 
-  /** Shuts down and removes every task; for a node that leaves the swarm. What they kept in volumes is the host's now. */
+  /** Stops and removes all tasks when the node leaves the swarm. Their volumes remain on the host. */
   async removeAll(): Promise<void> {
     await this.#mutex.run(async () => {
       for (const id of [...this.#entries.keys()]) this.#remove(id, { volumes: false });
@@ -185,7 +185,10 @@ export class Worker {
     await Promise.all(this.#removals.values());
   }
 
-  /** Stops every task and remembers it as failed for this reason, whatever its last word is: it is still wanted. */
+  /**
+   * Stops all tasks and records them as failed with this reason, regardless of their exit status, since they should
+   * still be running.
+   */
   async stopAll(reason: string): Promise<void> {
     const { clock, log } = this.#options;
     await this.#mutex.run(() =>
@@ -197,9 +200,9 @@ export class Worker {
           try {
             await runner.controller.shutdown(this.#closing.signal);
           } catch (error) {
-            log.warn("a task could not be stopped", { task: runner.task.id, error });
+            log.warn("failed to stop a task", { task: runner.task.id, error });
           }
-          this.#keep(withStatus(runner.task, (last) => ended(last, reason, clock.now())));
+          this.#persist(withStatus(runner.task, (last) => ended(last, reason, clock.now())));
         }),
       ),
     );
@@ -209,24 +212,24 @@ export class Worker {
     const entry = this.#entries.get(task.id);
     if (entry?.runner) {
       entry.runner.update(task);
-      // Every new session tells of all tasks again.
-      if (!this.#written.has(entry.runner.task)) this.#keep(entry.runner.task);
+      // Every new session resends all tasks.
+      if (!this.#written.has(entry.runner.task)) this.#persist(entry.runner.task);
     } else if (!entry) {
       await this.#start(task);
     }
   }
 
-  /** Remembers a task. A full disk must not keep the managers from hearing of it, nor other tasks from what they need. */
-  #keep(task: Task, removing = false): void {
+  /** Persists a task. Errors are only logged: a full disk must not block status reports or other tasks. */
+  #persist(task: Task, removing = false): void {
     try {
       this.#options.db.put(task, removing);
       this.#written.add(task);
     } catch (error) {
-      this.#options.log.warn("a task's state is not on disk", { task: task.id, error });
+      this.#options.log.warn("failed to persist a task's state", { task: task.id, error });
     }
   }
 
-  /** `known`: of this host's last run; its record is there. */
+  /** `known` means that the task comes from the previous run and already has a file. */
   async #start(task: Task, known = false): Promise<void> {
     const { db, log, report } = this.#options;
     await this.#removals.get(task.id);
@@ -234,16 +237,16 @@ export class Worker {
     this.#entries.set(task.id, entry);
     let controller: TaskController;
     try {
-      // What this host could not find again after a crash it does not begin: another one may have room.
+      // Reject a task that cannot be persisted: it would be lost in a crash, and another node may have disk space.
       if (!known) db.put(task);
       this.#written.add(task);
       controller = await this.#controller(task);
     } catch (error) {
-      log.error("no controller for a task", { task: task.id, error });
+      log.error("failed to create a task's controller", { task: task.id, error });
       const state = task.status?.state ?? TaskState.NEW;
       this.#hasUncontrolled ||= state >= TaskState.STARTING && !isTerminal(state);
       entry.task = withStatus(task, (status) => rejected(status, messageOf(error), this.#options.clock.now()));
-      this.#keep(entry.task);
+      this.#persist(entry.task);
       if (entry.task.status) report(task.id, entry.task.status, false);
       return;
     }
@@ -253,13 +256,13 @@ export class Worker {
       clock: this.#options.clock,
       log,
       report: (changed) => {
-        // A last word of a task that is being removed must not bring its record back.
+        // A late status of a task that is being removed must not recreate its file.
         if (this.#entries.get(changed.id) !== entry) return;
         const { status } = changed;
-        const passing = status !== undefined && isTransitional(status, changed.desiredState);
-        // Up to its start a task may be taken up from its beginning: it finds what was prepared.
-        if (!passing || status.state >= TaskState.STARTING) this.#keep(changed);
-        if (status) report(changed.id, status, passing);
+        const transitional = status !== undefined && isTransitional(status, changed.desiredState);
+        // States before STARTING need not be persisted: a restored task starts over and finds what was prepared.
+        if (!transitional || status.state >= TaskState.STARTING) this.#persist(changed);
+        if (status) report(changed.id, status, transitional);
         if (status && isTerminal(status.state)) this.#wake();
       },
       startBlocker: (ready) => this.#startBlocker(ready),
@@ -295,7 +298,7 @@ export class Worker {
       this.#options.db.delete(id);
       return;
     }
-    this.#keep(runner.task, true);
+    this.#persist(runner.task, true);
     const leaving = { task: { ...runner.task, desiredState: TaskState.REMOVE }, runner };
     this.#leaving.add(leaving);
     const removal = this.#removeFully(runner, options).finally(() => {
@@ -306,7 +309,7 @@ export class Worker {
     this.#removals.set(id, removal);
   }
 
-  /** Tries until it is done: what is left behind would hold addresses, ports and disk. */
+  /** Retries until it succeeds, because leftovers would hold addresses, ports and disk space. */
   async #removeFully(runner: TaskRunner, options: { volumes: boolean }): Promise<void> {
     const { clock, db, log } = this.#options;
     const { signal } = this.#closing;
@@ -318,7 +321,7 @@ export class Worker {
         return;
       } catch (error) {
         if (signal.aborted) return;
-        log.warn("removing a task failed; it is tried again", { task: runner.task.id, error });
+        log.warn("failed to remove a task; retrying", { task: runner.task.id, error });
       }
       await backoff.wait(signal).catch(() => {});
     }

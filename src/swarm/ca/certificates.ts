@@ -1,6 +1,6 @@
 /**
- * The swarm's certificates: the root, signing requests, node certificates, and what a certificate says about its owner.
- * Issuing is asynchronous (WebCrypto); judging a peer is synchronous, because it happens inside the TLS handshake.
+ * The swarm's X.509 certificates: the root CA, signing requests, node certificates and their identities. Issuing is
+ * asynchronous (WebCrypto). Verification is synchronous, because it runs during the TLS handshake.
  */
 import {
   createPrivateKey,
@@ -23,28 +23,28 @@ export type NodeOu = typeof MANAGER_OU | typeof WORKER_OU;
 const ROOT_EXPIRY_MS = 630_720_000_000;
 const HOUR_MS = 3_600_000;
 const MINUTE_MS = 60_000;
-/** Issued certificates live this long by default (90 days) and at least an hour. */
+/** The default and minimum lifetimes of node certificates: 90 days and one hour. */
 export const DEFAULT_NODE_EXPIRY_MS = 2160 * HOUR_MS;
 export const MIN_NODE_EXPIRY_MS = HOUR_MS;
-/** Certificates begin this much in the past, so that a node with a slow clock takes them. */
+/** Certificates are backdated by this much to tolerate clock skew. */
 const BACKDATE_MS = HOUR_MS;
 
 const ec = { name: "ECDSA", namedCurve: "P-256" } as const;
 const ecdsaWithSha256 = { name: "ECDSA", hash: "SHA-256" } as const;
 
-/** Loaded by who issues or asks for a certificate: a host outside of swarms does without its megabytes. */
+/** Loaded lazily, which saves megabytes of memory on a host that is not in a swarm. */
 async function loadX509(): Promise<typeof X509> {
   await import("reflect-metadata");
   return import("@peculiar/x509");
 }
 
-/** A root that can sign. Both PEM; `certPem` is the exact byte string of which tokens carry the digest. */
+/** A root CA with its key, both PEM. Join tokens contain the digest of the exact bytes of `certPem`. */
 export interface RootCa {
   readonly certPem: string;
   readonly keyPem: string;
 }
 
-/** Who a node certificate is for. */
+/** The subject of a node certificate. */
 export interface Identity {
   /** Node id. */
   readonly cn: string;
@@ -88,7 +88,7 @@ async function privatePem(keys: webcrypto.CryptoKeyPair): Promise<string> {
   return pem("PRIVATE KEY", await crypto.subtle.exportKey("pkcs8", keys.privateKey));
 }
 
-/** What a root's key signs with: a root that a user brings may be of RSA, or of another curve. */
+/** The signing algorithm for a root key. A user-supplied root may use RSA or another curve. */
 function algorithmOf(key: KeyObject) {
   if (key.asymmetricKeyType === "rsa") return { name: "RSASSA-PKCS1-v1_5", hash: "SHA-256" } as const;
   switch (key.asymmetricKeyType === "ec" && key.asymmetricKeyDetails?.namedCurve) {
@@ -113,7 +113,7 @@ async function signer(keyPem: string) {
   };
 }
 
-/** Throws `invalid` when this key is of a kind that cannot sign here. */
+/** Throws `invalid` if the key's algorithm is not supported for signing. */
 export function checkKeyKind(keyPem: string): void {
   algorithmOf(createPrivateKey(keyPem));
 }
@@ -140,8 +140,8 @@ export async function createRootCa(now = Date.now()): Promise<RootCa> {
 }
 
 /**
- * The new root's key under the old root's signature: with it in its chain, a certificate of the new root is believed by
- * nodes that know the old root only.
+ * Cross-signs the new root with the old one. With the result in its chain, a certificate from the new root is trusted
+ * by nodes that know only the old root.
  */
 export async function crossSign(next: string, old: RootCa): Promise<string> {
   const x509 = await loadX509();
@@ -166,7 +166,10 @@ export async function crossSign(next: string, old: RootCa): Promise<string> {
   return pem("CERTIFICATE", crossed.rawData);
 }
 
-/** The id by which a certificate names its issuer's key: the one that stands there, for there are several ways to make one. */
+/**
+ * The Authority Key Identifier extension. It copies the issuer's Subject Key Identifier, since there are several ways
+ * to compute one.
+ */
 async function authorityOf(x509: typeof X509, issuer: X509.X509Certificate): Promise<X509.Extension> {
   const own = issuer.getExtension(x509.SubjectKeyIdentifierExtension);
   return own
@@ -174,7 +177,7 @@ async function authorityOf(x509: typeof X509, issuer: X509.X509Certificate): Pro
     : x509.AuthorityKeyIdentifierExtension.create(issuer.publicKey);
 }
 
-/** Asks another authority to vouch for this root: its own name and key, and the DER of its basic constraints. */
+/** A request for an external CA to cross-sign this root: its subject and key, and the DER of its basic constraints. */
 export async function rootCsr(
   root: RootCa,
 ): Promise<{ csrPem: string; cn: string; basicConstraints: Uint8Array<ArrayBuffer> }> {
@@ -193,12 +196,12 @@ export async function rootCsr(
   };
 }
 
-/** True when the (first) certificate was issued by this root itself, without others between. */
+/** Whether the first certificate was issued directly by this root, without intermediates. */
 export function isIssuedBy(certificate: string, rootPem: string): boolean {
   return signedBy(parse(certificate), parse(rootPem));
 }
 
-/** A new key (PKCS#8) and a request with an empty subject: the manager trusts only its public key. */
+/** Generates a key (PKCS#8) and a CSR with an empty subject. The manager uses only its public key. */
 export async function createCsr(): Promise<{ csrPem: string; keyPem: string }> {
   const x509 = await loadX509();
   const keys = await newKeys();
@@ -206,7 +209,7 @@ export async function createCsr(): Promise<{ csrPem: string; keyPem: string }> {
   return { csrPem: pem("CERTIFICATE REQUEST", request.rawData), keyPem: await privatePem(keys) };
 }
 
-/** Throws `invalid` unless this is a request, signed by its own key. */
+/** Throws `invalid` unless this is a CSR with a valid self-signature. */
 export async function checkCsr(csrPem: string): Promise<X509.Pkcs10CertificateRequest> {
   const x509 = await loadX509();
   let request: X509.Pkcs10CertificateRequest;
@@ -225,8 +228,8 @@ export async function signCsr(request: SignRequest): Promise<string> {
   const csr = await checkCsr(request.csrPem);
   const issuer = new x509.X509Certificate(firstPem(request.root.certPem));
   const now = request.now ?? Date.now();
-  const asked = request.expiryMs ?? DEFAULT_NODE_EXPIRY_MS;
-  const expiry = asked < MIN_NODE_EXPIRY_MS ? DEFAULT_NODE_EXPIRY_MS : asked;
+  const requested = request.expiryMs ?? DEFAULT_NODE_EXPIRY_MS;
+  const expiry = requested < MIN_NODE_EXPIRY_MS ? DEFAULT_NODE_EXPIRY_MS : requested;
   const notBefore = Math.floor(now / MINUTE_MS) * MINUTE_MS - BACKDATE_MS;
   const names = [request.ou, request.cn, ...(request.ou === MANAGER_OU ? [ROOT_CN] : [])];
   const certificate = await x509.X509CertificateGenerator.create({
@@ -251,12 +254,12 @@ export async function signCsr(request: SignRequest): Promise<string> {
 
 const pemCertificate = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----\r?\n?/g;
 
-/** The certificates of a PEM bundle, one by one. */
+/** Splits a PEM bundle into its certificates. */
 export function splitPem(bundle: string): string[] {
   return bundle.match(pemCertificate) ?? [];
 }
 
-/** The certificates of a bundle, each written as this module writes them: two spellings of one are the same text. */
+/** Normalizes a PEM bundle, so that equal certificates compare equal as text. */
 export function normalPem(bundle: string): string {
   const encoded = /-----BEGIN CERTIFICATE-----([\s\S]+?)-----END/;
   return splitPem(bundle)
@@ -278,7 +281,7 @@ function parse(certificate: string | Uint8Array): X509Certificate {
   }
 }
 
-/** Who the (first) certificate is for: PEM text or DER bytes. Missing parts are empty strings. */
+/** The identity in the first certificate, given as PEM or DER. Missing parts are empty strings. */
 export function identityOf(certificate: string | Uint8Array): Identity {
   const subject = new Map<string, string>();
   for (const line of parse(certificate).subject.split("\n")) {
@@ -289,10 +292,10 @@ export function identityOf(certificate: string | Uint8Array): Identity {
   return { cn: subject.get("CN") ?? "", ou: subject.get("OU") ?? "", o: subject.get("O") ?? "" };
 }
 
-/** More certificates than this no node shows. */
+/** No node presents a longer chain. */
 const MAX_CHAIN = 5;
 
-/** The chain that the other side of a connection showed: DER, leaf first; empty when it showed none. */
+/** The peer's certificate chain as DER, leaf first. Empty if it presented none. */
 export function chainOf(socket: TLSSocket): Uint8Array[] {
   const chain: Uint8Array[] = [];
   let next = socket.getPeerX509Certificate();
@@ -303,7 +306,7 @@ export function chainOf(socket: TLSSocket): Uint8Array[] {
   return chain;
 }
 
-/** Validity of the (first) certificate, wall milliseconds. */
+/** The validity period of the first certificate, in milliseconds since the epoch. */
 export function validityOf(certificate: string | Uint8Array): { notBefore: number; notAfter: number } {
   const parsed = parse(certificate);
   return { notBefore: Date.parse(parsed.validFrom), notAfter: Date.parse(parsed.validTo) };
@@ -315,7 +318,7 @@ export function issuerOf(rootPem: string): { subject: Uint8Array; publicKey: Uin
   return { subject: subjectOf(raw), publicKey: new Uint8Array(publicKey.export({ type: "spki", format: "der" })) };
 }
 
-/** The subject of a certificate, as its issuer wrote it. Certificate ::= { { [0] version?, serial, …, subject, … }, … } */
+/** The raw DER of a certificate's subject. Certificate ::= { { [0] version?, serial, …, subject, … }, … } */
 function subjectOf(der: Uint8Array): Uint8Array {
   const certificate = element(der, 0).start;
   let at = element(der, certificate).start;
@@ -324,7 +327,7 @@ function subjectOf(der: Uint8Array): Uint8Array {
   return new Uint8Array(der.subarray(at, element(der, at).end));
 }
 
-/** Where the contents of one element of DER begin and end. */
+/** The start and end offsets of a DER element's contents. */
 function element(der: Uint8Array, at: number): { start: number; end: number } {
   const first = der[at + 1] ?? 0;
   const more = first < 0x80 ? 0 : first & 0x7f;
@@ -334,13 +337,13 @@ function element(der: Uint8Array, at: number): { start: number; end: number } {
   return { start, end: start + length };
 }
 
-/** What a certificate's key may be used for (RFC 5280, section 4.2.1.12). */
+/** Extended key usages (RFC 5280, section 4.2.1.12). */
 export const CLIENT_AUTH = "1.3.6.1.5.5.7.3.2";
 export const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
 
 /**
- * Verifies a leaf (and intermediates) against a root bundle: signatures, CA flags, validity now, key usages.
- * Returns the reason of the refusal, or undefined when the chain is good.
+ * Verifies a leaf and its intermediates against a root bundle: signatures, CA flags, validity and key usages. Returns
+ * the reason for rejecting the chain, or undefined if it is valid.
  */
 export function verifyChain(
   chain: string | Uint8Array[],

@@ -1,6 +1,6 @@
 /**
- * Encryption of what a manager keeps on disk: AES-256-GCM with a random nonce. The data key encrypts the values of the
- * store; the unlock key, which is on no disk of a locked manager, encrypts the data key and the node's own.
+ * Encryption of a manager's data at rest, with AES-256-GCM and random nonces. The data key encrypts the store's values.
+ * The unlock key, which a locked manager never writes to disk, encrypts the data key and the node's private key.
  */
 import { type CipherKey, createCipheriv, createDecipheriv, createHash, randomBytes } from "node:crypto";
 import { invalid } from "../../base/errors.ts";
@@ -8,13 +8,16 @@ import { invalid } from "../../base/errors.ts";
 export const KEY_BYTES = 32;
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
-/** No protobuf message begins so: what was stored before there was a data key is told apart. */
-const SEALED = 1;
-/** The same, with the id of the data key between this byte and the nonce. */
-const SEALED_BY_NAME = 2;
+/**
+ * The first byte of a ciphertext. No protobuf message starts with it, which distinguishes plaintext from before there
+ * was a data key.
+ */
+const ENCRYPTED = 1;
+/** The first byte of a ciphertext that has the data key's id before the nonce. */
+const ENCRYPTED_WITH_ID = 2;
 const ID_BYTES = 8;
 
-/** Asked for many at once: the question costs as much as sealing a task. */
+/** Nonces are generated in bulk, because one `randomBytes` call costs as much as encrypting a task. */
 let nonces = Buffer.alloc(0);
 
 function newNonce(): Buffer {
@@ -24,25 +27,26 @@ function newNonce(): Buffer {
   return nonce;
 }
 
-/** `context` is bound to the ciphertext: it cannot be put in another's place. */
+/** `context` is authenticated as associated data, so a ciphertext cannot be moved to another key of the store. */
 export function encryptAtRest(key: CipherKey, plain: Uint8Array, context: string): Uint8Array {
   const nonce = newNonce();
   const cipher = createCipheriv("aes-256-gcm", key, nonce).setAAD(Buffer.from(context));
-  return Buffer.concat([Buffer.of(SEALED), nonce, cipher.update(plain), cipher.final(), cipher.getAuthTag()]);
+  return Buffer.concat([Buffer.of(ENCRYPTED), nonce, cipher.update(plain), cipher.final(), cipher.getAuthTag()]);
 }
 
-export const isEncrypted = (bytes: Uint8Array): boolean => bytes[0] === SEALED;
+export const isEncrypted = (bytes: Uint8Array): boolean => bytes[0] === ENCRYPTED;
 
-/** Throws when the key is another one, or the bytes were changed or moved. */
-export function decryptAtRest(key: CipherKey, sealed: Uint8Array, context: string): Uint8Array {
-  if (!isEncrypted(sealed) || sealed.length < 1 + NONCE_BYTES + TAG_BYTES) throw new Error("this is not encrypted");
-  const end = sealed.length - TAG_BYTES;
-  const decipher = createDecipheriv("aes-256-gcm", key, sealed.subarray(1, 1 + NONCE_BYTES));
-  decipher.setAAD(Buffer.from(context)).setAuthTag(sealed.subarray(end));
-  return Buffer.concat([decipher.update(sealed.subarray(1 + NONCE_BYTES, end)), decipher.final()]);
+/** Throws if the key or context is wrong, or the bytes were modified. */
+export function decryptAtRest(key: CipherKey, ciphertext: Uint8Array, context: string): Uint8Array {
+  if (!isEncrypted(ciphertext) || ciphertext.length < 1 + NONCE_BYTES + TAG_BYTES)
+    throw new Error("this is not encrypted");
+  const end = ciphertext.length - TAG_BYTES;
+  const decipher = createDecipheriv("aes-256-gcm", key, ciphertext.subarray(1, 1 + NONCE_BYTES));
+  decipher.setAAD(Buffer.from(context)).setAuthTag(ciphertext.subarray(end));
+  return Buffer.concat([decipher.update(ciphertext.subarray(1 + NONCE_BYTES, end)), decipher.final()]);
 }
 
-/** A data key's name: tells keys apart, and nothing of the key. */
+/** An id for a data key that reveals nothing about the key. */
 export function keyId(key: Uint8Array): string {
   return createHash("sha256")
     .update("skein data key")
@@ -51,34 +55,34 @@ export function keyId(key: Uint8Array): string {
     .slice(0, 2 * ID_BYTES);
 }
 
-/** `encryptAtRest` with the key's name in front. */
+/** Like `encryptAtRest`, with the key's id as a prefix. */
 export function encryptWithKeyId(id: string, key: CipherKey, plain: Uint8Array, context: string): Uint8Array {
   return Buffer.concat([
-    Buffer.of(SEALED_BY_NAME),
+    Buffer.of(ENCRYPTED_WITH_ID),
     Buffer.from(id, "hex"),
     encryptAtRest(key, plain, context).subarray(1),
   ]);
 }
 
-/** The name of the key that opens this; undefined when it carries none (sealed without a name, or in the clear). */
+/** The id of the key that decrypts this value; undefined for plaintext or a ciphertext without an id. */
 export function keyIdOf(bytes: Uint8Array): string | undefined {
-  if (bytes[0] !== SEALED_BY_NAME || bytes.length <= ID_BYTES) return undefined;
+  if (bytes[0] !== ENCRYPTED_WITH_ID || bytes.length <= ID_BYTES) return undefined;
   return Buffer.from(bytes.subarray(1, 1 + ID_BYTES)).toString("hex");
 }
 
-/** Opens what `encryptWithKeyId` made. */
-export function decryptWithKeyId(key: CipherKey, sealed: Uint8Array, context: string): Uint8Array {
-  return decryptAtRest(key, Buffer.concat([Buffer.of(SEALED), sealed.subarray(1 + ID_BYTES)]), context);
+/** Decrypts the output of `encryptWithKeyId`. */
+export function decryptWithKeyId(key: CipherKey, ciphertext: Uint8Array, context: string): Uint8Array {
+  return decryptAtRest(key, Buffer.concat([Buffer.of(ENCRYPTED), ciphertext.subarray(1 + ID_BYTES)]), context);
 }
 
 const UNLOCK_PREFIX = "SWMKEY-1-";
 
-/** The unlock key as users see it. */
+/** Formats the unlock key for users. */
 export function formatUnlockKey(key: Uint8Array): string {
   return UNLOCK_PREFIX + Buffer.from(key).toString("base64").replace(/=+$/, "");
 }
 
-/** Throws Docker's words when this is no unlock key. */
+/** Throws Docker's error if the text is not an unlock key. */
 export function parseUnlockKey(text: string): Uint8Array {
   const key = text.startsWith(UNLOCK_PREFIX) ? Buffer.from(text.slice(UNLOCK_PREFIX.length), "base64") : Buffer.of();
   if (key.length !== KEY_BYTES) throw invalidUnlockKey();

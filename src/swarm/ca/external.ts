@@ -1,7 +1,7 @@
 /**
- * Calls to an external certificate authority: HTTPS under mutual TLS, with this manager's certificate. The authority must
- * show a certificate of one of the swarm's roots (while the root changes: of the old or the new one) for the host in its
- * address, before it is told anything. Every call is bounded in time and size; nothing is followed elsewhere.
+ * The HTTPS client for an external CA, using mutual TLS with this manager's certificate. Before any request is sent,
+ * the CA must present a certificate for its host name from one of the swarm's roots (old or new during a rotation).
+ * Calls are bounded in time and size, and redirects are not followed.
  */
 import { X509Certificate } from "node:crypto";
 import { request } from "node:http";
@@ -11,23 +11,23 @@ import { unbracket } from "../../base/net/host-port.ts";
 import { chainOf, SERVER_AUTH, verifyChain } from "./certificates.ts";
 import { certificatesOf, MAX_RESPONSE_BYTES, NotSigned } from "./cfssl.ts";
 
-/** One call, from the first packet to the last byte of the answer. Milliseconds; SwarmKit's. */
+/** SwarmKit's timeout for a whole call. */
 const CALL_MS = 5_000;
 
-/** Nobody answers, or somebody who is not to be told: asking again for another node is in vain, too. */
+/** The CA is unreachable or untrusted, so requests for other nodes would fail too. */
 export class Unreachable extends NotSigned {}
 
-const late = () => new Unreachable("no answer in time");
+const timedOut = () => new Unreachable("timed out waiting for a response");
 const closed = () => new Unreachable("the connection was closed");
 
-/** How a manager shows itself, and whom it believes. All PEM. */
+/** The manager's client certificate and key, and the roots that it trusts. All PEM. */
 export interface SigningCaller {
   readonly certPem: string;
   readonly keyPem: string;
   readonly rootPem: string;
 }
 
-/** Where the authority is. Throws when it is not to be spoken to. */
+/** Parses a CA's URL. Throws unless it is a valid HTTPS URL. */
 function parse(address: string): { host: string; port: number; path: string; authority: string } {
   const url = URL.canParse(address) ? new URL(address) : undefined;
   if (!url) throw new Unreachable("invalid URL");
@@ -36,11 +36,11 @@ function parse(address: string): { host: string; port: number; path: string; aut
   return { host, port: Number(url.port || 443), path: url.pathname + url.search, authority: url.host };
 }
 
-/** Why this is not the authority, or undefined. As Go does: the name must stand among the alternative names. */
+/** Why the server is not trusted, or undefined. As in Go, the host must be among the subject alternative names. */
 function refusal(socket: TLSSocket, host: string, rootPem: string): string | undefined {
   const chain = chainOf(socket);
   const leaf = chain[0] && new X509Certificate(chain[0]);
-  if (!leaf) return "it shows no certificate";
+  if (!leaf) return "it presented no certificate";
   const reason = verifyChain(chain, rootPem);
   if (reason) return reason;
   if (leaf.keyUsage !== undefined && !leaf.keyUsage.includes(SERVER_AUTH)) {
@@ -59,10 +59,10 @@ async function open(
   const socket = connect({
     ...{ host, port, cert: certPem, key: keyPem, minVersion: "TLSv1.2" },
     ...(isIP(host) ? {} : { servername: host }),
-    // Judged below: OpenSSL takes a cross-signed root for a self-signed one.
+    // Verified below instead, because OpenSSL mistakes a cross-signed root for a self-signed one.
     rejectUnauthorized: false,
   });
-  const abort = () => socket.destroy(late());
+  const abort = () => socket.destroy(timedOut());
   signal.addEventListener("abort", abort, { once: true });
   socket.once("close", () => signal.removeEventListener("abort", abort));
   await new Promise<void>((resolve, reject) => {
@@ -77,12 +77,12 @@ async function open(
   throw new Unreachable(reason);
 }
 
-/** Throws `Unreachable` unless somebody answers there who has a certificate of the caller's root. */
+/** Throws `Unreachable` unless the server is reachable and has a certificate from the caller's root. */
 export async function checkReachable(address: string, caller: SigningCaller): Promise<void> {
   (await open(address, caller, AbortSignal.timeout(CALL_MS))).destroy();
 }
 
-/** Has a request signed; gives the chain, PEM, as it came: nothing of it is checked but its form. Throws `NotSigned`. */
+/** Sends a signing request and returns the PEM chain, checked only for its format. Throws `NotSigned`. */
 export async function callExternalCa(
   address: string,
   body: string,
@@ -100,7 +100,7 @@ export async function callExternalCa(
   }
 }
 
-/** One request on a connection of its own; an answer that is broken off is no worse than none. */
+/** Sends one request on its own connection. A truncated response counts as `Unreachable`. */
 function post(
   socket: TLSSocket,
   { body, host, path }: { host: string; path: string; body: string },
@@ -108,23 +108,23 @@ function post(
 ): Promise<{ status: number; text: string }> {
   return new Promise((resolve, reject) => {
     const fail = (error: Error) => reject(new Unreachable(error.message, { cause: error }));
-    signal.addEventListener("abort", () => fail(late()), { once: true });
+    signal.addEventListener("abort", () => fail(timedOut()), { once: true });
     socket.once("close", () => fail(closed()));
     const headers = { host, "content-type": "application/json", "content-length": Buffer.byteLength(body) };
-    const call = request({ method: "POST", path, headers, createConnection: () => socket }, (answer) => {
+    const call = request({ method: "POST", path, headers, createConnection: () => socket }, (response) => {
       const parts: Buffer[] = [];
       let size = 0;
-      answer.on("data", (part: Buffer) => {
+      response.on("data", (part: Buffer) => {
         size += part.length;
         parts.push(part);
         if (size <= MAX_RESPONSE_BYTES) return;
-        reject(new NotSigned(`the answer is longer than ${MAX_RESPONSE_BYTES} bytes`));
+        reject(new NotSigned(`the response is longer than ${MAX_RESPONSE_BYTES} bytes`));
         socket.destroy();
       });
-      answer.once("end", () =>
-        resolve({ status: answer.statusCode ?? 0, text: Buffer.concat(parts).toString("utf8") }),
+      response.once("end", () =>
+        resolve({ status: response.statusCode ?? 0, text: Buffer.concat(parts).toString("utf8") }),
       );
-      answer.once("error", fail);
+      response.once("error", fail);
     });
     call.once("error", fail);
     call.end(body);

@@ -1,8 +1,8 @@
 /**
- * Where a node keeps its certificates: `<stateDir>/certificates/swarm-root-ca.crt`, `swarm-node.crt`, `swarm-node.key`.
+ * A node's certificate files in `<stateDir>/certificates`: `swarm-root-ca.crt`, `swarm-node.crt` and `swarm-node.key`.
  *
- * On a manager the last one also holds the data keys, with which the store is encrypted. When managers are locked it holds
- * all encrypted under the unlock key: they go together in one file, so that there is no moment between them.
+ * On a manager the key file also contains the data keys that encrypt the store. With autolock, its whole content is
+ * encrypted with the unlock key. The keys share one file so that they change atomically.
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -29,26 +29,26 @@ export interface NodeCredentials {
   readonly certPem: string;
   readonly keyPem: string;
   readonly identity: Identity;
-  /** On managers: encrypt the values of the store. */
+  /** On managers, the keys that encrypt the store's values. */
   readonly dataKeys: readonly DataKey[];
 }
 
-/** A key that values of the store are encrypted under. */
+/** A key that encrypts the store's values. */
 export interface DataKey {
-  /** Counts the changes of the data key: 0 = the swarm's first. */
+  /** The number of rotations before this key; 0 is the swarm's first key. */
   readonly generation: number;
   readonly key: Uint8Array;
 }
 
-/** The keys are there, encrypted, and the unlock key is not known. */
+/** The keys are encrypted and the unlock key is not known. */
 export class Locked extends Error {
   override readonly name = "Locked";
 }
 
-/** Unlock keys in memory, by state directory: for as long as this process lives. */
+/** The unlock keys by state directory. They exist only in this process's memory. */
 const held = new Map<string, Uint8Array>();
 
-/** The key under which this directory's keys are encrypted; undefined when they are not. */
+/** The key that encrypts this directory's keys; undefined if they are unencrypted. */
 export const heldUnlockKey = (stateDir: string): Uint8Array | undefined => held.get(stateDir);
 
 interface Keys {
@@ -57,7 +57,7 @@ interface Keys {
 }
 
 const CONTEXT = "swarm-node.key";
-/** The first generation goes without a number, as before there were others. */
+/** The first generation has no number, for compatibility with files from before key rotation. */
 const dataKey = /-----BEGIN SKEIN DATA KEY(?: (\d+))?-----\n([\s\S]+?)\n-----END SKEIN DATA KEY(?: \d+)?-----\n/g;
 const lockedPattern = /-----BEGIN SKEIN LOCKED KEYS-----\n([\s\S]+?)\n-----END SKEIN LOCKED KEYS-----\n/;
 const block = (label: string, bytes: Uint8Array) =>
@@ -99,7 +99,7 @@ export function readCredentials(stateDir: string): NodeCredentials | undefined {
   return { rootPem, certPem, keyPem, identity: identityOf(certPem), dataKeys };
 }
 
-/** Writes what is given, key before certificate, each file atomically. Keys stay as locked as they are. */
+/** Writes the given files, each atomically and the key before the certificate. Locked keys stay locked. */
 export function writeCredentials(
   stateDir: string,
   what: { rootPem?: string; rootKeyPem?: string; certPem?: string; keyPem?: string; dataKeys?: readonly DataKey[] },
@@ -115,7 +115,7 @@ export function writeCredentials(
   if (what.certPem !== undefined) writeFileAtomic(paths.cert, what.certPem, 0o644);
 }
 
-/** Tries a key on what is locked, and holds it if it fits; false when it does not. */
+/** Tries an unlock key and caches it if it is correct. Returns false otherwise. */
 export function unlockKeys(stateDir: string, unlockKey: Uint8Array): boolean {
   try {
     readKeys(stateDir, unlockKey);
@@ -126,7 +126,7 @@ export function unlockKeys(stateDir: string, unlockKey: Uint8Array): boolean {
   return true;
 }
 
-/** Encrypts the keys under another unlock key from now on; undefined: not at all. */
+/** Re-encrypts the keys with another unlock key, or stores them unencrypted if it is undefined. */
 export function lockKeysWith(stateDir: string, unlockKey: Uint8Array | undefined): void {
   const keys = readKeys(stateDir);
   if (keys) writeKeys(stateDir, keys, unlockKey);
@@ -134,24 +134,24 @@ export function lockKeysWith(stateDir: string, unlockKey: Uint8Array | undefined
   else held.delete(stateDir);
 }
 
-/** A node that is a manager no more: no data keys, and nothing to lock. */
+/** Deletes the data keys and unlocks the node key, for a node that is no longer a manager. */
 export function forgetDataKeys(stateDir: string): void {
   const keys = readKeys(stateDir);
   if (keys) writeKeys(stateDir, { keyPem: keys.keyPem, dataKeys: [] }, undefined);
   held.delete(stateDir);
 }
 
-/** The unlock key is held no longer: the directory is gone, or closed. */
+/** Drops the unlock key from memory when the directory is removed or closed. */
 export function forgetUnlockKey(stateDir: string): void {
   held.delete(stateDir);
 }
 
-/** The root's key left by `bootstrapCluster`, if the manager did not take it yet. */
+/** The root key that `bootstrapCluster` wrote, until the manager has moved it into the store. */
 export function readRootKey(stateDir: string): string | undefined {
   return readFileIfAny(certificatePaths(stateDir).rootKey);
 }
 
-/** Forgets the root's key on disk: from now on it is in the replicated store only. */
+/** Deletes the root key from disk, leaving it only in the replicated store. */
 export function dropRootKey(stateDir: string): void {
   rmSync(certificatePaths(stateDir).rootKey, { force: true });
 }

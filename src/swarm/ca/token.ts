@@ -1,6 +1,6 @@
 /**
- * Join tokens: `SWMTKN-1-<digest>-<secret>`. The digest binds the token to the exact PEM bytes of the root bundle,
- * the secret tells the role on the manager (the whole string is compared there).
+ * Join tokens: `SWMTKN-1-<digest>-<secret>`. The digest binds the token to the exact PEM bytes of the root bundle. The
+ * secret determines the role; the manager compares the whole string.
  */
 import { createHash, randomBytes } from "node:crypto";
 import { invalid } from "../../base/errors.ts";
@@ -41,7 +41,7 @@ export function createToken(rootPem: string | Uint8Array, secret: Uint8Array = r
   return `SWMTKN-1-${toBase36(digest, DIGEST_CHARS)}-${toBase36(secret, SECRET_CHARS)}`;
 }
 
-/** Takes a token apart; throws `invalid` with Docker's words when it is none. */
+/** Parses a token. Throws `invalid` with Docker's message if it is malformed. */
 export function parseToken(token: string): JoinToken {
   const parts = token.split("-");
   const version = parts[0] === "SWMTKN" ? parts[1] : undefined;

@@ -1,64 +1,65 @@
 /**
- * Connections to managers: without a certificate while joining, under mutual TLS from then on.
+ * Connections to managers: without a client certificate while joining, and with mutual TLS afterwards.
  *
- * The manager's chain is judged by our own rules, not by OpenSSL's: while a swarm's root is being rotated, managers
- * show a leaf of the new root together with the new root cross-signed by the old one. Both roots are called
- * "swarm-ca" and the cross-signed one carries its own key id as its authority's, so OpenSSL takes it for
- * self-signed and refuses ("self-signed certificate in certificate chain"); Go does not.
+ * The manager's chain is verified by `verifyChain` instead of OpenSSL. During a root rotation, managers present a leaf
+ * from the new root together with the new root cross-signed by the old one. Both roots are named "swarm-ca", and the
+ * cross-signed one has its own key id as its authority key id, so OpenSSL rejects it ("self-signed certificate in
+ * certificate chain"). Go accepts it.
  */
 import { X509Certificate } from "node:crypto";
 import { createSecureContext, TLSSocket } from "node:tls";
 import { Channel, type ChannelCredentials, credentials } from "../../base/grpc/grpc.ts";
 import { chainOf, verifyChain } from "./certificates.ts";
 
-/** Names in the managers' certificates that a client asks for. */
+/** The server names that a client expects in a manager's certificate. */
 const CA_NAME = "swarm-ca";
 const MANAGER_NAME = "swarm-manager";
 
-/** Says why a peer is refused, or undefined. */
-type Judge = (socket: TLSSocket) => string | undefined;
+/** Returns why a peer is rejected, or undefined. */
+type PeerVerifier = (socket: TLSSocket) => string | undefined;
 
-/** Trusts anybody: only for fetching the root certificate, which is checked against the token. */
+/** Skips verification. Use it only to fetch the root certificate, which is checked against the token. */
 export function unverifiedConnection(addr: string): Channel {
   return open(addr, CA_NAME, {}, () => undefined);
 }
 
-/** A caller without a certificate, to a manager of this root. */
+/** A connection without a client certificate to a manager of this root. */
 export function anonymousConnection(addr: string, rootPem: string): Channel {
   return open(addr, CA_NAME, {}, managerOf(rootPem, CA_NAME));
 }
 
-/** A node of the swarm. */
+/** A mutual TLS connection from a node of the swarm. */
 export function nodeConnection(addr: string, node: { rootPem: string; certPem: string; keyPem: string }): Channel {
   const { rootPem, certPem, keyPem } = node;
   return open(addr, MANAGER_NAME, { cert: certPem, key: keyPem }, managerOf(rootPem, MANAGER_NAME));
 }
 
-function managerOf(rootPem: string, name: string): Judge {
+function managerOf(rootPem: string, name: string): PeerVerifier {
   return (socket) => {
-    // Asked for once: node gives the chain to the first who asks.
+    // Read the chain only once: Node.js returns it only to the first caller.
     const chain = chainOf(socket);
     const reason = verifyChain(chain, rootPem, Date.now(), "server");
     if (reason) return reason;
     const leaf = chain[0] && new X509Certificate(chain[0]);
-    return leaf?.checkHost(name) === undefined ? `the certificate is not one of ${name}` : undefined;
+    return leaf?.checkHost(name) === undefined ? `the certificate is not valid for ${name}` : undefined;
   };
 }
 
-function open(addr: string, name: string, own: { cert?: string; key?: string }, judge: Judge): Channel {
+function open(addr: string, name: string, own: { cert?: string; key?: string }, verify: PeerVerifier): Channel {
   const context = createSecureContext({ ...own, minVersion: "TLSv1.2" });
   const channelCredentials = credentials.createFromSecureContext(context, { rejectUnauthorized: false });
-  return new Channel(addr, judged(channelCredentials, judge), {
+  return new Channel(addr, withVerifier(channelCredentials, verify), {
     "grpc.ssl_target_name_override": name,
     "grpc.default_authority": name,
-    // Each channel has its own TCP connection: closing it closes that, and a new one dials at once.
+    // Give each channel its own TCP connection, so that closing the channel closes it and a new channel dials without
+    // backoff.
     "grpc.use_local_subchannel_pool": 1,
     "grpc.enable_http_proxy": 0,
   });
 }
 
-/** Credentials whose connections are handed over only after `judge` agreed to the peer. */
-function judged(inner: ChannelCredentials, judge: Judge): ChannelCredentials {
+/** Wraps credentials so that a connection is used only after `verify` has accepted the peer. */
+function withVerifier(inner: ChannelCredentials, verify: PeerVerifier): ChannelCredentials {
   const createConnector = inner._createSecureConnector.bind(inner);
   inner._createSecureConnector = (...args) => {
     const connector = createConnector(...args);
@@ -68,7 +69,7 @@ function judged(inner: ChannelCredentials, judge: Judge): ChannelCredentials {
       destroy: () => connector.destroy(),
       async connect(socket) {
         const connected = await connector.connect(socket);
-        const refusal = connected.socket instanceof TLSSocket ? judge(connected.socket) : "the connection is not TLS";
+        const refusal = connected.socket instanceof TLSSocket ? verify(connected.socket) : "the connection is not TLS";
         if (refusal === undefined) return connected;
         connected.socket.destroy();
         throw new Error(`the manager is not trusted: ${refusal}`);

@@ -1,6 +1,6 @@
 /**
- * Whether an external certificate authority gave what it was asked for. It signs what it likes: a certificate for another
- * node, role, cluster or key must not get into the swarm's store by its error.
+ * Verifies that an external CA issued what was requested. A certificate for the wrong node, role, cluster or key must
+ * not get into the store.
  */
 import { X509Certificate } from "node:crypto";
 import {
@@ -18,7 +18,7 @@ import {
   verifyChain,
 } from "./certificates.ts";
 
-/** A certificate that ends sooner is renewed without an end. Milliseconds. */
+/** A certificate that expires sooner would cause a renewal loop. */
 const MIN_LIFE_MS = 5 * 60_000;
 
 export interface IssueRequest {
@@ -26,17 +26,17 @@ export interface IssueRequest {
   readonly cn: string;
   readonly ou: NodeOu;
   readonly o: string;
-  /** The root under which the authority is to sign. */
+  /** The root under which the CA must sign. */
   readonly rootPem: string;
-  /** While the root changes: what the old one says of the new one, and the old one; then no others may stand between. */
+  /** During a root rotation: the cross-signed new root and the old root. No other intermediates are allowed then. */
   readonly crossing?: { readonly intermediatesPem: string; readonly oldRootPem: string } | undefined;
   /** Wall time, milliseconds. */
   readonly now: number;
 }
 
-/** Why the chain is not what was asked for, or undefined. */
-export async function checkIssuedCertificate(chain: string, asked: IssueRequest): Promise<string | undefined> {
-  const { cn, crossing, csrPem, now, o, ou, rootPem } = asked;
+/** Why the chain does not match the request, or undefined. */
+export async function checkIssuedCertificate(chain: string, request: IssueRequest): Promise<string | undefined> {
+  const { cn, crossing, csrPem, now, o, ou, rootPem } = request;
   const certificates = splitPem(chain);
   let leaf: X509Certificate;
   try {
@@ -51,7 +51,7 @@ export async function checkIssuedCertificate(chain: string, asked: IssueRequest)
   if (given.cn !== cn) return `it is for node "${given.cn}"`;
   if (given.ou !== ou) return `it is for role "${given.ou}"`;
   if (given.o !== o) return `it is for cluster "${given.o}"`;
-  if (leaf.ca) return "it is one of an authority";
+  if (leaf.ca) return "it is a CA certificate";
   const usages = leaf.keyUsage ?? [];
   if (!usages.includes(CLIENT_AUTH)) return "it is not for client authentication";
   if (ou === MANAGER_OU) {
@@ -62,13 +62,13 @@ export async function checkIssuedCertificate(chain: string, asked: IssueRequest)
   }
   const reason = verifyChain(chain, rootPem, now);
   if (reason) return reason;
-  if (validityOf(chain).notAfter - now < MIN_LIFE_MS) return "it ends within five minutes";
+  if (validityOf(chain).notAfter - now < MIN_LIFE_MS) return "it expires within five minutes";
   if (!crossing) return undefined;
   if (!isIssuedBy(chain, rootPem)) return "it is not signed by the root itself";
   return verifyChain(chain + crossing.intermediatesPem, crossing.oldRootPem, now);
 }
 
-/** Why this is not the old root's word for the new root, or undefined. */
+/** Why this is not the new root cross-signed by the old one, or undefined. */
 export function checkCrossSignedRoot(
   crossed: string,
   next: string,
@@ -76,10 +76,10 @@ export function checkCrossSignedRoot(
   now: number,
 ): string | undefined {
   try {
-    const [given, wanted] = [issuerOf(crossed), issuerOf(next)];
-    if (Buffer.compare(given.publicKey, wanted.publicKey) !== 0) return "it is for another key";
-    if (Buffer.compare(given.subject, wanted.subject) !== 0) return "it is for another subject";
-    if (!new X509Certificate(crossed).ca) return "it is not one of an authority";
+    const [given, expected] = [issuerOf(crossed), issuerOf(next)];
+    if (Buffer.compare(given.publicKey, expected.publicKey) !== 0) return "it is for another key";
+    if (Buffer.compare(given.subject, expected.subject) !== 0) return "it is for another subject";
+    if (!new X509Certificate(crossed).ca) return "it is not a CA certificate";
   } catch {
     return "not a certificate";
   }

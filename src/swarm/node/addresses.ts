@@ -14,7 +14,7 @@ export function parseHostPort(text: string, port = DEFAULT_PORT): HostPort {
   return { host, port: given };
 }
 
-/** Which of this host's addresses the kernel would use towards `host`; nothing is sent. */
+/** The source address that the kernel would use to reach `host`. No packet is sent. */
 export function sourceAddressTo({ host, port }: HostPort): Promise<string> {
   return new Promise((resolve, reject) => {
     const socket = createSocket(isIP(host) === 6 ? "udp6" : "udp4");

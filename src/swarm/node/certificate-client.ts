@@ -1,6 +1,6 @@
 /**
- * How a node gets its certificate: the root by the token's digest, then a signing request, then waiting for the
- * managers to issue. Renewal is the same over mutual TLS and without a token. (SwarmKit: ca/certificates.go)
+ * Obtains a node certificate: downloads the root and checks it against the token's digest, sends a CSR, and polls until
+ * the certificate is issued. A renewal does the same over mutual TLS, without a token. (SwarmKit: ca/certificates.go)
  */
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
 import type { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
@@ -31,10 +31,10 @@ interface Common {
   readonly signal: AbortSignal;
 }
 
-/** Fetches the root certificate of the swarm at `addr`; it must be the one that the token tells of. */
+/** Downloads the root certificate of the swarm at `addr` and verifies it against the token's digest. */
 export async function downloadRoot(addr: string, token: string, options: Common): Promise<string> {
   const { digest } = parseToken(token);
-  const pem = await severalTimes("the root certificate could not be fetched", options, async () => {
+  const pem = await withRetries("failed to fetch the root certificate", options, async () => {
     const channel = unverifiedConnection(addr);
     try {
       const call = { timeoutMs: CALL_MS, signal: options.signal };
@@ -51,7 +51,7 @@ export async function downloadRoot(addr: string, token: string, options: Common)
   return rootPem;
 }
 
-/** Every certificate of the bundle must be a root that signs itself. */
+/** Throws unless every certificate in the bundle is a self-signed root. */
 export function checkRoots(rootPem: string): void {
   const roots = splitPem(rootPem);
   if (roots.length === 0) throw new SkeinError("internal", "no valid root CA certificates found");
@@ -66,18 +66,18 @@ export interface CertificateRequest extends Common {
   /** Empty for a renewal. */
   readonly token: string;
   readonly availability?: NodeSpec_Availability;
-  /** A new connection, to any manager; closed here. */
+  /** Opens a connection to any manager. This module closes it. */
   connect(): Channel;
   /** Sends the signing request instead of `IssueNodeCertificate`; returns the node's ID. */
   submit?(channel: Channel, csr: Uint8Array, call: CallOptions): Promise<string>;
 }
 
-/** A new key and a certificate for it. Waits as long as the managers take. */
+/** Generates a key and obtains a certificate for it. There is no overall timeout. */
 export async function requestCertificate(request: CertificateRequest): Promise<IssuedCertificate> {
   const { csrPem, keyPem } = await createCsr();
   const csr = Buffer.from(csrPem);
   const { signal } = request;
-  const nodeId = await severalTimes("the certificate request was not taken", request, async () => {
+  const nodeId = await withRetries("failed to submit the certificate request", request, async () => {
     const channel = request.connect();
     try {
       if (request.submit) return await request.submit(channel, csr, { timeoutMs: CALL_MS, signal });
@@ -90,7 +90,7 @@ export async function requestCertificate(request: CertificateRequest): Promise<I
   });
   const certPem = await issued(request, nodeId, csr);
   const reason = verifyChain(certPem, request.rootPem);
-  if (reason) throw new SkeinError("internal", `the issued certificate is not good: ${reason}`);
+  if (reason) throw new SkeinError("internal", `the issued certificate is invalid: ${reason}`);
   if (!keyMatches(certPem, keyPem)) throw new SkeinError("internal", "the issued certificate is for another key");
   return { nodeId, certPem, keyPem };
 }
@@ -103,21 +103,21 @@ async function issued(request: CertificateRequest, nodeId: string, csr: Buffer):
     for (;;) {
       try {
         const call = { timeoutMs: CALL_MS, signal };
-        const answer = await channel.client(NodeCA).nodeCertificateStatus({ nodeId }, call);
-        const state = answer.status?.state;
-        const certificate = answer.certificate;
-        // An older request's certificate may still be what the managers hold.
+        const response = await channel.client(NodeCA).nodeCertificateStatus({ nodeId }, call);
+        const state = response.status?.state;
+        const certificate = response.certificate;
+        // The managers may still have the certificate of an earlier request.
         const ours = certificate !== undefined && csr.equals(certificate.csr);
         if (ours && (state === State.ISSUED || state === State.ROTATE)) {
           return Buffer.from(certificate.certificate).toString("utf8");
         }
         if (ours && state === State.FAILED) {
-          throw new SkeinError("internal", answer.status?.err || "the managers refused the certificate");
+          throw new SkeinError("internal", response.status?.err || "the managers refused the certificate");
         }
       } catch (error) {
         if (error instanceof SkeinError || signal.aborted) throw error;
         if (grpcCodeOf(error) !== status.DEADLINE_EXCEEDED) {
-          log.warn("asking for the certificate failed", { error });
+          log.warn("failed to poll the certificate status", { error });
           channel.close();
           channel = request.connect();
         }
@@ -130,17 +130,17 @@ async function issued(request: CertificateRequest, nodeId: string, csr: Buffer):
   }
 }
 
-/** Answers that no repetition will change. */
-const final = new Set<number>([status.INVALID_ARGUMENT, status.PERMISSION_DENIED, status.UNIMPLEMENTED]);
+/** Status codes that are not worth retrying. */
+const permanent = new Set<number>([status.INVALID_ARGUMENT, status.PERMISSION_DENIED, status.UNIMPLEMENTED]);
 
-async function severalTimes<T>(what: string, { clock, log, signal }: Common, job: () => Promise<T>): Promise<T> {
+async function withRetries<T>(what: string, { clock, log, signal }: Common, job: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
       return await job();
     } catch (error) {
       signal.throwIfAborted();
       const code = grpcCodeOf(error);
-      if (attempt === ATTEMPTS || error instanceof SkeinError || (code !== undefined && final.has(code)))
+      if (attempt === ATTEMPTS || error instanceof SkeinError || (code !== undefined && permanent.has(code)))
         throw asDocker(error);
       log.warn(what, { attempt, error });
     }
@@ -148,7 +148,7 @@ async function severalTimes<T>(what: string, { clock, log, signal }: Common, job
   }
 }
 
-/** As dockerd shows a failed RPC. */
+/** Formats a failed RPC as dockerd does. */
 function asDocker(error: unknown): Error {
   const kind = grpcCodeOf(error) === status.INVALID_ARGUMENT ? "invalid" : "internal";
   return error instanceof SkeinError ? error : new SkeinError(kind, rpcErrorText(error), { cause: error });

@@ -64,7 +64,7 @@ function probe({ nodeId, rootPem }: NodeIdentity, addr: string): Promise<string>
   });
 }
 
-/** Keeps the conflict visible on the managers while this host stays out. The result stops that. */
+/** Periodically reports the conflict to the managers while this host stays out. Returns a function that stops it. */
 export function reportDuplicate(identity: NodeIdentity, state: StoredNode, clock: Clock, log: Logger): () => void {
   const stopped = new AbortController();
   const report = async () => {

@@ -1,4 +1,4 @@
-/** From a join token to a certificate: the part of joining that needs patience. */
+/** Exchanges a join token for a certificate, with retries. */
 import type { Clock } from "../../base/time/clock.ts";
 import { SkeinError } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -16,12 +16,12 @@ export interface EnrolOptions {
   readonly log: Logger;
   readonly random: () => number;
   readonly signal: AbortSignal;
-  /** Whether a failure now is final. */
+  /** Whether the current failure should not be retried. */
   giveUp(): boolean;
   onFailure(error: unknown): void;
 }
 
-/** Gets a certificate with the token in `state.join`; gives the state to go on with, already on disk. */
+/** Obtains a certificate with the token in `state.join`. Returns the new state, which is already on disk. */
 export async function enrol(
   stateDir: string,
   state: StoredNode,
@@ -36,9 +36,9 @@ export async function enrol(
     } catch (error) {
       signal.throwIfAborted();
       options.onFailure(error);
-      const hopeless = error instanceof SkeinError && (error.code === "invalid" || error.code === "notImplemented");
-      if (hopeless || options.giveUp()) throw error;
-      log.warn("joining failed; it is tried again", { error });
+      const isPermanent = error instanceof SkeinError && (error.code === "invalid" || error.code === "notImplemented");
+      if (isPermanent || options.giveUp()) throw error;
+      log.warn("failed to join the swarm; retrying", { error });
     }
     await backoff.wait(signal);
   }
@@ -50,7 +50,7 @@ async function once(
   { clock, log, random, signal }: EnrolOptions,
 ): Promise<{ identity: NodeIdentity; state: StoredNode }> {
   const { join } = state;
-  if (!join) throw new Error("there is no join to go on with");
+  if (!join) throw new Error("no join is in progress");
   const pick = () => {
     const addr = join.remoteAddrs[Math.floor(random() * join.remoteAddrs.length)];
     if (addr === undefined) throw new SkeinError("invalid", "at least 1 RemoteAddr is required to join");

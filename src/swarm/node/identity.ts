@@ -1,4 +1,4 @@
-/** This node's certificate, its key and the swarm's root: in memory, and on disk in step. */
+/** This node's certificate, key and root CA, synchronized between memory and disk. */
 import { X509Certificate } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { type NodeTLSInfo, NodeTLSInfoSchema } from "#proto/docker/swarmkit/types_pb.js";
@@ -25,7 +25,7 @@ export class NodeIdentity {
     return credentials && new NodeIdentity(stateDir, credentials);
   }
 
-  /** Keeps what a join brought. */
+  /** Stores the credentials obtained by a join. */
   static create(stateDir: string, rootPem: string, issued: IssuedCertificate): NodeIdentity {
     writeCredentials(stateDir, { rootPem, certPem: issued.certPem, keyPem: issued.keyPem });
     const { certPem, keyPem } = issued;
@@ -44,7 +44,7 @@ export class NodeIdentity {
     return this.#credentials.identity.ou === MANAGER_OU;
   }
 
-  /** Read once for each certificate: it is asked for often. */
+  /** Cached per certificate, because it is read often. */
   get validity(): { readonly notBefore: number; readonly notAfter: number } {
     if (this.#validity?.certPem !== this.certPem) {
       this.#validity = { certPem: this.certPem, ...validityOf(this.certPem) };
@@ -65,7 +65,7 @@ export class NodeIdentity {
     return this.#credentials.certPem;
   }
 
-  /** A renewed certificate; connections opened from now on use it. */
+  /** Installs a renewed certificate. New connections use it. */
   replaceCertificate({ certPem, keyPem }: IssuedCertificate): void {
     writeCredentials(this.#stateDir, { certPem, keyPem });
     this.#credentials = { ...this.#credentials, certPem, keyPem, identity: identityOf(certPem) };
@@ -82,12 +82,12 @@ export class NodeIdentity {
     return signRequest(csr, this.#credentials.keyPem);
   }
 
-  /** Takes a new root bundle only if this node's own certificate is good under it; says whether it changed. */
+  /** Installs a new root bundle if this node's certificate is valid under it. Returns whether the root changed. */
   replaceRoot(rootPem: string): boolean {
     if (rootPem === this.rootPem) return false;
     checkRoots(rootPem);
     const reason = verifyChain(this.certPem, rootPem);
-    if (reason) throw new Error(`the new root does not fit this node's certificate: ${reason}`);
+    if (reason) throw new Error(`the new root does not validate this node's certificate: ${reason}`);
     writeCredentials(this.#stateDir, { rootPem });
     this.#credentials = { ...this.#credentials, rootPem };
     return true;
@@ -97,7 +97,7 @@ export class NodeIdentity {
     return nodeConnection(addr, this.#credentials);
   }
 
-  /** Who signed this node's certificate: while the root is being rotated not yet the trusted root itself. */
+  /** The issuer of this node's certificate. During a root rotation it differs from the trusted root. */
   #issuerPem(): string {
     const [leafPem = "", ...intermediates] = splitPem(this.certPem);
     const leaf = new X509Certificate(leafPem);
@@ -108,8 +108,8 @@ export class NodeIdentity {
   }
 
   /**
-   * Of the leaf's issuer, not of the trusted root: while the root is rotated the two differ, and a Docker manager that is
-   * told of the root orders renewals for ever.
+   * Reports the leaf's issuer, not the trusted root. They differ during a rotation, and a Docker manager that is given
+   * the root orders renewals forever.
    */
   tlsInfo(): NodeTLSInfo {
     const { subject, publicKey } = issuerOf(this.#issuerPem());

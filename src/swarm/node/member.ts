@@ -1,6 +1,6 @@
 /**
- * What runs while this host is a member of a swarm: its certificate and the renewal of that, the agent, and on a
- * manager the manager.
+ * The components that run while this host is a swarm member: certificate renewal, the agent and, on a manager node, the
+ * manager.
  */
 import { join } from "node:path";
 import type { SessionMessage } from "#proto/docker/swarmkit/dispatcher_pb.js";
@@ -32,15 +32,15 @@ export interface MemberOptions {
   readonly selfSigned?: { readonly at: number; readonly notAfter: number } | undefined;
   /** Already started. */
   readonly manager?: Manager | undefined;
-  /** For a node that is promoted: starts a manager that asks `remotes` to take it in. */
+  /** Starts the manager of a promoted node, which joins through `remotes`. */
   startManager(remotes: () => readonly string[], signal: AbortSignal): Promise<Manager>;
-  /** This node became, or ceased to be, a manager: for the state on disk. */
+  /** Called when this node's role changes, so that it can be persisted. */
   onRole(manager: Manager | undefined): void;
   readonly executor: Executor;
   readonly clock: Clock;
   readonly log: Logger;
   readonly random: () => number;
-  /** The list of managers, or what else is shown of this node, changed. */
+  /** Called when the manager list or other visible state of this node changes. */
   onChange(): void;
 }
 
@@ -52,10 +52,10 @@ export class SwarmMember implements AsyncDisposable {
   #renewer: Renewer;
   #certificateState = IssuanceStatus_State.UNKNOWN;
   #manager: Manager | undefined;
-  /** What the managers say that this node is. */
+  /** This node's role according to the managers. */
   #role: NodeRole | undefined;
   #closing = new AbortController();
-  /** A change of the role under way; one at a time. */
+  /** Serializes role changes. */
   #changing: Promise<void> = Promise.resolve();
   /** Aborted when the node is demoted while its manager restarts. */
   #restart: AbortController | undefined;
@@ -89,7 +89,7 @@ export class SwarmMember implements AsyncDisposable {
         return { notAfter, notBefore: options.selfSigned?.notAfter === notAfter ? options.selfSigned.at : notBefore };
       },
       renew: (signal) => this.#renew(signal),
-      unsatisfied: () => this.#misplaced(),
+      unsatisfied: () => this.#hasWrongRole(),
       clock,
       log,
       random,
@@ -106,9 +106,9 @@ export class SwarmMember implements AsyncDisposable {
     this.#renewer.start();
   }
 
-  /** Ends this host's part; its tasks go on. */
+  /** Stops all components. The tasks keep running. */
   async close(): Promise<void> {
-    this.#closing.abort(new Error("the node stops"));
+    this.#closing.abort(new Error("the node is stopping"));
     await this.#renewer.close();
     await this.#changing;
     await this.agent.close();
@@ -126,11 +126,11 @@ export class SwarmMember implements AsyncDisposable {
         if (this.identity.replaceRoot(Buffer.from(message.RootCA).toString("utf8"))) {
           log.info("the swarm's root certificate changed");
           this.#manager?.reloadCertificate();
-          // The managers wait for every node to tell which root it trusts.
+          // The managers wait for every node to report which root it trusts.
           this.agent.restartSession();
         }
       } catch (error) {
-        log.error("a new root certificate is not taken", { error });
+        log.error("rejected the new root certificate", { error });
       }
     }
     if (message.node) this.#onNode(message.node);
@@ -143,40 +143,43 @@ export class SwarmMember implements AsyncDisposable {
 
   #onNode(node: Node): void {
     const state = node.certificate?.status?.state ?? IssuanceStatus_State.UNKNOWN;
-    const wanted = state === IssuanceStatus_State.ROTATE && this.#certificateState !== state;
+    const mustRotate = state === IssuanceStatus_State.ROTATE && this.#certificateState !== state;
     this.#certificateState = state;
-    if (wanted) this.#renewer.force();
-    const isToBe = node.role === NodeRole.MANAGER && node.spec?.desiredRole === NodeRole.MANAGER;
-    if (isToBe && this.#manager?.removed() && this.identity.isManager) {
+    if (mustRotate) this.#renewer.force();
+    const shouldBeManager = node.role === NodeRole.MANAGER && node.spec?.desiredRole === NodeRole.MANAGER;
+    if (shouldBeManager && this.#manager?.removed() && this.identity.isManager) {
       this.#changing = this.#changing.then(() => this.#rejoin());
     }
     if (node.role === this.#role) return;
     this.#role = node.role;
     if (node.role === NodeRole.WORKER) this.#restart?.abort(new Error("the node was demoted"));
-    if (this.#misplaced()) void this.#changeRole();
+    if (this.#hasWrongRole()) void this.#changeRole();
   }
 
-  /** The certificate is one of another role than the managers say. */
-  #misplaced(): boolean {
+  /** Whether the role in the certificate differs from the one that the managers report. */
+  #hasWrongRole(): boolean {
     return this.#role !== undefined && (this.#role === NodeRole.MANAGER) !== this.identity.isManager;
   }
 
   async #changeRole(): Promise<void> {
     const { log } = this.#options;
     if (this.#role === NodeRole.WORKER) {
-      log.info("this node is demoted");
+      log.info("this node was demoted");
     } else if (await this.#managersAreDockers()) {
       log.error(
-        "this node was promoted, but the swarm is managed by Docker, whose managers keep their state otherwise",
+        "this node was promoted, but the swarm is managed by Docker, whose managers store their state differently",
       );
       return;
     } else {
-      log.info("this node is promoted");
+      log.info("this node was promoted");
     }
     this.#renewer.force();
   }
 
-  /** Tells the managers that this node leaves, so that they need not find out. Docker's do not know the call. */
+  /**
+   * Notifies the managers that this node is leaving, so that they need not wait for a timeout. Docker's managers do not
+   * implement the call.
+   */
   async sayGoodbye(timeoutMs: number): Promise<void> {
     const channel = this.#connect();
     try {
@@ -186,7 +189,7 @@ export class SwarmMember implements AsyncDisposable {
     }
   }
 
-  /** Asked before a certificate is renewed for nothing: a manager of Docker's does not know Skein's calls. */
+  /** Detects Docker's managers, which do not implement Skein's calls, to avoid a useless certificate renewal. */
   async #managersAreDockers(): Promise<boolean> {
     const channel = this.#connect();
     try {
@@ -230,11 +233,11 @@ export class SwarmMember implements AsyncDisposable {
     }
   }
 
-  /** Starts or ends the manager, as the certificate says. The tasks go on. */
+  /** Starts or stops the manager to match the certificate's role. The tasks keep running. */
   async #followCertificate(): Promise<void> {
     const { log, onRole } = this.#options;
     if (!this.identity.isManager) {
-      await this.#endManager();
+      await this.#stopManager();
       onRole(undefined);
       log.info("this node is a worker now");
     } else if (!this.#manager) {
@@ -248,13 +251,13 @@ export class SwarmMember implements AsyncDisposable {
   }
 
   /**
-   * Demoted and promoted again before this node heard of the first: its certificate is right all the time, but the others
-   * have removed its member, and will take in a new one.
+   * Handles a node that was demoted and promoted again before it saw the demotion. Its certificate is still right, but
+   * the others have removed its etcd member, so it must join with a new one.
    */
   async #rejoin(): Promise<void> {
     if (!this.#manager?.removed() || !this.identity.isManager) return;
-    this.#options.log.info("this node was demoted and is promoted again");
-    await this.#endManager();
+    this.#options.log.info("this node was demoted and promoted again");
+    await this.#stopManager();
     await this.#followCertificate();
     if (!this.#manager) this.#options.onRole(undefined);
   }
@@ -271,7 +274,7 @@ export class SwarmMember implements AsyncDisposable {
     this.agent.restartSession();
   }
 
-  async #endManager(): Promise<void> {
+  async #stopManager(): Promise<void> {
     const { stateDir } = this.#options;
     const last = this.#manager;
     this.#manager = undefined;
@@ -293,12 +296,12 @@ export class SwarmMember implements AsyncDisposable {
       restartIfNeeded();
       if (removed || this.#manager !== manager || !manager.removed()) return;
       removed = true;
-      // Another manager tells first of all what this node is to be now.
+      // Reconnect, so that another manager reports this node's new role.
       this.agent.restartSession();
     });
   }
 
-  /** Tries until it is one, or is to be one no more. */
+  /** Retries with backoff until the manager starts or the node is demoted. */
   async #startManager(signal: AbortSignal): Promise<Manager | undefined> {
     const { clock, log, startManager } = this.#options;
     const own = this.identity.nodeId;
@@ -308,7 +311,7 @@ export class SwarmMember implements AsyncDisposable {
       try {
         return await startManager(remotes, signal);
       } catch (error) {
-        log.error("the manager of this node could not be started; it is tried again", { error });
+        log.error("failed to start this node's manager; retrying", { error });
         await backoff.wait(signal).catch(() => {});
       }
     }

@@ -21,10 +21,10 @@ import { type ManagerParts, type ManagerStart, signOwnCertificate, startOwnManag
 import { inactive, localNode, type Phase } from "./phase.ts";
 import { clearState, type StoredNode, writeState } from "./state-file.ts";
 
-/** Removing the tasks of a node that leaves takes no longer than this. */
+/** The timeout for removing the tasks of a leaving node. */
 export const LEAVE_MS = 30_000;
-/** Looks at the clock so often while this node's certificate is over by it. */
-const CLOCK_LOOK_MS = 2_000;
+/** How often the clock is checked while the certificate appears to be expired. */
+const CLOCK_POLL_INTERVAL_MS = 2_000;
 /** A member checks this often that its host still has its address, and a manager that its certificate has not expired. */
 const CHECK_MS = 3_000;
 const SELF_RENEWAL_RETRY_MS = 30_000;
@@ -71,7 +71,7 @@ export class Membership {
     return this.#changes.on(listener);
   }
 
-  /** In a state that only the operator can end. */
+  /** Whether the node is in a state that needs an operator's action. */
   needsRepair(): boolean {
     const phase = this.phase;
     if (phase.kind === "locked") return false;
@@ -91,7 +91,7 @@ export class Membership {
       });
     }
     this.expired = identity.expired(clock.now());
-    if (!this.expired) return this.#comeBack(identity, this.state ?? state);
+    if (!this.expired) return this.#startWithRetries(identity, this.state ?? state);
     const { message } = failure ? messages.selfRenewalFailed(messageOf(failure)) : messages.certificatesExpired();
     log.error(message);
     this.set({ kind: "inactive", error: message });
@@ -110,11 +110,14 @@ export class Membership {
     });
   }
 
-  /** A host without a real-time clock may start at a wrong date. Resumes when that is corrected, or at `retryAt` (steady). */
+  /**
+   * A host without a real-time clock may boot with a wrong date. Resumes when it is corrected, or at `retryAt`
+   * (monotonic).
+   */
   #watchClock(identity: NodeIdentity, retryAt: number): void {
     const { clock } = this.#options;
     const phase = this.phase;
-    this.#stopWatching = clock.every(CLOCK_LOOK_MS, () => {
+    this.#stopWatching = clock.every(CLOCK_POLL_INTERVAL_MS, () => {
       if (identity.expired(clock.now()) && clock.steady() < retryAt) return;
       this.#stopWatching();
       void this.#restart(phase, identity);
@@ -125,14 +128,14 @@ export class Membership {
   async stop(): Promise<void> {
     const phase = this.phase;
     if (phase.kind === "pending") {
-      phase.abort.abort(new Error("the node stops"));
+      phase.abort.abort(new Error("the node is stopping"));
       await phase.done.catch(() => {});
     }
     this.#stopWatching();
     if (this.phase.kind === "member") await this.phase.member.close();
   }
 
-  /** Does nothing if `phase` is over by the time it is this call's turn. */
+  /** Does nothing if the phase has changed by the time the mutex is acquired. */
   #restart(phase: Phase, identity: NodeIdentity): Promise<void> {
     return this.mutex
       .run(async () => {
@@ -192,7 +195,7 @@ export class Membership {
     this.#stopWatching();
     this.keep({ ...state, duplicate: reason });
     if (member) {
-      await limited(clock, LEAVE_MS, member.agent.removeTasks(), () => log.warn("some tasks are not removed in time"));
+      await limited(clock, LEAVE_MS, member.agent.removeTasks(), () => log.warn("timed out removing tasks"));
       await member.close();
     }
     await executor.left?.().catch((error) => log.error("failed to remove the tasks of a duplicate node", { error }));
@@ -207,10 +210,10 @@ export class Membership {
   }
 
   /**
-   * Becomes a member again, after a restart or after its manager failed. What hinders that may pass (a port in use,
-   * a store without quorum): the first attempt is waited for, the others go on in the background.
+   * Starts the member after a daemon restart or a manager failure. Errors may be transient (a port in use, no quorum),
+   * so the first attempt is awaited and retries continue in the background.
    */
-  async #comeBack(identity: NodeIdentity, state: StoredNode): Promise<void> {
+  async #startWithRetries(identity: NodeIdentity, state: StoredNode): Promise<void> {
     const { clock, log } = this.#options;
     const abort = new AbortController();
     const phase: Phase & { kind: "pending" } = { kind: "pending", abort, error: "", done: Promise.resolve() };
@@ -225,7 +228,7 @@ export class Membership {
         else await this.startMember(identity, current, { restored: true, signal: abort.signal });
         return true;
       } catch (error) {
-        log.error("this node could not take up its part in the swarm", { error });
+        log.error("failed to resume swarm membership; retrying", { error });
         phase.error = messageOf(error);
         if (!abort.signal.aborted) this.set(phase);
         return false;
@@ -242,7 +245,7 @@ export class Membership {
     phase.done.catch(() => {});
   }
 
-  /** The manager of this node cannot serve any more: begins again from what is on disk. */
+  /** Restarts the member from the state on disk after its manager has failed. */
   #onManagerFailed(member: SwarmMember, error: unknown): Promise<void> {
     this.#options.log.error("the manager on this node failed", { error });
     return this.mutex.run(async () => {
@@ -310,7 +313,7 @@ export class Membership {
     });
   }
 
-  /** The node was promoted or demoted, and is a manager or not from now on. */
+  /** Persists a promotion or demotion. */
   #onRole(member: SwarmMember, manager: Manager | undefined): void {
     if (this.phase.kind !== "member" || this.phase.member !== member || !this.state) return;
     this.keep({ ...this.state, manager: manager !== undefined });
@@ -328,17 +331,17 @@ export class Membership {
     this.#changes.emit(this.local());
   }
 
-  /** A full disk does not end a session: what is new is written with the next change. */
+  /** Persists the state. A full disk must not close the session, so a failed write is retried with the next change. */
   keep(state: StoredNode): void {
     this.state = state;
     try {
       writeState(this.#options.stateDir, state);
     } catch (error) {
-      this.#options.log.warn("this host's place in the swarm is not on disk", { error });
+      this.#options.log.warn("failed to persist the swarm membership state", { error });
     }
   }
 
-  /** Ends the membership and forgets it. */
+  /** Stops the member and deletes its state. */
   async abandon(): Promise<void> {
     const phase = this.phase;
     if (phase.kind === "member") await phase.member.close();
@@ -347,7 +350,7 @@ export class Membership {
     try {
       clearState(stateDir);
     } catch (error) {
-      log.error("this host left its swarm; some of its files there could not be removed, and mean nothing", { error });
+      log.error("left the swarm, but failed to remove some state files; they are ignored", { error });
     }
     forgetUnlockKey(stateDir);
     this.state = undefined;
@@ -355,17 +358,20 @@ export class Membership {
     this.address.reset();
     await executor
       .left?.()
-      .catch((error) =>
-        log.error("this host left its swarm, and some of its networks or containers could not be removed", { error }),
-      );
+      .catch((error) => log.error("left the swarm, but failed to remove some networks or containers", { error }));
     this.set(inactive);
   }
 }
 
-/** Waits for `promise` no longer than `ms`, then does what `late` says. */
-export async function limited(clock: Clock, ms: number, promise: Promise<unknown>, late: () => void): Promise<void> {
+/** Waits up to `ms` for `promise`, and calls `onTimeout` if it has not settled. */
+export async function limited(
+  clock: Clock,
+  ms: number,
+  promise: Promise<unknown>,
+  onTimeout: () => void,
+): Promise<void> {
   const done = new AbortController();
-  const timer = sleep(clock, ms, done.signal).then(late);
+  const timer = sleep(clock, ms, done.signal).then(onTimeout);
   timer.catch(() => {});
   await Promise.race([promise, timer]).finally(() => done.abort());
 }

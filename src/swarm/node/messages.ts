@@ -1,4 +1,7 @@
-/** What a node's state does not allow, in Docker's words where it has the same state. (moby: daemon/cluster/errors.go, swarm.go) */
+/**
+ * Errors for operations that the node's state does not allow. They use Docker's texts where Docker has the same state.
+ * (moby: daemon/cluster/errors.go, swarm.go)
+ */
 import { conflict, SkeinError, unavailable } from "../../base/errors.ts";
 
 export const alreadyInSwarm = () =>
@@ -66,7 +69,7 @@ export const locked = () =>
 export const leavingLocked = () =>
   unavailable("Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.");
 
-/** Why a manager does not leave without --force. `managers` counts those reachable and not, itself included. */
+/** The error for a manager that tries to leave without --force. The counts in `managers` include this manager. */
 export function leavingManager(managers: { reachable: number; unreachable: number } | undefined): SkeinError {
   let text = "You are attempting to leave the swarm on a node that is participating as a manager. ";
   if (!managers) {

@@ -1,6 +1,4 @@
-/**
- * This host's part in a swarm: none, joining, or member. Start reading here.
- */
+/** This host's swarm membership (inactive, joining or member) and the commands that change it. Start reading here. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type Clock, systemClock } from "../../base/time/clock.ts";
 import { messageOf, SkeinError, unavailable } from "../../base/errors.ts";
@@ -24,15 +22,15 @@ import { clearState, readState, type StoredNode, writeState } from "./state-file
 
 /** How long `init` and `join` wait for the first registration. */
 const REGISTRATION_MS = 20_000;
-/** And then for this host's networks. */
+/** How long they then wait for this host's networks. */
 const NETWORKS_MS = 10_000;
-/** A manager that leaves waits this long for the others to take it out of their number. */
+/** How long a leaving manager waits for the others to remove its etcd member. */
 const RESIGN_MS = 6_000;
-/** The managers need not hear that this node leaves. */
+/** The timeout of best-effort notifications to the managers when leaving. */
 const GOODBYE_MS = 1_000;
 
 export interface SwarmNodeOptions {
-  /** Everything that a membership leaves on disk; removed on leaving. */
+  /** Holds all membership state. It is deleted on leaving. */
   readonly stateDir: string;
   readonly executor: Executor;
   readonly log: Logger;
@@ -41,7 +39,7 @@ export interface SwarmNodeOptions {
   readonly random?: () => number;
   /** Default: Skein's own. */
   readonly managers?: ManagerFactory;
-  /** This host's address towards another; default: the kernel's choice of route. */
+  /** Returns the source address for reaching a remote host. Defaults to the kernel's route. */
   readonly sourceAddressTo?: (remote: HostPort) => Promise<string>;
   /** Without it the node's addresses never change. */
   readonly hostAddresses?: HostAddresses;
@@ -85,11 +83,11 @@ class HostNode implements SwarmNode {
         else membership.set({ kind: "inactive", error: "the node's certificate is missing" });
       } catch (error) {
         if (error instanceof Locked) {
-          log.warn("this manager is locked: it waits for its unlock key");
+          log.warn("this manager is locked; waiting for the unlock key");
           membership.set({ kind: "locked" });
           return;
         }
-        log.error("this node's part in the swarm could not be restored", { error });
+        log.error("failed to restore swarm membership", { error });
         membership.set({ kind: "inactive", error: messageOf(error) });
       }
     });
@@ -104,7 +102,7 @@ class HostNode implements SwarmNode {
         ? old.manager !== undefined
         : membership.state?.manager && !membership.expired && membership.needsRepair();
       const forced = request.forceNewCluster && isManager;
-      if (this.#isTaken() && !forced) throw messages.alreadyInSwarm();
+      if (this.#hasMembership() && !forced) throw messages.alreadyInSwarm();
       checkNewCluster(request.spec);
       const selfSigned = forced ? membership.state?.selfSigned : undefined;
       const state = { ...stateOfInit(request), ...(selfSigned && { selfSigned }) };
@@ -125,7 +123,7 @@ class HostNode implements SwarmNode {
         await this.#awaitNetworks();
         return member.identity.nodeId;
       } catch (error) {
-        // A swarm that could not be begun leaves nothing; one that was forced anew is not thrown away.
+        // A failed init leaves nothing behind, but a failed --force-new-cluster must not delete the existing data.
         if (!forced) await membership.abandon();
         throw error;
       }
@@ -134,11 +132,11 @@ class HostNode implements SwarmNode {
 
   async join(request: JoinRequest): Promise<void> {
     const { joined } = await this.#membership.mutex.run(async () => {
-      if (this.#isTaken()) return this.#rejoin(request);
+      if (this.#hasMembership()) return this.#rejoin(request);
       parseToken(request.joinToken);
       const state = await stateOfJoin(request, this.#options.sourceAddressTo);
       clearState(this.#options.stateDir);
-      // In an object: the join itself must not hold the mutex.
+      // Wrap the promise in an object, so that the mutex is not held during the join.
       return { joined: this.#startJoin(state, false) };
     });
     await limited(this.#options.clock, REGISTRATION_MS, joined, () => {
@@ -147,7 +145,7 @@ class HostNode implements SwarmNode {
     await this.#awaitNetworks();
   }
 
-  /** See `rejoin.ts`. Nothing changes until the named manager has proved to be of this swarm. */
+  /** See `rejoin.ts`. Nothing changes until the given manager has proved that it belongs to this swarm. */
   async #rejoin(request: JoinRequest): Promise<{ joined: Promise<void> }> {
     const membership = this.#membership;
     const { clock, log, stateDir } = this.#options;
@@ -161,14 +159,14 @@ class HostNode implements SwarmNode {
     const identity =
       membership.needsRepair() || isLost() ? (member?.identity ?? NodeIdentity.read(stateDir)) : undefined;
     if (!identity || !membership.state) throw messages.alreadyInSwarm();
-    const asked = await stateOfJoin(request, this.#options.sourceAddressTo);
-    const late = new AbortController();
-    const cancel = clock.after(REGISTRATION_MS, () => late.abort(unavailable("timed out waiting for the managers")));
-    const manager = { addr: asked.join?.remoteAddrs[0] ?? "", token: request.joinToken };
-    await readmit(identity, manager, { clock, log, signal: late.signal }).finally(cancel);
+    const requested = await stateOfJoin(request, this.#options.sourceAddressTo);
+    const timeout = new AbortController();
+    const cancel = clock.after(REGISTRATION_MS, () => timeout.abort(unavailable("timed out waiting for the managers")));
+    const manager = { addr: requested.join?.remoteAddrs[0] ?? "", token: request.joinToken };
+    await readmit(identity, manager, { clock, log, signal: timeout.signal }).finally(cancel);
     await membership.stop();
     await membership.followAddress(identity);
-    const state = followRole(stateDir, stateOfRejoin(membership.state, asked, membership.address.gone), identity);
+    const state = followRole(stateDir, stateOfRejoin(membership.state, requested, membership.address.gone), identity);
     membership.keep(state);
     await membership.resume(identity, state);
     const phase = membership.phase;
@@ -177,12 +175,14 @@ class HostNode implements SwarmNode {
     return { joined: Promise.race([registered, refused.then((reason) => Promise.reject(messages.duplicate(reason)))]) };
   }
 
-  /** A script's next command finds ingress and docker_gwbridge. The node is a member with or without them. */
+  /**
+   * Waits for ingress and docker_gwbridge, so that a script's next command finds them. The node is a member either way.
+   */
   async #awaitNetworks(): Promise<void> {
     if (this.#membership.phase.kind !== "member") return;
     const { clock, log } = this.#options;
     await limited(clock, NETWORKS_MS, this.#membership.phase.member.agent.hostConfigured(), () =>
-      log.warn("this host is in the swarm, and is still making its networks"),
+      log.warn("joined the swarm, but its networks are still being created"),
     );
   }
 
@@ -196,36 +196,36 @@ class HostNode implements SwarmNode {
       // Its copy of the swarm's state may be the only one.
       if (membership.state?.manager && !force && membership.needsRepair()) throw messages.leavingManager(undefined);
       if (phase.kind === "pending") {
-        phase.abort.abort(new Error("the node leaves the swarm"));
+        phase.abort.abort(new Error("the node is leaving the swarm"));
         await phase.done.catch(() => {});
       }
       if (phase.kind === "member") {
         const { manager } = phase.member;
         if (manager && !force) throw messages.leavingManager(manager.refusal() ? undefined : managerCounts(manager));
         await limited(clock, GOODBYE_MS, phase.member.agent.detachNetworks(), () =>
-          log.warn("addresses of containers are not given back in time: they are free when this node is removed"),
+          log.warn("timed out releasing container addresses; they are freed when this node is removed"),
         );
-        // The others go on without this one, instead of counting on it.
+        // Leave the etcd cluster, so that the others' quorum no longer depends on this manager.
         await manager
           ?.resign(RESIGN_MS)
-          .catch((error) => log.warn("leaving without the other managers' consent", { error }));
-        await limited(clock, LEAVE_MS, phase.member.agent.removeTasks(), () =>
-          log.warn("some tasks are not removed in time"),
-        );
-        await phase.member.sayGoodbye(GOODBYE_MS).catch((error) => log.debug("leaving without a word", { error }));
+          .catch((error) => log.warn("failed to leave the etcd cluster; leaving the swarm anyway", { error }));
+        await limited(clock, LEAVE_MS, phase.member.agent.removeTasks(), () => log.warn("timed out removing tasks"));
+        await phase.member
+          .sayGoodbye(GOODBYE_MS)
+          .catch((error) => log.debug("failed to notify the managers of leaving", { error }));
       }
       await membership.abandon();
     });
   }
 
   async powerOff(): Promise<void> {
-    // Not in turn: a manager that looks for its quorum may take for ever, and has no tasks to stop.
+    // Skip the mutex: a manager that waits for a quorum may hold it forever, and has no tasks to stop.
     if (this.#membership.phase.kind !== "member") return;
     const { member } = this.#membership.phase;
     await member.agent.stopTasks();
     await member
       .sayGoodbye(GOODBYE_MS)
-      .catch((error) => this.#options.log.debug("going down without a word", { error }));
+      .catch((error) => this.#options.log.debug("failed to notify the managers of the shutdown", { error }));
   }
 
   unlock(key: string): Promise<void> {
@@ -267,14 +267,14 @@ class HostNode implements SwarmNode {
   }
 
   async detachNetwork(attachmentId: string): Promise<void> {
-    // A node that left has nothing to give back.
+    // A node that has left has no addresses to release.
     if (this.#membership.phase.kind === "member") await this.#membership.phase.member.agent.detachNetwork(attachmentId);
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     const phase = this.#membership.phase;
     if (phase.kind === "pending") {
-      phase.abort.abort(new Error("the daemon stops"));
+      phase.abort.abort(new Error("the daemon is stopping"));
       await phase.done.catch(() => {});
     }
     await this.#membership.mutex.run(async () => {
@@ -284,8 +284,8 @@ class HostNode implements SwarmNode {
     });
   }
 
-  /** In a swarm, or in one that cannot be taken up: what is on disk of it may be all that there is. */
-  #isTaken(): boolean {
+  /** Whether the host has membership state, even if it cannot be restored: that state may be the only copy. */
+  #hasMembership(): boolean {
     return this.#membership.phase.kind !== "inactive" || this.#membership.phase.error !== "";
   }
 
@@ -295,10 +295,10 @@ class HostNode implements SwarmNode {
   }
 
   /**
-   * Joins in the background; the promise is for whoever waits. A failure before anybody was told to wait in the
-   * background undoes the join, as dockerd does; later ones are tried again.
+   * Joins in the background and returns a promise for the result. As in dockerd, a failure while the user is still
+   * waiting undoes the join; later failures are retried.
    */
-  #startJoin(state: StoredNode, patient: boolean): Promise<void> {
+  #startJoin(state: StoredNode, retryFromStart: boolean): Promise<void> {
     const { clock, log, random, stateDir } = this.#options;
     const abort = new AbortController();
     const phase: Phase & { kind: "pending" } = { kind: "pending", abort, error: "", done: Promise.resolve() };
@@ -310,7 +310,7 @@ class HostNode implements SwarmNode {
         log,
         random,
         signal: abort.signal,
-        giveUp: () => !patient && clock.steady() - began < REGISTRATION_MS,
+        giveUp: () => !retryFromStart && clock.steady() - began < REGISTRATION_MS,
         onFailure: (error) => {
           phase.error = messageOf(error);
           if (this.#membership.phase === phase) this.#membership.set(phase);
@@ -324,7 +324,7 @@ class HostNode implements SwarmNode {
       (member) => member.agent.registered,
       async (error) => {
         if (!abort.signal.aborted) {
-          log.warn("joining the swarm failed", { error });
+          log.warn("failed to join the swarm", { error });
           await this.#membership.abandon();
         }
         throw error;

@@ -1,4 +1,4 @@
-/** The manager on this host: where it comes from, how it is started, what is told of it and the others. */
+/** Loads and starts this host's manager. */
 import { RaftMemberStatus_Reachability } from "#proto/docker/swarmkit/types_pb.js";
 import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
@@ -7,13 +7,13 @@ import type { BootstrapCluster, Manager, StartManager } from "../manager/types.t
 import type { Executor, InitRequest } from "../types.ts";
 import type { StoredNode } from "./state-file.ts";
 
-/** Where managers come from. */
+/** The functions that create a manager. */
 export interface ManagerFactory {
   readonly bootstrapCluster: BootstrapCluster;
   readonly startManager: StartManager;
 }
 
-/** Loaded when needed: workers do without. */
+/** Loaded lazily, since workers do not need the manager's code. */
 export const ownManagers: ManagerFactory = {
   bootstrapCluster: async (...given) => (await import("../manager/manager.ts")).bootstrapCluster(...given),
   startManager: async (options) => (await import("../manager/manager.ts")).startManager(options),
@@ -23,7 +23,7 @@ export const ownManagers: ManagerFactory = {
 export const signOwnCertificate = async (options: SelfRenewalOptions): Promise<string | undefined> =>
   (await import("../manager/self-renewal.ts")).signOwnCertificate(options);
 
-/** Of what a manager on this host is made. */
+/** The dependencies of this host's manager. */
 export interface ManagerParts {
   readonly stateDir: string;
   readonly managers: ManagerFactory;
@@ -33,9 +33,9 @@ export interface ManagerParts {
 }
 
 export interface ManagerStart {
-  /** Of the user who begins a swarm, or begins it anew. */
+  /** Set for `swarm init`, with or without --force-new-cluster. */
   readonly init?: InitRequest | undefined;
-  /** Managers to ask, "host:port". */
+  /** The managers to join through, as "host:port". */
   readonly remotes: () => readonly string[];
   readonly signal?: AbortSignal | undefined;
 }
@@ -54,7 +54,7 @@ export function startOwnManager(
   });
 }
 
-/** Managers that answer and that do not; undefined when this one cannot tell. */
+/** The numbers of reachable and unreachable managers; undefined if the store cannot be read. */
 export function managerCounts({ control }: Manager): { reachable: number; unreachable: number } | undefined {
   try {
     const managers = control.nodes().flatMap((node) => node.managerStatus ?? []);

@@ -1,4 +1,4 @@
-/** Where this host stands, and how that is shown. */
+/** The phases of this host's membership, and the status reported for each. */
 import { messageOf } from "../../base/errors.ts";
 import { hostOfAddress } from "../../base/net/host-port.ts";
 import type { LocalNode } from "../types.ts";
@@ -6,17 +6,19 @@ import type { SwarmMember } from "./member.ts";
 import * as messages from "./messages.ts";
 import type { StoredNode } from "./state-file.ts";
 
-/** What Docker's nodes use when the cluster does not say. */
+/** Docker's default when the cluster sets no port. */
 const DEFAULT_DATA_PATH_PORT = 4789;
 
 export type Phase =
-  /** In no swarm; or, with an error, in one that cannot be taken up. */
+  /** Not in a swarm or, with an error, in one that cannot be restored. */
   | { readonly kind: "inactive"; readonly error: string }
-  /** A manager whose keys are encrypted, until somebody brings the unlock key. */
+  /** A manager whose keys are encrypted, waiting for the unlock key. */
   | { readonly kind: "locked" }
-  /** A join, or a restart, under way in the background. */
+  /** A join or restart is running in the background. */
   | { readonly kind: "pending"; readonly abort: AbortController; error: string; done: Promise<void> }
-  /** `settled`: was registered with a manager at least once; from then on it is active, managers or not. */
+  /**
+   * `settled` is set after the first registration. From then on the node is active, even without a reachable manager.
+   */
   | { readonly kind: "member"; readonly member: SwarmMember; settled: boolean };
 
 export const inactive: Phase = { kind: "inactive", error: "" };
@@ -56,7 +58,7 @@ function stateOf(phase: Phase): LocalNode["state"] {
 function errorOf(phase: Phase, nowMs: number): string {
   if (phase.kind === "locked") return messages.locked().message;
   if (phase.kind !== "member") return phase.error;
-  // Nobody talks to it any more, and what it hears says only that connections fail.
+  // Check this first: an expired certificate otherwise shows up only as connection failures.
   if (phase.member.identity.expired(nowMs)) return messages.certificatesExpired().message;
   const trouble = phase.member.manager?.trouble?.();
   if (trouble) return trouble.message;

@@ -57,27 +57,27 @@ export async function readmit(
 }
 
 /**
- * The state to continue with. `asked` is what a first join would store; addresses that the request does not name stay as
+ * The state to continue with. `requested` is what a first join would store. Addresses that the request omits stay as
  * they are, unless they are `gone`.
  */
-export function stateOfRejoin(state: StoredNode, asked: StoredNode, gone: readonly string[]): StoredNode {
+export function stateOfRejoin(state: StoredNode, requested: StoredNode, gone: readonly string[]): StoredNode {
   const isGone = (addr: string) => addr !== "" && gone.includes(parseHostPort(addr).host);
-  const keepsAddress = asked.autoAddress && !isGone(state.advertiseAddr);
+  const keepsAddress = requested.autoAddress && !isGone(state.advertiseAddr);
   const { duplicate: _duplicate, previousAddr: _previous, localAddrs: _local, ...rest } = state;
-  const given = asked.join?.remoteAddrs ?? [];
+  const given = requested.join?.remoteAddrs ?? [];
   const known = state.remotes.filter(({ addr }) => !given.includes(addr));
   const listen = parseHostPort(state.listenAddr);
-  const advertiseAddr = asked.autoAddress
-    ? formatHostPort({ ...parseHostPort(state.advertiseAddr), host: parseHostPort(asked.advertiseAddr).host })
-    : asked.advertiseAddr;
-  const listenAddr = asked.autoAddress
-    ? formatHostPort({ ...listen, host: parseHostPort(asked.listenAddr).host })
-    : asked.listenAddr;
+  const advertiseAddr = requested.autoAddress
+    ? formatHostPort({ ...parseHostPort(state.advertiseAddr), host: parseHostPort(requested.advertiseAddr).host })
+    : requested.advertiseAddr;
+  const listenAddr = requested.autoAddress
+    ? formatHostPort({ ...listen, host: parseHostPort(requested.listenAddr).host })
+    : requested.listenAddr;
   return {
     ...rest,
-    ...(!keepsAddress && { advertiseAddr, listenAddr, autoAddress: asked.autoAddress ?? false }),
+    ...(!keepsAddress && { advertiseAddr, listenAddr, autoAddress: requested.autoAddress ?? false }),
     ...(keepsAddress && isGone(state.listenAddr) && { listenAddr }),
-    dataPathAddr: asked.dataPathAddr || (isGone(state.dataPathAddr) ? "" : state.dataPathAddr),
+    dataPathAddr: requested.dataPathAddr || (isGone(state.dataPathAddr) ? "" : state.dataPathAddr),
     remotes: [
       ...given.map((addr) => state.remotes.find((peer) => peer.addr === addr) ?? { nodeId: "", addr }),
       ...known,

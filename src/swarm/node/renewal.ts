@@ -1,4 +1,4 @@
-/** Renews the node's certificate well before it ends, and at once when asked. (SwarmKit: ca/renewer.go) */
+/** Renews the node's certificate well before it expires, or on demand. (SwarmKit: ca/renewer.go) */
 import { type Clock, sleep } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
 import { backoffDelay } from "../../base/time/backoff.ts";
@@ -6,10 +6,10 @@ import { READMISSION } from "./messages.ts";
 
 const MINUTE_MS = 60_000;
 /**
- * Time is looked at so often, at a hundredth of what is to wait: timers stand still while a machine sleeps, and the clock
- * may be set.
+ * Bounds for polling the wall clock at 1% of the remaining time. Timers pause while a machine sleeps, and the clock may
+ * be stepped.
  */
-const lookMs = { least: MINUTE_MS / 2, most: 60 * MINUTE_MS };
+const pollIntervalMs = { least: MINUTE_MS / 2, most: 60 * MINUTE_MS };
 const FORCED_DELAY_MS = 500;
 const retryMs = { base: 5_000, max: 60 * MINUTE_MS };
 
@@ -21,18 +21,18 @@ export function renewalTime(validity: { notBefore: number; notAfter: number }, r
   return validity.notBefore + (from + Math.floor(random() * Math.max(1, to - from))) * MINUTE_MS;
 }
 
-/** How long to wait after the n-th failure (0, 1, …): random below a limit that doubles. */
+/** The delay after the n-th failure (0, 1, …): exponential backoff with full jitter. */
 export function retryDelay(failures: number, random: () => number): number {
   const limit = retryMs.base + backoffDelay({ firstMs: retryMs.base, maxMs: retryMs.max - retryMs.base }, failures);
   return random() * limit;
 }
 
 export interface RenewerOptions {
-  /** Life of the present certificate. */
+  /** The validity period of the current certificate. */
   validity(): { notBefore: number; notAfter: number };
   /** Gets and installs a new certificate. */
   renew(signal: AbortSignal): Promise<void>;
-  /** Whether a new certificate is still wanted after one came, e.g. one of another role. */
+  /** Whether another renewal is needed after a successful one, for example because the role is still wrong. */
   unsatisfied(): boolean;
   readonly clock: Clock;
   readonly log: Logger;
@@ -41,10 +41,10 @@ export interface RenewerOptions {
 
 export class Renewer {
   #options: RenewerOptions;
-  /** When the certificate is to be renewed for its age, milliseconds since the epoch. */
+  /** The scheduled renewal time, in milliseconds since the epoch. */
   #due: number;
-  /** When to renew it anyway, because somebody wants it or the last try failed: steady milliseconds. */
-  #wanted = Number.POSITIVE_INFINITY;
+  /** The monotonic time of a forced renewal or a retry. */
+  #forcedAt = Number.POSITIVE_INFINITY;
   #wake = new AbortController();
   #closing = new AbortController();
   #loop: Promise<void> | undefined;
@@ -58,13 +58,16 @@ export class Renewer {
     this.#loop = this.#run();
   }
 
-  /** Renews soon, whatever the age of the certificate. */
+  /** Renews soon, regardless of the certificate's age. */
   force(): void {
-    this.#wanted = Math.min(this.#wanted, this.#options.clock.steady() + FORCED_DELAY_MS);
+    this.#forcedAt = Math.min(this.#forcedAt, this.#options.clock.steady() + FORCED_DELAY_MS);
     this.#wake.abort();
   }
 
-  /** A fresh certificate that by this host's clock is old already would be renewed without a pause for ever. */
+  /**
+   * Schedules the next renewal. A new certificate that already looks old by this host's clock must not cause a renewal
+   * loop.
+   */
   #plan(): void {
     const { clock, random, validity } = this.#options;
     const due = renewalTime(validity(), random);
@@ -73,11 +76,11 @@ export class Renewer {
       return;
     }
     const pause = Math.max(MINUTE_MS, (validity().notAfter - clock.now()) / 2);
-    this.#wanted = Math.min(this.#wanted, clock.steady() + pause);
+    this.#forcedAt = Math.min(this.#forcedAt, clock.steady() + pause);
   }
 
   async close(): Promise<void> {
-    this.#closing.abort(new Error("the node stops"));
+    this.#closing.abort(new Error("the node is stopping"));
     await this.#loop;
   }
 
@@ -86,27 +89,27 @@ export class Renewer {
     const { signal } = this.#closing;
     let failures = 0;
     while (!signal.aborted) {
-      const wait = Math.min(this.#due - clock.now(), this.#wanted - clock.steady());
+      const wait = Math.min(this.#due - clock.now(), this.#forcedAt - clock.steady());
       if (wait > 0) {
         this.#wake = new AbortController();
-        const look = Math.min(Math.max(wait / 100, lookMs.least), lookMs.most);
-        await sleep(clock, Math.min(wait, look), AbortSignal.any([signal, this.#wake.signal])).catch(() => {});
+        const interval = Math.min(Math.max(wait / 100, pollIntervalMs.least), pollIntervalMs.most);
+        await sleep(clock, Math.min(wait, interval), AbortSignal.any([signal, this.#wake.signal])).catch(() => {});
         continue;
       }
-      // Whoever asks while a renewal is under way gets another one.
+      // Reset first, so that a `force` during this renewal triggers another one.
       this.#due = Number.POSITIVE_INFINITY;
-      this.#wanted = Number.POSITIVE_INFINITY;
+      this.#forcedAt = Number.POSITIVE_INFINITY;
       try {
         await renew(signal);
-        if (unsatisfied()) throw new Error("the managers did not yet issue the certificate that is wanted");
+        if (unsatisfied()) throw new Error("the managers have not issued a certificate for the new role yet");
         failures = 0;
         this.#plan();
       } catch (error) {
         if (signal.aborted) return;
-        this.#wanted = Math.min(this.#wanted, clock.steady() + retryDelay(failures++, random));
+        this.#forcedAt = Math.min(this.#forcedAt, clock.steady() + retryDelay(failures++, random));
         const { notAfter } = this.#options.validity();
         const until = new Date(notAfter).toISOString();
-        if (clock.now() <= notAfter) log.warn("renewing the certificate failed; it is tried again", { error, until });
+        if (clock.now() <= notAfter) log.warn("failed to renew the certificate; retrying", { error, until });
         else log.error(`this node's certificate has expired. ${READMISSION}`, { error, until });
       }
     }

@@ -1,4 +1,4 @@
-/** From what a user asked to what the node keeps of it. */
+/** Converts init and join requests to the node's stored state. */
 import type { ClusterSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { invalid, SkeinError } from "../../base/errors.ts";
 import { formatHostPort, type HostPort } from "../../base/net/host-port.ts";
@@ -9,11 +9,11 @@ import type { StoredNode } from "./state-file.ts";
 
 const ANY_HOST = "0.0.0.0";
 
-/** Any address is one of both families where others are told an IPv6 one. (Go listens so whenever it can.) */
+/** With an IPv6 advertised address, the wildcard listens on both families, as Go does whenever it can. */
 const listening = (listen: HostPort, advertised: HostPort): HostPort =>
   listen.host === ANY_HOST && advertised.host.includes(":") ? { ...listen, host: "::" } : listen;
 
-/** Throws what Docker says when it has made the swarm and cannot have it as it is to be; here nothing is made. */
+/** Validates the spec before anything is created. Docker returns the same error, but only after creating the swarm. */
 export function checkNewCluster(spec: ClusterSpec): void {
   try {
     checkCluster(spec);
@@ -36,7 +36,7 @@ export function stateOfInit(request: InitRequest): StoredNode {
   };
 }
 
-/** Without an address to advertise, it is the one that the kernel uses towards the manager. */
+/** The advertised address defaults to the source address of the route to the manager. */
 export async function stateOfJoin(
   request: JoinRequest,
   sourceAddressTo: (remote: HostPort) => Promise<string>,

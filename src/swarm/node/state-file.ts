@@ -1,4 +1,4 @@
-/** What a node keeps of its membership besides certificates and tasks: `<stateDir>/state.json`. */
+/** A node's persistent membership state, other than certificates and tasks: `<stateDir>/state.json`. */
 import { existsSync, readdirSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
@@ -7,11 +7,11 @@ import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import { parseDocument } from "../../base/storage/storage-versions.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 
-/** What a later version keeps beside these is written back as it came. */
+/** Unknown fields from later versions are preserved. */
 const schema = z.looseObject({
-  /** "ip:port" on which the manager listens, or would. */
+  /** The "ip:port" on which the manager listens, or would after a promotion. */
   listenAddr: z.string(),
-  /** "host:port" told to others. */
+  /** The advertised "host:port". */
   advertiseAddr: z.string(),
   /** "" = as advertiseAddr. */
   dataPathAddr: z.string(),
@@ -23,13 +23,16 @@ const schema = z.looseObject({
   previousAddr: z.string().optional(),
   /** Another host has this node's identity: the refusal's text. */
   duplicate: z.string().optional(),
-  /** When this manager signed its own certificate that ends at `notAfter`; its validity starts long before. Wall milliseconds. */
+  /**
+   * When this manager signed its own certificate that expires at `notAfter`; its validity starts much earlier.
+   * Milliseconds since the epoch.
+   */
   selfSigned: z.object({ at: z.number(), notAfter: z.number() }).optional(),
-  /** Whether this host runs a manager. A promoted node's certificate says so before it is true. */
+  /** Whether this host runs a manager. A promoted node gets its manager certificate before this is set. */
   manager: z.boolean(),
-  /** Managers to come back to. */
+  /** The managers to reconnect to. */
   remotes: z.array(z.object({ nodeId: z.string(), addr: z.string() })),
-  /** A join that has not yet led to a certificate; gone as soon as it has. */
+  /** A join in progress. It is removed once the certificate is issued. */
   join: z.object({ remoteAddrs: z.array(z.string()), token: z.string(), availability: z.number() }).optional(),
 });
 
@@ -37,7 +40,7 @@ export type StoredNode = z.infer<typeof schema>;
 
 const path = (stateDir: string) => join(stateDir, "state.json");
 
-/** Undefined when this host is in no swarm. Throws when the file cannot be understood. */
+/** Undefined if this host is not in a swarm. Throws if the file cannot be parsed. */
 export function readState(stateDir: string): StoredNode | undefined {
   const text = readFileIfAny(path(stateDir));
   return text === undefined ? undefined : schema.parse(parseDocument("membership", text));
@@ -47,16 +50,16 @@ export function writeState(stateDir: string, state: StoredNode): void {
   writeFileAtomic(path(stateDir), `${JSON.stringify(state, null, 2)}\n`);
 }
 
-/** Forgets everything that this host knew of its swarm. Throws when some of it cannot go; it means nothing any more. */
+/** Deletes all swarm state of this host. Throws if some files cannot be removed; they are ignored afterwards. */
 export function clearState(stateDir: string): void {
-  // The state file first: what is left of the rest without it means nothing.
+  // Remove the state file first, since the other files are ignored without it.
   removeTree(path(stateDir));
   if (!existsSync(stateDir)) return;
   for (const name of readdirSync(stateDir)) removeTree(join(stateDir, name));
   try {
     rmdirSync(stateDir);
   } catch (error) {
-    // It may be a disk of its own.
+    // The directory may be a mount point.
     if (errnoOf(error) !== "EBUSY") throw error;
   }
 }

@@ -1,24 +1,27 @@
-/** Where the store keeps its objects for good. etcd in production, memory in tests. */
+/** The interface to the store's durable storage: etcd in production, memory in tests. */
 import { SkeinError } from "../../base/errors.ts";
 import type { AnyObject, ObjectKind } from "./objects.ts";
 import type { Write } from "./transaction.ts";
 
-/** An object as the backend tells it; no object = removed at that revision. */
+/** An object as the backend reports it. No object means that it was removed at that revision. */
 export interface Entry {
   readonly kind: ObjectKind;
   readonly id: string;
   readonly revision: bigint;
-  /** Reads the object; called only for what is not known already. */
+  /** Decodes the object lazily; called only for versions that are not in memory yet. */
   readonly object: () => AnyObject | undefined;
 }
 
-/** `applied: false` = somebody else changed one of the objects first; the store catches up to `revision` and tries again. */
+/**
+ * `applied: false` means that another writer changed one of the objects first. The store catches up to `revision` and
+ * retries.
+ */
 export interface CommitResult {
   readonly applied: boolean;
   readonly revision: bigint;
 }
 
-/** More bytes than the backend takes in one commit. Nothing was written. */
+/** The commit exceeds the backend's size limit. Nothing was written. */
 export class TooLarge extends SkeinError {
   constructor() {
     super("invalid", "the change is too large for the swarm store");
@@ -36,17 +39,15 @@ export class OutcomeUnknown extends SkeinError {
 }
 
 /**
- * `revision`: up to here everything was told. `complete`: the entries are all there is, what is not among them is gone
- * (the history between was compacted away).
+ * All changes up to `revision` have been delivered. `complete` means that the entries are a full snapshot, because the
+ * history was compacted; objects that are not listed were removed.
  */
 export type OnEntries = (entries: Entry[], revision: bigint, complete: boolean) => void;
 
 export interface StoreBackend {
   load(): Promise<{ revision: bigint; entries: Entry[] }>;
-  /** All writes or none, on stable storage when it resolves. Throws `TooLarge`, `OutcomeUnknown`. */
+  /** Commits atomically, and resolves once the writes are durable. Throws `TooLarge` or `OutcomeUnknown`. */
   commit(writes: Write[]): Promise<CommitResult>;
-  /**
-   * Tells every change after `revision`, also our own, in order.
-   */
+  /** Delivers every change after `revision` in order, including this writer's own. */
   watch(revision: bigint, onEntries: OnEntries): () => void;
 }

@@ -1,6 +1,6 @@
 /**
- * The data keys that this manager knows, in memory and on its disk, and the values under them. A value carries the name of
- * its key; the first data key of a swarm, while there was no other, writes without a name.
+ * This manager's data keys, in memory and on disk, and the encryption of values with them. Each value is prefixed with
+ * its key's id, except while the swarm has only its first key.
  */
 import { createSecretKey, type KeyObject } from "node:crypto";
 import { unavailable } from "../../base/errors.ts";
@@ -18,16 +18,16 @@ import { bounded, isNeeded, type DataKeyring } from "./keyring.ts";
 
 interface Known {
   readonly key: DataKey;
-  /** As an object of OpenSSL: setting up a cipher from bytes costs more than the encryption. */
+  /** Cached, because setting up a cipher from raw bytes costs more than the encryption. */
   readonly cipher: KeyObject;
 }
 
 export interface DataKeysOptions {
-  /** Those on disk. */
+  /** The keys on disk. */
   readonly keys: readonly DataKey[];
-  /** Puts these on disk in their place; throws when that fails. */
+  /** Replaces the keys on disk. Throws on failure. */
   readonly save: (keys: readonly DataKey[]) => void;
-  /** The same from other managers, for the one with this name; rejects when nobody could ever tell. */
+  /** Requests keys from the other managers until one has this id. Rejects if no manager could have it. */
   readonly ask?: (id: string, signal: AbortSignal) => Promise<readonly DataKey[]>;
 }
 
@@ -42,10 +42,10 @@ export class DataKeys {
   constructor(options: DataKeysOptions) {
     this.#options = options;
     this.add(options.keys);
-    this.#saved = this.#names();
+    this.#saved = this.#ids();
   }
 
-  /** As the store says; undefined while there was only one key ever, or none. */
+  /** The keyring in the store; undefined until the first rotation. */
   get ring(): DataKeyring | undefined {
     return this.#ring;
   }
@@ -59,30 +59,30 @@ export class DataKeys {
     return [...this.#known.values()].map(({ key }) => key);
   }
 
-  /** Called when the ring is another one. */
+  /** Registers a listener for keyring changes. */
   onRing(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
-  /** Learns keys, in memory only: `save` puts them on disk. */
+  /** Adds keys in memory only; `save` persists them. */
   add(keys: readonly DataKey[]): void {
     for (const key of keys) {
       const id = keyId(key.key);
       if (!this.#known.has(id)) this.#known.set(id, { key, cipher: createSecretKey(key.key) });
     }
-    this.#keep(bounded(this.list, this.#ring));
+    this.#retain(bounded(this.list, this.#ring));
   }
 
-  /** Puts what is known on disk, when it is not there. */
+  /** Persists the keys if they have changed. */
   save(): void {
-    const names = this.#names();
+    const names = this.#ids();
     if (names === this.#saved) return;
     this.#options.save(this.list);
     this.#saved = names;
   }
 
-  /** Takes over what the store says; what is older than what is known already is not looked at. */
+  /** Applies the keyring from the store, unless a newer one is already known. */
   follow(ring: DataKeyring, revision: bigint): void {
     if (revision <= this.#revision) return;
     this.#ring = ring;
@@ -90,26 +90,26 @@ export class DataKeys {
     for (const listener of [...this.#listeners]) listener();
   }
 
-  /** Keys that nothing in the store's present state is encrypted under. */
+  /** The keys that no current value is encrypted with. */
   get unneeded(): DataKey[] {
     return this.list.filter((key) => !isNeeded(key, this.#ring));
   }
 
-  /** Forgets these, also on disk. */
+  /** Deletes these keys from memory and disk. */
   forget(keys: readonly DataKey[]): void {
-    this.#keep(this.list.filter((key) => !keys.includes(key)));
+    this.#retain(this.list.filter((key) => !keys.includes(key)));
     this.save();
   }
 
-  /** Asks the other managers for this key until it is known. */
+  /** Requests this key from the other managers unless it is known. */
   async fetch(id: string, signal: AbortSignal): Promise<void> {
     if (this.#known.has(id)) return;
     const { ask } = this.#options;
-    if (!ask) throw unavailable("the swarm store is encrypted, and its data key is not here");
+    if (!ask) throw unavailable("the swarm store is encrypted, and its data key is missing");
     this.add(await ask(id, signal));
   }
 
-  /** The name of the key without which this value cannot be read. */
+  /** The id of the key that this value needs, if that key is missing. */
   lacks(value: Uint8Array): string | undefined {
     const id = keyIdOf(value);
     return id === undefined || this.#known.has(id) ? undefined : id;
@@ -124,41 +124,41 @@ export class DataKeys {
     return first ? encryptAtRest(first.cipher, plain, context) : plain;
   }
 
-  /** Reads a value, whenever it is called: the key may be forgotten by then. */
+  /** Returns a function that decrypts the value. It captures the key, which may be deleted before it is called. */
   opener(value: Uint8Array, context: string): () => Uint8Array {
     const id = keyIdOf(value);
     if (id !== undefined) {
       const known = this.#known.get(id);
       return () => {
-        if (!known) throw unavailable("the swarm store is encrypted, and its data key is not here");
+        if (!known) throw unavailable("the swarm store is encrypted, and its data key is missing");
         return decryptWithKeyId(known.cipher, value, context);
       };
     }
     if (!isEncrypted(value)) return () => value;
     const first = this.#first();
     return () => {
-      if (!first) throw unavailable("the swarm store is encrypted, and its data key is not here");
+      if (!first) throw unavailable("the swarm store is encrypted, and its data key is missing");
       return decryptAtRest(first.cipher, value, context);
     };
   }
 
-  /** The one that needs no name. */
+  /** The first-generation key, whose values have no key id. */
   #first(): Known | undefined {
     return [...this.#known.values()].find(({ key }) => key.generation === 0);
   }
 
   #cipher(id: string): KeyObject {
     const known = this.#known.get(id);
-    if (!known) throw unavailable("the swarm store's data key is not here yet");
+    if (!known) throw unavailable("the swarm store's data key is not available yet");
     return known.cipher;
   }
 
-  #keep(keys: readonly DataKey[]): void {
+  #retain(keys: readonly DataKey[]): void {
     const ids = new Set(keys.map(({ key }) => keyId(key)));
     for (const id of this.#known.keys()) if (!ids.has(id)) this.#known.delete(id);
   }
 
-  #names(): string {
+  #ids(): string {
     return [...this.#known.keys()].sort().join();
   }
 }

@@ -1,11 +1,14 @@
 /**
- * Which data key the store's values are encrypted under, and what follows from that. Pure. The ring lies in the store and
- * tells no key, only names (`keyId`); the keys themselves are on the managers' disks only (`data-keys.ts`).
+ * The keyring records which data key encrypts the store's values. Pure. It is in the store and contains only key ids
+ * (`keyId`); the keys exist only on the managers' disks (`data-keys.ts`).
  *
- * A change of the data key goes: a new key is put on the disks of a quorum of managers; the ring names it (from here on
- * nothing can be written under another one: each commit compares the ring); every value is encrypted anew; the ring says
- * that this is done; each manager takes the former ciphertexts out of its database and then forgets the former keys. A
- * leader that finds the ring changing goes on from there, and so does a manager that finds keys that are not needed.
+ * A rotation has these steps:
+ * 1. The new key is persisted on a quorum of managers.
+ * 2. The keyring switches to it. Every commit compares the keyring, so nothing is written with an old key from then on.
+ * 3. Every value is re-encrypted, and the keyring is marked as settled.
+ * 4. Each manager purges the old ciphertext from its database and then deletes the old keys.
+ *
+ * A new leader resumes an unsettled rotation, and a manager with unneeded keys resumes the purge.
  */
 import * as z from "zod";
 import { SkeinError } from "../../base/errors.ts";
@@ -14,19 +17,19 @@ import { keyId, keyIdOf } from "../ca/encryption-at-rest.ts";
 
 const schema = z.object({
   generation: z.number().int().nonnegative(),
-  /** Under which everything is written. */
+  /** The id of the key used for all writes. */
   current: z.string(),
-  /** Values may still be encrypted under a former key, or under none. */
+  /** Whether some values may still be in plaintext or encrypted with an old key. */
   changing: z.boolean(),
 });
 export type DataKeyring = z.infer<typeof schema>;
 
-/** Throws UNAVAILABLE for what a later version wrote otherwise. */
+/** Throws UNAVAILABLE for a format from a later version. */
 export function parseRing(bytes: Uint8Array): DataKeyring {
   try {
     return schema.parse(JSON.parse(new TextDecoder().decode(bytes)));
   } catch (cause) {
-    throw new SkeinError("unavailable", "the ring of data keys in the swarm store is not understood", { cause });
+    throw new SkeinError("unavailable", "failed to parse the swarm store's keyring", { cause });
   }
 }
 
@@ -35,40 +38,40 @@ export const formatRing = (ring: DataKeyring): Uint8Array => new TextEncoder().e
 /** The generation of the next data key. A store without a ring has its first key, or none. */
 export const nextGeneration = (ring: DataKeyring | undefined): number => (ring?.generation ?? 0) + 1;
 
-/** The ring once this key is on the disks of a quorum. */
+/** The keyring after this key has been persisted on a quorum. */
 export function changedTo({ generation, key }: DataKey): DataKeyring {
   return { generation, current: keyId(key), changing: true };
 }
 
-/** Once every value is encrypted under the current key. */
+/** The keyring after every value has been re-encrypted. */
 export const settled = (ring: DataKeyring): DataKeyring => ({ ...ring, changing: false });
 
 /**
- * Whether a manager may need this key. One of a later generation was brought by a leader that is about to change the ring;
- * as generations only grow, one that the ring passed over never comes into it.
+ * Whether a manager may need this key. A key of a later generation comes from a leader that is about to rotate.
+ * Generations only increase, so a key that the keyring has skipped is never used.
  */
 export function isNeeded({ generation, key }: DataKey, ring: DataKeyring | undefined): boolean {
   return !ring || ring.changing || generation > ring.generation || keyId(key) === ring.current;
 }
 
-/** Keys of attempts that came to nothing, at most so many: each one more pushes out the oldest. */
+/** The limit on keys from failed rotation attempts. The oldest are dropped first. */
 const MAX_FUTURE = 16;
 
-/** The keys without the oldest of those brought too often. In the order in which they came. */
+/** Drops the oldest future keys beyond the limit, preserving arrival order. */
 export function bounded(keys: readonly DataKey[], ring: DataKeyring | undefined): DataKey[] {
   const generation = ring?.generation ?? 0;
   let surplus = keys.filter((key) => key.generation > generation).length - MAX_FUTURE;
   return keys.filter((key) => key.generation <= generation || surplus-- <= 0);
 }
 
-/** Whether this value is to be encrypted anew. */
+/** Whether this value needs to be re-encrypted. */
 export const isStale = (value: Uint8Array, ring: DataKeyring): boolean => keyIdOf(value) !== ring.current;
 
-/** What a manager said when it was to keep a new key. */
+/** The result of sending a new key to a manager: stored, unreachable, or too old a version. */
 export type KeyringResponse = "kept" | "away" | "older";
 
-/** True when a key is on enough disks for the ring to name it. `answers`: of the voting members but the leader. */
-export function isSafe(answers: readonly KeyringResponse[]): boolean {
-  const kept = 1 + answers.filter((answer) => answer === "kept").length;
-  return kept > (answers.length + 1) / 2;
+/** Whether a quorum has stored the key. `responses` are from the voting members other than the leader. */
+export function isSafe(responses: readonly KeyringResponse[]): boolean {
+  const kept = 1 + responses.filter((response) => response === "kept").length;
+  return kept > (responses.length + 1) / 2;
 }

@@ -1,21 +1,21 @@
 /**
- * The store's tables in memory, with their indexes. Objects are never changed in place: a new version is a new object,
- * so a reader may keep what it got.
+ * The store's in-memory tables and indexes. Objects are immutable: a new version is a new object, so readers may hold
+ * on to them.
  */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type AnyObject, objectKinds, type ObjectKind, nameOf, type ObjectOf } from "./objects.ts";
 
-/** What can be asked of a state of the store. */
+/** Read access to a state of the store. */
 export interface Reader {
   get<K extends ObjectKind>(kind: K, id: string): ObjectOf<K> | undefined;
   all<K extends ObjectKind>(kind: K): ObjectOf<K>[];
-  /** By name, case ignored, as SwarmKit does. */
+  /** Looks up by name, case-insensitively like SwarmKit. */
   byName<K extends ObjectKind>(kind: K, name: string): ObjectOf<K> | undefined;
   tasksOfService(serviceId: string): Task[];
   tasksOfNode(nodeId: string): Task[];
 }
 
-/** A set of task ids per key, forgotten when empty. */
+/** The tasks for each key. Empty keys are removed. */
 class TaskIndex {
   #sets = new Map<string, Map<string, Task>>();
 

@@ -1,4 +1,4 @@
-/** The kinds of objects the store keeps, their messages and what is common to all. */
+/** The kinds of objects in the store, their protobuf schemas and shared helpers. */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import {
@@ -81,14 +81,16 @@ export function withVersion<T extends AnyObject>(object: T, index: bigint): T {
   return { ...object, meta: { ...meta, version: create(VersionSchema, { index }) } };
 }
 
-/** A copy whose meta says that it was created or updated now. Whoever creates may ask for a later moment of creation. */
+/**
+ * A copy with its creation or update time set to `now`. A new object retains a creation time that is later than `now`.
+ */
 export function stamped<T extends AnyObject>(object: T, now: number, version: bigint, created: boolean): T {
   const time = timestampFromMs(now);
-  const asked = object.meta?.createdAt;
-  const later = asked && timestampMs(asked) > now ? asked : time;
+  const given = object.meta?.createdAt;
+  const later = given && timestampMs(given) > now ? given : time;
   const meta = create(MetaSchema, {
     version: { index: version },
-    createdAt: created ? later : (asked ?? time),
+    createdAt: created ? later : (given ?? time),
     updatedAt: time,
   });
   return { ...object, meta };

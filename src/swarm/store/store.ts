@@ -1,9 +1,9 @@
 /**
- * The swarm's objects: in memory for reading, in a backend (etcd) for good.
+ * The swarm's object store: in memory for reads, and persisted in a backend (etcd).
  *
- * A write goes to the backend first and becomes visible when it is durable. Transactions that arrive while another is
- * on its way are committed together: the cost of a flush is shared, the order is kept. Every object carries the
- * backend's revision as its version, and the backend compares it, so two writers can never both win.
+ * A write becomes visible only when the backend has made it durable. Transactions that arrive during a commit are
+ * group-committed in order, which shares the cost of an fsync. Each object's version is the backend's revision, and the
+ * backend compares it (optimistic concurrency), so two conflicting writes cannot both succeed.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import { SkeinError, unavailable } from "../../base/errors.ts";
@@ -24,12 +24,12 @@ export type StoreChange = {
   };
 }[ObjectKind];
 
-/** A commit closes when it holds this many writes; a single transaction may not hold more than `MAX_WRITES`. */
+/** A group commit is closed at this many writes. A single transaction is limited to `MAX_WRITES`. */
 const GROUP_WRITES = 2000;
 export const MAX_WRITES = 5000;
 /** How many objects `batch` puts into one transaction. */
 const BATCH_ITEMS = 500;
-/** A transaction that lost this many races in a row is given up. */
+/** A transaction fails after this many consecutive conflicts. */
 const MAX_RACES = 10;
 
 const closed = () => unavailable("the swarm store is closed");
@@ -52,8 +52,8 @@ export class ObjectStore {
   #listeners = new Set<(changes: StoreChange[]) => void>();
   #caughtUp: { revision: bigint; resolve: () => void; reject: (error: unknown) => void }[] = [];
   #watched = 0n;
-  /** Objects this store removed and whose last change the watch has not told yet. */
-  #tombs = new Map<string, bigint>();
+  /** Tombstones for objects that this store removed, until the watch delivers the removal. */
+  #tombstones = new Map<string, bigint>();
   #stopWatch: () => void = () => {};
   #committing = false;
   #held: [Entry[], bigint, boolean][] = [];
@@ -64,7 +64,7 @@ export class ObjectStore {
     this.#log = log;
   }
 
-  /** Reads everything and follows changes from there. */
+  /** Loads all objects and watches for changes from that revision. */
   static async open(backend: StoreBackend, clock: Clock, log: Logger): Promise<ObjectStore> {
     const store = new ObjectStore(backend, clock, log);
     const { revision, entries } = await backend.load();
@@ -77,7 +77,7 @@ export class ObjectStore {
     return store;
   }
 
-  /** The state as it is; do not change what you get. */
+  /** The current state. Callers must not modify the objects. */
   get view(): Reader {
     return this.#tables;
   }
@@ -87,7 +87,10 @@ export class ObjectStore {
     return this.#revision;
   }
 
-  /** Resolves when everything up to this revision is visible here: for what another manager wrote. Rejects at `close`. */
+  /**
+   * Resolves when all changes up to this revision, including other managers' writes, are visible here. Rejects on
+   * `close`.
+   */
   async reached(revision: bigint): Promise<void> {
     if (this.#revision < revision) await this.#catchUp(revision);
   }
@@ -99,8 +102,9 @@ export class ObjectStore {
   }
 
   /**
-   * Runs `fn` in a transaction; resolves with its result when durable and visible. `fn` may run more than once and must
-   * have no other effect; what it throws rejects and nothing is written. `urgent`: before what waits already.
+   * Runs `fn` in a transaction and resolves with its result once it is durable and visible. `fn` may run more than once
+   * and must have no side effects. If it throws, nothing is written. An `urgent` transaction goes to the front of the
+   * queue.
    */
   update<T>(fn: (tx: Transaction) => T, urgent = false): Promise<T> {
     return new Promise<T>((resolve, reject) => {
@@ -120,15 +124,15 @@ export class ObjectStore {
       else this.#queue.push(job);
       if (!this.#busy) {
         this.#busy = true;
-        // A microtask later, so that updates made in one go share a commit.
+        // Wait a microtask, so that updates made in the same turn share a commit.
         queueMicrotask(() => void this.#drain());
       }
     });
   }
 
   /**
-   * Applies `fn` to many items in transactions of bounded size. An item that makes one too large for the backend all
-   * alone is left out and logged: nothing else is to wait for it.
+   * Applies `fn` to many items in transactions of bounded size. An item that is too large for the backend by itself is
+   * logged and skipped, so that it blocks nothing else.
    */
   async batch<I>(items: readonly I[], fn: (tx: Transaction, item: I) => void, urgent = false): Promise<void> {
     const waits: Promise<void>[] = [];
@@ -146,7 +150,7 @@ export class ObjectStore {
     } catch (error) {
       if (!(error instanceof TooLarge)) throw error;
       if (items.length === 1) {
-        this.#log.error("a change is too large for the swarm store and is left out", {
+        this.#log.error("skipping a change that is too large for the swarm store", {
           item: String(items[0]).slice(0, 80),
         });
         return;
@@ -169,9 +173,9 @@ export class ObjectStore {
     while (this.#queue.length > 0) {
       const overlay = new Overlay(this.#tables, this.#clock.now(), this.#revision + 1n);
       const jobs: Job[] = [];
-      const most = alone > 0 ? 1 : Number.POSITIVE_INFINITY;
+      const maxJobs = alone > 0 ? 1 : Number.POSITIVE_INFINITY;
       alone = Math.max(0, alone - 1);
-      while (this.#queue.length > 0 && overlay.size < GROUP_WRITES && jobs.length < most) {
+      while (this.#queue.length > 0 && overlay.size < GROUP_WRITES && jobs.length < maxJobs) {
         const job = this.#queue.shift();
         if (job && run(job, overlay)) jobs.push(job);
       }
@@ -212,24 +216,24 @@ export class ObjectStore {
       for (const job of jobs) job.resolve();
       return;
     }
-    throw unavailable("the swarm store changes too fast: the update was given up");
+    throw unavailable("failed to update the swarm store: too many concurrent changes");
   }
 
   #applyOwn(writes: Write[], revision: bigint): void {
     const changes: StoreChange[] = [];
     for (const { kind, id, object } of writes) {
-      // Another answer may have been lost and its commit told by the watch.
+      // If a response was lost, the watch may already have delivered this commit.
       const current = this.#tables.get(kind, id);
       if (current && versionOf(current) >= revision) continue;
       const change = this.#apply(kind, id, object && withVersion(object, revision));
       if (change) changes.push(change);
-      if (!object && this.#watched < revision) this.#tombs.set(`${kind}/${id}`, revision);
+      if (!object && this.#watched < revision) this.#tombstones.set(`${kind}/${id}`, revision);
     }
     if (revision > this.#revision) this.#revision = revision;
     this.#emit(changes);
   }
 
-  /** What the watch told while a commit was on its way: it waits, because it mostly is that commit's echo. */
+  /** Applies the watch events that were held back during a commit. Most of them are that commit's own changes. */
   #releaseWatch(): void {
     for (const held of this.#held.splice(0)) this.#onWatch(...held);
   }
@@ -242,9 +246,9 @@ export class ObjectStore {
     const changes: StoreChange[] = [];
     for (const { kind, id, revision, object } of entries) {
       const key = `${kind}/${id}`;
-      const tomb = this.#tombs.get(key);
-      if (tomb !== undefined) {
-        if (revision >= tomb) this.#tombs.delete(key);
+      const tombstone = this.#tombstones.get(key);
+      if (tombstone !== undefined) {
+        if (revision >= tombstone) this.#tombstones.delete(key);
         continue;
       }
       const current = this.#tables.get(kind, id);
@@ -303,7 +307,7 @@ export class ObjectStore {
   }
 }
 
-/** Runs one job on the overlay; a job that throws leaves no trace but its rejection. */
+/** Runs one job on the overlay. A job that throws is rolled back and rejected. */
 function run(job: Job, overlay: Overlay): boolean {
   const mark = overlay.mark();
   try {

@@ -1,7 +1,6 @@
 /**
- * A store transaction: reads see the store with the transaction's own writes on top; nothing is visible to others until
- * the whole is committed. Several transactions share one overlay when they are committed together; a failed one is
- * rolled back to where it began.
+ * A store transaction. Its reads see its own writes, which are invisible to others until the commit. The transactions
+ * of a group commit share one overlay, and a failed one is rolled back to its starting point.
  */
 
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -10,7 +9,7 @@ import type { Reader, ObjectTables } from "./memory.ts";
 import { type AnyObject, objectKinds, type ObjectKind, nameOf, type ObjectOf, stamped, versionOf } from "./objects.ts";
 
 export interface Transaction extends Reader {
-  /** Adds an object; its id and name must be free. */
+  /** Adds an object. Its id and name must be unused. */
   create<K extends ObjectKind>(kind: K, object: ObjectOf<K>): ObjectOf<K>;
   /** Replaces an object; throws `update out of sequence` when it changed since it was read. */
   update<K extends ObjectKind>(kind: K, object: ObjectOf<K>): ObjectOf<K>;
@@ -36,7 +35,7 @@ interface Undo {
 export class Overlay implements Transaction {
   readonly #base: ObjectTables;
   readonly #now: number;
-  /** What the commit will probably be numbered; only has to differ from every version before. */
+  /** The commit's expected revision. It only has to differ from all earlier versions. */
   readonly #version: bigint;
   #writes = new Map<ObjectKind, Map<string, AnyObject | undefined>>(objectKinds.map((kind) => [kind, new Map()]));
   #journal: Undo[] = [];
@@ -57,9 +56,9 @@ export class Overlay implements Transaction {
   }
 
   byName<K extends ObjectKind>(kind: K, name: string): ObjectOf<K> | undefined {
-    const wanted = name.toLowerCase();
+    const key = name.toLowerCase();
     for (const object of this.#writesOf(kind).values()) {
-      if (object && nameOf(kind, object) === wanted) return object as ObjectOf<K>;
+      if (object && nameOf(kind, object) === key) return object as ObjectOf<K>;
     }
     const stored = this.#base.byName(kind, name);
     return stored && !this.#writesOf(kind).has(stored.id) ? stored : undefined;

@@ -1,7 +1,7 @@
 /**
- * The store in etcd: one key per object (`/skein/<kind>/<id>`, the message's bytes), one Txn per commit. Each Txn
- * compares the revision of every key it writes, and leaves its own number under `/skein-txn/<writer>`: when an answer
- * is lost on the way, that number tells whether the commit happened.
+ * The etcd backend: one key per object (`/skein/<kind>/<id>`, holding the protobuf message) and one Txn per commit.
+ * Each Txn compares the revision of every key that it writes, and stores a random number under `/skein-txn/<writer>`.
+ * If the response is lost, that number shows whether the commit was applied.
  */
 
 import { randomBytes } from "node:crypto";
@@ -42,15 +42,15 @@ const PREFIX_END = "/skein0";
 const WRITERS = "/skein-txn/";
 const WRITERS_END = "/skein-txn0";
 const PAGE = 2000n;
-/** How long a commit, or the first reading, waits for etcd to come back before it fails. */
-const PATIENCE_MS = 30_000;
+/** How long a commit or the initial load retries while etcd is unavailable. */
+const RETRY_TIMEOUT_MS = 30_000;
 const CALL_TIMEOUT_MS = 10_000;
 const MAX_ABANDONED = 64;
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const keyOf = (kind: string, id: string) => bytes(`${PREFIX}${kind}/${id}`);
 
-/** What the key of a value is about; undefined for keys that hold no object. */
+/** The kind and id in a key; undefined for keys that hold no object. */
 export function objectOf(key: Uint8Array): { readonly kind: ObjectKind; readonly id: string } | undefined {
   const [, , kind, id] = new TextDecoder().decode(key).split("/");
   return kind !== undefined && id !== undefined && isKind(kind) ? { kind, id } : undefined;
@@ -66,38 +66,38 @@ export const atRevision = (key: Uint8Array, value: bigint) =>
     targetUnion: { case: "modRevision", value },
   });
 
-/** Codes after which it is unknown or certain that nothing happened, and trying again makes sense. */
-function passing(error: unknown): boolean {
+/** Whether an error is transient, so that the request should be retried. */
+function isTransient(error: unknown): boolean {
   const code = grpcCodeOf(error);
   if (code === status.UNAVAILABLE || code === status.DEADLINE_EXCEEDED || code === status.CANCELLED) return true;
-  // An etcd that ends in the middle of its answer, and one that is handing the lead over.
+  // etcd exited in the middle of its response, or is transferring leadership.
   return code === status.UNKNOWN && /Received HTTP status code 200|raft proposal dropped/.test(messageOf(error));
 }
 
-/** etcd's own limit, and that of its gRPC server. */
+/** Matches etcd's own size limit and that of its gRPC server. */
 function isTooLarge(error: unknown): boolean {
   const code = grpcCodeOf(error);
   if (code !== status.INVALID_ARGUMENT && code !== status.RESOURCE_EXHAUSTED) return false;
   return /too large|larger than max/.test(messageOf(error));
 }
 
-/** Under this key the leading manager puts its name. Inside of the watched range: taking it is told like any change. */
+/** The leader writes its node id to this key. It is in the watched range, so all managers see a change of leader. */
 const leaderKey = bytes(`${PREFIX}leader`);
-/** Which data key the values are encrypted under (`../keyring.ts`). Watched, too. */
+/** The keyring (`../keyring.ts`). It is in the watched range too. */
 const ringKey = bytes(`${PREFIX}ring`);
 
-/** All keys of objects, and the two above. */
+/** The range of all object keys and the two keys above. */
 export const objectKeys = { key: bytes(PREFIX), rangeEnd: bytes(PREFIX_END) };
 
 export interface EtcdBackendOptions {
   /**
-   * Revision of the leader's key at which this manager took it: a commit happens only while nobody else took it since.
-   * Throws when this manager does not lead. Without it nothing is asked (a store of one writer).
+   * The fencing token: the revision at which this manager wrote the leader key. A commit succeeds only if the key is
+   * unchanged. Throws unless this manager is the leader. Omit it for a store with a single writer.
    */
   readonly fence?: () => bigint;
-  /** Somebody, this manager or another, took the leader's key at this revision. */
+  /** Called when any manager, including this one, wrote the leader key at this revision. */
   readonly onLead?: (revision: bigint) => void;
-  /** Encrypt the values, so that they are not readable on disk. */
+  /** The keys for encrypting values at rest. */
   readonly keys?: DataKeys | undefined;
 }
 
@@ -149,24 +149,27 @@ export class EtcdBackend implements StoreBackend {
     return { revision, entries: all.flatMap((kv) => this.#entry(kv, false) ?? []) };
   }
 
-  /** etcd fails a read when its leader changes, as it does when managers start together. */
+  /**
+   * Reads one page with retries. etcd fails a read when its leader changes, as happens when managers start together.
+   */
   async #page(key: Uint8Array, revision: bigint) {
     const { signal } = this.#closing;
     const request = { key, rangeEnd: objectKeys.rangeEnd, limit: PAGE, revision };
-    const deadline = this.#clock.steady() + PATIENCE_MS;
+    const deadline = this.#clock.steady() + RETRY_TIMEOUT_MS;
     for (;;) {
       try {
         return await this.#client().kv.range(request, { timeoutMs: CALL_TIMEOUT_MS, signal });
       } catch (error) {
-        if (!passing(error) || this.#clock.steady() >= deadline) throw error;
+        if (!isTransient(error) || this.#clock.steady() >= deadline) throw error;
         await sleep(this.#clock, 100, signal);
       }
     }
   }
 
   /**
-   * Takes the lead in the name of `nodeId`, whose member leads in `term`; gives the revision for the fence. Undefined where that term
-   * is over: a member that was cut off may not know it yet, and would pass the request on to its successor. Needs a quorum.
+   * Acquires leadership for `nodeId`, whose member is the Raft leader in `term`, and returns the fencing token. Returns
+   * undefined if that term is over: a partitioned member may not know it yet, and would forward the request to its
+   * successor. Needs a quorum.
    */
   async takeLead(nodeId: string, term: bigint, timeoutMs: number): Promise<bigint | undefined> {
     const { kv } = this.#client();
@@ -183,8 +186,8 @@ export class EtcdBackend implements StoreBackend {
   }
 
   /**
-   * Asks a quorum whether the lead is still this manager's. A leader that was just cut off would otherwise lay a commit
-   * into its own log, tell its user that it failed, and see it done when the others are back.
+   * Confirms leadership with a linearizable read. A leader that was just partitioned would otherwise append a commit to
+   * its log, report a failure to the user, and see it applied when the others return.
    */
   async confirmLead(timeoutMs: number, signal: AbortSignal): Promise<boolean> {
     const fence = this.#fence?.();
@@ -193,8 +196,8 @@ export class EtcdBackend implements StoreBackend {
   }
 
   /**
-   * The revision of the last commit of any writer, as a quorum has it. Not etcd's own revision: that also counts writes of which
-   * the watch tells nothing.
+   * The revision of the last commit by any writer, from a linearizable read. etcd's own revision is unsuitable, since
+   * it also counts writes outside the watched range.
    */
   async lastCommit(timeoutMs: number, signal: AbortSignal): Promise<bigint> {
     const writers = { key: bytes(WRITERS), rangeEnd: bytes(WRITERS_END) };
@@ -202,7 +205,7 @@ export class EtcdBackend implements StoreBackend {
     return kvs.reduce((last, { modRevision }) => (modRevision > last ? modRevision : last), 0n);
   }
 
-  /** For another writer's transactions: they happen only while this manager leads and the ring is what it knows. */
+  /** Txn comparisons that succeed only while this manager is the leader and the keyring is unchanged. */
   get guards(): Compare[] {
     const fence = this.#fence?.();
     return [
@@ -211,7 +214,7 @@ export class EtcdBackend implements StoreBackend {
     ];
   }
 
-  /** Puts the ring into the store; false when it, or the lead, changed meanwhile. */
+  /** Writes the keyring. Returns false if it or the leader has changed meanwhile. */
   async putRing(ring: DataKeyring): Promise<boolean> {
     const put = { key: ringKey, value: formatRing(ring) };
     const request = create(TxnRequestSchema, {
@@ -264,7 +267,7 @@ export class EtcdBackend implements StoreBackend {
   async #send(request: TxnRequest, number: Uint8Array): Promise<{ response: TxnResponse; retried: boolean }> {
     const { signal } = this.#closing;
     signal.throwIfAborted();
-    const deadline = this.#clock.steady() + PATIENCE_MS;
+    const deadline = this.#clock.steady() + RETRY_TIMEOUT_MS;
     const abandon = (reason: string) => {
       this.#abandoned = [...this.#abandoned.slice(1 - MAX_ABANDONED), number];
       return new OutcomeUnknown(reason);
@@ -277,8 +280,8 @@ export class EtcdBackend implements StoreBackend {
         if (isTooLarge(error)) throw new TooLarge();
         if (signal.aborted) throw abandon("the manager is stopping");
         if (!this.#leads()) throw abandon("the manager lost leadership");
-        if (!passing(error) || this.#clock.steady() >= deadline) throw abandon(grpcMessageOf(error));
-        this.#log.warn("etcd does not answer, trying again", { error });
+        if (!isTransient(error) || this.#clock.steady() >= deadline) throw abandon(grpcMessageOf(error));
+        this.#log.warn("etcd request failed; retrying", { error });
         await backoff.wait(signal).catch(() => {});
       }
     }
@@ -333,13 +336,13 @@ export class EtcdBackend implements StoreBackend {
           this.#saveKeys();
         }
       } catch (error) {
-        if (!signal.aborted) this.#log.warn("the watch of the swarm store broke, opening it again", { error });
+        if (!signal.aborted) this.#log.warn("the swarm store watch failed; reopening it", { error });
       }
       if (!signal.aborted) await sleep(this.#clock, 200, signal).catch(() => {});
     }
   }
 
-  /** Before values are read: the lead and the ring among them are followed, and keys that the ring names or they need are asked for. */
+  /** Before values are decoded, applies changes of the leader key and keyring, and fetches any missing data keys. */
   async #learn(kvs: readonly KeyValue[], signal: AbortSignal): Promise<void> {
     const lead = kvs.findLast(({ key }) => isKey(key, leaderKey));
     if (lead) this.#onLead?.(lead.modRevision);
@@ -356,14 +359,14 @@ export class EtcdBackend implements StoreBackend {
   }
 
   /**
-   * Only now: the keys on disk are locked under the unlock key that the values told. Those that other managers told are on
-   * their disks, so nothing is lost when this one's has no room.
+   * Called after the entries are applied, because they contain the unlock key that the key file is encrypted with. A
+   * failure loses nothing: keys received from other managers are on their disks.
    */
   #saveKeys(): void {
     try {
       this.#keys?.save();
     } catch (error) {
-      this.#log.error("the data keys cannot be saved, trying again with the next change", { error });
+      this.#log.error("failed to save the data keys; retrying on the next change", { error });
     }
   }
 

@@ -1,6 +1,6 @@
 /**
- * After the data key changed: every value is written anew under the current one, and the former ciphertexts are taken out
- * of a member's database. Both go page by page, may be broken off anywhere, and are begun again from the start.
+ * The cleanup after a data key rotation: re-encrypts every value with the current key, and purges the old ciphertext
+ * from a member's database. Both steps can be interrupted at any point and restarted from the beginning.
  */
 import { create } from "@bufbuild/protobuf";
 import { type KeyValue, RequestOpSchema, TxnRequestSchema } from "#proto/etcd/rpc_pb.js";
@@ -11,11 +11,11 @@ import { isStale } from "../keyring.ts";
 import { atRevision, type EtcdBackend, objectKeys, objectOf } from "./backend.ts";
 import type { EtcdClient } from "./client.ts";
 
-/** Values read at once: a secret has up to 500 KiB, a task some two. */
+/** Values per page. A secret has up to 500 KiB, and a task about 2 KiB. */
 const PAGE = 50n;
 const MAX_TXN_BYTES = 1 << 20;
-/** Between two pages, for those who wait to write. */
-const BREATH_MS = 2;
+/** A pause between pages, to let other writes through. */
+const PAGE_PAUSE_MS = 2;
 const CALL_MS = 10_000;
 const PURGE_MS = 120_000;
 
@@ -28,9 +28,9 @@ export interface ReencryptOptions {
 }
 
 /**
- * Encrypts anew what the ring says is stale; resolves with the number of values when nothing is. One pass is enough: each
- * commit compares the ring, so nothing can come in under a former key. A value that somebody changes meanwhile is left to
- * him: it is under the current key then. Throws when this manager does not lead any more.
+ * Re-encrypts all stale values and returns their number. One pass is enough: every commit compares the keyring, so
+ * nothing can be written with an old key. A value that another writer changes meanwhile is skipped, since it then has
+ * the current key. Throws if this manager loses leadership.
  */
 export async function reencryptValues(options: ReencryptOptions): Promise<number> {
   const { client, clock, keys, signal } = options;
@@ -42,15 +42,15 @@ export async function reencryptValues(options: ReencryptOptions): Promise<number
     const page = await client().kv.range({ key, rangeEnd, limit: PAGE }, { timeoutMs: CALL_MS, signal });
     const { ring } = keys;
     const stale = ring ? page.kvs.filter((kv) => objectOf(kv.key) && isStale(kv.value, ring)) : [];
-    for (const part of partsOf(stale)) count += await resealAll(options, part);
+    for (const part of partsOf(stale)) count += await reencryptAll(options, part);
     const last = page.kvs.at(-1);
     if (!page.more || !last) return count;
     key = new Uint8Array([...last.key, 0]);
-    if (stale.length > 0) await sleep(clock, BREATH_MS, signal);
+    if (stale.length > 0) await sleep(clock, PAGE_PAUSE_MS, signal);
   }
 }
 
-/** In order, each small enough for a transaction. */
+/** Splits values, in order, into groups that each fit into a transaction. */
 function partsOf(kvs: readonly KeyValue[]): KeyValue[][] {
   const parts: KeyValue[][] = [];
   let size = 0;
@@ -67,35 +67,36 @@ function partsOf(kvs: readonly KeyValue[]): KeyValue[][] {
   return parts;
 }
 
-/** One transaction; when somebody changed one of the values, each has its own. */
-async function resealAll(options: ReencryptOptions, kvs: readonly KeyValue[]): Promise<number> {
+/** Tries one transaction, and falls back to one per value if another writer changed any of them. */
+async function reencryptAll(options: ReencryptOptions, kvs: readonly KeyValue[]): Promise<number> {
   const { backend, client, keys, signal } = options;
   const request = create(TxnRequestSchema, {
     compare: [...kvs.map(({ key, modRevision }) => atRevision(key, modRevision)), ...backend.guards],
     success: kvs.map(({ key, value }) => {
       const { id, kind } = objectOf(key) ?? { id: "", kind: "" };
       const context = `${kind}/${id}`;
-      const sealed = keys.seal(keys.opener(value, context)(), context);
-      return create(RequestOpSchema, { request: { case: "requestPut", value: { key, value: sealed } } });
+      const ciphertext = keys.seal(keys.opener(value, context)(), context);
+      return create(RequestOpSchema, { request: { case: "requestPut", value: { key, value: ciphertext } } });
     }),
   });
   if ((await client().kv.txn(request, { timeoutMs: CALL_MS, signal })).succeeded) return kvs.length;
   if (kvs.length === 1) return 0;
   let count = 0;
-  for (const kv of kvs) count += await resealAll(options, [kv]);
+  for (const kv of kvs) count += await reencryptAll(options, [kv]);
   return count;
 }
 
 /**
- * Takes everything but the store's present state out of this member's database: the history is compacted, also on disk, and
- * the file written anew. etcd answers nobody meanwhile, some milliseconds for a database of megabytes. What its log (WAL)
- * still holds goes when etcd drops the segments.
+ * Removes all history from this member's database by physical compaction and defragmentation. etcd is blocked
+ * meanwhile, for some milliseconds with a database of a few megabytes. Old values in the WAL remain until etcd drops
+ * their segments.
  */
 export async function purgeHistory(client: () => EtcdClient, nodeId: string, signal: AbortSignal): Promise<void> {
   const options = { timeoutMs: PURGE_MS, signal };
   const key = new TextEncoder().encode(`/skein-purge/${nodeId}`);
   for (;;) {
-    // A revision that no other member compacts at: only one's own compaction is waited for until it is on disk.
+    // Create a revision that no other member compacts at: etcd waits for physical compaction only on the member that
+    // requested it.
     const { header } = await client().kv.put({ key, value: new Uint8Array() }, options);
     try {
       await client().kv.compact({ revision: header?.revision ?? 0n, physical: true }, options);

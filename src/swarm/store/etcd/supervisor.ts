@@ -1,7 +1,7 @@
 /**
- * Runs the `etcd` binary for a manager: its own data directory, client port on loopback, mutual TLS with the
- * swarm's certificates, where only a manager's certificate opens the client port. Members of other hosts are reached
- * through `tunnel.ts`. `base/process/process-supervisor.ts` keeps it running and finds it again after a crash of ours. Its writes are flushed to disk (etcd's default).
+ * Runs a manager's `etcd` process, with its own data directory and a loopback client port that accepts only manager
+ * certificates of the swarm. Remote members are reached through `tunnel.ts`. `base/process/process-supervisor.ts`
+ * restarts the process and adopts it after a daemon crash. etcd fsyncs its writes, as by default.
  */
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
@@ -31,15 +31,15 @@ export interface EtcdOptions {
   readonly name: string;
   readonly binary: string;
   readonly forceNewCluster: boolean;
-  /** The way to the members of other hosts; without it this member stays alone. */
+  /** How to reach remote members. Without it this member has no peers. */
   readonly peers?: Pick<PeerSocketsOptions, "addrOf" | "credentials">;
-  /** What its file may grow to; etcd then takes no more writes. */
+  /** The database size at which etcd refuses writes. */
   readonly quotaBytes?: number;
-  /** Names of all members, this one among them, of the cluster to join; for the first start only. */
+  /** The names of all members of the cluster to join, including this one. Used on the first start only. */
   readonly join?: readonly string[];
-  /** The others removed this member: etcd is not started again. */
+  /** Called when the others have removed this member. etcd is not restarted. */
   readonly onRemoved?: () => void;
-  /** The others have what this member once had and has no more: etcd would end each time it is started. */
+  /** Called when this member has lost log entries that it had acknowledged. etcd would exit on every start. */
   readonly onOutdated?: () => void;
   /** etcd has failed again because of its data. It is still restarted. */
   readonly onDamaged?: () => void;
@@ -56,7 +56,7 @@ export function hasEtcdData(stateDir: string): boolean {
 }
 
 const Running = z.object({
-  /** Digest of the roots that it believes. */
+  /** A digest of the roots that it trusts. */
   roots: z.string().default(""),
   pid: z.number(),
   startTicks: z.string(),
@@ -69,9 +69,9 @@ const Running = z.object({
 type Running = z.infer<typeof Running>;
 
 /**
- * A leader that is silent for one to two times the election timeout is replaced. What members say to each other passes
- * through the event loops of two managers (`tunnel.ts`): one that is stalled for less than the timeout remains the leader. A
- * busy host stalls an event loop for seconds, and each change of leader makes every node register again.
+ * A leader that sends nothing for one to two election timeouts is replaced. Raft messages pass through the event loops
+ * of two managers (`tunnel.ts`), and a manager that stalls for less than the timeout remains the leader. A busy host
+ * stalls an event loop for seconds, and each leader change makes every node register again.
  */
 const HEARTBEAT_MS = 250;
 const ELECTION_MS = 3_000;
@@ -88,9 +88,9 @@ const ADOPTED_OUTPUT = 16_000;
 /** 4 GiB for users, and as much in reserve: beyond its quota etcd refuses removals, too (`manager/store-maintenance.ts`). */
 export const QUOTA_BYTES = 8 * 2 ** 30;
 const STOP_TIMEOUT_MS = 5_000;
-/** As long as other managers are given. */
+/** Equal to the delay between the managers' restarts. */
 const SETTLING_MS = 5_000;
-/** So many failures in a row are a crash loop. */
+/** This many consecutive failures are a crash loop. */
 const CRASH_LOOP = 3;
 /** A process that has run for this long has not failed like the one before it, even if it is still waiting for a quorum. */
 const RECOVERED_MS = 10_000;
@@ -106,15 +106,15 @@ export class EtcdSupervisor {
   readonly #peers: PeerSockets | undefined;
   readonly #tls: TlsFiles | undefined;
   readonly #daemon: ProcessSupervisor;
-  /** It ended, and will not be started again. */
+  /** etcd has exited and will not be restarted. */
   #over = false;
   #stopping = false;
-  /** A cluster is begun anew once, not each time etcd is started again. */
+  /** `--force-new-cluster` is passed only on the first start. */
   #forced = false;
   #cancelRoots: () => void = () => {};
   #rootsDue: number | undefined;
-  /** Roots with which etcd was started; undefined when it was found running. */
-  #believed: string | undefined;
+  /** The roots that etcd was started with; undefined for an adopted process. */
+  #trustedRoots: string | undefined;
   #settledAt = 0;
   #needsNewPort = false;
   #preparing: Promise<void> | undefined;
@@ -123,7 +123,7 @@ export class EtcdSupervisor {
   #failure: EtcdFailure | undefined;
   #failures = 0;
   #wasDamaged = false;
-  /** The data directory is not one that a first start left half-made. */
+  /** The data directory is complete, not left over from an interrupted first start. */
   #hasServed: boolean;
 
   private constructor(options: EtcdOptions) {
@@ -174,7 +174,7 @@ export class EtcdSupervisor {
     return this.#uptimeMs > RECOVERED_MS ? undefined : this.#failure;
   }
 
-  /** The `failure`, if it keeps happening. */
+  /** The `failure`, if etcd is in a crash loop. */
   get crashLoop(): EtcdFailure | undefined {
     return this.#failures >= CRASH_LOOP ? this.failure : undefined;
   }
@@ -206,12 +206,12 @@ export class EtcdSupervisor {
     if (this.crashLoop?.damaged && !this.#stopping) this.#options.onDamaged?.();
   }
 
-  /** "ip:port" of the client side. */
+  /** The client "ip:port". */
   get address(): string {
     return `127.0.0.1:${this.#running?.clientPort ?? 0}`;
   }
 
-  /** Where other members are let in, on loopback; undefined while there is no etcd. */
+  /** The loopback port for peers; undefined while etcd is not running. */
   get peerPort(): number | undefined {
     return this.#running?.peerPort;
   }
@@ -222,9 +222,9 @@ export class EtcdSupervisor {
   }
 
   /**
-   * etcd reads the roots that it believes only when it starts: it is started again, after so many milliseconds, when they
-   * are others by now. After the first rotation nobody would notice if it were not: the old root vouches for the new one in
-   * every certificate's chain. The next rotation would end all managers at once.
+   * Restarts etcd after `afterMs` if the roots have changed, because it reads them only at startup. Without the
+   * restart, the first rotation would still work, since every chain contains the cross-signed root, but the second
+   * would break all managers together.
    */
   followRoots(afterMs: number): void {
     if (this.#running?.roots === this.#roots()) return;
@@ -234,24 +234,24 @@ export class EtcdSupervisor {
     this.#rootsDue = due;
     this.#cancelRoots = this.#options.clock.after(afterMs, () => {
       this.#rootsDue = undefined;
-      void this.#takeRoots();
+      void this.#reloadRoots();
     });
   }
 
-  /** Whether the etcd that runs believes this certificate, as far as is known. */
+  /** Whether the running etcd trusts this certificate. Assumed true for an adopted process. */
   believes(certPem: string): boolean {
-    return this.#believed === undefined || verifyChain(certPem, this.#believed) === undefined;
+    return this.#trustedRoots === undefined || verifyChain(certPem, this.#trustedRoots) === undefined;
   }
 
-  /** While etcd is started again on purpose: its silence, and that it knows no leader, mean nothing. */
+  /** True during a planned restart, when it is normal for etcd not to respond or to know no leader. */
   get settling(): boolean {
     return this.#options.clock.steady() < this.#settledAt;
   }
 
-  async #takeRoots(): Promise<void> {
+  async #reloadRoots(): Promise<void> {
     const running = this.#running;
     if (!running || this.#stopping || running.roots === this.#roots()) return;
-    this.#options.log.info("etcd is started again: the swarm has another root certificate");
+    this.#options.log.info("restarting etcd because the swarm's root certificate changed");
     this.#settledAt = this.#options.clock.steady() + SETTLING_MS;
     await this.#daemon.restart();
   }
@@ -266,15 +266,15 @@ export class EtcdSupervisor {
       .digest("hex");
   }
 
-  /** The nodes that are members, as far as is known: only to them there is a way. */
+  /** Sets the known member nodes. Only they get a tunnel. */
   setPeers(nodeIds: readonly string[]): void {
     if (nodeIds.some((nodeId) => nodeId !== this.#options.name)) this.#noteAlone(false);
     this.#peers?.set(nodeIds);
   }
 
   /**
-   * Is there from the beginning of a cluster until it has a second member. That one cannot vote before there is a way to it, and the
-   * way comes after this file is gone.
+   * This marker exists from the creation of a cluster until it gets a second member. That member cannot vote without a
+   * tunnel, and the tunnel is opened only after the marker is removed.
    */
   get #aloneFile(): string {
     return join(this.#dir, "alone");
@@ -322,10 +322,10 @@ export class EtcdSupervisor {
   /** Whether the client port accepts connections and the process is not suspended. */
   async isListening(): Promise<boolean> {
     const running = this.#running;
-    return running !== undefined && !isStopped(processOf(running)) && (await answers(running.clientPort));
+    return running !== undefined && !isStopped(processOf(running)) && (await acceptsConnections(running.clientPort));
   }
 
-  /** Ends etcd; resolves when it is gone. */
+  /** Stops etcd and waits for it to exit. */
   async stop(): Promise<void> {
     this.#stopping = true;
     this.#cancelRoots();
@@ -386,8 +386,8 @@ export class EtcdSupervisor {
       ...["--listen-peer-urls", `https://127.0.0.1:${peerPort}`, "--initial-advertise-peer-urls", peerUrl(name)],
       ...["--initial-cluster", members.map((member) => `${member}=${peerUrl(member)}`).join(",")],
       ...["--initial-cluster-state", joining ? "existing" : "new"],
-      // Membership is changed by the leading manager only, whose order is safe: members join as learners, so that no join
-      // costs the quorum. etcd's own check would refuse the next join for five seconds after each.
+      // Only the leader changes membership, and it adds members as learners, so a join never costs the quorum. etcd's
+      // own check would refuse further joins for five seconds after each one.
       ...["--strict-reconfig-check=false", "--pre-vote"],
       ...["--heartbeat-interval", String(singleMember ? SINGLE_MEMBER_HEARTBEAT_MS : HEARTBEAT_MS)],
       ...["--election-timeout", String(singleMember ? SINGLE_MEMBER_ELECTION_MS : ELECTION_MS)],
@@ -398,7 +398,7 @@ export class EtcdSupervisor {
       ...["--peer-cert-allowed-hostname", "swarm-manager"],
       skipSanFlag(version),
       ...["--max-txn-ops", "20000", "--max-request-bytes", String(16 << 20)],
-      // Its log holds former values until a segment of 64 MB is dropped: not for longer than etcd needs it.
+      // Retain few WAL segments (64 MB each), since they contain old values.
       ...["--snapshot-count", "10000", "--max-wals", "2", "--max-snapshots", "2"],
       ...["--auto-compaction-mode", "revision", "--auto-compaction-retention", "10000"],
       ...["--quota-backend-bytes", String(this.#options.quotaBytes ?? QUOTA_BYTES)],
@@ -409,7 +409,7 @@ export class EtcdSupervisor {
     const logOffset = logSize(this.#dir);
     const launched = this.#daemon.launch(
       [binary, ...args],
-      // It collects when half as much again is garbage, and not only at twice its size.
+      // GOGC=50 makes Go collect garbage at 1.5 times the live heap instead of twice.
       { logFile: join(this.#dir, "etcd.log"), cwd: this.#dir, env: { GOGC: "50", ...process.env } },
       (process) => {
         const running = {
@@ -426,21 +426,21 @@ export class EtcdSupervisor {
     );
     if (launched.pid === undefined) throw unavailable(`etcd (${binary}) could not be started: is it installed?`);
     this.#launched = { process: launched, version, at: this.#options.clock.steady(), logOffset, responded: false };
-    this.#believed = readFileIfAny(paths.root);
+    this.#trustedRoots = readFileIfAny(paths.root);
   }
 
-  /** It ended by itself: whether for a reason that stays. */
+  /** After an unexpected exit, determines whether the cause is permanent. */
   #isOver(): boolean {
     const { log, onRemoved, onOutdated } = this.#options;
     const launched = this.#launched;
-    const words = outputSince(this.#dir, launched?.logOffset ?? logSize(this.#dir) - ADOPTED_OUTPUT);
-    if (words.includes("permanently removed")) {
+    const output = outputSince(this.#dir, launched?.logOffset ?? logSize(this.#dir) - ADOPTED_OUTPUT);
+    if (output.includes("permanently removed")) {
       this.#over = true;
-      log.warn("this host's etcd is no member any more");
+      log.warn("this host's etcd member was removed from the cluster");
       onRemoved?.();
-    } else if (words.includes("Was the raft log corrupted, truncated, or lost?")) {
+    } else if (output.includes("Was the raft log corrupted, truncated, or lost?")) {
       this.#over = true;
-      log.error("etcd is not started again: its data is older than what the other managers had from it");
+      log.error("not restarting etcd: its data is older than what the other managers had from it");
       onOutdated?.();
     } else if (launched && /exit code [1-9]|SIG(ABRT|BUS|SEGV)/.test(launched.process.failure?.message ?? "")) {
       // Other signals come from outside, such as from the OOM killer.
@@ -461,7 +461,7 @@ export class EtcdSupervisor {
     using limit = responsiveLimit(clock, READY_TIMEOUT_MS);
     while (!limit.signal.aborted) {
       if (this.crashLoop) throw unavailable(this.crashLoop.message);
-      if (this.#over || (this.#running && (await answers(this.#running.clientPort)))) return;
+      if (this.#over || (this.#running && (await acceptsConnections(this.#running.clientPort)))) return;
       await sleep(clock, 10);
     }
     throw unavailable(
@@ -480,7 +480,7 @@ function parseJson(text: string): unknown {
 
 const processOf = ({ pid, startTicks }: Running): ProcessRef => ({ pid, startTime: startTicks });
 
-function answers(port: number): Promise<boolean> {
+function acceptsConnections(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect({ port, host: "127.0.0.1", timeout: CONNECT_MS });
     socket.once("timeout", () => socket.destroy(new Error("connection timed out")));

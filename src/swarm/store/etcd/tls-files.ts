@@ -1,7 +1,6 @@
 /**
- * Where etcd reads the node's key and certificate: in memory, because the key in the state directory may be locked.
- * There it also finds renewed ones, at each handshake. They stay as long as etcd runs, also when the daemon was killed, and
- * never outlive a restart of the host.
+ * The key and certificate files that etcd reads at each handshake. They are in a tmpfs, because the key in the state
+ * directory may be locked. They remain while etcd runs, even if the daemon is killed, and never survive a reboot.
  */
 import { accessSync, constants, existsSync, mkdirSync, readdirSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -51,7 +50,7 @@ export class TlsFiles {
   }
 }
 
-/** A manager that was killed and whose state is gone comes back for its key no more. */
+/** Removes the files of managers that were killed and whose state directory is gone. */
 function sweep(root: string): void {
   if (!existsSync(root)) return;
   for (const name of readdirSync(root)) {
@@ -59,7 +58,7 @@ function sweep(root: string): void {
       const owner = readFileIfAny(join(root, name, OWNER));
       if (owner !== undefined && !existsSync(owner)) removeTree(join(root, name));
     } catch {
-      // Whatever it is, this manager does not need it.
+      // Ignore errors: these files belong to other managers.
     }
   }
 }

@@ -1,13 +1,13 @@
 /**
- * How the etcd members of different hosts reach each other with no port open but the managers' own.
+ * Tunnels etcd's peer traffic through the managers' port, so that no other port has to be open.
  *
- *     etcd A ──> socket "<node B>:2380" of A's skeind ══ TLS, ALPN "skein-etcd", to B's 2377 ══> skeind B ──> loopback port of etcd B
+ * etcd A ──> A's socket "<node B>:2380" ══ TLS, ALPN "skein-etcd", port 2377 ══> skeind B ──> loopback port of etcd B
  *
- * A member's peer URL is `unixs://<node id>:2380`: the same on every host. For etcd that is a unix socket in its working
- * directory, one of ours that leads to that member; and it is the name that the member's certificate is for, so etcd's own
- * mutual TLS goes from member to member unbroken, inside of the tunnel. (A DNS name would be looked up before a member
- * joins, an address would have to be in the certificate.) etcd itself listens on a port: from 3.5 on it dials a `unixs`
- * socket with TLS, and answers on one without.
+ * A member's peer URL is `unixs://<node id>:2380` on every host. To etcd that is a unix socket in its working
+ * directory, which the daemon forwards to that member. It is also a name in the member's certificate, so etcd's own
+ * mutual TLS runs end to end inside the tunnel. (A DNS name would be resolved before a member joins, and an IP address
+ * would have to be in the certificate.) etcd itself listens on a TCP port, because since 3.5 it dials `unixs` sockets
+ * with TLS but serves them without.
  */
 import { rmSync } from "node:fs";
 import { connect as connectLocal, createServer, type Server, type Socket } from "node:net";
@@ -21,14 +21,14 @@ import { splitHostPort } from "../../../base/net/host-port.ts";
 import { chainOf, identityOf, MANAGER_OU, verifyChain } from "../../ca/certificates.ts";
 import type { NodeCredentials } from "../../ca/files.ts";
 
-/** The protocol name under which a manager's port takes such tunnels. */
+/** The ALPN protocol of these tunnels. */
 export const TUNNEL_ALPN = "skein-etcd";
 const DIAL_TIMEOUT_MS = 3_000;
 
-/** A member's socket in etcd's directory: a host and a port, because etcd wants to see them in a URL. */
+/** The name of a member's socket. It has the form host:port because etcd requires that in a URL. */
 const socketName = (nodeId: string): string => `${nodeId}:2380`;
 
-/** The address under which the members know each other. */
+/** A member's peer URL. */
 export const peerUrl = (nodeId: string): string => `unixs://${socketName(nodeId)}`;
 
 /** The node of a member's peer URL. */
@@ -41,7 +41,7 @@ export interface PeerSocketsOptions {
   readonly dir: string;
   /** This host's node. */
   readonly self: string;
-  /** "host:port" of a manager; undefined when nobody knows. */
+  /** The "host:port" of a manager; undefined if unknown. */
   readonly addrOf: (nodeId: string) => string | undefined;
   readonly credentials: () => NodeCredentials;
   readonly log: Logger;
@@ -60,22 +60,24 @@ export class PeerSockets {
     this.#options = options;
   }
 
-  /** Has a socket for each of these nodes but this one, and no other. */
+  /** Listens on exactly one socket for each of these nodes, except this one. */
   set(nodeIds: readonly string[]): void {
     const { dir, log, self } = this.#options;
-    const wanted = new Set(nodeIds.filter((nodeId) => nodeId !== self));
+    const desired = new Set(nodeIds.filter((nodeId) => nodeId !== self));
     for (const [nodeId, server] of this.#servers) {
-      if (wanted.has(nodeId)) continue;
+      if (desired.has(nodeId)) continue;
       server.close();
       this.#servers.delete(nodeId);
     }
-    for (const nodeId of wanted) {
+    for (const nodeId of desired) {
       if (this.#servers.has(nodeId)) continue;
       this.#dir ??= new SocketDirectory(dir);
       const path = this.#dir.path(socketName(nodeId));
       rmSync(path, { force: true });
       const server = createServer((socket) => this.#connect(nodeId, socket));
-      server.on("error", (error) => log.error("no socket for another manager's etcd", { peer: nodeId, dir, error }));
+      server.on("error", (error) =>
+        log.error("failed to listen on the socket for an etcd peer", { peer: nodeId, dir, error }),
+      );
       server.listen(path);
       this.#servers.set(nodeId, server);
     }
@@ -94,7 +96,7 @@ export class PeerSockets {
     socket.on("error", () => {});
   }
 
-  /** Made once: etcd tries to reach a member that is away dozens of times a second. */
+  /** Cached, because etcd dials an unreachable member dozens of times per second. */
   #secureContext(own: NodeCredentials): SecureContext {
     if (this.#context?.of !== own) {
       const secure = createSecureContext({ cert: own.certPem, key: own.keyPem, minVersion: "TLSv1.2" });
@@ -115,14 +117,14 @@ export class PeerSockets {
     const tunnel = dialTunnel(addr, nodeId, own, this.#secureContext(own));
     this.#track(tunnel);
     tunnel.once("error", (error) => {
-      log.debug("no tunnel to another manager's etcd", { peer: nodeId, addr, reason: messageOf(error) });
+      log.debug("tunnel to an etcd peer failed", { peer: nodeId, addr, reason: messageOf(error) });
     });
     tunnel.once("close", () => socket.destroy());
     tunnel.once("verified", () => splice(socket, tunnel));
   }
 }
 
-/** A connection to the etcd of a manager; emits "verified" once the other side proved to be it. */
+/** Opens a tunnel to a manager's etcd. Emits "verified" once the peer's identity is confirmed. */
 function dialTunnel(
   addr: string,
   nodeId: string,
@@ -136,11 +138,11 @@ function dialTunnel(
     secureContext,
     servername: MANAGER_OU,
     ALPNProtocols: [TUNNEL_ALPN],
-    // Judged below by our own rules.
+    // Verified below with `verifyChain` instead.
     rejectUnauthorized: false,
   });
   socket.setNoDelay(true);
-  socket.setTimeout(DIAL_TIMEOUT_MS, () => socket.destroy(new Error("the manager does not answer")));
+  socket.setTimeout(DIAL_TIMEOUT_MS, () => socket.destroy(new Error("timed out connecting to the manager")));
   socket.once("secureConnect", () => {
     keepAlive(socket).setTimeout(0);
     const reason = refusal(socket, nodeId, credentials);
@@ -158,16 +160,18 @@ function refusal(socket: TLSSocket, nodeId: string, { identity, rootPem }: NodeC
   if (bad) return bad;
   const peer = identityOf(leaf);
   if (peer.cn !== nodeId || peer.ou !== MANAGER_OU || peer.o !== identity.o) return `it is ${peer.ou} ${peer.cn}`;
-  return socket.alpnProtocol === TUNNEL_ALPN ? undefined : "it takes no tunnels";
+  return socket.alpnProtocol === TUNNEL_ALPN ? undefined : "it does not accept etcd tunnels";
 }
 
-/** The other end: bytes of a tunnel go to the local etcd's port for its peers. The caller knows that a manager sent them. */
+/**
+ * Connects an incoming tunnel to the local etcd's peer port. The caller must have verified that the peer is a manager.
+ */
 export function acceptTunnel(tunnel: TLSSocket, port: number): void {
   tunnel.setNoDelay(true);
   splice(connectLocal({ host: "127.0.0.1", port, noDelay: true }), tunnel);
 }
 
-/** What comes in on one side goes out on the other; they end together. */
+/** Pipes two streams into each other and closes them together. */
 function splice(a: Duplex, b: Duplex): void {
   a.on("error", () => b.destroy());
   b.on("error", () => a.destroy());
