@@ -36,7 +36,7 @@ async function deploy(lab: TestLab): Promise<void> {
 
 /** The lines that each engine logs for a node that is down, and for a new leader. */
 const patterns = {
-  down: /a node is lost|marked as down|heartbeat expiration/g,
+  down: /node is down|marked as down|heartbeat expiration/g,
   leader: /this manager leads the swarm|became leader at term/g,
 };
 

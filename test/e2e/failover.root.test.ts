@@ -232,7 +232,7 @@ test("an engine freezes, and thaws", async (t) => {
   const began = Date.now();
   signal(daemon, "SIGCONT");
   await nothingTwice(t, began);
-  assert.match(readFileSync(lab.host("worker-1").logFile, "utf8"), /this daemon stood still.* lateMs=\d{4}/);
+  assert.match(readFileSync(lab.host("worker-1").logFile, "utf8"), /this daemon stalled.* lateMs=\d{4}/);
 });
 
 test("a short freeze restarts nothing", async () => {
@@ -301,7 +301,7 @@ test("etcd and containerd stand still, as on a busy disk: the only manager leads
   assert.equal((await made).code, 0);
   await eventually("the killed task is known", async () => (await ok("service", "ps", "checked")).includes("Failed"));
   for (const [index, log] of logs().entries()) {
-    assert.doesNotMatch(log.slice(before[index]?.length), /leads the swarm no more|session with a manager ended/);
+    assert.doesNotMatch(log.slice(before[index]?.length), /is no longer the leader|manager session closed/);
   }
   await ok("service", "rm", "checked");
 });

@@ -356,7 +356,11 @@ test("demoted, also as the leader, promoted again: its containers stay", async (
   await eventually("the worker is promoted", async () => (await lab.try(witness, "node", "promote", "w1")).code === 0);
   await eventually("w1 is a manager", async () => (await nodes("w1"))?.get("w1") === "Ready Reachable");
   for (const { logFile } of lab.lab.spec.hosts) {
-    assert.doesNotMatch(readFileSync(logFile, "utf8"), /not allowed.*Managers\/Write/, "a promotion is no trespass");
+    assert.doesNotMatch(
+      readFileSync(logFile, "utf8"),
+      /permission denied.*Managers\/Write/,
+      "a promotion is no trespass",
+    );
   }
   // Demoted and promoted again while it hears no manager: it never was a worker, but the others have removed its member.
   assert.equal((await lab.in("w1", "nft", deaf)).code, 0);

@@ -115,7 +115,7 @@ for (const [original, address] of [
     await bootClone(lab, original, "copy");
     await eventually("the clone reports it", async () => (await info("copy", ".Swarm.Error")).includes(text), 60_000);
     assert.ok(log("copy").includes(text));
-    assert.doesNotMatch(log("copy").slice(logged), /registered with a manager|manager serves/);
+    assert.doesNotMatch(log("copy").slice(logged), /registered with a manager|manager is ready/);
     assert.equal(await lab.ok("copy", "ps", "--all", "--quiet"), "");
     await eventually("managers report it", async () => (await info("m2", ".Warnings")).includes(text), 60_000);
     assert.ok(members.some((host) => log(host).includes(text)));

@@ -519,7 +519,7 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
     const posing = at
       .client(Managers)
       .write({ method: "x" }, { metadata: { ...metadata, forwarded_cert_ou: MANAGER_OU } });
-    await refusedWith(status.UNAVAILABLE, /passed this on/, posing);
+    await refusedWith(status.UNAVAILABLE, /no longer a manager/, posing);
     assert.ok(await hungUp(await tlsTo(leader.addr, kept, { alpn: TUNNEL_ALPN })), "no way to the store");
     await eventually("a worker's certificate", async () =>
       /OU\s*=\s*swarm-worker/.test(certificateText(follower.credentials().certPem)),
@@ -534,12 +534,12 @@ describe("hostile peers of a manager", { skip, timeout: 120_000 }, () => {
     });
     const all = log.join("\n");
     for (const words of [
-      "its token is not one of this swarm",
+      "rejected a join request: invalid join token",
       "signed by unknown authority",
-      "refused a call: not allowed",
-      "refused a call: its argument is wrong",
-      "refused a call: its message is broken",
-      "refused a call: it asks for too much",
+      "refused a call: permission denied",
+      "refused a call: invalid argument",
+      "refused a call: malformed message",
+      "refused a call: resource limit exceeded",
     ]) {
       assert.ok(all.includes(words), `${words}: ${all}`);
     }

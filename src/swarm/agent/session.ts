@@ -141,7 +141,7 @@ async function heartbeats(
     const { period } = await heartbeat(dispatcher, sessionId, clock, signal);
     const pause = period ? durationMs(period) : RESPONSE_TIMEOUT_MS;
     const receivedAt = clock.steady();
-    const warnIfLate = (words: string, ms: number) => ms > pause / 2 && log.warn(words, { lateMs: Math.round(ms) });
+    const warnIfLate = (text: string, ms: number) => ms > pause / 2 && log.warn(text, { lateMs: Math.round(ms) });
     warnIfLate("slow heartbeat response: the manager, the network or this daemon stalled", receivedAt - sentAt);
     // Measure the period from send to send. With a second of queueing delay, period plus round trip would look like two
     // missed heartbeats.

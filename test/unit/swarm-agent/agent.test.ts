@@ -74,7 +74,7 @@ describe("the agent", () => {
     manager.beforeAnswer = () => sleep(clock, 3_000);
     await settle(8_000);
     assert.equal(warnings.length, 1);
-    assert.match(JSON.stringify(warnings[0]), /this daemon stood still.*"lateMs":3000/);
+    assert.match(JSON.stringify(warnings[0]), /this daemon stalled.*"lateMs":3000/);
     await agent.close();
   });
 

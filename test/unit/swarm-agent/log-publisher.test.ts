@@ -84,7 +84,7 @@ describe("service logs of this node", () => {
     await turn();
     assert.deepEqual(published, ["s1/t1@n1 a", "s1/t1@n1 b", "sub closed", "ended"]);
     subscriptions.end();
-    await assert.rejects(served, /ended the stream of log subscriptions/);
+    await assert.rejects(served, /closed the log subscription stream/);
   });
 
   it("travel in parcels of 32 KiB on the wire, however short the lines and long their attributes", async () => {

@@ -252,7 +252,7 @@ describe("joining", () => {
     const manager = await startManager({ pending: true });
     closers.push(manager.close);
     const { joinAt, node } = startNode();
-    const joining = assert.rejects(joinAt(manager.addr, manager.token), /the node leaves the swarm/);
+    const joining = assert.rejects(joinAt(manager.addr, manager.token), /the node is leaving the swarm/);
     while (manager.polls() === 0) await new Promise((resolve) => setTimeout(resolve, 5));
     await node.leave(false);
     assert.equal(node.local().state, "inactive");

@@ -76,7 +76,7 @@ test("answers: a chain, cfssl's errors, and what is neither", async () => {
     assert.throws(() => said(bad), { name: "NotSigned" }, JSON.stringify(bad));
   }
   assert.throws(() => said({ success: true, result: { certificate: 1 } }), /field type/);
-  assert.throws(() => said({ success: true, result: { certificate: "none" } }), /holds no certificate/);
+  assert.throws(() => said({ success: true, result: { certificate: "none" } }), /contains no certificate/);
   assert.throws(() => said({ success: true, result: { certificate: certPem.repeat(6) } }), /holds 6 certificates/);
   assert.throws(() => certificatesOf(200, "<html>"), /unable to parse JSON response: <html>$/);
 });
@@ -200,7 +200,7 @@ test("hostile answers end in bounded time and memory", async () => {
   ];
   for (const answer of slow) {
     authority.answer = answer;
-    await assert.rejects(callExternalCa(authority.url, "{}", caller(), 200), /no answer in time/);
+    await assert.rejects(callExternalCa(authority.url, "{}", caller(), 200), /timed out waiting for a response/);
   }
 });
 
@@ -277,7 +277,7 @@ test("a node's certificate is for its uses, under the names by which managers ar
   assert.match((await whyNot("swarm-manager", ["swarm-manager", "swarm-ca"], [clientAuth])) ?? "", /server auth/);
   assert.match((await whyNot("swarm-worker", ["swarm-worker"], [serverAuth])) ?? "", /client auth/);
   assert.equal(await whyNot("swarm-worker", ["swarm-worker"], [clientAuth]), undefined);
-  assert.match((await whyNot("swarm-worker", ["swarm-worker"], both, true)) ?? "", /one of an authority/);
+  assert.match((await whyNot("swarm-worker", ["swarm-worker"], both, true)) ?? "", /is a CA certificate/);
 });
 
 test("a cross-signed root is believed only when it is the next one", async () => {

@@ -53,7 +53,7 @@ async function listened(): Promise<Duplex> {
 }
 
 test("bytes go both ways, in any amount, and each end sees the other's", async () => {
-  await assert.rejects(board.call("n1"), /cannot be asked/);
+  await assert.rejects(board.call("n1"), /is unreachable/);
   const answer = (connection: Duplex) => void connection.pipe(connection);
   serveReverseTunnels({ hosts: channel.client(Hosts), answer, log: nullLogger, signal: stop.signal }).catch(() => {});
   const connection = await listened();
@@ -122,7 +122,7 @@ test("a host that was rung and does not come is given up, and its late answer re
   const call = patient.call("n1");
   const { id } = (await rung).value as { id: string };
   clock.advance(5_000);
-  await assert.rejects(call, /does not answer/);
+  await assert.rejects(call, /did not respond/);
   const late = patient.handlers().answer(
     (async function* () {
       yield { $typeName: "skein.swarm.v1.Chunk" as const, id, data: new Uint8Array(), end: false };
@@ -131,6 +131,6 @@ test("a host that was rung and does not come is given up, and its late answer re
   );
   await assert.rejects(async () => {
     for await (const _ of late);
-  }, /nobody has rung/);
+  }, /unknown or expired tunnel request/);
   patient.close();
 });

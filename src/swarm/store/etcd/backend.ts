@@ -181,8 +181,8 @@ export class EtcdBackend implements StoreBackend {
       compare: [atRevision(leaderKey, kvs[0]?.modRevision ?? 0n)],
       success: [create(RequestOpSchema, { request: { case: "requestPut", value: put } })],
     });
-    const answer = await kv.txn(request, options);
-    return answer.succeeded ? answer.header?.revision : undefined;
+    const result = await kv.txn(request, options);
+    return result.succeeded ? result.header?.revision : undefined;
   }
 
   /**
@@ -191,8 +191,8 @@ export class EtcdBackend implements StoreBackend {
    */
   async confirmLead(timeoutMs: number, signal: AbortSignal): Promise<boolean> {
     const fence = this.#fence?.();
-    const answer = await this.#client().kv.range({ key: leaderKey }, { timeoutMs, signal });
-    return answer.kvs[0]?.modRevision === fence;
+    const result = await this.#client().kv.range({ key: leaderKey }, { timeoutMs, signal });
+    return result.kvs[0]?.modRevision === fence;
   }
 
   /**
@@ -222,9 +222,9 @@ export class EtcdBackend implements StoreBackend {
       success: [create(RequestOpSchema, { request: { case: "requestPut", value: put } })],
     });
     const options = { timeoutMs: CALL_TIMEOUT_MS, signal: this.#closing.signal };
-    const answer = await this.#client().kv.txn(request, options);
-    if (answer.succeeded) this.#keys?.follow(ring, answer.header?.revision ?? 0n);
-    return answer.succeeded;
+    const result = await this.#client().kv.txn(request, options);
+    if (result.succeeded) this.#keys?.follow(ring, result.header?.revision ?? 0n);
+    return result.succeeded;
   }
 
   async commit(writes: Write[]): Promise<CommitResult> {
