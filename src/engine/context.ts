@@ -1,4 +1,4 @@
-/** What the parts of the engine share. */
+/** The state and dependencies that all parts of the engine share. */
 import type { KeyedMutex } from "../base/async.ts";
 import type { Clock } from "../base/time/clock.ts";
 import type { Logger } from "../base/log.ts";
@@ -17,7 +17,7 @@ import type { VolumeStore } from "./volumes/store.ts";
 export interface EnginePaths {
   /** Survives reboots. */
   readonly root: string;
-  /** Gone with a reboot; on a tmpfs. */
+  /** Cleared by a reboot; on a tmpfs. */
   readonly run: string;
   readonly containers: string;
   readonly volumes: string;
@@ -39,19 +39,19 @@ export interface EngineContext {
   readonly paths: EnginePaths;
   readonly hostname: string;
   readonly defaults: ContainerDefaults;
-  /** What is counted for metrics as it happens. */
+  /** Counters for metrics. */
   readonly tally: ActionCounters;
   readonly registry: ContainerStore;
-  /** What could not be removed. */
+  /** Files whose removal failed and will be retried. */
   readonly leftovers: DeferredCleanup;
   readonly diskPressure: DiskPressure;
   readonly volumes: VolumeStore;
   readonly networks: NetworkDirectory;
-  /** Changes of one container come one after another. */
+  /** Serializes the changes of each container. */
   readonly locks: KeyedMutex;
-  /** Aborted when the machine goes down: nothing is started any more, and an end is no user's doing. */
+  /** Aborted on host shutdown. From then on no container starts, and an exit does not count as a manual stop. */
   readonly ending: AbortController;
-  /** Until then a network of the swarm cannot be told from one that does not exist. */
+  /** Until this resolves, a swarm network cannot be distinguished from one that does not exist. */
   readonly swarmRestored: Promise<void>;
   swarm(): ConnectedSwarm | undefined;
 }

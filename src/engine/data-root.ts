@@ -1,9 +1,9 @@
-/** Who works on a data root: a running `skeind`, or a command that copies its files or puts them back. */
+/** The lock on a data root. It is held by a running `skeind`, or by a command that copies or restores its files. */
 import { join } from "node:path";
 import { lockFile } from "../kernel/lock.ts";
 
-/** In the data root, and in the run directory. */
+/** The name of the lock file, in both the data root and the run directory. */
 export const LOCK = "skeind.lock";
 
-/** Keeps `skeind` off a data root whose files are copied or put back; undefined while one runs on it. */
+/** Locks the data root against `skeind`. Returns undefined if a daemon is running on it. */
 export const lockDataRoot = (dataRoot: string): Disposable | undefined => lockFile(join(dataRoot, LOCK));

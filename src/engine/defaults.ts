@@ -1,6 +1,6 @@
 /**
- * What containers and networks get that ask for nothing else: settings of the daemon. The object lives as long as the
- * engine, and a reload changes what is in it: read it when it is needed, and keep no copy.
+ * The daemon's default settings for containers and networks. A configuration reload mutates this object, so read values
+ * when they are needed and do not cache them.
  */
 import type { DnsConfig } from "../network/types.ts";
 import { forwardingDriver } from "./logs/drivers.ts";
@@ -13,7 +13,7 @@ export interface ContainerDefaults {
   readonly ulimits: HostConfig["Ulimits"];
   readonly shmSize: number;
   readonly ipcMode: "private" | "shareable";
-  /** Undefined: what fits this host's cgroups. */
+  /** Undefined selects the mode that suits this host's cgroup version. */
   readonly cgroupnsMode: "private" | "host" | undefined;
   readonly init: boolean;
   readonly noNewPrivileges: boolean;
@@ -37,8 +37,8 @@ export const containerDefaults: ContainerDefaults = {
 };
 
 /**
- * A container's own driver and options go before. Options of the default driver are for containers that have it too; those
- * of the files that `docker logs` reads where lines are sent on hold for every such driver.
+ * The container's own driver and options take precedence. Default options apply only to containers with the default
+ * driver, except for the `cache-…` options, which apply to every forwarding driver.
  */
 export function logWithDefaults(own: HostConfig["LogConfig"], { log }: ContainerDefaults): HostConfig["LogConfig"] {
   const Type = own.Type || log.Type;
@@ -47,7 +47,7 @@ export function logWithDefaults(own: HostConfig["LogConfig"], { log }: Container
   return { Type, Config: { ...Object.fromEntries(shared), ...own.Config } };
 }
 
-/** Each limit that the container does not set itself. */
+/** Adds each default limit that the container does not set itself. */
 export function ulimitsWithDefaults(own: HostConfig["Ulimits"], { ulimits }: ContainerDefaults): HostConfig["Ulimits"] {
   return [...own, ...ulimits.filter(({ Name }) => !own.some((one) => one.Name === Name))];
 }
@@ -60,7 +60,7 @@ export const dnsWithDefaults = (host: HostConfig, { dns }: ContainerDefaults): D
 
 const familyOptions = { EnableIPv4: "com.docker.network.enable_ipv4", EnableIPv6: "com.docker.network.enable_ipv6" };
 
-/** What the request itself says goes before; a network that goes by a configuration has its options from there. */
+/** The request's own options take precedence. A network with `ConfigFrom` gets its options from there instead. */
 export function networkWithDefaults(
   request: NetworkCreate,
   driver: string,

@@ -1,54 +1,58 @@
-/** Files that should be gone and cannot be removed: nothing waits for them, they are told of, and tried again. */
+/**
+ * Retries the removal of files that could not be deleted. Callers do not wait; failures are logged and shown as
+ * warnings.
+ */
 import type { Clock } from "../base/time/clock.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
 
-const AGAIN_MS = 60_000;
+const RETRY_INTERVAL_MS = 60_000;
 
 export class DeferredCleanup {
   readonly #clock: Clock;
   readonly #log: Logger;
-  /** Why each stays, by its path. */
+  /** The last error for each path. */
   readonly #reasons = new Map<string, string>();
-  /** Not ours: never removed. */
+  /** Unrecognized files, which are never removed. */
   readonly #unknown = new Map<string, string>();
-  #waits = false;
+  #isScheduled = false;
 
   constructor(clock: Clock, log: Logger) {
     this.#clock = clock;
     this.#log = log;
   }
 
-  /** Removes what is at `path`, now or as soon as it can be. */
+  /** Removes `path` now, or as soon as that succeeds. */
   remove(path: string): void {
     try {
       removeTree(path);
-      if (this.#reasons.delete(path)) this.#log.info("a leftover is removed", { path });
+      if (this.#reasons.delete(path)) this.#log.info("removed a leftover", { path });
     } catch (error) {
       const reason = messageOf(error);
-      if (this.#reasons.get(path) !== reason) this.#log.warn("a leftover stays, and is tried again", { path, reason });
+      if (this.#reasons.get(path) !== reason)
+        this.#log.warn("failed to remove a leftover; will retry", { path, reason });
       this.#reasons.set(path, reason);
-      this.#later();
+      this.#scheduleRetry();
     }
   }
 
-  /** Something that is not ours to remove, in a place that is ours. */
+  /** Reports an unrecognized object in one of our directories, without removing it. */
   note(path: string, reason: string): void {
-    this.#log.warn("something unknown is left as it is", { path, reason });
+    this.#log.warn("ignoring an unrecognized object", { path, reason });
     this.#unknown.set(path, reason);
   }
 
-  /** One line each, for people. */
+  /** One warning line per path. */
   list(): string[] {
-    return [...this.#reasons, ...this.#unknown].map(([path, reason]) => `${path} stays: ${reason}`);
+    return [...this.#reasons, ...this.#unknown].map(([path, reason]) => `${path} was not removed: ${reason}`);
   }
 
-  #later(): void {
-    if (this.#waits) return;
-    this.#waits = true;
-    this.#clock.after(AGAIN_MS, () => {
-      this.#waits = false;
+  #scheduleRetry(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    this.#clock.after(RETRY_INTERVAL_MS, () => {
+      this.#isScheduled = false;
       for (const path of [...this.#reasons.keys()]) this.remove(path);
     });
   }

@@ -1,4 +1,4 @@
-/** Whether the host's data root is nearly full: the node condition that managers schedule by. */
+/** Detects disk pressure: the data root is nearly full. Managers use this node condition for scheduling. */
 import { statfs } from "node:fs/promises";
 import { Emitter } from "../base/async.ts";
 import type { Clock } from "../base/time/clock.ts";
@@ -6,12 +6,18 @@ import type { Logger } from "../base/log.ts";
 
 const POLL_MS = 2_000;
 const MIB = 2 ** 20;
-/** Absolute, since a small share of a large disk is plenty. Twice what image pulls leave free. */
+/**
+ * The threshold is absolute, because a small share of a large disk is plenty. It is twice the space that image pulls
+ * leave free.
+ */
 const MIN_BYTES = 1024 * MIB;
 const MIN_INODES = 10_000;
-/** The limit of a small file system instead. */
+/** On a small file system, this share is the threshold instead. */
 const MIN_SHARE = 0.1;
-/** Hysteresis, since each change costs a new session with a manager: this many times the limit must be free, for this long. */
+/**
+ * Hysteresis, because each change opens a new session with a manager: this multiple of the threshold must be free for
+ * this long.
+ */
 const RECOVERY_FACTOR = 1.5;
 const RECOVERY_MS = 10_000;
 
@@ -23,7 +29,7 @@ export interface DiskUsage {
   readonly ffree: number;
 }
 
-/** What is short, if anything. A file system that reports no total, as btrfs does for inodes, has no limit. */
+/** Describes the shortage, if any. A file system that reports no total, as btrfs does for inodes, has no threshold. */
 function shortageOf({ bsize, blocks, bavail, files, ffree }: DiskUsage, factor: number): string | undefined {
   const bytes = Math.min(MIN_BYTES, blocks * bsize * MIN_SHARE);
   const inodes = Math.min(MIN_INODES, files * MIN_SHARE);
@@ -86,7 +92,7 @@ export class DiskPressure implements Disposable {
 
   async #findShortage(factor: number): Promise<string | undefined> {
     for (const dir of this.#dirs) {
-      // A directory may not exist, as containerd's where an external one is used.
+      // A directory may not exist, such as containerd's when an external containerd is used.
       const usage = await this.#usageOf(dir).catch(() => undefined);
       const shortage = usage && shortageOf(usage, factor);
       if (shortage) return `${dir}: ${shortage}`;

@@ -1,6 +1,6 @@
 /**
- * One host put together. Start reading here: `createEngine` makes the parts around one context, brings back what an
- * earlier daemon left, and gives the door that the API and the swarm executor use.
+ * Assembles the engine; start reading here. `createEngine` builds the components around one context, restores the
+ * previous daemon's containers, and returns the interface that the API and the swarm executor use.
  */
 import { mkdirSync } from "node:fs";
 import { hostname } from "node:os";
@@ -51,7 +51,7 @@ interface EngineOptions {
   readonly network: NetworkController;
   /** Survives reboots. */
   readonly root: string;
-  /** Gone with a reboot. */
+  /** Cleared by a reboot. */
   readonly run: string;
   /** For tests. */
   readonly dockerRoot?: string;
@@ -75,7 +75,7 @@ interface EngineOptions {
 
 const inactive: SwarmSection = { LocalNodeState: "inactive" };
 
-/** Makes the engine and brings back the containers of an earlier daemon. */
+/** Creates the engine and restores the previous daemon's containers. */
 export async function createEngine(options: EngineOptions): Promise<Engine> {
   const { runtime, network, log, clock = systemClock } = options;
   const paths: EnginePaths = {
@@ -113,7 +113,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     swarm: () => swarm,
     swarmRestored: options.swarmRestored ?? Promise.resolve(),
   };
-  const stopTelling = tellNetworkEvents(ctx);
+  const stopNetworkEvents = forwardNetworkEvents(ctx);
   for (const stream of [ctx.events.stream, ctx.events.tasks]) stream.on(() => ctx.tally.events++);
   const history = new EventStore(join(paths.root, "events"), ctx.events, clock, log);
   try {
@@ -161,7 +161,7 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
     renewSocket: (path) => renewSocket(ctx, path),
     powerOff: () => powerOff(ctx),
     async [Symbol.asyncDispose]() {
-      stopTelling();
+      stopNetworkEvents();
       ctx.diskPressure[Symbol.dispose]();
       for (const container of ctx.registry.all()) {
         container.cancelRestart?.();
@@ -175,15 +175,17 @@ export async function createEngine(options: EngineOptions): Promise<Engine> {
   };
 }
 
-/** The network room's changes as events of `docker events`. */
-function tellNetworkEvents(ctx: EngineContext): () => void {
+/** Forwards the network controller's events to `docker events`. */
+function forwardNetworkEvents(ctx: EngineContext): () => void {
   return ctx.network.events.on((event) => {
     if (event.kind === "dns") {
       followDns(ctx, event);
       return;
     }
     if (event.kind === "drift") {
-      const attributes = { name: event.namespace, mended: event.differences.join("; "), total: String(event.total) };
+      const repaired = event.differences.join("; ");
+      // `mended` is the original name of `repaired` and remains for compatibility.
+      const attributes = { name: event.namespace, repaired, mended: repaired, total: String(event.total) };
       ctx.events.emit({ type: "network", action: "drift", id: event.namespace, scope: "local", attributes });
       return;
     }
@@ -197,7 +199,7 @@ function tellNetworkEvents(ctx: EngineContext): () => void {
       type: "network",
       action: event.kind,
       id: network.id,
-      // What this host does, also with a network of the swarm; the managers tell of theirs.
+      // This host's actions are local even on a swarm network. Managers emit the swarm-scoped events.
       scope: "local",
       attributes: {
         name: network.name,

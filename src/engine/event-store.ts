@@ -1,6 +1,6 @@
 /**
- * What happened on this host and, on managers, in the swarm, for seven days: one JSON document a line, in files of a few
- * megabytes named by when they begin. Written a moment later and together; what a kill cuts off is one line.
+ * Stores the events of this host and, on managers, of the swarm for seven days. The format is JSON Lines, in files of a
+ * few megabytes named after their start time. Writes are batched; a crash truncates at most one line.
  */
 import { appendFile, mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
@@ -14,15 +14,18 @@ const DAYS = 7;
 const DAY_MS = 86_400_000;
 const FILE_BYTES = 4 << 20;
 const FILES = 16;
-const GATHER_MS = 1_000;
-/** Events that wait to be written; a disk that is stuck takes no more memory than this. */
+const BATCH_DELAY_MS = 1_000;
+/** Limits the write queue, which bounds memory use when the disk hangs. */
 const MAX_WAITING = 20_000;
 export const MAX_EVENTS_RETURNED = 1_000;
 
 const states = new Set(["running", "complete", "failed", "rejected", "shutdown", "orphaned"]);
 const containers = new Set(["start", "die", "oom", "destroy"]);
 
-/** Tasks pass a dozen states a second, and containers of tasks say the same again. */
+/**
+ * Selects the events worth storing. A task passes through a dozen states a second, and its container's events repeat
+ * them.
+ */
 export function isPersisted({ type, action, attributes }: EngineEvent): boolean {
   if (type === "task") return states.has(attributes["state.new"] ?? "");
   if (type === "container") return containers.has(action) && !attributes["com.docker.swarm.task.id"];
@@ -40,7 +43,7 @@ export class EventStore implements AsyncDisposable {
   readonly #log: Logger;
   readonly #stops: (() => void)[];
   #waiting: string[] = [];
-  /** When the first of them happened. */
+  /** The time of the oldest queued event. */
   #since = 0;
   #file = "";
   #bytes = 0;
@@ -51,21 +54,21 @@ export class EventStore implements AsyncDisposable {
     this.#dir = dir;
     this.#clock = clock;
     this.#log = log;
-    const hear = (event: EngineEvent) => {
-      if (isPersisted(event)) this.#keep(event);
+    const onEvent = (event: EngineEvent) => {
+      if (isPersisted(event)) this.#enqueue(event);
     };
-    this.#stops = [events.stream.on(hear), events.tasks.on(hear)];
+    this.#stops = [events.stream.on(onEvent), events.tasks.on(onEvent)];
   }
 
   add(event: Omit<StoredEvent, "at">): void {
-    this.#keep({ ...event, at: this.#clock.now() });
+    this.#enqueue({ ...event, at: this.#clock.now() });
   }
 
-  #keep({ action, at, attributes, id, type }: StoredEvent): void {
+  #enqueue({ action, at, attributes, id, type }: StoredEvent): void {
     if (this.#waiting.length >= MAX_WAITING) return;
     if (this.#waiting.length === 0) {
       this.#since = at;
-      this.#clock.after(GATHER_MS, () => void this.flush());
+      this.#clock.after(BATCH_DELAY_MS, () => void this.flush());
     }
     this.#waiting.push(`${JSON.stringify({ at, type, action, id, attributes } satisfies StoredEvent)}\n`);
   }
@@ -73,14 +76,14 @@ export class EventStore implements AsyncDisposable {
   /** Newest first. */
   async read({ about, before, limit }: EventQuery): Promise<StoredEvent[]> {
     await this.flush();
-    const words = about.toLowerCase().split(/\s+/).filter(Boolean);
+    const terms = about.toLowerCase().split(/\s+/).filter(Boolean);
     const found: StoredEvent[] = [];
     for (const name of (await this.#files()).reverse()) {
       if (before > 0 && Number.parseInt(name, 10) >= before) continue;
       const text = await readFile(join(this.#dir, name), "utf8").catch(() => "");
       for (const line of text.split("\n").reverse()) {
         const lower = line.toLowerCase();
-        if (line === "" || !words.every((word) => lower.includes(word))) continue;
+        if (line === "" || !terms.every((word) => lower.includes(word))) continue;
         const event = parse(line);
         if (!event || (before > 0 && event.at >= before)) continue;
         found.push(event);
@@ -101,18 +104,18 @@ export class EventStore implements AsyncDisposable {
     this.#waiting = [];
     const text = lines.join("");
     try {
-      if (this.#file === "" || this.#bytes > FILE_BYTES) await this.#begin(since);
+      if (this.#file === "" || this.#bytes > FILE_BYTES) await this.#openFile(since);
       await appendFile(join(this.#dir, this.#file), text, { mode: 0o600 });
       this.#bytes += Buffer.byteLength(text);
       this.#failing = false;
     } catch (error) {
-      if (!this.#failing) this.#log.warn("events cannot be kept", { error: messageOf(error) });
+      if (!this.#failing) this.#log.warn("failed to store events", { error: messageOf(error) });
       this.#failing = true;
     }
   }
 
-  /** Goes on with the last file, or begins another; old ones go. */
-  async #begin(since: number): Promise<void> {
+  /** Continues the last file or starts a new one, and deletes expired files. */
+  async #openFile(since: number): Promise<void> {
     await mkdir(this.#dir, { recursive: true, mode: 0o700 });
     const now = this.#clock.now();
     const files = await this.#files();
@@ -124,11 +127,11 @@ export class EventStore implements AsyncDisposable {
       [this.#file, this.#bytes] = [`${String(Math.floor(since)).padStart(15, "0")}.jsonl`, 0];
       files.push(this.#file);
     }
-    // A file holds at most a day: one that began before then has nothing younger.
-    const over = files.filter(
+    // A file spans at most one day, so one that began more than DAYS + 1 days ago has only expired events.
+    const expired = files.filter(
       (name, at) => at < files.length - FILES || now - Number.parseInt(name, 10) > (DAYS + 1) * DAY_MS,
     );
-    for (const name of over) await rm(join(this.#dir, name), { force: true });
+    for (const name of expired) await rm(join(this.#dir, name), { force: true });
   }
 
   async #files(): Promise<string[]> {
@@ -146,7 +149,7 @@ function parse(line: string): StoredEvent | undefined {
   try {
     return JSON.parse(line) as StoredEvent;
   } catch {
-    // Cut off by a kill.
+    // The line was truncated by a crash.
     return undefined;
   }
 }

@@ -1,4 +1,4 @@
-/** `docker events`: a bounded history and a live stream of what happened on this host. */
+/** `docker events`: a bounded history and a live stream of this host's events. */
 import { AsyncQueue, Emitter } from "../base/async.ts";
 import type { Clock } from "../base/time/clock.ts";
 import { invalid } from "../base/errors.ts";
@@ -7,14 +7,14 @@ import { exact, labels, prefix } from "./filters.ts";
 import { parseTimestamp } from "./time.ts";
 import type { EngineEvent, Events, Filters, Json } from "./types.ts";
 
-/** As many as dockerd keeps. */
+/** The same history size as in dockerd. */
 const HISTORY = 256;
-/** What a reader may be behind before it is cut off. */
+/** A reader that falls this many events behind is disconnected. */
 const READER_LIMIT = 10_000;
 
 export function createEvents(clock: Clock): Events {
   const history: EngineEvent[] = [];
-  /** Those of tasks are kept apart: a service that is scaled would push all others out, and wake everybody who listens. */
+  /** Task events are separate: scaling a service would otherwise evict all other events and wake every listener. */
   const taskHistory: EngineEvent[] = [];
   const taskStream = new Emitter<EngineEvent>();
   const stream = new Emitter<EngineEvent>();
@@ -23,13 +23,13 @@ export function createEvents(clock: Clock): Events {
     tasks: taskStream,
     emit(event) {
       const full: EngineEvent = { scope: "local", ...event, at: clock.now() };
-      const kept = full.type === "task" ? taskHistory : history;
-      kept.push(full);
-      if (kept.length > HISTORY) kept.shift();
+      const buffer = full.type === "task" ? taskHistory : history;
+      buffer.push(full);
+      if (buffer.length > HISTORY) buffer.shift();
       (full.type === "task" ? taskStream : stream).emit(full);
     },
     watch({ since, until, filters, signal }) {
-      // Refused before the answer begins.
+      // Validate before the response begins.
       const from = since ? parseTimestamp(since, clock.now()) : undefined;
       const to = until ? parseTimestamp(until, clock.now()) : undefined;
       if (from !== undefined && to !== undefined && from > to) {
@@ -46,13 +46,13 @@ export function createEvents(clock: Clock): Events {
     signal: AbortSignal,
   ): AsyncGenerator<Json> {
     const queue = new AsyncQueue<EngineEvent>(READER_LIMIT);
-    const both = asksForTasks(filters);
+    const both = includesTasks(filters);
     const all = both ? [...history, ...taskHistory].sort((a, b) => a.at - b.at) : history;
     const past = from === undefined && to === undefined ? [] : all.filter((event) => event.at >= (from ?? 0));
-    const hear = (event: EngineEvent) => {
+    const onEvent = (event: EngineEvent) => {
       if (matchesEvent(event, filters)) queue.push(event);
     };
-    const stops = [stream.on(hear), ...(both ? [taskStream.on(hear)] : [])];
+    const stops = [stream.on(onEvent), ...(both ? [taskStream.on(onEvent)] : [])];
     const end = () => queue.end();
     const cancelTimer = to === undefined ? () => {} : clock.after(Math.max(0, to - clock.now()), end);
     signal.addEventListener("abort", end, { once: true });
@@ -70,16 +70,16 @@ export function createEvents(clock: Clock): Events {
   }
 }
 
-/** That something was pruned, and how many bytes it was. */
+/** Emits a prune event with the number of bytes reclaimed. */
 export function emitPrune({ events }: { events: Events }, type: EngineEvent["type"], reclaimed: number): void {
   events.emit({ type, action: "prune", id: "", attributes: { reclaimed: String(reclaimed) } });
 }
 
-/** Filters that mean whom an event is about: by the beginning of its id or name. */
+/** Filters that select an event's subject by a prefix of its id or name. */
 const kinds = ["container", "network", "volume", "daemon", "plugin", "service", "node", "secret", "config", "task"];
 
-/** Docker's engine tells nothing of tasks, and there are many: they are for those who name them. */
-const asksForTasks = (filters: Filters): boolean =>
+/** Task events are opt-in, because Docker has none and they are numerous. */
+const includesTasks = (filters: Filters): boolean =>
   filters.has("task") || filters.get("type")?.includes("task") === true;
 
 export function matchesEvent(event: EngineEvent, filters: Filters): boolean {
@@ -89,7 +89,7 @@ export function matchesEvent(event: EngineEvent, filters: Filters): boolean {
     exact(filters, "event", action, action.split(":")[0] ?? "") &&
     exact(filters, "type", type) &&
     exact(filters, "scope", scope) &&
-    // An image is meant whole, or without its tag.
+    // An image filter matches with or without the tag.
     exact(filters, "image", id, image, repositoryOf(id), repositoryOf(image)) &&
     labels(filters, attributes) &&
     kinds.every((kind) => prefix(filters, kind, id, attributes.name ?? ""))

@@ -1,4 +1,4 @@
-/** The process of `file-copy-process.ts`. */
+/** The entry point of the subprocess that `file-copy-process.ts` starts. */
 import { INHERITED_FD, serveSubprocessJob } from "../base/process/subprocess-job.ts";
 import { runInRootfs } from "./containers/files/rootfs-ops.ts";
 import type { FilesJob } from "./file-copy-process.ts";

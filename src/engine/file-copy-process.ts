@@ -1,6 +1,7 @@
 /**
- * Copies of files, here or in a process of their own. Where a file server is mounted each step may take long: to close a large file
- * waits until all of it has been sent. The daemon's thread also answers names and sends heartbeats.
+ * Runs file copies in the daemon or, if a network file system is involved, in a subprocess. There any call may block
+ * for long: closing a large file waits until all of it is sent. The event loop must stay free to serve DNS and send
+ * heartbeats.
  */
 import { closeSync, openSync } from "node:fs";
 import { type JobStreams, siblingProgram, runInSubprocess } from "../base/process/subprocess-job.ts";
@@ -16,10 +17,10 @@ export type InRoot = (job: RootfsOperation, streams?: JobStreams) => Promise<Jso
 
 const program = siblingProgram(import.meta.url, "file-copy-child");
 
-/** `isServed`: a file server may be mounted somewhere in that root. */
-export function jobsIn(root: string, isServed: boolean): InRoot {
+/** `mayBeRemote`: a network file system may be mounted somewhere below `root`. */
+export function jobsIn(root: string, mayBeRemote: boolean): InRoot {
   return async (job, streams = {}) => {
-    if (!isServed) return await runInRootfs(root, job, streams);
+    if (!mayBeRemote) return await runInRootfs(root, job, streams);
     using held = new DisposableStack();
     const fd = held.adopt(openSync(root, "r"), closeSync);
     return (await runInSubprocess(program, job, { ...streams, fd })) as Json;

@@ -1,9 +1,9 @@
-/** Filters as Docker matches them. */
+/** Matches list and prune filters by Docker's rules. */
 import { invalid } from "../base/errors.ts";
 import { safeRegExp } from "../base/safe-regexp.ts";
 import type { Filters } from "./types.ts";
 
-/** Throws Docker's words for filters that a list does not know. */
+/** Throws Docker's error for a filter name that is not in `known`. */
 export function knownFilters(filters: Filters, known: readonly string[]): void {
   for (const name of filters.keys()) if (!known.includes(name)) throw invalid(`invalid filter '${name}'`);
 }
@@ -35,12 +35,12 @@ export function prefix(filters: Filters, name: string, ...candidates: readonly s
   return !wanted?.length || wanted.some((value) => candidates.some((candidate) => candidate.startsWith(value)));
 }
 
-/** Every `label` value ("key" or "key=value") is there. */
+/** Whether every `label` value ("key" or "key=value") matches. */
 export function labels(filters: Filters, have: Readonly<Record<string, string>>, name = "label"): boolean {
   return (filters.get(name) ?? []).every((wanted) => hasLabel(have, wanted));
 }
 
-/** No `label!` value is there (prune). */
+/** Whether no `label!` value matches (prune). */
 export function withoutLabels(filters: Filters, have: Readonly<Record<string, string>>): boolean {
   return (filters.get("label!") ?? []).every((unwanted) => !hasLabel(have, unwanted));
 }
@@ -51,7 +51,7 @@ function hasLabel(have: Readonly<Record<string, string>>, wanted: string): boole
   return have[wanted.slice(0, equals)] === wanted.slice(equals + 1);
 }
 
-/** A filter that is a truth value ("dangling=true"); undefined when absent. */
+/** Parses a boolean filter ("dangling=true"). Returns undefined if it is absent. */
 export function flag(filters: Filters, name: string): boolean | undefined {
   const values = filters.get(name);
   if (!values?.length) return undefined;

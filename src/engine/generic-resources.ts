@@ -1,7 +1,10 @@
-/** Generic resources of this host, which users describe (`--node-generic-resource gpu=GPU-1`) and the swarm hands out. */
+/**
+ * This host's generic resources, which users declare (`--node-generic-resource gpu=GPU-1`) and the scheduler assigns to
+ * tasks.
+ */
 import { invalid } from "../base/errors.ts";
 
-/** A number of like ones, or one by its name. */
+/** A discrete resource (a count) or a named resource. */
 export interface HostResource {
   readonly kind: string;
   readonly value: bigint | string;
@@ -9,7 +12,7 @@ export interface HostResource {
 
 const isNumber = (text: string): boolean => /^[+-]?\d+$/.test(text);
 
-/** Reads `KIND=NUMBER` and `KIND=NAME` as Docker does: a kind has one number, or names that are none. */
+/** Parses `KIND=NUMBER` and `KIND=NAME` as Docker does: each kind has either one number or non-numeric names. */
 export function parseGenericResources(terms: readonly string[]): HostResource[] {
   const refuse = (why: string) => invalid(`could not parse GenericResource: ${why}`);
   const kinds = new Map<string, Set<string>>();

@@ -1,7 +1,10 @@
 import { join } from "node:path";
 import { readFileIfAny, writeFileAtomic } from "../base/storage/file.ts";
 
-/** The engine's id of `docker info`, kept for the life of its state. The runtime's containers bear it as well. */
+/**
+ * Reads or generates the engine id that `docker info` shows. It lasts as long as the data root and also marks the
+ * runtime's containers.
+ */
 export function engineId(root: string): string {
   const path = join(root, "engine-id");
   const known = readFileIfAny(path)?.trim();

@@ -1,9 +1,9 @@
-/** Docker's JSON for what clients send about containers and networks. Field names are Docker's. */
+/** Schemas for the JSON of container, network and volume requests. Field names are Docker's. */
 import { anything, bool, dict, int, list, optional, type Decoded, str, strOrList, struct } from "../base/go-json.ts";
 
 const healthConfig = struct({
   Test: optional(list(str)),
-  /** Nanoseconds, all of them. */
+  /** All durations are in nanoseconds. */
   Interval: int,
   Timeout: int,
   StartPeriod: int,
@@ -191,7 +191,7 @@ const ipamConfig = struct({
   IPRange: str,
   Gateway: str,
   AuxiliaryAddresses: optional(dict(str)),
-  /** What CLI 20.10 calls the same. */
+  /** The name that CLI 20.10 uses for the same field. */
   AuxAddress: optional(dict(str)),
 });
 

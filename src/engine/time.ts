@@ -1,4 +1,4 @@
-/** Docker's spellings of time. */
+/** Parses and formats times as Docker does. */
 import { parseDuration } from "../base/time/duration.ts";
 import { invalid } from "../base/errors.ts";
 
@@ -48,7 +48,7 @@ function padTime(text: string): string {
   return time.length === 2 ? `${text}:00:00` : time.length === 5 ? `${text}:00` : text;
 }
 
-/** "5 minutes", "About an hour": the words of `docker ps`. */
+/** Formats a duration as `docker ps` does: "5 minutes", "About an hour". */
 export function humanDuration(ms: number): string {
   const seconds = Math.floor(ms / 1000);
   if (seconds < 1) return "Less than a second";

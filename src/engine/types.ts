@@ -1,7 +1,7 @@
 /**
- * The door of the engine room: one host put together. The API translates HTTP into these calls; the swarm executor
- * (src/engine/swarm/) uses the same calls for its tasks. What is answered to clients is Docker's JSON, made here.
- * `ref` is a name, a full id or an unambiguous id prefix; unknown ones throw Docker's "No such …".
+ * The public interface of the engine. The API translates HTTP into these calls, and the swarm executor
+ * (src/engine/swarm/) uses the same calls for its tasks. The engine builds the Docker JSON that clients receive. `ref`
+ * is a name, a full id or an unambiguous id prefix; an unknown one throws Docker's "No such …".
  */
 import type { Readable, Writable } from "node:stream";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -25,7 +25,7 @@ import type { EngineWatch } from "./watch/types.ts";
 
 /** Filter name to its values, in order. */
 export type Filters = ReadonlyMap<string, readonly string[]>;
-/** A JSON object for clients, in Docker's shape. */
+/** A JSON object for clients, in Docker's format. */
 export type Json = Record<string, unknown>;
 
 /** `docker events`. `time` is derived when it is sent. */
@@ -58,67 +58,67 @@ export interface Engine extends AsyncDisposable {
   readonly networks: Networks;
   readonly system: System;
   readonly events: Events;
-  /** The daemon's settings for containers, as they are now. */
+  /** The daemon's current default settings for containers. */
   readonly defaults: ContainerDefaults;
   readonly diskPressure: Pick<DiskPressure, "problem" | "onChange">;
-  /** What happened within the last days. */
+  /** The stored events of the last seven days. */
   readonly history: {
-    read(asked: EventQuery): Promise<StoredEvent[]>;
-    /** Keeps what only its client knows: who asked for a change. */
+    read(query: EventQuery): Promise<StoredEvent[]>;
+    /** Stores an event that only the caller knows about, such as who requested a change. */
     add(event: Omit<StoredEvent, "at">): void;
   };
-  /** What people can see of the inside. */
+  /** The views of `skein show`. */
   readonly views: Views;
-  /** Figures in Prometheus' text format. */
+  /** Metrics in the Prometheus text format. */
   metrics(): string;
-  /** What goes on, as it changes. */
+  /** Streams state changes. */
   readonly watch: EngineWatch;
-  /** This host's part in a swarm; undefined until `connectSwarm`. */
+  /** This host's swarm node; undefined until `connectSwarm`. */
   readonly swarm: SwarmNode | undefined;
   /** Gives the engine its swarm node and the networks that come with it. Called once, before the API is served. */
   connectSwarm(node: SwarmNode, networks: SwarmNetworkSource): void;
-  /** The API listens at this path now: containers that have an earlier daemon's socket mounted get this one. Never rejects. */
+  /** Mounts the API socket at this path into containers that have a previous daemon's. Never rejects. */
   renewSocket(path: string): Promise<void>;
-  /** The machine goes down: stops every container with its own signal and grace. Resolves when none runs. */
+  /** For a host shutdown: stops every container with its own signal and grace period. Resolves when none is running. */
   powerOff(): Promise<void>;
 }
 
 export interface Events {
   readonly stream: Emitter<EngineEvent>;
-  /** Those of the swarm's tasks, apart: there may be very many. */
+  /** Swarm task events. They are separate because they can be very numerous. */
   readonly tasks: Emitter<EngineEvent>;
   emit(event: Omit<EngineEvent, "at" | "scope"> & { scope?: EngineEvent["scope"] }): void;
   /** Docker's documents, past (bounded history) and future, until `until` or abort. */
   watch(options: { since?: string; until?: string; filters: Filters; signal: AbortSignal }): AsyncIterable<Json>;
 }
 
-/** A network of the swarm as its managers (or this node's tasks) know it. */
+/** A swarm network as the managers, or this node's tasks, know it. */
 export interface SwarmNetworkView {
   readonly spec: NetworkSpec;
-  /** Docker's date of creation is in `spec`; this is the raw object's version. */
+  /** The version of the store object. The creation date is in `spec`. */
   readonly version?: bigint;
 }
 
 /** Overlay networks come from the managers. Implemented in src/engine/swarm/. */
 export interface SwarmNetworkSource {
   /**
-   * All networks of the swarm on a manager; those this node has used on a worker; none outside a swarm. With a name: at least
-   * those that have it.
+   * Lists all swarm networks on a manager, those in use on a worker, and none outside a swarm. With `name`, the result
+   * includes at least the networks of that name.
    */
   list(name?: string): SwarmNetworkView[];
-  /** A network of the swarm that lists leave out (bridge and host, which services may name), by id or name. */
+  /** Finds a predefined swarm network by id or name. Lists omit these (bridge and host), but services may name them. */
   predefined(ref: string): SwarmNetworkView | undefined;
-  /** `network create` of a swarm-scoped driver. Gives the id. Throws Docker's message on a worker. */
+  /** Creates a swarm-scoped network and returns its id. Throws Docker's error on a worker. */
   create(request: NetworkCreate): Promise<string>;
   remove(id: string): Promise<void>;
-  /** The endpoints that an assigned task is to have here, addresses decided, networks created on this node. */
+  /** Returns an assigned task's endpoints with their addresses, and creates their networks on this node. */
   attachments(task: Task, signal?: AbortSignal): Promise<TaskAttachment[]>;
 }
 
 /** One network of a task, ready to connect to. */
 export interface TaskAttachment {
   readonly network: NetworkSpec;
-  /** The load balancer address (CIDR) of this node on it, where it is known. */
+  /** This node's load balancer address (CIDR) on the network, if known. */
   readonly lbAddress?: string;
   readonly request: Omit<EndpointRequest, "networkId">;
 }
@@ -162,19 +162,19 @@ export interface LogEntry {
   readonly time: string;
 }
 
-/** Where attach and exec read from and write to. */
+/** The streams of an attach or exec client. */
 export interface AttachIo {
   readonly input: Readable;
   write(chunk: Pick<OutputChunk, "stream" | "data">): Promise<void>;
-  /** Many short ones in one piece. */
+  /** Writes many short chunks in one call. */
   writeAll(chunks: readonly Pick<OutputChunk, "stream" | "data">[]): Promise<void>;
   readonly signal: AbortSignal;
 }
 
-/** A session that is ready to begin: refusals have been thrown by now, so that the connection may leave HTTP. */
+/** A validated session. All request errors have been thrown by now, so the HTTP connection can be hijacked. */
 export interface AttachSession {
   readonly tty: boolean;
-  /** Resolves when the process is done, the client detached or went away. */
+  /** Resolves when the process exits, or the client detaches or disconnects. */
   run(io: AttachIo): Promise<void>;
 }
 
@@ -184,7 +184,7 @@ export interface AttachOptions {
   readonly stderr: boolean;
   /** Replay the log first. */
   readonly logs: boolean;
-  /** Go on with live output. */
+  /** Stream live output. */
   readonly stream: boolean;
   /** "" for ctrl-p,ctrl-q. */
   readonly detachKeys: string;
@@ -203,7 +203,7 @@ export interface Containers {
   unpause(ref: string): Promise<void>;
   rename(ref: string, name: string): Promise<void>;
   remove(ref: string, options: { force: boolean; volumes: boolean; link?: boolean }): Promise<void>;
-  /** Throws at once for unknown containers; `exit` resolves when the condition is met. */
+  /** Throws synchronously for an unknown container. `exit` resolves when the condition is met. */
   wait(
     ref: string,
     condition: WaitCondition,
@@ -214,14 +214,16 @@ export interface Containers {
 
   /** The full id. */
   resolve(ref: string): string;
-  /** Where `--network container:X` leads; no path is the host's network. Throws unless it runs. */
+  /**
+   * Resolves `--network container:X`. An undefined path means the host network. Throws unless the container is running.
+   */
   networkToJoin(ref: string): { readonly owner: { readonly id: string }; readonly path: string | undefined };
   /** Docker's inspect document. */
   inspect(ref: string, options?: { size?: boolean; version?: string }): Promise<Json>;
   list(options: ContainerList): Promise<Json[]>;
-  /** The same for who only writes it. */
+  /** Like `list`, but builds each document only when it is serialized. */
   written(options: ContainerList): Promise<Unwritten[]>;
-  /** What the executor watches, without the cost of a document. */
+  /** The status that the executor needs, without the cost of an inspect document. */
   state(ref: string): ContainerStatus;
 
   logs(
@@ -231,7 +233,7 @@ export interface Containers {
   attach(ref: string, options: AttachOptions): AttachSession;
   resize(ref: string, width: number, height: number): Promise<void>;
   top(ref: string, psArgs: string): Promise<{ Titles: string[]; Processes: string[][] }>;
-  /** One document when not streaming; the first of a stream has empty precpu figures. */
+  /** Yields one document unless streaming. The first document of a stream has empty precpu statistics. */
   stats(ref: string, options: { stream: boolean; oneShot: boolean; signal: AbortSignal }): AsyncIterable<Json>;
 
   execCreate(ref: string, config: ExecConfig): Promise<{ Id: string }>;
@@ -255,16 +257,16 @@ export interface Containers {
 
   connect(ref: string, networkRef: string, settings: import("./request-schemas.ts").EndpointSettings): Promise<void>;
   disconnect(ref: string, networkRef: string, force: boolean): Promise<void>;
-  /** Whether a container has the address that the managers lent by this attachment. */
+  /** Whether a container uses the address that the managers allocated for this attachment. */
   isAttached(attachmentId: string): boolean;
-  /** The swarm's networks are gone from containers: this host has left it. */
+  /** Removes swarm networks from containers after this host has left the swarm. */
   leaveSwarm(): Promise<void>;
   /**
-   * To be called before `runtime.start` for a container that is no user's and shows up nowhere. Disposing removes it, now or
-   * as soon as that can be done; what a killed daemon leaves of it goes at the next start.
+   * Call this before `runtime.start` for an internal container that appears in no list. Disposing removes the
+   * container, with retries if necessary. After a crash, the next daemon removes it.
    */
   claim(id: string): AsyncDisposable;
-  /** Discovery of a task's container: see NetworkController.setActivity. */
+  /** Sets the service discovery state of a task's container. See NetworkController.setActivity. */
   setActivity(ref: string, activity: "active" | "draining" | "inactive"): Promise<void>;
 }
 
@@ -284,7 +286,7 @@ export interface ContainerStatus {
 }
 
 export interface Images {
-  /** `sharedSize`: each with the bytes that others have too. */
+  /** With `sharedSize`, each entry includes the bytes that it shares with other images. */
   list(options: { filters: Filters; sharedSize?: boolean; manifests?: boolean }): Promise<Json[]>;
   /** With `platform`, here and below, an image for another one is not found. */
   inspect(ref: string, options?: { platform?: Platform; manifests?: boolean }): Promise<Json>;
@@ -294,12 +296,15 @@ export interface Images {
     ref: string,
     options: { platform?: Platform; types: readonly string[]; bodies: boolean },
   ): Promise<Json[]>;
-  /** Progress documents; the last error is thrown. `patient` (default): a registry that is away for seconds is asked again. */
+  /**
+   * Yields progress messages and throws the final error. With `patient` (the default), a briefly unreachable registry
+   * is retried.
+   */
   pull(
     reference: string,
     options: { auth?: RegistryAuth; platform?: string; patient?: boolean; signal?: AbortSignal },
   ): AsyncIterable<Progress>;
-  /** The same for every tag that the registry has of a repository. */
+  /** Like `pull`, for every tag of a repository. */
   pullAll(
     repository: string,
     options: { auth?: RegistryAuth; platform?: string; signal?: AbortSignal },
@@ -313,12 +318,12 @@ export interface Images {
     options: { reference?: string; config: ImageConfig; comment?: string; platform?: string },
   ): AsyncIterable<Json>;
   save(references: string[], out: Writable, platforms?: readonly Platform[]): Promise<void>;
-  /** What is saved for these: a repository without a tag stands for all its tags. Throws where one is not here. */
+  /** Expands the references to save: a repository without a tag means all of its tags. Throws if one is not present. */
   toSave(references: string[], platforms?: readonly Platform[]): Promise<string[]>;
   tag(ref: string, repo: string, tag: string): Promise<void>;
   remove(ref: string, options: { force: boolean; platforms?: Platform[] }): Promise<Json[]>;
   prune(filters: Filters): Promise<Json>;
-  /** True when it is here already. */
+  /** Whether the image is present locally. */
   has(ref: string): Promise<boolean>;
 }
 
@@ -337,7 +342,7 @@ export interface ContainerList {
   readonly filters: Filters;
 }
 
-/** A document that is made when it is written. */
+/** A document that is built only when it is serialized. */
 export interface Unwritten {
   toJSON(): Json;
 }
@@ -365,11 +370,11 @@ export interface CommitRequest {
   readonly tag: string;
   readonly comment: string;
   readonly author: string;
-  /** Makes the image's configuration of the container's. */
+  /** Derives the image's configuration from the container's. */
   readonly change: (config: ImageConfig) => ImageConfig;
-  /** The container holds still meanwhile. */
+  /** Pause the container during the commit. */
   readonly pause: boolean;
-  /** What is set here goes before the container's own. */
+  /** Overrides the container's own configuration. */
   readonly config?: ContainerConfig;
 }
 

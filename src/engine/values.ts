@@ -1,13 +1,13 @@
-/** Values of options as Go reads them, with its words for what is none. */
+/** Parses option values as Go and Docker do. */
 import { invalid } from "../base/errors.ts";
 
-/** As Go's strconv.ParseBool; undefined for what is neither. */
+/** Like Go's strconv.ParseBool. Returns undefined for invalid input. */
 export function parseBool(text: string): boolean | undefined {
   if (["1", "t", "T", "TRUE", "true", "True"].includes(text)) return true;
   return ["0", "f", "F", "FALSE", "false", "False"].includes(text) ? false : undefined;
 }
 
-/** "10m" in bytes; throws Docker's words. */
+/** Parses a size such as "10m" into bytes. Throws Docker's error message. */
 export function parseSize(text: string): number {
   const match = /^(\d+(?:\.\d+)?) ?([kmgtp])?i?b?$/i.exec(text.trim());
   if (!match?.[1]) throw invalid(`invalid size: '${text}'`);

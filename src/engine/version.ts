@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { commitOf, packageRoot } from "../base/installation.ts";
 
-/** What `docker version` says of the engine. */
+/** Skein's version, from package.json. */
 export const VERSION = readVersion();
 
 function readVersion(): string {

@@ -1,8 +1,9 @@
 /**
- * A container in memory: its record, and while it runs its process, its listeners and its timers.
+ * The in-memory state of a container: its record and, while it runs, its process, listeners and timers.
  *
- * What it is (`record.state`) changes under its lock alone. What users want of it (`record.manuallyStopped`, `removal`,
- * `restarts`) is said at once, without waiting for the lock, so that whoever holds it can ask.
+ * The actual state (`record.state`) changes only under the container's lock. The desired state
+ * (`record.manuallyStopped`, `removal`, `restarts`) is set without the lock, so that the operation that holds the lock
+ * can see it.
  */
 import { type Deferred, Emitter } from "../../base/async.ts";
 import type { OutputChunk, StartedProcess } from "../../runtime/types.ts";
@@ -20,16 +21,16 @@ import { isUp } from "./lifecycle/states.ts";
 /** One run of the process, from its start to the end of its output. */
 export interface ContainerRun {
   readonly process: StartedProcess;
-  /** Resolves when the exit has been dealt with: state saved, network gone. */
+  /** Resolves when the exit has been handled: the state is saved and the networks are released. */
   readonly over: Deferred<void>;
-  /** Holds the process up for slow readers. */
+  /** Applies backpressure to the process when a reader is slow. */
   readonly flow: Backpressure;
   readonly intake: LogWriteBuffer;
-  /** Its part of the log, which ends before the run is over. */
+  /** This run's section of the log. It ends before `over` resolves. */
   readonly logged: LoggedRun;
 }
 
-/** A run is over, also one that the restart policy follows up; or the container is gone. */
+/** Emitted when a run exits, even if the restart policy restarts it, and when the container is removed. */
 export interface ContainerExit {
   readonly what: "exit" | "removed";
   readonly exitCode: number;
@@ -38,7 +39,7 @@ export interface ContainerExit {
 export interface Exec {
   readonly id: string;
   readonly config: ExecConfig;
-  /** "running" from the moment that somebody starts it: it is started once. */
+  /** Becomes "running" as soon as a client starts it, so that it starts only once. */
   state: "created" | "running" | "exited";
   process: StartedProcess | undefined;
   exitCode: number | null;
@@ -53,34 +54,34 @@ export interface EtcTexts {
 export class Container {
   record: ContainerRecord;
   readonly log: ContainerLog;
-  /** Output of every run: what attached clients listen to. */
+  /** The output of every run, for attached clients. */
   readonly output = new Emitter<OutputChunk>();
-  /** A run began, or is over (also one that failed to begin). */
+  /** Emits when a run begins or ends. A failed start also emits "end". */
   readonly runs = new Emitter<"begin" | "end">();
   /** What `docker wait` waits for. */
   readonly ends = new Emitter<ContainerExit>();
   run: ContainerRun | undefined;
   health: HealthMonitor | undefined;
   cancelRestart: (() => void) | undefined;
-  /** Its volumes are mounted for it, or are being mounted: nobody else's end unmounts them. */
+  /** Its volumes are mounted or being mounted, so another container's exit must not unmount them. */
   holdsVolumes = false;
-  /** So many copies of files have them mounted, whether it runs or not. */
+  /** Number of file copies in progress that need its volumes mounted, whether it runs or not. */
   copies = 0;
-  /** Copies into it that are under way. One may outlast the run in which it began. */
+  /** Copies into the container that are in progress. A copy may outlast the run in which it began. */
   readonly writes = new Set<Promise<unknown>>();
-  /** A start waits for those. */
+  /** A start is waiting for `writes`. */
   awaitsWrites = false;
-  /** A commit has frozen it, which its state does not tell. */
+  /** A commit has frozen the container, which `record.state` does not show. */
   isStill = false;
-  /** How often it was frozen and has gone on. */
+  /** Number of times that it has been unfrozen. */
   thaws = 0;
-  /** Somebody removes it: nothing starts it any more. */
+  /** A removal is in progress, so it must not be started. */
   removal = false;
-  /** So many `docker restart`s are going to start it again: its end is not the end of a --rm container. */
+  /** Number of `docker restart` calls in progress. While there is one, an exit does not remove a --rm container. */
   restarts = 0;
-  /** What its files in /etc were given last: the rest of them is somebody's own. */
+  /** The content that the engine last wrote to its /etc files. Anything else in them was added by the user. */
   etc: EtcTexts | undefined;
-  /** Terminal size asked for before or during a run. */
+  /** The terminal size requested before or during a run. */
   size: { width: number; height: number } | undefined;
   readonly execs = new Map<string, Exec>();
 
@@ -99,7 +100,7 @@ export class Container {
     return this.record.name;
   }
 
-  /** When it was made, in milliseconds. */
+  /** Creation time in milliseconds since the epoch. */
   get created(): number {
     const created = this.#created ?? parseRfc3339(this.record.created) ?? 0;
     this.#created = created;

@@ -1,4 +1,6 @@
-/** The door to containers: finds them and hands on to one file per mechanism. */
+/**
+ * Implements the `Containers` interface: resolves the container reference and delegates to the file for each operation.
+ */
 import { SkeinError } from "../../base/errors.ts";
 import { mentions } from "../../base/storage/unreadable-records.ts";
 import type { EngineContext } from "../context.ts";
@@ -69,7 +71,7 @@ export function createContainers(ctx: EngineContext): Containers {
           continue;
         if (!labels(filters, record.config.Labels) || !withoutLabels(filters, record.config.Labels)) continue;
         const size = await ctx.runtime.writableSize(record.id).catch(() => 0);
-        // Between the two halves of a `docker restart` nobody has meant it to be stopped.
+        // `docker restart` has stopped it only temporarily.
         if (container.restarts > 0) continue;
         try {
           await remove(ctx, container, { force: false, volumes: false });
@@ -89,7 +91,7 @@ export function createContainers(ctx: EngineContext): Containers {
     async inspect(ref, options = {}) {
       const container = get(ref);
       const document = await inspectContainer(ctx, container, options.size ?? false);
-      // What is told is so after a crash, too.
+      // Only report state that would survive a crash.
       await ctx.registry.written(container.id);
       return document;
     },
@@ -100,8 +102,8 @@ export function createContainers(ctx: EngineContext): Containers {
     logs(ref, options) {
       const container = get(ref);
       const { log, record, run } = container;
-      const speaks = run !== undefined && run.logged.end === undefined;
-      return { tty: record.config.Tty, entries: log.readSome(options, speaks), attributes: log.attributes };
+      const isLogging = run !== undefined && run.logged.end === undefined;
+      return { tty: record.config.Tty, entries: log.readSome(options, isLogging), attributes: log.attributes };
     },
     attach: (ref, options) => attach(ctx, get(ref), options),
     async resize(ref, width, height) {
@@ -154,7 +156,7 @@ export function createContainers(ctx: EngineContext): Containers {
     async disconnect(ref, networkRef, force) {
       const container = ctx.registry.find(ref);
       if (!container) {
-        // Docker's --force for an endpoint whose container is gone: nothing stale is kept here that could be removed.
+        // Docker's --force removes the stale endpoint of a deleted container. Skein never has one.
         if (force) return;
         get(ref);
         return;

@@ -1,7 +1,7 @@
 import type { EngineContext } from "../context.ts";
 import type { Container } from "./container.ts";
 
-/** What every event of a container carries. */
+/** The attributes of every container event. */
 export function attributesOf(container: Container): Record<string, string> {
   return { ...container.record.config.Labels, image: container.record.config.Image, name: container.name };
 }

@@ -1,4 +1,4 @@
-/** The document of `docker inspect`. */
+/** Builds the response of `docker inspect` for a container. */
 import { join } from "node:path";
 import { cgroupVersion } from "../../kernel/process/cgroup.ts";
 import type { Endpoint, NetworkSpec } from "../../network/types.ts";
@@ -55,10 +55,10 @@ const split = (cidr: string): { address: string; prefix: number } => {
   return { address, prefix: Number(prefix) };
 };
 
-/** Networks by full id or full name. */
+/** Finds a network by full id or full name. */
 type NetworkFinder = (ref: string) => NetworkSpec | undefined;
 
-/** `live`: what the network gave it, while it runs. */
+/** `live` is the endpoint's current addressing, if the container is running. */
 export function endpointDocument(
   networks: NetworkFinder,
   container: Container,
@@ -212,7 +212,7 @@ function configDocument({ config }: ContainerRecord): Json {
   };
 }
 
-/** Without these fields where they are zero: what Docker's own encoding leaves out. */
+/** Drops these fields if they are zero, like `omitempty` in Docker's encoding. */
 export function withoutEmpty(document: Json, fields: readonly string[]): Json {
   return Object.fromEntries(Object.entries(document).filter(([name, value]) => !fields.includes(name) || value));
 }

@@ -34,8 +34,8 @@ const known = [
 ];
 const statuses = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
 
-/** Writable layers that are measured at a time: more would keep other work from the disk. */
-const SIZES_AT_ONCE = 8;
+/** Number of writable layers measured concurrently. More would starve other disk I/O. */
+const SIZE_CONCURRENCY = 8;
 const healths = ["starting", "healthy", "unhealthy", "none"];
 
 /** "Up 5 minutes (healthy)", "Exited (0) 2 hours ago". */
@@ -71,16 +71,19 @@ export interface ListOptions {
 }
 
 export async function listContainers(ctx: EngineContext, options: ListOptions): Promise<Json[]> {
-  const breathe = createYielder();
+  const yieldIfDue = createYielder();
   const documents: Json[] = [];
   for (const entry of await writeContainers(ctx, options)) {
-    await breathe();
+    await yieldIfDue();
     documents.push(entry.toJSON());
   }
   return documents;
 }
 
-/** The same list, whose documents are made when they are written: of ten thousand none is kept. */
+/**
+ * Like `listContainers`, but builds each document only when it is serialized, so that a large list is never all in
+ * memory.
+ */
 export async function writeContainers(ctx: EngineContext, options: ListOptions): Promise<Unwritten[]> {
   const { filters } = options;
   knownFilters(filters, known);
@@ -90,10 +93,10 @@ export async function writeContainers(ctx: EngineContext, options: ListOptions):
   for (const health of filters.get("health") ?? []) {
     if (!healths.includes(health)) throw invalid(`Unrecognised filter value for health: ${health}`);
   }
-  const breathe = createYielder();
+  const yieldIfDue = createYielder();
   const dated: { container: Container; created: number }[] = [];
   for (const container of ctx.registry.all()) {
-    await breathe();
+    await yieldIfDue();
     dated.push({ container, created: container.created });
   }
   const newestFirst = dated.sort((a, b) => b.created - a.created).map(({ container }) => container);
@@ -101,28 +104,28 @@ export async function writeContainers(ctx: EngineContext, options: ListOptions):
   const limit = options.limit ?? 0;
   const everything = options.all || limit > 0 || ["status", "exited"].some((name) => filters.get(name)?.length);
   const images = await ctx.runtime.images.finder();
-  const wanted = await ancestors(ctx, filters, images);
-  const kept: Container[] = [];
+  const requested = await ancestors(ctx, filters, images);
+  const selected: Container[] = [];
   for (const container of found) {
-    await breathe();
-    if (limit > 0 && kept.length === limit) break;
+    await yieldIfDue();
+    if (limit > 0 && selected.length === limit) break;
     const runs = container.up || container.record.state.status === "restarting";
-    if ((everything || runs) && matches(ctx, container, filters, wanted)) kept.push(container);
+    if ((everything || runs) && matches(ctx, container, filters, requested)) selected.push(container);
   }
   const sizesOf = new Map<Container, Json>();
   if (options.size) {
-    await inParallel(kept, SIZES_AT_ONCE, async (container) => {
-      // What is known already waits for nothing, and would hold everybody up.
-      await breathe();
+    await inParallel(selected, SIZE_CONCURRENCY, async (container) => {
+      // Cached sizes resolve without I/O, so this loop would block the event loop.
+      await yieldIfDue();
       sizesOf.set(container, withoutEmpty(await sizes(ctx, container.record, images), ["SizeRw"]));
     });
   }
-  const around: Around = { images, networks: ctx.networks.finder(), links: linkNames(ctx) };
-  return kept.map((container) => ({ toJSON: () => summary(ctx, container, around, sizesOf.get(container)) }));
+  const lookups: Lookups = { images, networks: ctx.networks.finder(), links: linkNames(ctx) };
+  return selected.map((container) => ({ toJSON: () => summary(ctx, container, lookups, sizesOf.get(container)) }));
 }
 
-/** What the entries of a list need of others: each read once, however long the list. */
-interface Around {
+/** Lookups that all entries share, built once per list. */
+interface Lookups {
   readonly images: (nameOrId: string) => Image | undefined;
   readonly networks: (ref: string) => NetworkSpec | undefined;
   readonly links: ReadonlyMap<string, readonly string[]>;
@@ -139,11 +142,11 @@ function between(ctx: EngineContext, all: Container[], filters: Filters): Contai
   return found;
 }
 
-/** Image ids that count for `ancestor`: the image itself and those that go on from its layers and its history. */
+/** The image ids that match `ancestor`: the image itself and those that extend its layers and history. */
 async function ancestors(
   ctx: EngineContext,
   filters: Filters,
-  find: Around["images"],
+  find: Lookups["images"],
 ): Promise<Set<string> | undefined> {
   const refs = filters.get("ancestor");
   if (!refs?.length) return undefined;
@@ -153,12 +156,12 @@ async function ancestors(
     const image = find(ref);
     if (!image) continue;
     ids.add(image.id);
-    for (const other of all) if (goesOnFrom(other, image)) ids.add(other.id);
+    for (const other of all) if (extendsImage(other, image)) ids.add(other.id);
   }
   return ids;
 }
 
-const goesOnFrom = (image: Image, base: Image): boolean =>
+const extendsImage = (image: Image, base: Image): boolean =>
   base.layers.length > 0 &&
   base.layers.every((layer, index) => image.layers[index] === layer) &&
   base.history.every((entry, index) => image.history[index]?.created_by === entry.created_by);
@@ -193,15 +196,15 @@ function matches(
 }
 
 function exactOrPrefix(filters: Filters, name: string, candidates: readonly string[]): boolean {
-  const wanted = filters.get(name);
+  const requested = filters.get(name);
   return (
-    !wanted?.length ||
-    wanted.some((value) => candidates.some((c) => c === value || (c.length === 64 && c.startsWith(value))))
+    !requested?.length ||
+    requested.some((value) => candidates.some((c) => c === value || (c.length === 64 && c.startsWith(value))))
   );
 }
 
 function published(ctx: EngineContext, container: Container): string[] {
-  // Ports of the host, which only a running container has.
+  // Only a running container has host ports.
   return container.up ? ctx.network.publishedPorts(container.id).map((p) => `${p.hostPort}/${p.protocol}`) : [];
 }
 
@@ -222,21 +225,21 @@ function portNumber(filter: string, value: string, text: string): number {
 }
 
 /** "80", "80/udp", "8000-8010/tcp". */
-function portsMatch(filter: string, wanted: readonly string[] | undefined, have: readonly string[]): boolean {
-  if (!wanted?.length) return true;
-  return wanted.some((value) => {
+function portsMatch(filter: string, requested: readonly string[] | undefined, have: readonly string[]): boolean {
+  if (!requested?.length) return true;
+  return requested.some((value) => {
     const [range = "", protocol = "tcp"] = value.split("/");
     const [from = 0, to = from] = range.split("-").map((text) => portNumber(filter, value, text));
     return have.map(parsePort).some((p) => p.protocol === protocol && p.port >= from && p.port <= to);
   });
 }
 
-function summary(ctx: EngineContext, container: Container, around: Around, size: Json | undefined): Json {
+function summary(ctx: EngineContext, container: Container, lookups: Lookups, size: Json | undefined): Json {
   const { record } = container;
   return {
     Id: record.id,
-    Names: [`/${record.name}`, ...(around.links.get(record.id) ?? [])],
-    Image: imageName(around, record),
+    Names: [`/${record.name}`, ...(lookups.links.get(record.id) ?? [])],
+    Image: imageName(lookups, record),
     ImageID: record.imageId,
     Command: [record.path, ...record.args.map((arg) => (/\s/.test(arg) ? `'${arg}'` : arg))].join(" "),
     Created: Math.floor(container.created / 1000),
@@ -257,7 +260,7 @@ function summary(ctx: EngineContext, container: Container, around: Around, size:
       Networks: Object.fromEntries(
         Object.entries(record.networks).map(([key, use]) => [
           key,
-          endpointDocument(around.networks, container, key, use, endpointOf(ctx, container, use)),
+          endpointDocument(lookups.networks, container, key, use, endpointOf(ctx, container, use)),
         ]),
       ),
     },
@@ -265,8 +268,10 @@ function summary(ctx: EngineContext, container: Container, around: Around, size:
   };
 }
 
-/** The name it was made from, or the id when that name means another image by now, or several. */
-function imageName({ images }: Around, { config, imageId }: ContainerRecord): string {
+/**
+ * The image name that the container was created from, or the id if that name now means another image or is ambiguous.
+ */
+function imageName({ images }: Lookups, { config, imageId }: ContainerRecord): string {
   try {
     return images(config.Image)?.id === imageId ? config.Image : imageId;
   } catch {

@@ -1,4 +1,7 @@
-/** One change of a container at a time. Whoever made one goes on when the record tells of it; the next change need not wait for that. */
+/**
+ * Serializes the changes of each container. The caller resumes once the record is on disk; the next change need not
+ * wait for that.
+ */
 import { KeyedMutex } from "../../base/async.ts";
 import type { ContainerStore } from "./store.ts";
 

@@ -1,12 +1,12 @@
-/** What is kept of a container on disk: everything that must survive the daemon and a power cut. */
+/** The schema of a container's record on disk: everything that must survive a daemon restart or power loss. */
 import { bool, dict, int, list, num, optional, type Decoder, type Decoded, str, struct } from "../../base/go-json.ts";
 import type { IngressPort } from "../../network/types.ts";
 import { containerConfig, endpointSettings, hostConfig } from "../request-schemas.ts";
 import type { Status } from "./lifecycle/states.ts";
 
 /**
- * One of the words that this version knows. Another one is refused, and never taken for the first: a later version's
- * container would run as something else. The first one stands for none.
+ * Decodes an enum whose default is `first`. An unknown value is rejected rather than defaulted, because a container
+ * created by a later version would otherwise run with the wrong settings.
  */
 const oneOf =
   <T extends string>(first: T, ...others: T[]): Decoder<T> =>
@@ -44,18 +44,21 @@ const mountPoint = struct({
   /** As the client wrote it: "ro", "z"… */
   mode: str,
   rw: bool,
-  /** Whether what is mounted below a read-only mount can be written: "" where the kernel knows no other way, as Docker. */
+  /**
+   * Whether submounts of a read-only mount are writable. "" makes them read-only if the kernel supports it, as in
+   * Docker.
+   */
   below: oneOf("", "writable", "readonly"),
   propagation: str,
   /** tmpfs and mount options handed to the kernel. */
   options: list(str),
-  /** The volume was made for this mount, which names none: it goes with the container by `rm -v`. Absent in format 1. */
+  /** The volume was created for this unnamed mount, so `rm -v` removes it with the container. Absent in format 1. */
   own: optional(bool),
-  /** In format 1, where nothing says `own`: the volume has no name of anybody's choice, whoever made it. */
+  /** Used in format 1, which lacks `own`: the volume has a generated name, whichever container created it. */
   anonymous: bool,
-  /** Copy what the image has at `target` into the volume when it is empty. */
+  /** Populate the volume from the image's files at `target` if it is empty. */
   copyUp: bool,
-  /** Where it was asked for, so that inspect can tell. */
+  /** The mount came from `HostConfig.Mounts`, which inspect needs to know. */
   fromMounts: bool,
   subpath: str,
 });
@@ -63,11 +66,11 @@ export type MountPoint = Decoded<typeof mountPoint>;
 
 const networkUse = struct({
   settings: endpointSettings,
-  /** The network it was connected to last, "" before the first time. */
+  /** The network that it was last connected to; "" before the first connect. */
   networkId: str,
-  /** Written by earlier versions and passed over: the network room knows it (`network/endpoint.ts`). */
+  /** Written by earlier versions and ignored: the network controller stores the endpoint (`network/endpoint.ts`). */
   endpoint: () => undefined,
-  /** The managers' promise of an address, for attachable swarm networks. */
+  /** The id of the managers' address allocation, on attachable swarm networks. */
   attachmentId: str,
 });
 export type NetworkUse = Decoded<typeof networkUse>;
@@ -84,7 +87,7 @@ const ingressPorts: Decoder<readonly IngressPort[]> = list(
   }),
 );
 
-/** A network's endpoint of a swarm task; kept so that a restart of the daemon can give discovery back. */
+/** The service binding of a task's endpoint. It is stored so that a restarted daemon can restore service discovery. */
 const service = optional(
   struct({
     id: str,
@@ -128,7 +131,10 @@ export const containerRecord = struct({
   restartDelay: num,
   manuallyStopped: bool,
   started: bool,
-  /** It ran until the machine went down: the end says nothing about it, and its restart policy starts it after the boot. */
+  /**
+   * The container was stopped by a host shutdown. Its exit code is irrelevant, and its restart policy starts it after
+   * the boot.
+   */
   endedByHost: optional(bool),
   /** Present for containers of swarm tasks. */
   task: optional(

@@ -13,13 +13,13 @@ import { queryProcess, reach } from "./lifecycle/exit-race.ts";
 
 const NS_PER_TICK = 1e7;
 
-/** Nanoseconds that all CPUs of the host have spent, of /proc/stat's first line. */
+/** The total CPU time of the host in nanoseconds, from the first line of /proc/stat. */
 export function systemCpuNs(procStat: string): number {
   const fields = /^cpu\s+(.*)$/m.exec(procStat)?.[1]?.split(/\s+/).slice(0, 8).map(Number) ?? [];
   return fields.reduce((sum, ticks) => sum + ticks, 0) * NS_PER_TICK;
 }
 
-/** Interface counters of a process's network namespace, of its /proc/<pid>/net/dev. */
+/** The interface counters of a process's network namespace, from /proc/<pid>/net/dev. */
 export function netCounters(procNetDev: string): Record<string, Json> {
   const out: Record<string, Json> = {};
   for (const line of procNetDev.split("\n").slice(2)) {
@@ -80,7 +80,7 @@ const throttlingDocument = (throttling?: ProcessStats["cpu"]["throttling"]): Jso
 
 function document(container: Container, sample: Sample | undefined, before: Sample | undefined): Json {
   const { stats } = sample ?? {};
-  // Of a scheduler that kernels of today have not; cgroup v2 has no such fields at all.
+  // These counters come from an I/O scheduler that current kernels lack. cgroup v2 has no such fields at all.
   const uncounted = stats?.blkioOperations ? [] : null;
   return {
     name: `/${container.name}`,
@@ -134,7 +134,8 @@ export async function* streamStats(
   options: { stream: boolean; oneShot: boolean; signal: AbortSignal },
 ): AsyncGenerator<Json> {
   let before: Sample | undefined;
-  // Without a stream the figures of two moments are needed for a rate, unless the client said that it makes its own.
+  // A rate needs two samples. Without a stream, take the first here, unless the client computes rates itself
+  // (one-shot).
   if (!options.stream && !options.oneShot && container.up) {
     before = await take(ctx, container);
     await sleep(ctx.clock, 1000, options.signal).catch(() => {});
@@ -166,9 +167,9 @@ export async function top(
   try {
     ({ stdout: output } = await run("ps", args, { maxBuffer: 16 * 1024 * 1024 }));
   } catch (error) {
-    // The first line of its own words; the rest is how to use ps.
-    const said = error instanceof Error && "stderr" in error ? String(error.stderr) : messageOf(error);
-    throw invalid(`ps: ${said.trim().split("\n")[0] ?? ""}`);
+    // Report only the first line of the error; the rest is usage text.
+    const stderr = error instanceof Error && "stderr" in error ? String(error.stderr) : messageOf(error);
+    throw invalid(`ps: ${stderr.trim().split("\n")[0] ?? ""}`);
   }
   return parsePs(output, pids);
 }

@@ -1,8 +1,8 @@
 /**
- * All containers of the host: by id, by name, by prefix; and their records on disk.
+ * Indexes the host's containers by id, name and id prefix, and stores their records on disk.
  *
- * A container's directory tells that it is ours. While it is being made, or its layer is being removed, there is a directory
- * without a record; what the runtime has of a container without a directory is nothing that we may remove.
+ * A container's directory marks it as ours. During creation and layer removal, the directory exists without a record. A
+ * container in the runtime that has no directory must never be removed.
  */
 import { existsSync, mkdirSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -27,8 +27,11 @@ import { hasDockerConfig, writeDockerConfig } from "./files/docker-config.ts";
 import { type ContainerRecord, containerRecord } from "./record.ts";
 
 const FILE = "container.json";
-/** Of records that a power cut may empty: nobody is told of their containers afterwards. */
-const BRIEF_MODE = 0o400;
+/**
+ * The file mode that marks records written without fsync. Power loss may leave them empty; they are then discarded
+ * silently.
+ */
+const EPHEMERAL_MODE = 0o400;
 
 export class ContainerStore {
   readonly #dir: string;
@@ -37,10 +40,10 @@ export class ContainerStore {
   readonly #forwarding: Forwarding;
   readonly #files = new DurableFiles();
   readonly #byId = new Map<string, Container>();
-  /** Names in use, also those of containers that are being made. */
+  /** Names in use, including those of containers being created. */
   readonly #names = new Map<string, string>();
-  /** What a later version wrote into records beside what this one knows. */
-  readonly #rests = new Map<string, Rest>();
+  /** Unknown fields that a later version wrote into records. They are preserved on save. */
+  readonly #unknownFields = new Map<string, Rest>();
   readonly #unread = new Map<string, UnreadableRecord>();
   /** Directories without a record that an earlier daemon left. */
   readonly #unfinished = new Set<string>();
@@ -80,22 +83,22 @@ export class ContainerStore {
     throw notFound(`No such container: ${ref}`);
   }
 
-  /** Containers whose records this version cannot read. What they are made of is theirs. */
+  /** Containers whose records this version cannot read. Their resources stay reserved. */
   unread(): UnreadableRecord[] {
     return [...this.#unread.values()];
   }
 
-  /** Ids of containers with unreadable records in which this name, or id, stands: they may use it. */
+  /** Ids of the containers whose unreadable records mention this name or id, and which may therefore use it. */
   mayUse(word: string): string[] {
     return this.unread().flatMap((one) => (mentions(one, word) ? one.id : []));
   }
 
-  /** Whether the runtime's part of a container may go: we were making it, or removing it, when we were killed. */
+  /** Whether a crash interrupted this container's creation or removal, so that it may be removed from the runtime. */
   isUnfinished(id: string): boolean {
     return this.#unfinished.has(id);
   }
 
-  /** Whether a container of the runtime is this engine's, also one that is being made or removed. */
+  /** Whether a container in the runtime belongs to this engine, including one being created or removed. */
   isOurs(id: string): boolean {
     return existsSync(this.dir(id));
   }
@@ -104,13 +107,13 @@ export class ContainerStore {
     return [...this.#unfinished];
   }
 
-  /** Nothing is left of a container that was made or removed half-way. */
+  /** Deletes the directory, once the rest of an incomplete or removed container is gone. */
   finish(id: string): void {
     this.#unfinished.delete(id);
     this.#leftovers.remove(this.dir(id));
   }
 
-  /** Keeps the directory that makes the next daemon remove a container which has no record. */
+  /** Creates the directory, so that the next daemon cleans up this container even though it has no record. */
   claim(id: string): void {
     mkdirSync(this.dir(id), { recursive: true });
   }
@@ -119,7 +122,7 @@ export class ContainerStore {
     return this.#names.has(name);
   }
 
-  /** Takes a name for a container; throws Docker's conflict. */
+  /** Reserves a name for a container. Throws Docker's conflict error if it is taken. */
   reserve(name: string, id: string): void {
     const holder = this.#names.get(name);
     if (holder !== undefined) {
@@ -143,7 +146,7 @@ export class ContainerStore {
     return join(this.dir(id), `${id}-json.log`);
   }
 
-  /** Makes the live object of a record whose name is reserved, and the directory that tells whose it is. */
+  /** Creates the in-memory container and its directory for a record whose name is already reserved. */
   add(record: ContainerRecord): Container {
     mkdirSync(this.dir(record.id), { recursive: true });
     const log = record.hostConfig.LogConfig;
@@ -160,16 +163,19 @@ export class ContainerStore {
     writeDockerConfig(this.dir(record.id), record, this.logPath(record.id), this.#log);
   }
 
-  /** A power cut ends --rm containers and tasks for good: their records need not outlive it. */
+  /**
+   * Saves the record. Those of --rm containers and tasks skip fsync, because these containers never survive a power
+   * loss.
+   */
   async save(container: Container): Promise<void> {
     const { id, record } = container;
     const path = join(this.dir(id), FILE);
-    const text = JSON.stringify(withUnknownFields(record, this.#rests.get(id)));
-    if (isBriefly(record)) writeFileAtomicNoSync(path, text, BRIEF_MODE);
+    const text = JSON.stringify(withUnknownFields(record, this.#unknownFields.get(id)));
+    if (isEphemeral(record)) writeFileAtomicNoSync(path, text, EPHEMERAL_MODE);
     else await this.#files.write(path, text);
   }
 
-  /** Resolves when what was saved or noted of a container is on the disk, or has failed to get there. */
+  /** Resolves when the container's pending writes are on disk or have failed. */
   written(id: string): Promise<void> {
     return this.#files.written(join(this.dir(id), FILE));
   }
@@ -179,12 +185,12 @@ export class ContainerStore {
   }
 
   /**
-   * The same of what has happened already and cannot be undone: a full disk keeps no container from ending. The next save
-   * writes it. Nobody is answered before it is `written` (`locks.ts`).
+   * Saves in the background, for changes that cannot be undone: a full disk must not prevent a container from exiting.
+   * After a failure, the next save writes the change. Responses wait for `written` (`locks.ts`).
    */
   note(container: Container): void {
     this.save(container).catch((error) =>
-      this.#log.warn("a container's state could not be written: its next change writes it", {
+      this.#log.warn("failed to save a container's state; will retry on its next change", {
         container: container.id,
         error,
       }),
@@ -192,14 +198,14 @@ export class ContainerStore {
   }
 
   /**
-   * Forgets the container at once, and then its files. The directory of one being removed stays until `finish`: its layer goes
-   * behind it.
+   * Removes the container from the index synchronously, then deletes its files. During a removal the directory stays
+   * until `finish`, because the layer is deleted in the background.
    */
   async drop(container: Container): Promise<void> {
     const { id, name, record, log } = container;
     if (log.forwarder) this.#forwarding.release(record.hostConfig.LogConfig.Type, log.path, log.forwarder);
     this.#byId.delete(id);
-    this.#rests.delete(id);
+    this.#unknownFields.delete(id);
     this.release(name, id);
     const dir = this.dir(id);
     this.#files.giveUp(join(dir, FILE));
@@ -207,23 +213,26 @@ export class ContainerStore {
       this.#leftovers.remove(dir);
       return;
     }
-    // The record first: without it the rest means nothing. No power cut may bring it back, to an empty layer.
+    // Delete the record first and durably, so that a power loss cannot bring it back with an empty layer.
     this.#leftovers.remove(join(dir, FILE));
-    if (!isBriefly(record) && existsSync(dir)) {
+    if (!isEphemeral(record) && existsSync(dir)) {
       await flushDirectory(dir).catch((error) =>
-        this.#log.warn("a power cut may bring a removed container back", { container: id, error }),
+        this.#log.warn("failed to sync a container's removal; it may reappear after a power loss", {
+          container: id,
+          error,
+        }),
       );
     }
     for (const file of namesIn(dir)) this.#leftovers.remove(join(dir, file));
   }
 
-  /** Reads what an earlier daemon left. */
+  /** Loads the records from disk. */
   load(): void {
     mkdirSync(this.#dir, { recursive: true, mode: 0o710 });
     for (const id of readdirSync(this.#dir)) {
       const dir = this.dir(id);
       if (!/^[0-9a-f]{64}$/.test(id) || !statSync(dir, { throwIfNoEntry: false })?.isDirectory()) {
-        this.#leftovers.note(dir, "it is no container's");
+        this.#leftovers.note(dir, "it is not a container directory");
         continue;
       }
       this.#read(id, join(dir, FILE));
@@ -234,7 +243,7 @@ export class ContainerStore {
     let text: string | undefined;
     try {
       text = readFileIfAny(path);
-      if (text === undefined || (text === "" && isBrief(path))) {
+      if (text === undefined || (text === "" && hasEphemeralMode(path))) {
         this.#unfinished.add(id);
         return;
       }
@@ -243,7 +252,7 @@ export class ContainerStore {
       if (record.id !== id) throw new Error(`it is the record of ${record.id || "nothing"}`);
       this.reserve(record.name, id);
       const rest = unknownFieldsOf(written, record);
-      if (rest) this.#rests.set(id, rest);
+      if (rest) this.#unknownFields.set(id, rest);
       this.add(record);
     } catch (error) {
       const unread = unreadableRecord("container", id, path, text, error);
@@ -262,17 +271,17 @@ function namesIn(dir: string): string[] {
   }
 }
 
-/** Whether a power cut ends the container for good. */
-const isBriefly = ({ hostConfig, task }: ContainerRecord): boolean => hostConfig.AutoRemove || task !== undefined;
+/** Whether the container never survives a power loss. */
+const isEphemeral = ({ hostConfig, task }: ContainerRecord): boolean => hostConfig.AutoRemove || task !== undefined;
 
-const isBrief = (path: string): boolean =>
-  ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & 0o777) === BRIEF_MODE;
+const hasEphemeralMode = (path: string): boolean =>
+  ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & 0o777) === EPHEMERAL_MODE;
 
 /** Ids of the containers that mount a volume. */
 export const volumeUsers = (ctx: { readonly registry: ContainerStore }, name: string): string[] =>
   usersOfVolumes(ctx)(name);
 
-/** One look at the containers, for who asks about many volumes. */
+/** Builds a volume-to-containers index in one pass, for callers that look up many volumes. */
 export function usersOfVolumes({ registry }: { readonly registry: ContainerStore }): (name: string) => string[] {
   const users = new Map<string, Set<string>>();
   for (const { id, record } of registry.all()) {

@@ -1,4 +1,4 @@
-/** `docker commit`: the configuration of a container, with what the client changes, becomes that of an image. */
+/** `docker commit`: creates an image from a container's files and configuration, with the client's changes applied. */
 import { notFound } from "../../base/errors.ts";
 import { familiar, withDefaultTag, withTag } from "../../base/image-reference.ts";
 import type { ImageConfig } from "../../runtime/types.ts";
@@ -13,9 +13,9 @@ export async function commit(ctx: EngineContext, request: CommitRequest): Promis
   const container = ctx.registry.get(request.container);
   const reference = request.repo ? withDefaultTag(withTag(request.repo, request.tag)) : "";
   const own = imageConfig(container.record.config);
-  const config = request.change(request.config ? over(imageConfig(request.config), own) : own);
+  const config = request.change(request.config ? mergeImageConfig(imageConfig(request.config), own) : own);
   const id = await withProcess(ctx, container, () =>
-    still(ctx, container, request.pause, () =>
+    whilePaused(ctx, container, request.pause, () =>
       ctx.runtime.images.commit({
         containerId: container.id,
         imageId: container.record.imageId,
@@ -36,10 +36,15 @@ export async function commit(ctx: EngineContext, request: CommitRequest): Promis
   return { Id: id };
 }
 
-async function still<T>(ctx: EngineContext, container: Container, wanted: boolean, work: () => Promise<T>): Promise<T> {
-  // Removed while this waited for its turn: its files are going.
+async function whilePaused<T>(
+  ctx: EngineContext,
+  container: Container,
+  shouldPause: boolean,
+  work: () => Promise<T>,
+): Promise<T> {
+  // The container was removed while this call waited for the lock.
   if (ctx.registry.byId(container.id) !== container) throw notFound(`No such container: ${container.id}`);
-  if (!wanted || container.record.state.status !== "running") return work();
+  if (!shouldPause || container.record.state.status !== "running") return work();
   container.isStill = true;
   try {
     await reach(ctx.runtime.pause(container.id));
@@ -54,7 +59,7 @@ async function still<T>(ctx: EngineContext, container: Container, wanted: boolea
   }
 }
 
-/** A process that was on its way out is not held by a pause. */
+/** Tolerates a process that has exited: a pause does not stop one that was already exiting. */
 async function thaw(ctx: EngineContext, { id, run }: Container): Promise<void> {
   try {
     await ctx.runtime.unpause(id);
@@ -84,8 +89,8 @@ function imageConfig(config: ContainerConfig): ImageConfig {
 const empties = (map: Record<string, unknown>): Record<string, object> =>
   Object.fromEntries(Object.keys(map).map((key) => [key, {}]));
 
-/** Maps and variables are joined; all else of `base` stays where `changed` says nothing. */
-function over(changed: ImageConfig, base: ImageConfig): ImageConfig {
+/** Merges maps and environment variables. Other fields of `base` remain unless `changed` sets them. */
+function mergeImageConfig(changed: ImageConfig, base: ImageConfig): ImageConfig {
   const keys = new Set((changed.Env ?? []).map((variable) => variable.split("=", 1)[0]));
   const env = [...(changed.Env ?? []), ...(base.Env ?? []).filter((entry) => !keys.has(entry.split("=", 1)[0]))];
   return {

@@ -1,4 +1,4 @@
-/** `docker history`: what made an image, newest first, with the bytes that each step added. Pure. */
+/** `docker history`: the build steps of an image, newest first, with the size that each added. Pure. */
 import { familiar } from "../../base/image-reference.ts";
 import { chainIds } from "../../runtime/images/manifest.ts";
 import type { Image } from "../../runtime/types.ts";
@@ -9,7 +9,7 @@ const seconds = (date: string): number => Math.floor((parseRfc3339(date) ?? 0) /
 
 const tagsOf = ({ references }: Image): string[] => references.filter((name) => !name.includes("@")).map(familiar);
 
-/** `find` gives images by id: steps that were an image of their own carry its name. */
+/** `find` looks up images by id, so that a step that is itself an image shows its id and tags. */
 export function historyOf(image: Image, find: (id: string) => Image | undefined): Json[] {
   const steps = image.history.length > 0 ? image.history : [{ created: image.created }];
   const sizes = image.layerSizes ?? [];
@@ -33,7 +33,7 @@ export function historyOf(image: Image, find: (id: string) => Image | undefined)
   return entries.reverse();
 }
 
-/** Bytes of the layers of each image that others have too, by the image's id, and of all layers together. */
+/** The size of each image's layers that other images share, by image id, and the total size of all layers. */
 export function sharedSizes(images: readonly Image[]): { shared: Map<string, number>; total: number } {
   const layers = new Map<string, { size: number; users: number }>();
   const chains = images.map(({ id, layers: diffIds, layerSizes }) => ({ id, chain: chainIds(diffIds), layerSizes }));

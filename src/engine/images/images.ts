@@ -1,4 +1,4 @@
-/** `docker images` and its kin, over the runtime's image store. */
+/** The `docker image` commands, implemented on the runtime's image store. */
 import { invalid, notFound } from "../../base/errors.ts";
 import { safeRegExp } from "../../base/safe-regexp.ts";
 import { type Platform, parsePlatform } from "../../base/platform.ts";
@@ -20,7 +20,10 @@ import { progressStream } from "./progress-stream.ts";
 const uses = ({ record }: Container, imageId: string): boolean =>
   record.imageId === imageId || record.mounts.some(({ image }) => image === imageId);
 
-/** What `images.remove` says when a container holds an image: one of ours, or of another engine on the same containerd. */
+/**
+ * Returns a lookup for a container that uses an image. It may be ours or belong to another engine on the same
+ * containerd.
+ */
 async function usersOf(ctx: EngineContext): Promise<(imageId: string) => string | undefined> {
   const others = (await ctx.runtime.madeFrom()).filter(({ id }) => !ctx.registry.isOurs(id));
   return (imageId) =>
@@ -47,16 +50,16 @@ function withDefaultTagIfAny(ref: string): string {
   }
 }
 
-/** Milliseconds, with their fraction: images of one build are made within a second. */
+/** Creation time in fractional milliseconds: the images of one build are created within a second. */
 const created = (image: Image): number => parseRfc3339(image.created) ?? 0;
 
 function emit(ctx: EngineContext, action: string, id: string, name: string, image?: Image): void {
   ctx.events.emit({ type: "image", action, id, attributes: { ...image?.config.Labels, name } });
 }
 
-/** An image as lists have it. */
+/** An image's entry in a list. */
 export const listed = (image: Image): Json => ({
-  // Counted and shared by `system df` only, as the API has it.
+  // As the API specifies, only `system df` computes Containers and SharedSize.
   Containers: -1,
   Created: Math.floor(created(image) / 1000),
   Id: image.id,
@@ -74,12 +77,12 @@ export function createImages(ctx: EngineContext): Images {
     async list({ filters, sharedSize = false, manifests = false }) {
       knownFilters(filters, ["before", "dangling", "label", "reference", "since", "until"]);
       const all = (await store.list()).filter(({ hidden }) => !hidden);
-      const asked = referenceFilter(filters);
-      // Of an image with several names only those that were asked for are told.
+      const requested = referenceFilter(filters);
+      // For an image with several names, list only those that match the filter.
       const found = (await select(ctx, all, filters)).map((image) => ({
         ...image,
-        references: image.references.filter(asked),
-        repoDigests: image.repoDigests.filter(asked),
+        references: image.references.filter(requested),
+        repoDigests: image.repoDigests.filter(requested),
       }));
       const shared = sharedSize ? sharedSizes(all).shared : undefined;
       const manifestsIn = manifests ? manifestsOf(ctx) : undefined;
@@ -156,8 +159,8 @@ export function createImages(ctx: EngineContext): Images {
       yield { status: id };
     },
 
-    async toSave(asked, platforms = []) {
-      const references = await store.withAllTags(asked);
+    async toSave(requested, platforms = []) {
+      const references = await store.withAllTags(requested);
       const find = await store.finder();
       for (const ref of references) {
         if (!find(ref)) throw notFound(`No such image: ${ref}`);
@@ -185,7 +188,7 @@ export function createImages(ctx: EngineContext): Images {
       const image = await get(ctx, ref);
       for (const platform of platforms) requirePlatform(ref, image, platform);
       const runs = (imageId: string) => ctx.registry.all().find((one) => one.up && uses(one, imageId))?.id;
-      return told(ctx, image, await store.remove(ref, { force, inUse: await usersOf(ctx), runs }));
+      return reportRemoval(ctx, image, await store.remove(ref, { force, inUse: await usersOf(ctx), runs }));
     },
 
     async prune(filters) {
@@ -200,7 +203,7 @@ export function createImages(ctx: EngineContext): Images {
         const have = image.config.Labels ?? {};
         return labels(filters, have) && withoutLabels(filters, have) && !inUse(image.id);
       });
-      const deleted = pruned.flatMap(({ image, parts }) => told(ctx, image, parts));
+      const deleted = pruned.flatMap(({ image, parts }) => reportRemoval(ctx, image, parts));
       const freed = pruned.reduce((sum, { bytes }) => sum + bytes, 0);
       emitPrune(ctx, "image", freed);
       return { ImagesDeleted: deleted.length ? deleted : null, SpaceReclaimed: freed };
@@ -210,8 +213,8 @@ export function createImages(ctx: EngineContext): Images {
   };
 }
 
-/** Emits what went of an image, and gives the answer's list of it. */
-function told(ctx: EngineContext, image: Image, parts: readonly RemovedPart[]): Json[] {
+/** Emits the untag and delete events of a removal, and returns them for the response. */
+function reportRemoval(ctx: EngineContext, image: Image, parts: readonly RemovedPart[]): Json[] {
   for (const part of parts) {
     if ("Untagged" in part) emit(ctx, "untag", image.id, part.Untagged, image);
     else emit(ctx, "delete", part.Deleted, part.Deleted);
@@ -247,25 +250,25 @@ async function select(ctx: EngineContext, all: readonly Image[], filters: Filter
     images = images.filter((image) => created(image) < limit);
   }
   const dangling = flag(filters, "dangling");
-  const asked = referenceFilter(filters);
+  const requested = referenceFilter(filters);
   const isAny = !filters.get("reference")?.length;
   return images.filter((image) => {
     const tags = image.references.filter((name) => !name.includes("@"));
     return (
       (dangling === undefined || dangling === (tags.length === 0)) &&
       labels(filters, image.config.Labels ?? {}) &&
-      (isAny || [...tags, ...image.repoDigests].some(asked))
+      (isAny || [...tags, ...image.repoDigests].some(requested))
     );
   });
 }
 
-/** Whether a name is one of those that are asked for. */
+/** Returns a predicate for the names that match the `reference` filter. */
 function referenceFilter(filters: Filters): (name: string) => boolean {
   const wanted = filters.get("reference") ?? [];
   return (name) => wanted.length === 0 || wanted.some((one) => matchesReference(familiar(name), one));
 }
 
-/** A shell pattern against "repo:tag", "repo@digest" or "repo". */
+/** Matches a shell pattern against "repo:tag", "repo@digest" or "repo". */
 export function matchesReference(tag: string, wanted: string): boolean {
   const glob = safeRegExp(
     `^${wanted

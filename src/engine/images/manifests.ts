@@ -1,9 +1,9 @@
-/** The manifests of an image as API 1.47 lists them, one for each of its platforms: `docker images --tree`. */
+/** Lists an image's manifests, one per platform, as in API 1.47: `docker images --tree`. */
 import type { Image, IndexMember } from "../../runtime/types.ts";
 import type { EngineContext } from "../context.ts";
 import type { Json } from "../types.ts";
 
-/** Reads the containers once, for as many images as there are. */
+/** Indexes the containers once, for use with any number of images. */
 export function manifestsOf(ctx: EngineContext): (image: Image) => Promise<Json[]> {
   const containers = new Map<string, string[]>();
   for (const { id, record } of ctx.registry.all()) {

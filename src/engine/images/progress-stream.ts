@@ -1,6 +1,6 @@
 import { AsyncQueue } from "../../base/async.ts";
 
-/** Runs work that reports progress by callback as a stream of its reports. */
+/** Adapts work that reports progress through a callback to an async stream. */
 export async function* progressStream<T>(work: (report: (item: T) => void) => Promise<void>): AsyncGenerator<T> {
   const queue = new AsyncQueue<T>();
   work((item) => queue.push(item)).then(

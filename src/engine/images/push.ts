@@ -6,7 +6,7 @@ import type { Json, PushRequest } from "../types.ts";
 import { requirePlatform } from "./platforms.ts";
 import { progressStream } from "./progress-stream.ts";
 
-/** Progress documents as the CLI draws them, and a last one with digest and size for each tag. */
+/** Yields progress messages for the CLI, and a final one with the digest and size of each tag. */
 export async function* push(ctx: EngineContext, request: PushRequest): AsyncGenerator<Json> {
   const { repository, tag: own } = splitReference(request.name);
   yield { status: `The push refers to repository [${withDomain(repository)}]` };
@@ -43,7 +43,7 @@ async function tagsOf(
     .filter((name) => name.startsWith(`${full}:`) && !name.slice(full.length + 1).includes("/"))
     .map((name) => name.slice(full.length + 1))
     .sort();
-  // None: the store says so in Docker's words.
+  // If there is no tag, try "latest", so that the store fails with Docker's message.
   return (tags.length ? tags : ["latest"]).map((tag) => ({ tag, reference: `${repository}:${tag}` }));
 }
 

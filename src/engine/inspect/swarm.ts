@@ -1,4 +1,4 @@
-/** What a manager knows that the views show by name: nodes and tasks. */
+/** The node and task rows of `skein show`, which only a manager can provide. */
 
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
@@ -37,7 +37,7 @@ export function hostnames(control: ControlApi | undefined): Map<string, string> 
   return new Map(control?.nodes().map((node) => [addressOf(node), hostnameOf(node)]));
 }
 
-/** The tasks of a service that are wanted, by their names. */
+/** The tasks of a service that should be running, sorted by name. */
 export function taskRows(
   control: ControlApi,
   serviceId: string,

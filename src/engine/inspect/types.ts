@@ -1,6 +1,6 @@
 /**
- * What `skein show` shows, as JSON: this host's part from the network room, and what it knows of the swarm. A reading of
- * the moment; no secrets in it. Field names are kept once they are here.
+ * The JSON of `skein show`: a snapshot of this host's network state and of what it knows about the swarm. It contains
+ * no secrets. Field names are a stable interface.
  */
 import type {
   BackendView,
@@ -16,14 +16,14 @@ import type {
 export interface Views {
   status(): Promise<StatusView>;
   networks(): Promise<ShownNetwork[]>;
-  /** By name, id or id prefix; throws for unknown ones and those of the swarm that are not on this node. */
+  /** Finds a network by name, id or id prefix. Throws if it is unknown, or a swarm network that is not on this node. */
   network(ref: string): Promise<NetworkInfo>;
   gossip(): NamedGossip;
   services(): ServiceView[];
   service(ref: string): ServiceView;
   /** `port`: "8080" or "8080/udp". */
   ports(port?: string): PortView[];
-  /** From a container of this host to a name or an address. */
+  /** Traces the path from a local container to a name or an address. */
   trace(from: string, to: string): Promise<Trace>;
 }
 
@@ -40,7 +40,7 @@ export interface StatusView {
     readonly role: "leader" | "manager" | "worker" | "none";
     readonly nodeId: string;
     readonly address: string;
-    /** Where VXLAN goes from, "192.0.2.1:4789". */
+    /** The source address of VXLAN traffic, such as "192.0.2.1:4789". */
     readonly dataPath: string;
     readonly error: string;
     readonly managers: readonly string[];
@@ -61,9 +61,9 @@ export interface StatusView {
     readonly repairs: { readonly total: number; readonly byKind: Readonly<Record<string, number>> };
   };
   readonly paths: readonly { readonly host: string; readonly mtu: number | null; readonly expected: number }[];
-  /** VXLAN packets that this host did not take. */
+  /** VXLAN packets that this host dropped. */
   readonly refusedTunnels?: RefusedTunnels;
-  /** What deserves a look, in words. */
+  /** Problems that need attention, as messages. */
   readonly warnings: readonly string[];
 }
 
@@ -101,28 +101,28 @@ export interface ServiceView extends Omit<ServiceInfo, "networks"> {
   readonly networks: readonly (Omit<ServiceInfo["networks"][number], "backends"> & {
     readonly backends: readonly (BackendView & { readonly hostname: string })[];
   })[];
-  /** What the managers say of its tasks that are wanted; on managers only. */
+  /** The service's tasks that should be running. On managers only. */
   readonly tasks?: readonly {
     readonly id: string;
     readonly name: string;
     readonly node: string;
     readonly state: string;
     readonly message: string;
-    /** This node has it among the backends. */
+    /** Whether this node lists the task as a backend. */
     readonly announced: boolean;
   }[];
 }
 
 export type PortView = PortInfo & {
-  /** Of this host's containers by id, of nodes by address. */
+  /** Names of local containers by id, and of nodes by address. */
   readonly names: Readonly<Record<string, string>>;
 };
 
-/** What a change of a service or node will do: `POST /skein/v1/services/ID/plan`. Changes nothing. */
+/** The dry-run result of a service or node change: `POST /skein/v1/services/ID/plan`. */
 export interface PlanView {
-  /** Tasks that go on as they are. */
+  /** Number of tasks that keep running unchanged. */
   readonly stay: number;
-  /** The first of them, those without a place before the others. */
+  /** The first steps. Tasks that cannot be scheduled come first. */
   readonly steps: readonly {
     readonly service: string;
     /** 0 in global mode. */
@@ -131,21 +131,21 @@ export interface PlanView {
     readonly from: string;
     readonly to: string;
     readonly what: "starts" | "stops" | "is replaced" | "moves";
-    /** Why it finds no place. */
+    /** Why the task cannot be scheduled. */
     readonly why: string;
     /** Set if it moves away from a local volume. */
     readonly warning?: string;
   }[];
   /** Tasks that move away from a local volume; absent if none does. */
   readonly leaveVolumes?: number;
-  /** Of all steps, by what they do. */
+  /** Number of steps of each kind. */
   readonly counts: Readonly<Record<string, number>>;
-  /** Tasks that find no place. */
+  /** Number of tasks that cannot be scheduled. */
   readonly nowhere: number;
   /** How many are replaced at a time; 0: all. */
   readonly parallelism: number;
   readonly startFirst: boolean;
-  /** Where the number of managers changes. */
+  /** Present if the number of managers changes. */
   readonly managers?: {
     readonly before: { readonly total: number; readonly mayFail: number };
     readonly after: { readonly total: number; readonly mayFail: number };
@@ -164,7 +164,7 @@ export interface LogRow {
   readonly line: string;
 }
 
-/** An event as it is kept. Fields are added, never renamed. */
+/** A stored event. Fields may be added but never renamed. */
 export interface StoredEvent {
   /** Milliseconds since the epoch. */
   readonly at: number;
@@ -175,9 +175,9 @@ export interface StoredEvent {
 }
 
 export interface EventQuery {
-  /** Words that are to be in it: a name, an id. */
+  /** Search terms that must all occur in the event, such as a name or an id. */
   readonly about: string;
-  /** Those before this time; 0: the newest. */
+  /** Return events before this time; 0 returns the newest. */
   readonly before: number;
   readonly limit: number;
 }

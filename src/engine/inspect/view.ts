@@ -1,4 +1,6 @@
-/** The views put together: the network room's part and what this node knows of the swarm. Reading changes nothing. */
+/**
+ * Builds the `skein show` views from the network controller's state and this node's knowledge of the swarm. Read-only.
+ */
 import { release } from "node:os";
 import { invalid, notFound } from "../../base/errors.ts";
 import { formatHostPort } from "../../base/net/host-port.ts";
@@ -54,7 +56,9 @@ export function createViews(ctx: EngineContext): Views {
     };
   }
 
-  /** A service that no network of this node tells of: without networks, or with none of its tasks announced. */
+  /**
+   * Finds a service that is in no service table on this node: it has no networks, or none of its tasks is announced.
+   */
   function unannounced(ref: string): ServiceInfo | undefined {
     const found = control()
       ?.services()
@@ -123,12 +127,12 @@ export function createViews(ctx: EngineContext): Views {
       const { id, name } = ctx.networks.get(ref);
       const found = (await view.networks()).find((network) => network.id === id);
       if (found) return found;
-      throw notFound(`network ${name} is one of the swarm, but nothing on this node is on it`);
+      throw notFound(`network ${name} is a swarm network that nothing on this node is connected to`);
     },
 
     gossip(): NamedGossip {
       const gossip = view.gossip();
-      if (!gossip) throw notFound("this node is in no swarm: there is no gossip");
+      if (!gossip) throw notFound("this node is not in a swarm, so there is no gossip");
       const names = hostnames(control());
       return {
         ...gossip,
@@ -146,7 +150,7 @@ export function createViews(ctx: EngineContext): Views {
         unannounced(ref) ??
         all.find(({ id }) => id.startsWith(ref));
       if (found) return withHosts(found);
-      throw notFound(`no network of this node tells of a service ${ref}`);
+      throw notFound(`service ${ref} not found on any network of this node`);
     },
 
     ports(port): PortView[] {
@@ -167,10 +171,10 @@ export function createViews(ctx: EngineContext): Views {
     },
 
     async trace(from, to) {
-      if (to === "") throw invalid("no destination: name one, or an address");
+      if (to === "") throw invalid("no destination: specify a name or an address");
       const { id, record } = ctx.registry.get(from);
       const found = await view.trace(id, record.name.replace(/^\//, ""), to);
-      if (!found) throw notFound(`container ${from} does not run: it has no network`);
+      if (!found) throw notFound(`container ${from} is not running, so it has no network`);
       return found;
     },
   };

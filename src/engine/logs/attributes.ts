@@ -1,4 +1,4 @@
-/** What a log tells of its container beside the lines: `--log-opt labels, env, tag` and their `-regex` forms. */
+/** The container attributes attached to log lines: `--log-opt labels`, `env`, `tag` and their `-regex` forms. */
 import { invalid } from "../../base/errors.ts";
 import { safeRegExp } from "../../base/safe-regexp.ts";
 import type { HostConfig } from "../request-schemas.ts";
@@ -6,7 +6,7 @@ import { forwardingDriver } from "./drivers.ts";
 import type { LogFacts } from "./forward/types.ts";
 import { expandTag, verifyTag } from "./tag.ts";
 
-/** The part of a container's record that attributes are made of. */
+/** The fields of a container's record that attributes are derived from. */
 export interface LogSubject {
   readonly id: string;
   readonly name: string;
@@ -17,7 +17,7 @@ export interface LogSubject {
   readonly config: { readonly Image: string; readonly Env: readonly string[]; readonly Labels: Record<string, string> };
 }
 
-const words = (list: string | undefined): string[] => (list ?? "").split(",").filter(Boolean);
+const splitList = (list: string | undefined): string[] => (list ?? "").split(",").filter(Boolean);
 
 function pattern(source: string | undefined): RegExp | undefined {
   if (!source) return undefined;
@@ -28,18 +28,18 @@ function pattern(source: string | undefined): RegExp | undefined {
   }
 }
 
-/** Refuses options that cannot be read. */
+/** Rejects an invalid regular expression or tag template. */
 export function verifyLogAttributes(options: Readonly<Record<string, string>>): void {
   pattern(options["labels-regex"]);
   pattern(options["env-regex"]);
   verifyTag(options.tag ?? "");
 }
 
-/** The labels and variables that the options choose. */
+/** The labels and environment variables that the options select. */
 function chosen(options: Readonly<Record<string, string>>, subject: LogSubject): Map<string, string> {
   const found = new Map<string, string>();
   const collect = (list: string | undefined, source: string | undefined, pairs: (readonly [string, string])[]) => {
-    const listed = words(list);
+    const listed = splitList(list);
     const matching = pattern(source);
     for (const [key, value] of pairs) if (listed.includes(key) || matching?.test(key)) found.set(key, value);
   };
@@ -51,7 +51,10 @@ function chosen(options: Readonly<Record<string, string>>, subject: LogSubject):
   return found;
 }
 
-/** Of each line in the files, sorted by key, as Go writes a map. Where lines are sent on, receivers are told instead. */
+/**
+ * The attributes stored with each line, sorted by key as Go encodes a map. Forwarding drivers send them to the receiver
+ * instead.
+ */
 export function logAttributes(log: HostConfig["LogConfig"], subject: LogSubject): Record<string, string> {
   if (log.Type === "none" || forwardingDriver(log.Type)) return {};
   const found = chosen(log.Config, subject);
@@ -59,7 +62,7 @@ export function logAttributes(log: HostConfig["LogConfig"], subject: LogSubject)
   return Object.fromEntries([...found].sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
-/** What receivers are told. */
+/** The container metadata that forwarding drivers send. */
 export function logFacts({ Config }: HostConfig["LogConfig"], subject: LogSubject): LogFacts {
   const { id, name, imageId, created = "", path = "", args = [] } = subject;
   const { Image: imageName, Env: env, Labels: labels } = subject.config;
@@ -68,7 +71,7 @@ export function logFacts({ Config }: HostConfig["LogConfig"], subject: LogSubjec
   return { ...facts, tag: expandTag(Config.tag || "{{.ID}}", { ...facts, path, args, env, labels }) };
 }
 
-/** What `docker logs --details` puts before a line: "a=b,c=d". */
+/** The prefix that `docker logs --details` prints before a line: "a=b,c=d". */
 export const detailsText = (attributes: Readonly<Record<string, string>>): string =>
   Object.entries(attributes)
     .map((pair) => pair.map((part) => encodeURIComponent(part).replace(/%20/g, "+")).join("="))

@@ -1,4 +1,4 @@
-/** The log drivers there are, by name. */
+/** The registry of log drivers. */
 import { fluentd } from "./forward/fluentd.ts";
 import { gelf } from "./forward/gelf.ts";
 import { journald } from "./forward/journald.ts";
@@ -7,9 +7,9 @@ import type { LogDriver } from "./forward/types.ts";
 
 const forwarding: Readonly<Record<string, LogDriver>> = { fluentd, gelf, journald, syslog };
 
-/** The driver that sends lines on; undefined for those that only keep them. */
+/** Returns the forwarding driver of that name, or undefined for a driver that does not forward. */
 export const forwardingDriver = (name: string): LogDriver | undefined =>
   Object.hasOwn(forwarding, name) ? forwarding[name] : undefined;
 
-/** Sorted, as `docker info` lists them and managers are told. */
+/** All driver names, sorted, for `docker info` and the node description. */
 export const logDrivers: readonly string[] = [...Object.keys(forwarding), "json-file", "local", "none"].sort();

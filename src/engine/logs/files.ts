@@ -9,23 +9,23 @@ import type { RotatedFiles } from "./rotated-files.ts";
 export class RotatingFile {
   readonly #path: string;
   readonly #rotation: Rotation;
-  readonly #shelf: RotatedFiles;
-  /** Undefined after a rotation, until the next file could be made. */
+  readonly #rotated: RotatedFiles;
+  /** Undefined after a rotation, until the next file has been created. */
   #fd: number | undefined;
   #size: number;
 
-  constructor(path: string, rotation: Rotation, shelf: RotatedFiles) {
+  constructor(path: string, rotation: Rotation, rotated: RotatedFiles) {
     this.#path = path;
     this.#rotation = rotation;
-    this.#shelf = shelf;
+    this.#rotated = rotated;
     mkdirSync(dirname(path), { recursive: true });
     this.#fd = openSync(path, "a", 0o640);
     this.#size = fstatSync(this.#fd).size;
-    this.#mendTail(this.#fd);
+    this.#repairTail(this.#fd);
   }
 
-  /** A line cut off by a crash is ended, so that the next one stays whole. */
-  #mendTail(out: number): void {
+  /** Terminates a line that a crash truncated, so that the next line stays intact. */
+  #repairTail(out: number): void {
     if (this.#size === 0) return;
     const fd = openSync(this.#path, "r");
     try {
@@ -41,7 +41,7 @@ export class RotatingFile {
     return this.#size;
   }
 
-  /** The file grows beyond its size while it may not be rotated away. */
+  /** Without `mayRotate`, the file grows beyond its size limit. */
   append(bytes: Buffer, mayRotate = true): void {
     const { maxSize } = this.#rotation;
     if (maxSize !== undefined && this.#size >= maxSize && mayRotate) this.#rotate();
@@ -50,7 +50,8 @@ export class RotatingFile {
     try {
       while (done < bytes.length) done += writeSync(this.#fd, bytes, done);
     } catch (error) {
-      // The disk is full: half a line would spoil the next one. Somebody else may have emptied the file.
+      // The disk is full: remove the partial line, which would corrupt the next one. Another process may have truncated
+      // the file.
       this.#size = Math.max(0, fstatSync(this.#fd).size - done);
       ftruncateSync(this.#fd, this.#size);
       throw error;
@@ -60,7 +61,7 @@ export class RotatingFile {
 
   #rotate(): void {
     this.close();
-    this.#shelf.take();
+    this.#rotated.take();
     this.#size = 0;
   }
 
@@ -70,14 +71,14 @@ export class RotatingFile {
   }
 }
 
-/** A file of a log as it was when it was opened. */
+/** A log file and its size when it was opened. */
 export interface LogFile {
   readonly fd: number;
   readonly size: number;
   readonly compressed: boolean;
 }
 
-/** Open descriptors of a log, oldest first, with the sizes at this moment. Close them all. */
+/** Opens all files of a log, oldest first, with their current sizes. The caller must close them. */
 export function openSnapshot(path: string): LogFile[] {
   const out: LogFile[] = [];
   for (let age = 0; ; age++) {
@@ -87,7 +88,7 @@ export function openSnapshot(path: string): LogFile[] {
   }
 }
 
-/** The file that so many others were begun after; undefined where it is gone, or not begun. */
+/** Opens the file from `age` rotations ago. Returns undefined if it does not exist. */
 export const openLogFile = (path: string, age: number): LogFile | undefined =>
   age === 0 ? openFile(path, false) : (openFile(`${path}.${age}`, false) ?? openFile(`${path}.${age}.gz`, true));
 

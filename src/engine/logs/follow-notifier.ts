@@ -1,7 +1,7 @@
-/** What who follows a log waits for: more of it, or the end of the process whose output it is. */
+/** Notifies the followers of a log when it grows or its process exits. */
 import { Emitter } from "../../base/async.ts";
 
-/** A place in a log: the file by how many were rotated away before it, and bytes into it. */
+/** A position in a log: the number of rotations before its file, and the byte offset in that file. */
 export interface LogLocation {
   readonly turn: number;
   readonly at: number;
@@ -9,25 +9,25 @@ export interface LogLocation {
 
 /** One run of the process. */
 export interface LoggedRun {
-  /** Where its last line ends. */
+  /** The position after its last line. */
   end?: LogLocation;
 }
 
 export class FollowNotifier {
   readonly #changes = new Emitter<void>();
-  /** How many files were rotated away. */
+  /** Number of rotations so far. */
   turns = 0;
   run: LoggedRun = {};
-  /** How often something was told: who was busy meanwhile sees that there is more. */
+  /** Counts notifications, so that a follower that was busy can detect that it missed one. */
   told = 0;
 
-  /** There is more to read. */
+  /** Signals that there is more to read. */
   tell(): void {
     this.told++;
     this.#changes.emit();
   }
 
-  /** The process is done, and what it said written up to here. */
+  /** Marks the end of the current run at offset `at`. */
   endRun(at: number): void {
     this.run.end = { turn: this.turns, at };
     this.run = {};

@@ -1,7 +1,7 @@
-/** One line of Docker's json-file log, read; `json-file-encoder.ts` writes them. */
+/** Decodes one line of Docker's json-file log format. `json-file-encoder.ts` is the encoder. */
 import type { LogEntry } from "../types.ts";
 
-/** Undefined for a line that was cut off by a crash. */
+/** Returns undefined for a line that a crash truncated. */
 export function decodeEntry(text: string): LogEntry | undefined {
   try {
     const value: unknown = JSON.parse(text);

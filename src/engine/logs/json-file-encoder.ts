@@ -1,6 +1,6 @@
 /**
- * Lines of Docker's json-file log, written as bytes. A container may say a million lines a second: a string for each part of each
- * would cost several times what all else does.
+ * Encodes lines in Docker's json-file format directly into a buffer. A container may log a million lines a second, and
+ * building strings for each would cost several times as much as everything else.
  */
 import { isUtf8 } from "node:buffer";
 import { rfc3339Nano } from "../time.ts";
@@ -8,13 +8,13 @@ import { type CutLine, MAX_LINE } from "./lines.ts";
 
 const hex = (code: number): string => `\\u${code.toString(16).padStart(4, "0")}`;
 
-/** By the byte, as Go's JSON has them; undefined where it stands for itself. */
+/** The escape sequence of each ASCII byte, as in Go's encoding/json; undefined if it needs none. */
 const escapes = Array.from({ length: 0x80 }, (_, code) => {
   const plain = String.fromCharCode(code);
   const text = "<>&".includes(plain) ? hex(code) : JSON.stringify(plain).slice(1, -1);
   return text === plain ? undefined : Buffer.from(text);
 });
-/** U+2028 and U+2029, by their last byte; E2 80 come before it. */
+/** The escapes of U+2028 and U+2029, keyed by their last UTF-8 byte, which follows E2 80. */
 const separators = new Map([0x2028, 0x2029].map((code) => [0x80 | (code & 0x3f), Buffer.from(hex(code))]));
 const LONGEST_ESCAPE = 6;
 
@@ -24,19 +24,19 @@ const TAIL = Buffer.from('Z"}\n');
 const NANOS = 1_000_000;
 const [ZERO, DOT] = [0x30, 0x2e];
 
-/** Bytes after which a batch is to be taken. */
+/** The batch size at which the caller should flush. */
 export const BATCH = 128 * 1024;
-/** All logs have it in turn. */
+/** The encoding buffer, shared by all logs. */
 let bytes = Buffer.alloc(0);
 
-/** One log's. Who adds lines takes them before anybody else has a turn. */
+/** A batch of one log's lines. The buffer is shared, so `add` and `take` must happen without an await in between. */
 export class LineBatch {
   readonly #attributes: string;
   #size = 0;
   #lastMs = 0;
   #nanos = 0;
   #second = Number.NaN;
-  /** What stands between a line's text and the fraction of its time, in this second. */
+  /** The bytes between a line's text and the fraction of its timestamp, cached for the current second. */
   #middles = { stdout: HEAD, stderr: HEAD };
 
   constructor(attributes: Readonly<Record<string, string>>) {
@@ -50,9 +50,9 @@ export class LineBatch {
   add({ at, data, partial, stream }: CutLine): void {
     const fraction = this.#stamp(at);
     const middle = this.#middles[stream];
-    const most = this.#size + LONGEST_ESCAPE * data.length + middle.length + 32;
-    if (most > bytes.length) {
-      bytes = Buffer.concat([bytes.subarray(0, this.#size)], Math.max(most, BATCH + 2 * MAX_LINE));
+    const maxSize = this.#size + LONGEST_ESCAPE * data.length + middle.length + 32;
+    if (maxSize > bytes.length) {
+      bytes = Buffer.concat([bytes.subarray(0, this.#size)], Math.max(maxSize, BATCH + 2 * MAX_LINE));
     }
     let end = putText(data, put(HEAD, this.#size));
     if (!partial) end = put(LINE_END, end);
@@ -60,14 +60,17 @@ export class LineBatch {
     this.#size = put(TAIL, putFraction(fraction, end + middle.length));
   }
 
-  /** Good until the next line of any log is added. */
+  /** The result is valid until the next line is added to any log. */
   take(): Buffer {
     const taken = bytes.subarray(0, this.#size);
     this.#size = 0;
     return taken;
   }
 
-  /** Gives each line its own time, also within one microsecond, so that order and `since` stay exact: nanoseconds of its second. */
+  /**
+   * Returns the nanoseconds within the second. Every line gets a unique timestamp, so that ordering and `since` stay
+   * exact.
+   */
   #stamp(ms: number): number {
     if (ms > this.#lastMs || ++this.#nanos === NANOS) {
       this.#lastMs = Math.max(ms, this.#lastMs + 1);
@@ -84,7 +87,7 @@ export class LineBatch {
   }
 }
 
-/** These give the place behind what they wrote. A loop, because they are a few bytes and a call of `set` costs more. */
+/** The put functions return the offset after what they wrote. For a few bytes, a loop is faster than `set`. */
 function put(few: Buffer, at: number): number {
   for (let index = 0; index < few.length; index++) bytes[at + index] = few[index] ?? 0;
   return at + few.length;
@@ -108,7 +111,7 @@ function putText(text: Buffer, from: number, isValid = false): number {
   return at;
 }
 
-/** Nine digits without the zeros at their end; nothing for none. */
+/** Writes up to nine digits without trailing zeros, and nothing for zero. */
 function putFraction(nanos: number, at: number): number {
   if (nanos === 0) return at;
   bytes[at] = DOT;

@@ -1,4 +1,7 @@
-/** Cuts a process's output into log lines, as Docker's copier does: 16 KiB at most, the rest of a longer line follows. */
+/**
+ * Splits a process's output into log lines of at most 16 KiB, as Docker's copier does. Longer lines become several
+ * parts.
+ */
 import type { OutputChunk } from "../../runtime/types.ts";
 
 export const MAX_LINE = 16 * 1024;
@@ -8,7 +11,7 @@ export interface CutLine {
   readonly stream: OutputChunk["stream"];
   /** Without newline. */
   readonly data: Buffer;
-  /** The line goes on in the next piece. */
+  /** The line continues in the next part. */
   readonly partial: boolean;
   readonly at: number;
 }
@@ -24,19 +27,19 @@ export class LineCutter {
     let start = 0;
     while (start < chunk.data.length) {
       if (this.#size[stream] === 0) this.#at[stream] = at;
-      const room = MAX_LINE - this.#size[stream];
+      const remaining = MAX_LINE - this.#size[stream];
       const newline = chunk.data.indexOf(NEWLINE, start);
-      if (newline >= 0 && newline - start <= room) {
+      if (newline >= 0 && newline - start <= remaining) {
         out.push(this.#take(stream, chunk.data.subarray(start, newline), false));
         start = newline + 1;
-      } else if (chunk.data.length - start >= room) {
-        const line = this.#take(stream, chunk.data.subarray(start, start + room), true);
+      } else if (chunk.data.length - start >= remaining) {
+        const line = this.#take(stream, chunk.data.subarray(start, start + remaining), true);
         const whole = wholeCharacters(line.data);
         out.push({ ...line, data: line.data.subarray(0, whole) });
         this.#rest[stream] = [line.data.subarray(whole)];
         this.#size[stream] = MAX_LINE - whole;
         this.#at[stream] = at;
-        start += room;
+        start += remaining;
       } else {
         this.#rest[stream].push(chunk.data.subarray(start));
         this.#size[stream] += chunk.data.length - start;
@@ -46,7 +49,7 @@ export class LineCutter {
     return out;
   }
 
-  /** What is left without newline when the process is done. */
+  /** Returns the unterminated remainders when the process has exited. */
   end(): CutLine[] {
     return (["stdout", "stderr"] as const)
       .filter((stream) => this.#size[stream] > 0)
@@ -61,7 +64,7 @@ export class LineCutter {
   }
 }
 
-/** The length without the beginning of a UTF-8 character at the end: entries are text, and half a character would be lost. */
+/** The length without a trailing incomplete UTF-8 character. Entries are text, so a split character would be lost. */
 function wholeCharacters(data: Buffer): number {
   for (let back = 1; back <= 3; back++) {
     const byte = data[data.length - back] ?? 0;

@@ -1,6 +1,6 @@
 /**
- * The log of one container: a writer, and readers that follow it. All drivers share the format of its files; none keeps
- * nothing. Those that send lines on have a forwarder, which reads the files like everybody else.
+ * The log of one container: one writer and any number of followers. All drivers use the same file format, except
+ * `none`, which stores nothing. Forwarding drivers add a forwarder, which reads the files like any other follower.
  */
 import { statSync } from "node:fs";
 import { SkeinError } from "../../base/errors.ts";
@@ -21,19 +21,21 @@ import { RotatedFiles } from "./rotated-files.ts";
 
 export class ContainerLog {
   readonly path: string;
-  /** What each line tells of the container. */
+  /** The container attributes stored with each line. */
   readonly attributes: Readonly<Record<string, string>>;
-  /** `mode=non-blocking`: bytes that may wait, what is more is lost. Undefined: the process waits. */
+  /**
+   * The buffer size for `mode=non-blocking`; output beyond it is dropped. If undefined, the process is blocked instead.
+   */
   readonly buffer: number | undefined;
   readonly #config: HostConfig["LogConfig"];
   readonly #report: Logger;
   readonly growth = new FollowNotifier();
-  /** Of drivers that send lines on. */
+  /** Set for forwarding drivers. */
   forwarder: LogForwarder | undefined;
   readonly #batch: LineBatch;
   #cutter = new LineCutter();
   readonly #rotation: Rotation;
-  #shelf: RotatedFiles | undefined;
+  #rotated: RotatedFiles | undefined;
   #file: RotatingFile | undefined;
 
   constructor(
@@ -58,7 +60,7 @@ export class ContainerLog {
     return this.#config.Type !== "none";
   }
 
-  /** Whether the next line would cost an old one that is not sent yet, and the process is to wait for that. */
+  /** Whether the process must be blocked because the next write would rotate away unsent lines. */
   get full(): boolean {
     const { maxSize } = this.#rotation;
     const size = this.#file?.size ?? 0;
@@ -69,13 +71,13 @@ export class ContainerLog {
     return this.forwarder?.mayRotate(size, this.#rotation.maxFiles) ?? true;
   }
 
-  /** Takes output of the process; its whole lines are in the file when this returns. */
+  /** Writes process output. Its complete lines are in the file when this returns. */
   write(chunk: OutputChunk): void {
     if (this.kept) this.#add(this.#cutter.push(chunk));
   }
 
-  /** A file may be larger than it should by its last line, not by a batch. */
-  get #room(): number {
+  /** The batch size limit. A file may exceed its maximum size by one line, but not by a batch. */
+  get #batchLimit(): number {
     const { maxSize = Number.POSITIVE_INFINITY } = this.#rotation;
     return Math.min(BATCH, maxSize - (this.#file?.size ?? 0));
   }
@@ -83,7 +85,7 @@ export class ContainerLog {
   #add(lines: readonly CutLine[]): void {
     for (const line of lines) {
       this.#batch.add(line);
-      if (this.#batch.size >= this.#room) this.#flush();
+      if (this.#batch.size >= this.#batchLimit) this.#flush();
     }
     this.#flush();
   }
@@ -92,21 +94,21 @@ export class ContainerLog {
     if (this.#batch.size === 0) return;
     const bytes = this.#batch.take();
     try {
-      this.#shelf ??= new RotatedFiles(this.path, this.#rotation, this.growth);
-      this.#file ??= new RotatingFile(this.path, this.#rotation, this.#shelf);
+      this.#rotated ??= new RotatedFiles(this.path, this.#rotation, this.growth);
+      this.#file ??= new RotatingFile(this.path, this.#rotation, this.#rotated);
       this.#file.append(bytes, this.#mayRotate(this.#file.size));
       this.growth.tell();
     } catch (error) {
-      this.#report.error("log line lost", { path: this.path, error });
+      this.#report.error("failed to write a container's log; lines were lost", { path: this.path, error });
     }
   }
 
-  /** Writes the beginnings of lines, as pieces of a long one are: who reads them gets the whole line. */
+  /** Writes unterminated lines as partial entries, so that readers can reassemble them. */
   writeUnfinished(): void {
     this.#add(this.#cutter.end().map((line) => ({ ...line, partial: true })));
   }
 
-  /** The process is done: what has no newline is written, followers end. */
+  /** Ends the run: writes unterminated lines and ends the followers. */
   end(): void {
     this.#add(this.#cutter.end());
     this.#cutter = new LineCutter();
@@ -115,12 +117,12 @@ export class ContainerLog {
     this.#file = undefined;
   }
 
-  /** Resolves when the files are as they are to stay: older ones compressed. */
+  /** Resolves when the compression of rotated files has finished. */
   async settled(): Promise<void> {
-    await this.#shelf?.settled();
+    await this.#rotated?.settled();
   }
 
-  /** Many entries at a time. `running`: whether there is a process whose output can be followed. */
+  /** Reads entries in batches. `running` is whether there is a process whose output can be followed. */
   readSome(options: LogOptions, running: boolean): AsyncIterable<readonly LogEntry[]> {
     if (!this.kept || isQueue(this.#config))
       throw new SkeinError("notImplemented", "configured logging driver does not support reading");
@@ -134,8 +136,8 @@ export class ContainerLog {
       if (options.signal.aborted) return;
       const verdicts = entries.map(verdictOn);
       const end = verdicts.indexOf("done");
-      const wanted = entries.filter((_, index) => verdicts[index] === "yes" && (end < 0 || index < end));
-      if (wanted.length > 0) yield wanted;
+      const selected = entries.filter((_, index) => verdicts[index] === "yes" && (end < 0 || index < end));
+      if (selected.length > 0) yield selected;
       if (end >= 0) return;
     }
   }

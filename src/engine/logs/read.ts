@@ -1,5 +1,5 @@
 /**
- * Reads a log back, and on while it grows. Always from its files: who reads slowly holds a place in them and nothing in memory.
+ * Reads and follows a log. It always reads from the files, so a slow reader costs only a file position and no memory.
  */
 import { fstatSync, openSync, readSync, unlinkSync, writeSync } from "node:fs";
 import { Readable } from "node:stream";
@@ -20,16 +20,16 @@ const NEWLINE = 0x0a;
 export interface ReadOptions {
   /** Number of last lines, undefined for all. */
   readonly tail: number | undefined;
-  /** Lines that are older may be left out, ms since the epoch. */
+  /** Older lines may be skipped. Milliseconds since the epoch. */
   readonly since: number | undefined;
-  /** The run whose end is the end of the reading; undefined reads what there is. */
+  /** Follow the log until this run ends. If undefined, read only the existing entries. */
   readonly follow: LoggedRun | undefined;
   readonly signal: AbortSignal;
 }
 
 /**
- * The entries of a log as it is when the first one is asked for, and those that come where it is followed; as many at a time as
- * are read at a time.
+ * Yields a snapshot of the log, taken at the first iteration, and then new entries if following. Each batch is one
+ * block read.
  */
 export async function* readEntries(
   path: string,
@@ -53,7 +53,7 @@ export async function* readEntries(
   }
 }
 
-/** The file, and the place in it, where what is asked for begins. */
+/** Finds the file and offset at which `tail` or `since` begins. */
 async function beginning(files: LogFile[], path: string, options: ReadOptions) {
   const { tail, since } = options;
   if (tail === undefined && since === undefined) return { first: 0, start: 0 };
@@ -68,33 +68,33 @@ async function beginning(files: LogFile[], path: string, options: ReadOptions) {
   return { first, start };
 }
 
-/** A file of the list. A compressed one is unpacked when it is come to. */
+/** Returns a file of the list, decompressing it on first use. */
 async function plain(files: LogFile[], index: number, path: string): Promise<LogFile> {
   const file = files[index];
   if (!file) throw new RangeError(`a log has no file ${index}`);
   if (!file.compressed) return file;
-  const unpacked = await unpack(file, path);
-  files[index] = unpacked;
+  const decompressed = await decompress(file, path);
+  files[index] = decompressed;
   closeLast(file.fd);
-  return unpacked;
+  return decompressed;
 }
 
-/** The descriptor of the file that is so many rotations back, unpacked if need be. */
+/** Opens the file from `back` rotations ago, decompressing it if necessary. */
 export async function openPlain(path: string, back: number): Promise<number | undefined> {
   const file = openLogFile(path, back);
   if (!file?.compressed) return file?.fd;
-  return (await unpack(file, path).finally(() => void closeLast(file.fd))).fd;
+  return (await decompress(file, path).finally(() => void closeLast(file.fd))).fd;
 }
 
-/** The contents of a compressed file in one that has no name and goes with its descriptor. */
-async function unpack(file: LogFile, path: string): Promise<LogFile> {
+/** Decompresses a file into an unlinked temporary file, which disappears when its descriptor is closed. */
+async function decompress(file: LogFile, path: string): Promise<LogFile> {
   const place = `${path}.${process.pid}.${reading++}.tmp`;
   const fd = openSync(place, "wx+", 0o600);
   unlinkSync(place);
   await pipeline(Readable.from(blocksOf(file.fd)), createGunzip(), async (plain: AsyncIterable<Buffer>) => {
     for await (const chunk of plain) for (let done = 0; done < chunk.length; ) done += writeSync(fd, chunk, done);
   }).catch((error) => {
-    // Of a file that was cut off, what can be read is read. One that has no room is whole.
+    // A truncated archive yields what can be read. Other errors, such as a full disk, must not pass for a short file.
     if (errnoOf(error)?.startsWith("Z_")) return;
     closeLast(fd);
     throw error;
@@ -104,7 +104,10 @@ async function unpack(file: LogFile, path: string): Promise<LogFile> {
 
 let reading = 0;
 
-/** What is written from a place on, file after file, to the end of the run. Files that went before they were come to are missing. */
+/**
+ * Follows the log from a position, across rotations, until the run ends. Files deleted before they are reached are
+ * skipped.
+ */
 async function* followed(
   path: string,
   growth: FollowNotifier,
@@ -121,7 +124,7 @@ async function* followed(
       const { end } = run;
       const { told } = growth;
       const size = fd === undefined ? 0 : fstatSync(fd).size;
-      // Somebody else has emptied it.
+      // Another process has truncated the file.
       if (size < at) at = 0;
       const to = end?.turn === turn ? Math.min(end.at, size) : size;
       if (fd !== undefined && to > at) {
@@ -142,7 +145,7 @@ async function* followed(
   }
 }
 
-/** The entries between two places of a file. Gives back where the last whole line ends. */
+/** Yields the entries between two offsets. Returns the offset after the last complete line. */
 async function* entriesOf(fd: number, start: number, end: number): AsyncGenerator<LogEntry[], number> {
   let rest: Buffer = Buffer.alloc(0);
   let at = start;

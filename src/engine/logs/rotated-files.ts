@@ -1,7 +1,7 @@
 /**
- * The older files of a log: `<path>.1` the newest of them, or `<path>.1.gz` where they are compressed. A file is compressed
- * beside the container's work, one at a time; it may have grown older by the time that is done. Its place is taken in one
- * step, so that a reader finds it either way, and one way only.
+ * Manages the rotated files of a log. The newest is `<path>.1`, or `<path>.1.gz` once compressed. Files are compressed
+ * in the background, one at a time, and may be rotated again meanwhile. The result replaces the original in one
+ * synchronous step, so a reader always finds exactly one of the two.
  */
 import { createWriteStream, openSync, renameSync, rmSync } from "node:fs";
 import { Readable } from "node:stream";
@@ -13,12 +13,12 @@ import { removeTree } from "../../base/storage/remove-tree.ts";
 import type { FollowNotifier } from "./follow-notifier.ts";
 
 export interface RotatedFilesOptions {
-  /** How many files the log has, the one that is written included. */
+  /** The maximum number of files, including the current one. */
   readonly maxFiles: number;
   readonly compress: boolean;
 }
 
-/** A file to be compressed, by its number at present. */
+/** A file to compress, identified by its current rotation number. */
 interface Job {
   age: number;
 }
@@ -34,11 +34,11 @@ export class RotatedFiles {
     this.#path = path;
     this.#growth = growth;
     this.#options = options;
-    // What a daemon that was killed had begun.
+    // Remove the output of a compression that a crash interrupted.
     if (options.compress) rmSync(`${path}.gz.tmp`, { force: true });
   }
 
-  /** Puts the file that was written to among the older ones. The oldest goes, but for who is reading it. */
+  /** Rotates the current file and deletes the oldest. Readers that have it open can still finish. */
   take(): void {
     const { maxFiles, compress } = this.#options;
     this.#growth.turns++;
@@ -58,14 +58,14 @@ export class RotatedFiles {
     this.#working ??= this.#work();
   }
 
-  /** Resolves when all that was taken is compressed. */
+  /** Resolves when all rotated files are compressed. */
   async settled(): Promise<void> {
     await this.#working;
   }
 
   async #work(): Promise<void> {
     for (let job = this.#jobs[0]; job !== undefined; job = this.#jobs[0]) {
-      // One that cannot be compressed stays as it is, and readable.
+      // If compression fails, the file stays uncompressed and readable.
       if (job.age < this.#options.maxFiles) await this.#compress(job).catch(() => {});
       this.#jobs.shift();
     }

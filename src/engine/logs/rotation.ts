@@ -1,10 +1,10 @@
-/** How large a container's log files grow, and how many there are. */
+/** Derives a container's log rotation settings from its log options. */
 import type { HostConfig } from "../request-schemas.ts";
 import { parseBool, parseSize } from "../values.ts";
 import { forwardingDriver } from "./drivers.ts";
 
 export interface Rotation {
-  /** Bytes per file, undefined for no bound. */
+  /** Bytes per file; undefined for no limit. */
   readonly maxSize: number | undefined;
   readonly maxFiles: number;
   /** Older files are compressed. */
@@ -13,11 +13,11 @@ export interface Rotation {
 
 type LogConfig = HostConfig["LogConfig"];
 
-/** Whether lines are sent on and `docker logs` is not to find them here: files only hold what waits. */
+/** Whether the files are only a send queue, which `docker logs` must not read (`cache-disabled`). */
 export const isQueue = ({ Type, Config }: LogConfig): boolean =>
   forwardingDriver(Type) !== undefined && parseBool(Config["cache-disabled"] ?? "") === true;
 
-/** The options of the files, however the driver calls them. */
+/** The options for the log files. Forwarding drivers prefix them with `cache-`. */
 export function fileOptions({ Type, Config }: LogConfig): Readonly<Record<string, string>> {
   if (!forwardingDriver(Type)) return Config;
   const prefix = "cache-";

@@ -1,4 +1,4 @@
-/** Finds where in a log file to begin, without reading it through. */
+/** Finds the start offset for `--tail` and `--since` without reading the whole log file. */
 import { readSync } from "node:fs";
 import { parseRfc3339 } from "../time.ts";
 import type { LogFile } from "./files.ts";
@@ -7,7 +7,7 @@ import { decodeEntry } from "./format.ts";
 const BLOCK = 64 * 1024;
 const NEWLINE = 0x0a;
 
-/** Where the last `count` lines of a file begin, and how many of them are missing there. */
+/** Returns the offset of the last `count` lines, and how many more must come from older files. */
 export function startOfTail(file: LogFile, count: number): { start: number; missing: number } {
   const block = Buffer.alloc(BLOCK);
   let missing = count;
@@ -25,8 +25,8 @@ export function startOfTail(file: LogFile, count: number): { start: number; miss
 }
 
 /**
- * A line's beginning at most one block before the first line of that time or later. Times grow, so halving finds it; where
- * the clock was set back, what was said since then is never missed.
+ * Binary search for a line start at most one block before the first line at or after `since`. If the clock was set
+ * back, lines logged since then are never missed.
  */
 export function startOfTime(file: LogFile, since: number): number {
   let start = 0;
@@ -39,22 +39,22 @@ export function startOfTime(file: LogFile, since: number): number {
   return start;
 }
 
-/** Whether a file begins before that time: then nothing older is wanted. */
+/** Whether the file's first line is older than `since`, in which case no older file is needed. */
 export const beginsBefore = (file: LogFile, since: number): boolean =>
   (lineAfter(file, -1)?.time ?? Number.POSITIVE_INFINITY) < since;
 
-/** The first whole line that begins after a place. */
-function lineAfter(file: LogFile, place: number): { start: number; time: number } | undefined {
+/** The first complete line that begins after `offset`. */
+function lineAfter(file: LogFile, offset: number): { start: number; time: number } | undefined {
   let text: Buffer = Buffer.alloc(0);
-  const begin = Math.max(0, place);
+  const begin = Math.max(0, offset);
   for (let at = begin; at < file.size; ) {
     const block = Buffer.alloc(Math.min(BLOCK, file.size - at));
     const got = readSync(file.fd, block, 0, block.length, at);
     if (got === 0) return undefined;
     at += got;
     text = Buffer.concat([text, block.subarray(0, got)]);
-    const first = place < 0 ? 0 : text.indexOf(NEWLINE) + 1;
-    const end = first === 0 && place >= 0 ? -1 : text.indexOf(NEWLINE, first);
+    const first = offset < 0 ? 0 : text.indexOf(NEWLINE) + 1;
+    const end = first === 0 && offset >= 0 ? -1 : text.indexOf(NEWLINE, first);
     if (end < 0) continue;
     const time = parseRfc3339(decodeEntry(text.toString("utf8", first, end))?.time ?? "");
     return time === undefined ? undefined : { start: begin + first, time };

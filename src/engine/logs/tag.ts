@@ -27,7 +27,7 @@ function count(value: TemplateValue | undefined): number {
   return Number(value);
 }
 
-/** A function of a string and so many numbers. */
+/** Defines a template function that takes a string and the given count of numbers. */
 const ofText = (numbers: number, call: (text: string, ...numbers: number[]) => string): TemplateFunction => ({
   ...{ takes: "any", strings: 1, least: numbers + 1, most: numbers + 1 },
   call: ([text, ...rest]) => call(String(text), ...rest.map(count)),
@@ -90,7 +90,10 @@ const sample: TagSubject = {
   ...{ command: "", path: "", args: [], env: [], labels: {}, extra: {} },
 };
 
-/** Refuses a template that no container could expand. An index that is out of range depends on the container. */
+/**
+ * Rejects a template that no container could expand. An index out of range is allowed, because it depends on the
+ * container.
+ */
 export function verifyTag(template: string): void {
   try {
     render(template, sample);

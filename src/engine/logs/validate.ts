@@ -1,4 +1,4 @@
-/** Refuses log drivers that there are not, and options that they have not or that cannot be, in Docker's words. */
+/** Validates log drivers and their options, with Docker's error messages. */
 import { invalid } from "../../base/errors.ts";
 import type { HostConfig } from "../request-schemas.ts";
 import { parseBool, parseSize } from "../values.ts";
@@ -9,7 +9,7 @@ import { fileOptions } from "./rotation.ts";
 const deliveryModes = ["mode", "max-buffer-size"];
 const rotationOptions = ["max-size", "max-file", "compress"];
 const attributes = ["labels", "labels-regex", "env", "env-regex", "tag"];
-/** Of the files that `docker logs` reads where lines are sent on. Every driver accepts them. */
+/** Options for the local cache that `docker logs` reads when logs are forwarded. Every driver accepts them. */
 const cacheOptions = ["disabled", ...rotationOptions, ...attributes].map((name) => `cache-${name}`);
 
 function optionsOf(type: string): readonly string[] {
@@ -55,7 +55,7 @@ function verifyFiles(type: string, config: Readonly<Record<string, string>>): vo
   verifyCompression(type, config);
 }
 
-/** Only files that are rotated away are compressed. */
+/** Compression requires rotation, because only rotated files are compressed. */
 function verifyCompression(type: string, config: Readonly<Record<string, string>>): void {
   const { compress = "" } = config;
   const on = compress === "" ? type === "local" : parseBool(compress);

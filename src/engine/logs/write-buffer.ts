@@ -1,15 +1,18 @@
 /**
- * Output on its way to the log. Cutting and encoding a flood of short lines costs more than reading it: the work is done
- * in slices between which the event loop turns, and the process is held up when too much waits.
+ * Buffers process output for the log. Splitting and encoding a flood of short lines costs more than reading it, so the
+ * work runs in time slices that yield to the event loop. Backpressure blocks the process when too much is queued.
  */
 import type { OutputChunk } from "../../runtime/types.ts";
 import { Backlog, type Backpressure } from "../containers/io/backpressure.ts";
 import type { ContainerLog } from "./log.ts";
 
-/** Milliseconds of work per turn, and bytes per piece: the clock is looked at after each. */
+/** Milliseconds of work per event-loop iteration, and bytes written between two checks of the clock. */
 const SLICE_MS = 4;
 const PIECE = 16 * 1024;
-/** Bytes that may wait before the process is held up: one read. They die with a daemon that is killed; those in the pipe do not. */
+/**
+ * The high-water mark: one read. It is small because a daemon crash loses queued bytes, but not those still in the
+ * pipe.
+ */
 const HIGH = 64 * 1024;
 
 export class LogWriteBuffer {
@@ -43,10 +46,10 @@ export class LogWriteBuffer {
     const until = performance.now() + SLICE_MS;
     while (this.#queue.length > 0) {
       if (this.#log.full) {
-        this.#waitForRoom();
+        this.#waitForForwarder();
         return;
       }
-      this.#one();
+      this.#writeNext();
       if (performance.now() >= until) break;
     }
     if (this.#queue.length > 0) {
@@ -55,8 +58,8 @@ export class LogWriteBuffer {
     }
   }
 
-  /** A receiver is behind: it goes on when that has changed. */
-  #waitForRoom(): void {
+  /** Pauses until the lagging forwarder makes progress. */
+  #waitForForwarder(): void {
     this.#scheduled = true;
     const off = this.#log.forwarder?.changes.on(() => {
       off?.();
@@ -64,7 +67,7 @@ export class LogWriteBuffer {
     });
   }
 
-  #one(): void {
+  #writeNext(): void {
     const piece = this.#queue.shift();
     if (!piece) return;
     this.#log.write(piece);
@@ -72,12 +75,15 @@ export class LogWriteBuffer {
     if (this.#log.buffer === undefined) this.#backlog.done(piece.data.length);
   }
 
-  /** The process is done: all that waits is written now. */
+  /** Writes everything that is queued, synchronously. */
   finish(): void {
-    while (this.#queue.length > 0) this.#one();
+    while (this.#queue.length > 0) this.#writeNext();
   }
 
-  /** The daemon ends and the process goes on: what was read is written, the rest stays in the pipe for the next daemon. */
+  /**
+   * For a daemon shutdown while the process keeps running: writes what was read and leaves the rest in the pipe for the
+   * next daemon.
+   */
   handOver(): void {
     this.#flow.hold(this);
     this.finish();

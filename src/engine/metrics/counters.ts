@@ -1,14 +1,14 @@
-/** What is counted as it happens, because nobody can read it afterwards. Docker's names for the actions. */
+/** Counters and histograms that must be updated as events occur. The action names are Docker's. */
 import { Histogram } from "../../base/collections/histogram.ts";
 import type { Containers, Images } from "../types.ts";
 
-const LOOK_MS = 1_000;
+const SAMPLE_INTERVAL_MS = 1_000;
 
 export class ActionCounters {
   readonly containerActions = new Map(
     ["changes", "commit", "create", "delete", "start"].map((action) => [action, new Histogram()]),
   );
-  /** How late the event loop came to what was due; nobody looks before the first question for metrics. */
+  /** Event-loop delay. Sampling begins with the first scrape. */
   readonly delay = new Histogram([0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5]);
   #watching = false;
   events = 0;
@@ -18,12 +18,12 @@ export class ActionCounters {
   watchLoop(): void {
     if (this.#watching) return;
     this.#watching = true;
-    let due = performance.now() + LOOK_MS;
+    let due = performance.now() + SAMPLE_INTERVAL_MS;
     setInterval(() => {
       const now = performance.now();
       this.delay.add(Math.max(0, now - due) / 1000);
-      due = now + LOOK_MS;
-    }, LOOK_MS).unref();
+      due = now + SAMPLE_INTERVAL_MS;
+    }, SAMPLE_INTERVAL_MS).unref();
   }
 
   async #timed<T>(action: string, work: Promise<T>): Promise<T> {
@@ -33,7 +33,7 @@ export class ActionCounters {
     return result;
   }
 
-  /** As Docker, only what succeeded. */
+  /** As in Docker, only successful actions are timed. */
   timedContainers(containers: Containers): Containers {
     return {
       ...containers,

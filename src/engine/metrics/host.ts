@@ -1,11 +1,11 @@
-/** This host's engine and its process, by the names that dockerd and Go's programs have for them. */
+/** Engine and process metrics, under the names that dockerd and Go's Prometheus client use. */
 import { readdirSync } from "node:fs";
 import { arch, availableParallelism, release, totalmem } from "node:os";
 import type { EngineContext } from "../context.ts";
 import { COMMIT, VERSION } from "../version.ts";
 import { byLabel, counter, gauge, type MetricFamily } from "./text.ts";
 
-const archWords: Readonly<Record<string, string>> = { x64: "x86_64", arm64: "aarch64" };
+const archNames: Readonly<Record<string, string>> = { x64: "x86_64", arm64: "aarch64" };
 
 export function engineMetrics(ctx: EngineContext, id: string): MetricFamily[] {
   const states = new Map([
@@ -17,7 +17,7 @@ export function engineMetrics(ctx: EngineContext, id: string): MetricFamily[] {
   let unhealthy = 0;
   for (const { health, record } of ctx.registry.all()) {
     const { status } = record.state;
-    // Docker counts what is between two runs as running.
+    // Docker counts a restarting container as running.
     const state =
       status === "paused" ? status : status === "running" || status === "restarting" ? "running" : "stopped";
     states.set(state, (states.get(state) ?? 0) + 1);
@@ -26,28 +26,32 @@ export function engineMetrics(ctx: EngineContext, id: string): MetricFamily[] {
   }
   const { containerActions, events, failedProbes, probes } = ctx.tally;
   const info = {
-    ...{ architecture: archWords[arch()] ?? arch(), commit: COMMIT, daemon_id: id, graphdriver: "overlay2" },
+    ...{ architecture: archNames[arch()] ?? arch(), commit: COMMIT, daemon_id: id, graphdriver: "overlay2" },
     ...{ kernel: release(), os_type: "linux", version: VERSION },
   };
   return [
     {
-      ...{ name: "engine_daemon_engine_info", help: "The engine and the host that it runs on.", type: "gauge" },
+      ...{ name: "engine_daemon_engine_info", help: "Information about the engine and its host.", type: "gauge" },
       samples: [{ labels: info, value: 1 }],
     },
-    gauge("engine_daemon_engine_cpus_cpus", "Processors of this host.", availableParallelism()),
-    gauge("engine_daemon_engine_memory_bytes", "Memory of this host.", totalmem()),
-    byLabel("gauge", "engine_daemon_container_states_containers", "Containers by state.", "state", states),
+    gauge("engine_daemon_engine_cpus_cpus", "Number of CPUs on this host.", availableParallelism()),
+    gauge("engine_daemon_engine_memory_bytes", "Total memory of this host in bytes.", totalmem()),
+    byLabel("gauge", "engine_daemon_container_states_containers", "Number of containers by state.", "state", states),
     {
       name: "engine_daemon_container_actions_seconds",
-      help: "How long actions on containers took.",
+      help: "Duration of successful container actions in seconds.",
       type: "histogram",
       samples: [...containerActions].map(([action, value]) => ({ labels: { action }, value })),
     },
-    counter("engine_daemon_events_total", "Events of this host.", events),
-    counter("engine_daemon_health_checks_total", "Health checks that were run.", probes),
-    counter("engine_daemon_health_checks_failed_total", "Health checks that failed.", failedProbes),
-    gauge("skein_containers_restarting", "Containers that wait for their restart policy.", restarts),
-    gauge("skein_containers_unhealthy", "Containers whose health check fails.", unhealthy),
+    counter("engine_daemon_events_total", "Number of events emitted on this host.", events),
+    counter("engine_daemon_health_checks_total", "Number of health checks run.", probes),
+    counter("engine_daemon_health_checks_failed_total", "Number of failed health checks.", failedProbes),
+    gauge(
+      "skein_containers_restarting",
+      "Number of containers waiting to be restarted by their restart policy.",
+      restarts,
+    ),
+    gauge("skein_containers_unhealthy", "Number of unhealthy containers.", unhealthy),
   ];
 }
 
@@ -58,17 +62,17 @@ export function processMetrics({ tally }: EngineContext): MetricFamily[] {
   const { user, system } = process.cpuUsage();
   const { active, idle } = performance.eventLoopUtilization();
   return [
-    counter("process_cpu_seconds_total", "Processor time of skeind.", (user + system) / 1e6),
-    gauge("process_resident_memory_bytes", "Memory of skeind.", process.memoryUsage.rss()),
-    gauge("process_open_fds", "Open files of skeind.", readdirSync("/proc/self/fd").length),
-    gauge("process_start_time_seconds", "When skeind was started, since the epoch.", startedAt),
+    counter("process_cpu_seconds_total", "User and system CPU time of skeind in seconds.", (user + system) / 1e6),
+    gauge("process_resident_memory_bytes", "Resident memory of skeind in bytes.", process.memoryUsage.rss()),
+    gauge("process_open_fds", "Number of open file descriptors of skeind.", readdirSync("/proc/self/fd").length),
+    gauge("process_start_time_seconds", "Start time of skeind in seconds since the Unix epoch.", startedAt),
     {
       name: "skein_event_loop_delay_seconds",
-      help: "How late the event loop came to what was due, looked at each second.",
+      help: "Event-loop delay in seconds, sampled once a second after the first scrape.",
       type: "histogram",
       samples: [{ value: tally.delay }],
     },
-    counter("skein_event_loop_active_seconds_total", "Time that the event loop was at work.", active / 1000),
-    counter("skein_event_loop_idle_seconds_total", "Time that the event loop waited.", idle / 1000),
+    counter("skein_event_loop_active_seconds_total", "Time that the event loop was busy, in seconds.", active / 1000),
+    counter("skein_event_loop_idle_seconds_total", "Time that the event loop was idle, in seconds.", idle / 1000),
   ];
 }

@@ -1,6 +1,6 @@
 /**
- * What Prometheus is told. All of it is there already when it asks: nothing here waits, asks the kernel about each container
- * or holds up the engine.
+ * Collects all Prometheus metrics. A scrape only reads existing state: it never waits, queries the kernel per
+ * container, or blocks the engine.
  */
 import type { EngineContext } from "../context.ts";
 import { engineMetrics, processMetrics } from "./host.ts";

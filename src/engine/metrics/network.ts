@@ -1,6 +1,6 @@
-/** The network room: gossip, convergence, repairs, paths, connection tables, balancers, DNS. */
+/** Network metrics: gossip, convergence, drift repairs, path MTU, conntrack, load balancers and DNS. */
 import type { NetworkController } from "../../network/types.ts";
-import { byLabel, counter, gauge, type MetricFamily } from "./text.ts";
+import { byLabel, counter, gauge, type MetricFamily, withAlias } from "./text.ts";
 
 const count = <T>(items: readonly T[], by: (item: T) => string, known: readonly string[]): Map<string, number> => {
   const counts = new Map(known.map((word) => [word, 0]));
@@ -8,7 +8,7 @@ const count = <T>(items: readonly T[], by: (item: T) => string, known: readonly 
   return counts;
 };
 
-/** What gossip counts that goes up and down. */
+/** The gossip statistics that are gauges rather than counters. */
 const levels = ["peers", "failedPeers", "networks", "entries"];
 
 function gossipMetrics({ view }: NetworkController): MetricFamily[] {
@@ -18,28 +18,40 @@ function gossipMetrics({ view }: NetworkController): MetricFamily[] {
   const counted = (level: boolean) =>
     Object.entries(gossip.counters).filter(([name]) => levels.includes(name) === level);
   return [
-    byLabel("gauge", "skein_gossip_members", "Nodes that gossip knows, by state.", "state", states),
+    byLabel("gauge", "skein_gossip_members", "Number of gossip members by state.", "state", states),
     gauge(
       "skein_gossip_health_score",
-      "0 is well; more: this node is slow to answer and trusts itself less.",
+      "Local gossip health score: 0 is healthy; higher means that this node misses responses and lengthens its timeouts.",
       gossip.health,
     ),
     byLabel(
       "gauge",
       "skein_gossip_queue_messages",
-      "Messages that wait to be told.",
+      "Number of gossip messages queued for broadcast.",
       "queue",
       Object.entries(gossip.queues),
     ),
     byLabel(
       "counter",
       "skein_gossip_dropped_total",
-      "Messages that were not used.",
+      "Number of dropped gossip messages by reason.",
       "reason",
       Object.entries(gossip.dropped),
     ),
-    byLabel("gauge", "skein_gossip_records", "What gossip keeps.", "kind", counted(true)),
-    byLabel("counter", "skein_gossip_events_total", "What else gossip counts.", "event", counted(false)),
+    byLabel(
+      "gauge",
+      "skein_gossip_records",
+      "Number of peers, networks and table entries that gossip stores.",
+      "kind",
+      counted(true),
+    ),
+    byLabel(
+      "counter",
+      "skein_gossip_events_total",
+      "Number of gossip protocol events by type.",
+      "event",
+      counted(false),
+    ),
   ];
 }
 
@@ -48,7 +60,8 @@ export function networkMetrics(network: NetworkController): MetricFamily[] {
   const repairs = network.view.repairs();
   const paths = network.paths();
   const shared = tables.filter(({ owner }) => !owner.startsWith("container "));
-  // One series for each container would be many; the fullest is the one that is in trouble.
+  // Export only the fullest container table: it is the one at risk, and a series per container would have high
+  // cardinality.
   const fullest = Math.max(0, ...tables.filter((table) => !shared.includes(table)).map((table) => table.count));
   const entries = [
     ...shared.map((table) => [table.owner, table.count] as const),
@@ -57,20 +70,24 @@ export function networkMetrics(network: NetworkController): MetricFamily[] {
   const perBackend = (state: "serving" | "draining") =>
     backends.map((one) => ({ labels: { service: one.service, network: one.network, state }, value: one[state] }));
   return [
-    gauge("skein_networks", "Networks that this host has.", networks),
-    gauge("skein_endpoints", "Endpoints of this host on them.", endpoints),
+    gauge("skein_networks", "Number of networks on this host.", networks),
+    gauge("skein_endpoints", "Number of network endpoints on this host.", endpoints),
     ...gossipMetrics(network),
     {
       name: "skein_convergence_seconds",
-      help: "How long the other nodes took to act on a change of a task's part in a network.",
+      help: "Time until other nodes acknowledged that a task was announced or withdrawn, in seconds.",
       type: "histogram",
       samples: [{ value: agreement }],
     },
-    counter("skein_convergence_late_total", "Nodes that had not done so in time.", late),
+    counter(
+      "skein_convergence_late_total",
+      "Number of times that a node did not acknowledge such a change in time.",
+      late,
+    ),
     byLabel(
       "counter",
       "skein_repairs_total",
-      "What others changed in the kernel and was put right.",
+      "Number of repairs of kernel network state that another program changed, by kind.",
       "kind",
       [
         ...count([] as string[], String, ["link", "address", "route", "table"]),
@@ -79,39 +96,53 @@ export function networkMetrics(network: NetworkController): MetricFamily[] {
     ),
     {
       name: "skein_path_mtu_bytes",
-      help: "Largest packet that reaches another host; 0: nobody answers.",
+      help: "Measured path MTU to another host in bytes; 0 if it does not respond.",
       type: "gauge",
       samples: paths.map(({ host, mtu = 0 }) => ({ labels: { host }, value: mtu })),
     },
     byLabel(
       "gauge",
       "skein_path_mtu_expected_bytes",
-      "Largest packet that should reach it.",
+      "Expected path MTU to another host in bytes.",
       "host",
       paths.map(({ host, expected }) => [host, expected] as const),
     ),
-    byLabel(
-      "gauge",
+    ...withAlias(
+      byLabel(
+        "gauge",
+        "skein_conntrack_entries",
+        "Number of entries in each conntrack table.",
+        "table",
+        tables.length > 0 ? entries : [],
+      ),
       "skein_connections",
-      "Entries in the kernel's connection tables.",
-      "table",
-      tables.length > 0 ? entries : [],
     ),
-    ...(tables[0] ? [gauge("skein_connections_limit", "How many each of them may have.", tables[0].max)] : []),
-    gauge(
+    ...(tables[0]
+      ? withAlias(
+          gauge("skein_conntrack_entries_limit", "Maximum number of entries in a conntrack table.", tables[0].max),
+          "skein_connections_limit",
+        )
+      : []),
+    ...withAlias(
+      gauge(
+        "skein_conntrack_tables_full",
+        "Number of conntrack tables that are full.",
+        network.fullConnectionTables().length,
+      ),
       "skein_connection_tables_full",
-      "Tables that have no room for new connections.",
-      network.fullConnectionTables().length,
     ),
     {
       name: "skein_balancer_backends",
-      help: "Tasks that this host's load balancers know.",
+      help: "Number of load balancer backends on this host by service, network and state.",
       type: "gauge",
       samples: [...perBackend("serving"), ...perBackend("draining")],
     },
-    counter("skein_dns_questions_total", "Questions of containers to their resolvers.", dns.queries),
-    counter("skein_dns_forwarded_total", "Those that were asked of other name servers.", dns.forwarded),
-    counter("skein_dns_failed_total", "Those that no name server answered.", dns.failed),
-    gauge("skein_dns_pending", "Questions to other name servers that wait.", dns.pending),
+    ...withAlias(
+      counter("skein_dns_queries_total", "Number of DNS queries from containers.", dns.queries),
+      "skein_dns_questions_total",
+    ),
+    counter("skein_dns_forwarded_total", "Number of DNS queries forwarded to upstream servers.", dns.forwarded),
+    counter("skein_dns_failed_total", "Number of forwarded DNS queries that got no response.", dns.failed),
+    gauge("skein_dns_pending", "Number of forwarded DNS queries in flight.", dns.pending),
   ];
 }

@@ -1,4 +1,4 @@
-/** Prometheus' text format, version 0.0.4: few rules, all of them here. */
+/** Encodes metrics in the Prometheus text exposition format, version 0.0.4. */
 import type { Histogram } from "../../base/collections/histogram.ts";
 
 export type Labels = Readonly<Record<string, string>>;
@@ -57,7 +57,7 @@ export const counter = (name: string, help: string, value: number): MetricFamily
   type: "counter",
 });
 
-/** One sample for each entry, by one label. */
+/** A family with one sample per entry, distinguished by one label. */
 export const byLabel = (
   type: "counter" | "gauge",
   name: string,
@@ -68,3 +68,9 @@ export const byLabel = (
   ...{ name, help, type },
   samples: [...values].map(([key, value]) => ({ labels: { [label]: key }, value })),
 });
+
+/** Exports a family under its earlier name as well, so that existing dashboards and alert rules keep working. */
+export const withAlias = (family: MetricFamily, alias: string): MetricFamily[] => [
+  family,
+  { ...family, name: alias, help: `Alias of ${family.name}.` },
+];

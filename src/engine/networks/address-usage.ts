@@ -10,7 +10,7 @@ import type { Json } from "../types.ts";
 /** Docker's counters are 64 bits wide and saturate; this is the largest JSON number that Go still reads as one. */
 const MAX_COUNT = 2n ** 64n - 2048n;
 
-/** The addresses that the managers have allocated on a swarm network: of tasks, services and nodes. */
+/** The addresses that the managers have allocated on a swarm network to tasks, services and nodes. */
 function allocatedIn(control: ControlApi, networkId: string): string[] {
   const live = control.tasks().filter(({ status }) => (status?.state ?? TaskState.NEW) <= TaskState.RUNNING);
   const attachments = [
@@ -24,7 +24,7 @@ function allocatedIn(control: ControlApi, networkId: string): string[] {
   ];
 }
 
-/** Undefined on a worker for an overlay network, of which only the managers know all addresses. */
+/** Returns undefined for an overlay network on a worker, because only managers know all of its addresses. */
 export function allocatedOn(ctx: EngineContext, spec: NetworkSpec): string[] | undefined {
   if (spec.driver === "overlay") {
     const control = controlIfAny(ctx.swarm()?.node);

@@ -1,4 +1,4 @@
-/** Finds networks by name, id or id prefix, those of this host and those of the swarm together. */
+/** Finds local and swarm networks by name, id or id prefix. */
 import { invalid, notFound } from "../../base/errors.ts";
 import { SHORT_ID } from "../../base/id.ts";
 import type { NetworkController, NetworkSpec } from "../../network/types.ts";
@@ -14,27 +14,27 @@ export class NetworkDirectory {
   }
 
   /**
-   * Each network once. The managers' word on an overlay goes before this node's copy; of other networks of the swarm
-   * only the node knows the addresses. One that the managers have removed is none any more, though the last containers on
-   * it are still being stopped here: its name is free. With a name, those that have it.
+   * Lists each network once, optionally only those with this name. For an overlay network, the managers' version takes
+   * precedence over this node's copy. For other swarm networks, only the node knows the addresses. A network that the
+   * managers have removed is omitted and its name is free, even while its last containers are still stopping here.
    */
   all(name?: string): NetworkSpec[] {
-    const isMeant = (spec: NetworkSpec) => name === undefined || spec.name === name;
+    const matchesName = (spec: NetworkSpec) => name === undefined || spec.name === name;
     const byId = new Map<string, NetworkSpec>();
     const ofSwarm = this.#swarm()?.list(name);
-    const wanted = ofSwarm && new Set(ofSwarm.map(({ spec }) => spec.id));
+    const swarmIds = ofSwarm && new Set(ofSwarm.map(({ spec }) => spec.id));
     for (const spec of this.#local.list()) {
-      if (!isMeant(spec)) continue;
-      if (spec.scope === "local" || !wanted || wanted.has(spec.id)) byId.set(spec.id, spec);
+      if (!matchesName(spec)) continue;
+      if (spec.scope === "local" || !swarmIds || swarmIds.has(spec.id)) byId.set(spec.id, spec);
     }
     for (const { spec } of ofSwarm ?? []) {
-      if (!isMeant(spec)) continue;
+      if (!matchesName(spec)) continue;
       if (spec.driver === "overlay" || !byId.has(spec.id)) byId.set(spec.id, spec);
     }
     return [...byId.values()];
   }
 
-  /** One look at the networks for who asks about many, by full id or full name. */
+  /** Indexes the networks once, for many lookups by full id or full name. */
   finder(): (ref: string) => NetworkSpec | undefined {
     const all = this.all();
     const byName = new Map<string, NetworkSpec>();
@@ -44,8 +44,8 @@ export class NetworkDirectory {
   }
 
   /**
-   * Docker's order: full id, full name, id prefix. A name that two scopes share means the local one. By its id a network is
-   * found as long as this host has it.
+   * Searches in Docker's order: full id, full name, id prefix. If two scopes share a name, the local network wins. A
+   * lookup by id succeeds for as long as this host has the network.
    */
   find(ref: string, scope?: string): NetworkSpec | undefined {
     if (ref === "") return undefined;
@@ -57,18 +57,21 @@ export class NetworkDirectory {
     const prefixed = all.filter((spec) => spec.id.startsWith(ref));
     if (prefixed.length > 1)
       throw invalid(`network ${ref} is ambiguous (${prefixed.length} matches found based on ID prefix)`);
-    // The CLI looks for a service's network in the swarm: bridge and host have an object of their own there.
+    // The CLI looks up a service's network in the swarm scope, where bridge and host have separate objects.
     return prefixed[0] ?? (scope === "swarm" ? this.#swarm()?.predefined(ref)?.spec : undefined);
   }
 
-  /** Whether only the first few digits of an id speak for a network: that may be chance. */
+  /** Whether `ref` matches a network only by a short id prefix, which may be a coincidence. */
   isGuess(ref: string): boolean {
     if (ref === "" || ref.length >= SHORT_ID) return false;
     const all = this.all();
     return all.some(({ id }) => id.startsWith(ref)) && !all.some(({ id, name }) => id === ref || name === ref);
   }
 
-  /** For what a container's record has: a few digits of an id have become a name there, so what looks like them is a name. */
+  /**
+   * Resolves a reference from a container's record. Short id prefixes were replaced by names there, so anything similar
+   * is a name.
+   */
   recorded(ref: string): NetworkSpec | undefined {
     return this.isGuess(ref) ? undefined : this.find(ref);
   }

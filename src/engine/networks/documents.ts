@@ -47,14 +47,19 @@ export function containersMap(endpoints: readonly ListedEndpoint[]): Json {
   return out;
 }
 
-/** Not in Docker: the keys between this host and the others, and packets that were dropped for being in clear. */
-export function encryptionMap(look: NonNullable<ReturnType<NetworkView["encryption"]>>): Json {
-  const peers = Object.entries(look.keys).map(([host, { sends, receives }]) => ({
+/** A Skein extension: the keys in use with each peer, and the number of plaintext packets dropped. */
+export function encryptionMap(encryption: NonNullable<ReturnType<NetworkView["encryption"]>>): Json {
+  const peers = Object.entries(encryption.keys).map(([host, { sends, receives }]) => ({
     IP: host,
     SendKey: sends,
     ReceiveKey: receives,
   }));
-  return { Mode: look.mode, Peers: peers, PacketsBlocked: look.blocked, PacketsRefused: look.refused.total };
+  return {
+    Mode: encryption.mode,
+    Peers: peers,
+    PacketsBlocked: encryption.blocked,
+    PacketsRefused: encryption.refused.total,
+  };
 }
 
 export function servicesMap(services: readonly VerboseService[]): Json {

@@ -1,4 +1,6 @@
-/** The addresses of a `network create` for the swarm, checked with Docker's words before the managers see them. */
+/**
+ * Validates the IPAM configuration of a new swarm network before it goes to the managers, with Docker's error messages.
+ */
 import { contains, containsSubnet, formatSubnet, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 
@@ -10,7 +12,7 @@ export interface RequestedPool {
   readonly AuxAddress?: Readonly<Record<string, string>> | undefined;
 }
 
-/** Throws one error that names all that is wrong. Host bits of a subnet are allowed, as users write them. */
+/** Throws one error that lists all problems. Host bits in a subnet are allowed, because users write them. */
 export function checkIpam(pools: readonly RequestedPool[], ipv6: boolean): void {
   const wrong = pools.flatMap((pool) => faults(pool, ipv6));
   if (wrong.length === 0) return;

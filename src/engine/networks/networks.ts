@@ -1,4 +1,6 @@
-/** `docker network`: this host's networks through the network room, swarm-scoped ones through the managers. */
+/**
+ * `docker network`: manages local networks through the network controller, and swarm-scoped ones through the managers.
+ */
 import { conflict, forbidden, invalid, messageOf, notFound, SkeinError } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
 import { isDriver, type NetworkSpec } from "../../network/types.ts";
@@ -19,7 +21,7 @@ export function createNetworks(ctx: EngineContext): Networks {
   const usedBy = (spec: NetworkSpec): boolean =>
     ctx.registry
       .all()
-      // The container of a task runs once.
+      // A task's container never restarts, so it does not count once it has exited.
       .filter(({ record }) => !record.task || record.state.status !== "exited")
       .some((container) => Object.values(container.record.networks).some((use) => use.networkId === spec.id)) ||
     ctx.registry.mayUse(spec.id).length > 0;
@@ -39,10 +41,10 @@ export function createNetworks(ctx: EngineContext): Networks {
   }
 
   return {
-    async create(asked) {
-      checkRequest(asked);
-      const driver = asked.Driver || "bridge";
-      const request = networkWithDefaults(asked, driver, ctx.defaults);
+    async create(input) {
+      checkRequest(input);
+      const driver = input.Driver || "bridge";
+      const request = networkWithDefaults(input, driver, ctx.defaults);
       if (ctx.networks.all(request.Name).length > 0) throw conflict(`network with name ${request.Name} already exists`);
       if (driver === "overlay" && request.Scope === "local") {
         throw forbidden("cannot downgrade network scope for overlay networks");
@@ -87,7 +89,7 @@ export function createNetworks(ctx: EngineContext): Networks {
       return {
         ...networkDocument(spec),
         ...(allocated && { Status: addressUsage(spec, allocated) }),
-        // Docker's own sign of a swarm network that this host does not take part in.
+        // As in Docker, null marks a swarm network that is not on this host.
         Containers: here ? containersMap(ctx.network.endpoints(spec.id)) : spec.scope === "swarm" ? null : {},
         ...(peers.length > 0 && { Peers: peers.map(({ name, address }) => ({ Name: name, IP: address })) }),
         ...(encryption && { Encryption: encryptionMap(encryption) }),
@@ -105,21 +107,21 @@ export function createNetworks(ctx: EngineContext): Networks {
       knownFilters(filters, ["label", "label!", "until"]);
       const [until] = filters.get("until") ?? [];
       const before = until === undefined ? Number.POSITIVE_INFINITY : parseTimestamp(until, ctx.clock.now());
-      const gone: string[] = [];
+      const deleted: string[] = [];
       for (const spec of ctx.networks.all()) {
-        const made = parseRfc3339(spec.created) ?? 0;
-        // A configuration is there to be used later: nobody's garbage, however few go by it now.
-        if (isPredefined(spec) || spec.configOnly || spec.ingress || usedBy(spec) || made > before) continue;
+        const createdAt = parseRfc3339(spec.created) ?? 0;
+        // A config-only network exists for later use, so it is never pruned even when unused.
+        if (isPredefined(spec) || spec.configOnly || spec.ingress || usedBy(spec) || createdAt > before) continue;
         if (!labels(filters, spec.labels) || !withoutLabels(filters, spec.labels)) continue;
         try {
           await remove(spec);
-          gone.push(spec.name);
+          deleted.push(spec.name);
         } catch (error) {
           ctx.log.debug("network not pruned", { network: spec.name, error: messageOf(error) });
         }
       }
       emitPrune(ctx, "network", 0);
-      return { NetworksDeleted: gone.length ? gone : null };
+      return { NetworksDeleted: deleted.length ? deleted : null };
     },
 
     find: (ref) => ctx.networks.find(ref),

@@ -1,13 +1,13 @@
 /**
- * Where this host listens, what it tells others and where its VXLAN lives: Docker's rules for `--listen-addr`,
- * `--advertise-addr` and `--data-path-addr`, with Docker's words. Pure: the host's interfaces come from outside.
+ * Resolves `--listen-addr`, `--advertise-addr` and `--data-path-addr` by Docker's rules and with its error messages.
+ * Pure: the caller passes in the host's interfaces.
  */
 import { isIP } from "node:net";
 import ipaddr from "ipaddr.js";
 import { invalid, type SkeinError } from "../../base/errors.ts";
 import { formatHostPort, type HostPort, MAX_PORT, splitHostPort } from "../../base/net/host-port.ts";
 
-/** An interface of this host as the rules need it. */
+/** A network interface of this host. */
 export interface HostInterface {
   readonly name: string;
   /** rtnetlink kind; "" for hardware. */
@@ -30,7 +30,7 @@ function withExplicitPort(text: string): HostPort | undefined {
   return { host, port };
 }
 
-/** Fills in the port 2377 and the address 0.0.0.0 where they are missing. Throws for nothing at all. */
+/** Fills in the default port 2377 and address 0.0.0.0. Throws for an empty string. */
 export function sanitizeAddr(text: string, field: string): HostPort {
   if (text === "") throw invalid(`invalid ${field} "": invalid empty address`);
   const plain = text.replace(/^tcp:\/\//, "");
@@ -58,7 +58,7 @@ function interfaceAddress(interfaces: readonly HostInterface[], name: string): s
   if (!found) throw invalid(NO_SUCH_INTERFACE);
   const chosen: { 4?: string; 6?: string } = {};
   for (const address of found.addresses) {
-    // A link-local address beside a real one is no second choice.
+    // A link-local address does not make the choice ambiguous.
     if (ipaddr.parse(address).range() === "linkLocal") continue;
     const family = isIP(address) === 4 ? 4 : 6;
     const before = chosen[family];
@@ -72,7 +72,10 @@ function interfaceAddress(interfaces: readonly HostInterface[], name: string): s
   return address;
 }
 
-/** An interface's name, or an address; `mayBeUnspecified` allows 0.0.0.0. `bad` is the error for all else. */
+/**
+ * Resolves an interface name or an address. `mayBeUnspecified` allows 0.0.0.0. `bad` is the error message for other
+ * input.
+ */
 function resolveInput(
   interfaces: readonly HostInterface[],
   input: string,
@@ -90,7 +93,7 @@ export function resolveListen(interfaces: readonly HostInterface[], text: string
   return { host: resolveInput(interfaces, host, true, bad), port };
 }
 
-/** "" chooses the only address of the host, or says why there is no choice. */
+/** "" selects the host's only address, or throws if there is not exactly one. */
 export function resolveAdvertise(interfaces: readonly HostInterface[], text: string, listenPort: number): HostPort {
   if (text === "") {
     try {
@@ -108,7 +111,7 @@ export function resolveAdvertise(interfaces: readonly HostInterface[], text: str
   return { host: resolveInput(interfaces, host, false, bad), port: split?.port ?? listenPort };
 }
 
-/** "" stays "": the advertised address serves. */
+/** "" is returned unchanged and means that the advertised address is used. */
 export function resolveDataPath(interfaces: readonly HostInterface[], text: string): string {
   if (text === "") return "";
   const bad = "data path address must be a non-zero IP address or network interface (without a port number)";
@@ -116,8 +119,8 @@ export function resolveDataPath(interfaces: readonly HostInterface[], text: stri
 }
 
 /**
- * The host's only address. Hardware first, as Docker does; where there is none (a network namespace), any interface
- * that is no bridge or tunnel of an engine.
+ * Returns the host's only address. Physical interfaces take precedence, as in Docker. If there is none, as in a network
+ * namespace, any interface counts except an engine's bridges and tunnels.
  */
 export function systemAddress(interfaces: readonly HostInterface[]): string {
   const usable = interfaces.filter((entry) => entry.up && !entry.loopback && entry.addresses.some(isGlobalUnicast));
@@ -157,7 +160,10 @@ export interface ResolvedInit {
   readonly dataPathAddr: string;
 }
 
-/** All of `swarm init`. A manager that listens everywhere must know an own address that others can dial. */
+/**
+ * Resolves the addresses of `swarm init`. A manager that listens on all addresses must know one that other nodes can
+ * dial.
+ */
 export function resolveInit(
   interfaces: readonly HostInterface[],
   request: { ListenAddr: string; AdvertiseAddr: string; DataPathAddr: string },
@@ -178,7 +184,10 @@ export function resolveInit(
   return { listenAddr: formatHostPort(listen), advertiseAddr: formatHostPort(advertise), dataPathAddr };
 }
 
-/** All of `swarm join`. No advertise address is no error: the managers see where we come from. */
+/**
+ * Resolves the addresses of `swarm join`. The advertise address is optional, because the managers see the source
+ * address.
+ */
 export function resolveJoin(
   interfaces: readonly HostInterface[],
   request: { ListenAddr: string; AdvertiseAddr: string; DataPathAddr: string; RemoteAddrs: string[] },

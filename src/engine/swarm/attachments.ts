@@ -1,4 +1,4 @@
-/** From a task to the endpoints its container gets: addresses, names, VIPs, ingress ports. Pure. */
+/** Derives a task's endpoints: addresses, names, VIPs and ingress ports. Pure. */
 import type { NetworkAttachment, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { type PortConfig, PortConfig_Protocol, PortConfig_PublishMode } from "#proto/docker/swarmkit/types_pb.js";
 import { formatIp, lastOf, parseCidr } from "../../base/net/address.ts";
@@ -13,7 +13,7 @@ import { isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";
 export const protocolName = (port: PortConfig): "tcp" | "udp" | "sctp" =>
   port.protocol === PortConfig_Protocol.UDP ? "udp" : port.protocol === PortConfig_Protocol.SCTP ? "sctp" : "tcp";
 
-/** What the service's labels say of a port. */
+/** The publish options that the service's labels set for a port. */
 export const optionsOf = (task: Task, port: PortConfig): PublishOptions =>
   publishOptions(task.serviceAnnotations?.labels ?? {}, {
     protocol: protocolName(port),
@@ -64,7 +64,7 @@ export function taskAttachments(task: Task, loadBalancers: ReadonlyMap<string, s
   const seen = new Set<string>();
   for (const attachment of task.networks) {
     const { network } = attachment;
-    // A spec may name a network twice: the managers give two addresses, and Docker's nodes use one.
+    // A spec may name a network twice. The managers then allocate two addresses, and Docker nodes use one.
     if (!network || isPredefined(network) || seen.has(network.id)) continue;
     seen.add(network.id);
     const spec = toNetworkSpec(network);
@@ -90,7 +90,7 @@ export function taskAttachments(task: Task, loadBalancers: ReadonlyMap<string, s
   return [...own, ...ingress];
 }
 
-/** With the host's network there is no other. Docker's words, which differ when the other one is ingress. */
+/** Rejects other networks in addition to the host network. Docker has a different message for ingress. */
 function refuseOthers(own: readonly TaskAttachment[], ingress: readonly TaskAttachment[]): void {
   if (own.length > 0) {
     throw invalid(

@@ -1,4 +1,4 @@
-/** From a task to the container that runs it. Pure. */
+/** Converts a task into the request that creates its container. Pure. */
 import type { Duration } from "@bufbuild/protobuf/wkt";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
@@ -35,7 +35,7 @@ export const SERVICE_NAME_LABEL = `${LABEL}.service.name`;
 const nanoseconds = (duration: Duration | undefined): number =>
   duration ? Number(duration.seconds) * 1e9 + duration.nanos : 0;
 
-/** System labels have the last word over those of the spec and of the orchestrator. */
+/** System labels override those of the spec and the orchestrator. */
 function taskLabels(task: Task, spec: ContainerSpec): Record<string, string> {
   return {
     ...spec.labels,
@@ -98,7 +98,7 @@ function mountOf(mount: Mount): MountSpec {
   );
 }
 
-/** As Docker checks them where the task is to run. */
+/** Validates mounts as Docker does on the task's node. */
 export function checkMounts(mounts: readonly Mount[]): void {
   const targets = new Set<string>();
   for (const mount of mounts) {
@@ -221,10 +221,10 @@ function hostConfigOf(task: Task, spec: ContainerSpec): HostConfig {
   );
 }
 
-/** The container of a task. `spec` is the task's own with its templates expanded. */
+/** `spec` is the task's container spec with its templates expanded. */
 export function containerCreate(task: Task, spec: ContainerSpec, extras: TaskExtras): ContainerCreate {
   return {
-    // No platform: the scheduler has seen to it that this host's is one of those that the image is there for.
+    // No platform is needed: the scheduler has already checked that the image supports this host.
     name: taskContainerName(task),
     config: configOf(task, spec),
     hostConfig: hostConfigOf(task, spec),

@@ -1,13 +1,13 @@
 /**
- * One task as a container on this host.
+ * The task controller: runs one task as a container on this host.
  *
- *   prepare   networks, image, container          start     process, health, listening; discovery, known everywhere
- *   wait      exit code, or ill health            shutdown  withdrawn everywhere, connections drained; stop with grace
+ *   prepare    create the networks, pull the image, create the container
+ *   start      start it, wait until it is healthy and listening, announce it to all nodes
+ *   wait       wait until it exits or becomes unhealthy
+ *   shutdown   withdraw it from all nodes, drain its connections, stop it gracefully
  *
- * Nothing is dropped on the way (`readiness-drain.ts`).
- *
- * Every step finds out what is there already: after a restart of the daemon the same calls adopt a container that
- * went on running.
+ * `readiness-drain.ts` ensures that no connection is dropped during these steps. Every step is idempotent, so after a
+ * daemon restart the same calls adopt a container that kept running.
  */
 
 import { LogStream, type LogSubscriptionOptions } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -27,7 +27,7 @@ import { ensureImage } from "./task-image.ts";
 import { logAttrs, logLine } from "./task-io.ts";
 import { admit, hostPorts, isNamed, type TrafficHost, withdraw } from "./readiness-drain.ts";
 
-/** What the controller uses of the engine. */
+/** The parts of the engine that the controller uses. */
 export interface TaskHost extends TrafficHost {
   readonly containers: Containers;
   readonly images: Images;
@@ -54,7 +54,7 @@ export class ContainerController implements TaskController {
   readonly #closed = new AbortController();
   #task: Task;
   #containerId = "";
-  /** Why the container is being stopped by ourselves. */
+  /** The reason, if the controller itself is stopping the container. */
   #cause = "";
   #last: ReturnType<TaskController["status"]>;
 
@@ -100,25 +100,25 @@ export class ContainerController implements TaskController {
       }
     }
     await this.#healthy(signal);
-    // An end before good health is told by wait().
+    // If the container exited before it became healthy, wait() reports that.
     if (!isNamed(this.#task) || this.#state()?.status !== "running") return;
     await admit(this.#host, this.#task, before.id, () => this.#state()?.status === "running", signal);
   }
 
-  /** Resolves when healthy, when there is nothing to check, or when the container has ended. */
+  /** Resolves when the container is healthy, has no health check, or has exited. */
   async #healthy(signal: AbortSignal): Promise<void> {
     const health = this.#state()?.health;
     if (health === undefined || health === "healthy") return;
-    if ((await this.#verdict(() => true, signal)) === "unhealthy") await this.#stopIll(signal);
+    if ((await this.#verdict(() => true, signal)) === "unhealthy") await this.#stopUnhealthy(signal);
   }
 
-  #verdict(wanted: (verdict: Verdict) => boolean, signal: AbortSignal): Promise<Verdict> {
+  #verdict(accepts: (verdict: Verdict) => boolean, signal: AbortSignal): Promise<Verdict> {
     const own = AbortSignal.any([signal, this.#closed.signal]);
-    return verdict(this.#host.events, this.#containerId, () => this.#state(), wanted, own);
+    return verdict(this.#host.events, this.#containerId, () => this.#state(), accepts, own);
   }
 
-  /** An unhealthy container is stopped; its exit then carries the reason. */
-  async #stopIll(signal: AbortSignal): Promise<void> {
+  /** Stops an unhealthy container and fails the task with that reason. */
+  async #stopUnhealthy(signal: AbortSignal): Promise<void> {
     this.#cause = UNHEALTHY;
     await this.shutdown(signal);
     const code = this.#state()?.exitCode ?? 0;
@@ -131,14 +131,14 @@ export class ContainerController implements TaskController {
     if (!state) throw new TaskFailed(`No such container: ${this.#name}`);
     const done = new AbortController();
     const own = AbortSignal.any([signal, done.signal, this.#closed.signal]);
-    const ill = this.#watchHealth(own).catch((error) => {
-      if (!own.aborted) log.warn("health of a task could not be watched", { task: this.#task.id, error });
+    const healthWatch = this.#watchHealth(own).catch((error) => {
+      if (!own.aborted) log.warn("failed to monitor a task's health", { task: this.#task.id, error });
     });
     try {
       const { exit } = containers.wait(state.id, "not-running", own);
       const { StatusCode: code, Error: failure } = await orAbort(exit, signal);
-      // A stop for ill health goes on until it is done, so that its reason is told.
-      if (this.#cause) await ill;
+      // Let the shutdown of an unhealthy container finish, so that its reason is reported.
+      if (this.#cause) await healthWatch;
       if (code !== 0 || failure) throw new TaskFailed(exitMessage(code, this.#cause || (failure?.Message ?? "")), code);
       if (this.#cause) throw new TaskFailed(exitMessage(0, this.#cause), 0);
     } finally {
@@ -160,15 +160,16 @@ export class ContainerController implements TaskController {
     if (!state || state.status === "created" || state.status === "exited" || state.status === "dead") return;
     const grace = this.#spec.stopGracePeriod;
     const timeout = grace ? Math.ceil(Number(grace.seconds) + grace.nanos / 1e9) : DEFAULT_GRACE_SECONDS;
-    // An ill task's connections are not waited for.
-    const goesOn = () => this.#look(state.id)?.status === "running" && !this.#cause;
+    // An unhealthy task is not drained.
+    const shouldDrain = () => this.#inspect(state.id)?.status === "running" && !this.#cause;
     const container = { id: state.id, hostname: this.#spec.hostname, graceMs: timeout * 1000 };
-    await withdraw(this.#host, this.#task, container, goesOn, signal);
+    await withdraw(this.#host, this.#task, container, shouldDrain, signal);
     try {
       await orAbort(containers.stop(state.id, { timeout }), signal);
     } catch (error) {
       if (signal.aborted) throw error;
-      // A task is over when its container is: what went wrong (a full disk) may be right at the next attempt.
+      // The task is not finished while its container runs. The cause, such as a full disk, may be gone at the next
+      // attempt.
       if (this.#state()?.status === "running") throw new TaskRetry(messageOf(error));
       if (!isCode(error, "notFound", "notModified")) throw error;
     }
@@ -221,41 +222,43 @@ export class ContainerController implements TaskController {
     for await (const some of entries) yield some.map((entry) => logLine(entry, attrs));
   }
 
-  /** Waits until there is a container that was started: the logs of one that was only created end at once. */
+  /**
+   * Waits until the container has been started. Following the logs of one that was only created would end immediately.
+   */
   async #wasStarted(signal: AbortSignal): Promise<void> {
     const { events } = this.#host;
     const { promise, resolve } = Promise.withResolvers<void>();
-    const look = () => {
+    const check = () => {
       const state = this.#find();
       if (state && state.status !== "created") resolve();
     };
     const off = events.stream.on((event) => {
-      if (event.type === "container" && event.attributes[TASK_LABEL] === this.#task.id) look();
+      if (event.type === "container" && event.attributes[TASK_LABEL] === this.#task.id) check();
     });
     try {
-      look();
+      check();
       await orAbort(promise, signal);
     } finally {
       off();
     }
   }
 
-  /** The container's present state, also remembered for `status()`. */
+  /** Returns the container's current state, and caches it for `status()`. */
   #state(): ContainerStatus | undefined {
     if (!this.#containerId) return this.#find();
-    return this.#look(this.#containerId);
+    return this.#inspect(this.#containerId);
   }
 
-  /** As `state`, looking by name where the id is not known yet. A container of another task is none of ours. */
+  /** Like `#state`, but looks up the container by name if its id is not yet known. Ignores another task's container. */
   #find(): ContainerStatus | undefined {
-    if (this.#containerId) return this.#look(this.#containerId);
-    const state = this.#look(this.#name);
+    if (this.#containerId) return this.#inspect(this.#containerId);
+    const state = this.#inspect(this.#name);
     if (!state || state.labels[TASK_LABEL] !== this.#task.id) return undefined;
     this.#containerId = state.id;
     return state;
   }
 
-  #look(ref: string): ContainerStatus | undefined {
+  #inspect(ref: string): ContainerStatus | undefined {
     try {
       const state = this.#host.containers.state(ref);
       if (state.labels[TASK_LABEL] === this.#task.id) {

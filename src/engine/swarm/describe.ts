@@ -1,4 +1,4 @@
-/** What this host tells the managers of itself. The scheduler's filters read it. */
+/** Builds the node description that this host reports to the managers. The scheduler's filters read it. */
 import { cpus, totalmem } from "node:os";
 import { create } from "@bufbuild/protobuf";
 import {
@@ -20,20 +20,20 @@ export interface HostFacts {
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly HostResource[];
   readonly networkDrivers: readonly DriverName[];
-  /** Ways in which overlay networks can be encrypted here. */
+  /** The overlay encryption modes that this host supports. */
   readonly encryption: readonly string[];
-  /** Where other hosts' packets for its containers arrive; empty without a swarm. */
+  /** The address that receives overlay traffic; empty outside a swarm. */
   readonly dataPathAddress?: string;
-  /** Of its WireGuard: key, and where others reach it. */
+  /** This host's WireGuard key and endpoint. */
   readonly wireguard?: Parameters<typeof wireguardPlugin>[0] | undefined;
   readonly hasDiskPressure?: boolean;
-  /** Node's name of the architecture; default this machine's. */
+  /** The architecture as Node.js names it. Defaults to this machine's. */
   readonly arch?: string;
   readonly nanoCpus?: bigint;
   readonly memoryBytes?: bigint;
 }
 
-const archWords: Record<string, string> = { x64: "x86_64", arm64: "aarch64" };
+const archNames: Record<string, string> = { x64: "x86_64", arm64: "aarch64" };
 
 const genericOf = ({ kind, value }: HostResource): GenericResource =>
   create(GenericResourceSchema, {
@@ -43,13 +43,13 @@ const genericOf = ({ kind, value }: HostResource): GenericResource =>
         : { case: "discreteResourceSpec", value: { kind, value } },
   });
 
-/** Sorted plugins, so that equal hosts describe themselves equally: a change restarts the session. */
+/** Plugins are sorted to make the description deterministic, because any change restarts the session. */
 export function describeHost(facts: HostFacts): NodeDescription {
   const arch = facts.arch ?? process.arch;
   const named = (type: string, names: readonly string[]) => [...names].sort().map((name) => ({ type, name }));
   return create(NodeDescriptionSchema, {
     hostname: facts.hostname,
-    platform: { architecture: archWords[arch] ?? arch, os: "linux" },
+    platform: { architecture: archNames[arch] ?? arch, os: "linux" },
     resources: {
       nanoCpus: facts.nanoCpus ?? BigInt(cpus().length) * 1_000_000_000n,
       memoryBytes: facts.memoryBytes ?? BigInt(totalmem()),
@@ -60,16 +60,16 @@ export function describeHost(facts: HostFacts): NodeDescription {
       labels: { ...facts.labels },
       plugins: [
         ...(facts.hasDiskPressure ? [diskPressurePlugin] : []),
-        // By this the managers know which tasks to keep away.
+        // Lets the managers avoid placing tasks whose encryption this node does not support.
         ...named("Encryption", facts.encryption),
         ...named("Log", logDrivers),
-        // By this the managers know that the node can be one of them: a Docker node cannot.
+        // Lets the managers know that this node can be promoted, which a Docker node cannot.
         ...named("Manager", ["skein"]),
         ...named("Network", facts.networkDrivers),
-        // By this they know which of Docker's nodes would reach nobody.
+        // Lets the managers determine which Docker nodes would be unable to reach their peers.
         ...tunnelPlugins(facts.dataPathAddress ?? ""),
         ...named("Volume", ["local"]),
-        // To be told to the others.
+        // The managers distribute this to the other nodes.
         ...(facts.wireguard ? [wireguardPlugin(facts.wireguard)] : []),
       ],
     },

@@ -1,4 +1,4 @@
-/** `docker events` of the swarm's objects, on managers. */
+/** Converts changes of swarm objects into `docker events`, on managers. */
 import type { Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import { NodeRole, NodeStatus_State, TaskState, UpdateStatus_UpdateState } from "#proto/docker/swarmkit/types_pb.js";
@@ -9,7 +9,7 @@ import type { EngineEvent, Events } from "../types.ts";
 type Change = Parameters<Parameters<ControlApi["onChange"]>[0]>[0];
 type Attributes = Record<string, string>;
 
-/** Old and new value of something that changed. */
+/** The `.old` and `.new` attributes of a value, if it changed. */
 function pair(name: string, before: string | undefined, after: string): Attributes {
   if (before === undefined || before === after) return {};
   return { ...(before !== "" && before !== "unknown" && { [`${name}.old`]: before }), [`${name}.new`]: after };
@@ -25,7 +25,7 @@ const replicasOf = (service: Service): string => {
   return mode?.case === "replicated" ? String(mode.value.replicas) : "";
 };
 
-const word = (names: Record<string, string | number>, value: number | undefined) =>
+const enumName = (names: Record<string, string | number>, value: number | undefined) =>
   String(names[value ?? 0] ?? "").toLowerCase();
 
 function serviceAttributes(service: Service, old: Service | undefined): Attributes {
@@ -35,8 +35,8 @@ function serviceAttributes(service: Service, old: Service | undefined): Attribut
     ...pair("replicas", old && replicasOf(old), replicasOf(service)),
     ...pair(
       "updatestate",
-      old && word(UpdateStatus_UpdateState, old.updateStatus?.state),
-      word(UpdateStatus_UpdateState, service.updateStatus?.state),
+      old && enumName(UpdateStatus_UpdateState, old.updateStatus?.state),
+      enumName(UpdateStatus_UpdateState, service.updateStatus?.state),
     ),
   };
 }
@@ -44,18 +44,22 @@ function serviceAttributes(service: Service, old: Service | undefined): Attribut
 function nodeAttributes(node: Node, old: Node | undefined): Attributes {
   return {
     name: node.spec?.annotations?.name || (node.description?.hostname ?? ""),
-    ...pair("role", old && word(NodeRole, old.role), word(NodeRole, node.role)),
+    ...pair("role", old && enumName(NodeRole, old.role), enumName(NodeRole, node.role)),
     ...pair(
       "availability",
-      old && word(NodeSpec_Availability, old.spec?.availability),
-      word(NodeSpec_Availability, node.spec?.availability),
+      old && enumName(NodeSpec_Availability, old.spec?.availability),
+      enumName(NodeSpec_Availability, node.spec?.availability),
     ),
-    ...pair("state", old && word(NodeStatus_State, old.status?.state), word(NodeStatus_State, node.status?.state)),
+    ...pair(
+      "state",
+      old && enumName(NodeStatus_State, old.status?.state),
+      enumName(NodeStatus_State, node.status?.state),
+    ),
     ...pair("leader", old && String(old.managerStatus?.leader ?? false), String(node.managerStatus?.leader ?? false)),
   };
 }
 
-/** `node`: the name of where it is. */
+/** `node` is the name of the task's node. */
 function taskAttributes(task: Task, old: Task | undefined, node: string): Attributes {
   const { status } = task;
   const exitCode = status?.runtimeStatus.case === "container" ? status.runtimeStatus.value.exitCode : 0;
@@ -64,8 +68,8 @@ function taskAttributes(task: Task, old: Task | undefined, node: string): Attrib
     name: `${service}.${task.slot || task.nodeId}.${task.id}`,
     service,
     ...(task.nodeId !== "" && { node: node || task.nodeId }),
-    ...pair("state", old && word(TaskState, old.status?.state), word(TaskState, status?.state)),
-    ...pair("desired", old && word(TaskState, old.desiredState), word(TaskState, task.desiredState)),
+    ...pair("state", old && enumName(TaskState, old.status?.state), enumName(TaskState, status?.state)),
+    ...pair("desired", old && enumName(TaskState, old.desiredState), enumName(TaskState, task.desiredState)),
     ...(status?.err && { error: status.err }),
     ...(exitCode !== 0 && { exitCode: String(exitCode) }),
   };
@@ -78,7 +82,7 @@ function is<N extends StoreObject["$typeName"]>(
   return object?.$typeName === name;
 }
 
-/** What a change of the store is to a reader of events; the cluster itself is none. */
+/** Converts a store change into an event. Changes of the cluster object produce none. */
 export function eventOf(
   change: Change,
   nodeName: (id: string) => string = () => "",
@@ -92,7 +96,7 @@ export function eventOf(
   }
   if (is(object, "docker.swarmkit.v1.Node")) {
     const attributes = nodeAttributes(object, is(old, "docker.swarmkit.v1.Node") ? old : undefined);
-    // Heartbeats and descriptions change nodes all the time; only what is shown is news.
+    // Heartbeats and descriptions update nodes constantly. Emit only when a reported attribute changes.
     if (action === "update" && Object.keys(attributes).length === 1) return undefined;
     return about("node", attributes);
   }
@@ -103,7 +107,7 @@ export function eventOf(
   if (is(object, "docker.swarmkit.v1.Task")) {
     const before = is(old, "docker.swarmkit.v1.Task") ? old : undefined;
     const attributes = taskAttributes(object, before, nodeName(object.nodeId));
-    // Reports that say the same again are no news.
+    // Ignore status reports that change no state.
     if (action === "update" && !Object.keys(attributes).some((name) => name.endsWith(".new"))) return undefined;
     return about("task", attributes);
   }
@@ -112,7 +116,10 @@ export function eventOf(
   return undefined;
 }
 
-/** A task was placed away from its slot's local volumes. An event of the service: `docker events` shows none of tasks. */
+/**
+ * The event for a task placed away from its slot's local volumes. It is a service event, because task events are hidden
+ * by default.
+ */
 export function moveEventOf({ action, object, old }: Change): ReturnType<typeof eventOf> {
   if (action !== "update" || !is(object, "docker.swarmkit.v1.Task") || object.volumeWarning === "") return undefined;
   if (is(old, "docker.swarmkit.v1.Task") && old.volumeWarning !== "") return undefined;
@@ -121,7 +128,7 @@ export function moveEventOf({ action, object, old }: Change): ReturnType<typeof 
   return { type: "service", action: "volume_left", id: object.serviceId, attributes, scope: "swarm" };
 }
 
-/** Passes changes on until the returned function is called. */
+/** Forwards changes until the returned function is called. */
 export function forwardEvents(control: ControlApi, events: Events): () => void {
   return control.onChange((change) => {
     const event = eventOf(change, (id) => control.node(id)?.description?.hostname ?? "");

@@ -1,4 +1,4 @@
-/** What the agent asks of this host, on top of the engine and its network room. */
+/** Implements the agent's `Executor` interface on top of the engine and its network controller. */
 import type { Duplex } from "node:stream";
 import type { WireguardHosts } from "#proto/docker/swarmkit/dispatcher_pb.js";
 import type { Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -28,16 +28,16 @@ export interface ExecutorOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly hostname: () => string;
-  /** Takes what managers ask of this host. */
+  /** Serves a connection on which a manager sends requests to this host. */
   readonly answer?: ((connection: Duplex) => void) | undefined;
   /** Labels of the daemon (`skeind --label`). */
   readonly labels: Readonly<Record<string, string>>;
   readonly genericResources: readonly HostResource[];
-  /** Where this node stands, as soon as it is known; the port comes from the node object. */
+  /** This node's swarm addresses, once they are known. The data path port comes from the node object. */
   readonly place: () => Omit<ClusterNetworking, "dataPathPort"> | undefined;
 }
 
-/** Keys of one subsystem, as the network room takes them. */
+/** The keys of one subsystem, in the network controller's format. */
 export function keysOf(keys: readonly EncryptionKey[], subsystem: string): GossipKey[] {
   return keys
     .filter((key) => key.subsystem === subsystem)
@@ -46,7 +46,7 @@ export function keysOf(keys: readonly EncryptionKey[], subsystem: string): Gossi
 
 export class HostExecutor implements Executor {
   readonly #options: ExecutorOptions;
-  /** The swarm's network is joined once, by whichever message of the managers comes first. */
+  /** Ensures that cluster networking starts once, whichever message from the managers arrives first. */
   readonly #mutex = new Mutex();
   #cluster: ClusterNetworking | undefined;
   #keys: EncryptionKey[] = [];
@@ -100,8 +100,8 @@ export class HostExecutor implements Executor {
     });
   }
 
-  setWireguardHosts(told: WireguardHosts | undefined): Promise<void> {
-    const hosts = told?.hosts.map(({ publicKey, port, address, seen }) => ({ publicKey, port, address, seen }));
+  setWireguardHosts(update: WireguardHosts | undefined): Promise<void> {
+    const hosts = update?.hosts.map(({ publicKey, port, address, seen }) => ({ publicKey, port, address, seen }));
     return this.#options.engine.network.setWireguardHosts(hosts);
   }
 
@@ -128,15 +128,14 @@ export class HostExecutor implements Executor {
     if (!here) throw new Error("this node's address in the swarm is not known yet");
     const cluster: ClusterNetworking = { ...here, dataPathPort };
     if (this.#cluster && sameCluster(this.#cluster, cluster)) return;
-    if (this.#cluster)
-      log.info("this node's place in the swarm's network changed", { from: this.#cluster, to: cluster });
+    if (this.#cluster) log.info("this node's cluster network addresses changed", { from: this.#cluster, to: cluster });
     await engine.network.startCluster(cluster);
     this.#cluster = cluster;
     engine.network.setManagers(this.#managers);
     await this.#applyKeys();
   }
 
-  /** This node is in no swarm any more: containers that its tasks left, its networks and its keys go. */
+  /** Cleans up after this node has left the swarm: removes remaining task containers, networks and keys. */
   left(): Promise<void> {
     return this.#mutex.run(async () => {
       this.#keys = [];
@@ -152,8 +151,8 @@ export class HostExecutor implements Executor {
   }
 
   /**
-   * The agent removes its tasks itself; what it could not, or knows nothing of, is removed here by its labels. Volumes stay:
-   * perhaps only the node's state is lost.
+   * Removes, by label, the task containers that the agent failed to remove or does not know. Volumes are kept, because
+   * the node may only have lost its state.
    */
   async keepOnly(taskIds: ReadonlySet<string>): Promise<void> {
     const { engine, log } = this.#options;
@@ -162,10 +161,10 @@ export class HostExecutor implements Executor {
       const task = (labels as Record<string, string> | undefined)?.[TASK_LABEL] ?? "";
       if (typeof id !== "string" || taskIds.has(task)) continue;
       try {
-        log.info("removing the container of a task that is not of this node", { container: id, task });
+        log.info("removing the container of a task that is not assigned to this node", { container: id, task });
         await engine.containers.remove(id, { force: true, volumes: false });
       } catch (error) {
-        log.warn("the container of another node's task could not be removed", {
+        log.warn("failed to remove the container of a task that is not assigned to this node", {
           container: id,
           error: messageOf(error),
         });

@@ -1,9 +1,9 @@
 /**
- * This host's half of a swarm, put together:
+ * Assembles the engine's side of a swarm node:
  *
  *   const host = createSwarmHost({ engine, … });
  *   const node = createSwarmNode({ executor: host.executor, … });
- *   host.attach(node);                              // follows the node's comings and goings
+ *   host.attach(node); // follows the node's state
  *   engine.connectSwarm(node, host.networks);
  *   await node.restore();
  */
@@ -23,13 +23,13 @@ import { SwarmNetworks } from "./networks.ts";
 export interface SwarmHostOptions {
   readonly engine: Engine;
   readonly log: Logger;
-  /** The host's interfaces as they are now. */
+  /** Returns the host's current interfaces. */
   readonly interfaces: () => HostInterface[];
   readonly clock?: Clock;
   /** Default: the kernel's current host name. */
   readonly hostname?: string | undefined;
   readonly labels?: Readonly<Record<string, string>>;
-  /** Takes what managers ask of this host. */
+  /** Serves a connection on which a manager sends requests to this host. */
   readonly answer?: (connection: Duplex) => void;
   readonly genericResources?: readonly HostResource[];
 }
@@ -37,11 +37,13 @@ export interface SwarmHostOptions {
 export interface SwarmHost {
   readonly executor: HostExecutor;
   readonly networks: SwarmNetworkSource;
-  /** Called once with the node that uses the executor. The returned function lets go of it. */
+  /** Call this once with the node that uses the executor. The returned function detaches it. */
   attach(node: SwarmNode): () => void;
 }
 
-/** Where gossip binds: the advertised address when it is this host's own, else the one to listen on, or the only one. */
+/**
+ * Gossip binds to the advertised address if it is local, otherwise to the listen address or the host's only address.
+ */
 export function placeOf(
   local: LocalNode,
   interfaces: readonly HostInterface[],

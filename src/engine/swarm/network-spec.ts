@@ -1,4 +1,4 @@
-/** Networks of the swarm as this host's network room and `docker network` want them, and back. Pure. */
+/** Converts between SwarmKit networks and the engine's network specs and requests. Pure. */
 import { create } from "@bufbuild/protobuf";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import type { Network } from "#proto/docker/swarmkit/objects_pb.js";
@@ -11,7 +11,7 @@ import { NEVER } from "../time.ts";
 
 const PREDEFINED = "com.docker.swarm.predefined";
 
-/** bridge and host stand in the store too, so that services can name them; they are every node's own. */
+/** bridge and host also exist in the store, so that services can name them. Each node uses its own. */
 export const isPredefined = (network: Network): boolean => network.spec?.annotations?.labels[PREDEFINED] === "true";
 
 /** Docker before 17.05 marked its ingress network by a label. */
@@ -23,7 +23,7 @@ export function isIngress(network: Network): boolean {
   );
 }
 
-/** The driver that was chosen, or was asked for while nothing is allocated yet. */
+/** The allocated driver, or the requested one before allocation. */
 const driverOf = (network: Network): string =>
   network.driverState?.name || network.spec?.driverConfig?.name || "overlay";
 
@@ -34,7 +34,7 @@ function time(at: Timestamp | undefined): string {
   return `${seconds}${fraction ? `.${fraction}` : ""}Z`;
 }
 
-/** As the network room creates it and `network inspect` shows it. */
+/** The spec that the network controller creates and `network inspect` shows. */
 export function toNetworkSpec(network: Network): NetworkSpec {
   const { spec } = network;
   const driver = driverOf(network);
@@ -70,7 +70,10 @@ export function toNetworkSpec(network: Network): NetworkSpec {
   };
 }
 
-/** Of drivers other than overlay the managers hand on the name only: the rest is each node's own, by `--config-from`. */
+/**
+ * For drivers other than overlay, the managers distribute only the name. Each node supplies the rest through
+ * `--config-from`.
+ */
 function checkNodeLocal(request: NetworkCreate): void {
   const own =
     (request.IPAM?.Config.length ?? 0) > 0 || request.EnableIPv6 === true || Object.keys(request.Options).length > 0;
@@ -85,7 +88,7 @@ function checkNodeLocal(request: NetworkCreate): void {
   );
 }
 
-/** A `network create` for the managers. */
+/** Converts a `network create` request for the managers. */
 export function fromNetworkCreate(request: NetworkCreate): SwarmNetworkSpec {
   if (request.Name === "") throw invalid("network name cannot be empty");
   if (["bridge", "host", "none", "default"].includes(request.Name)) {

@@ -1,6 +1,6 @@
 /**
- * Swarm networks on this host. The managers decide everything; here the decisions are made real when a task needs
- * them, and unmade when this node's load balancer address on a network is taken back.
+ * Manages swarm networks on this host. The managers allocate everything. A network is created here when a task needs
+ * it, and removed when the managers release this node's load balancer address on it.
  */
 import type { Network, Node, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { deferred, KeyedMutex } from "../../base/async.ts";
@@ -16,7 +16,7 @@ import { taskAttachments } from "./attachments.ts";
 import { controlIfAny } from "./control.ts";
 import { fromNetworkCreate, isIngress, isPredefined, toNetworkSpec } from "./network-spec.ts";
 
-/** How long a task waits for this node's address on its networks before it is refused. */
+/** How long a task waits for this node's load balancer addresses before it fails. */
 const ATTACHMENT_WAIT_MS = 30_000;
 
 const ALLOCATION_WAIT_MS = 1_000;
@@ -87,18 +87,20 @@ export class SwarmNetworks implements SwarmNetworkSource {
     return network.id;
   }
 
-  /** Scripts ask for a new network's subnet at once: it is there when `create` answers, unless the allocator is busy. */
+  /**
+   * Waits briefly for the subnet, because scripts inspect a new network immediately. Gives up if the allocator is busy.
+   */
   async #allocated(control: ControlApi, id: string): Promise<void> {
     const lacksSubnet = () => !control.network(id)?.driverState;
     await sleepWhile(this.#options.clock, ALLOCATION_WAIT_MS, lacksSubnet, (changed) => control.onChange(changed));
   }
 
-  /** On a manager from the swarm, on a worker from this host only. */
+  /** On a manager, removes the network from the swarm. On a worker, removes it only from this host. */
   async remove(id: string): Promise<void> {
     const control = controlIfAny(this.#options.node());
     if (control) {
       await control.removeNetwork(id);
-      // Other drivers' networks are this node's own matter, and nobody tells it when to remove them.
+      // Networks of other drivers are node-local, and the managers never instruct a node to remove them.
       const here = this.#options.network.get(id);
       if (here && here.driver !== "overlay" && this.#options.network.endpoints(id).length === 0) {
         await this.#options.network.remove(id);
@@ -109,21 +111,26 @@ export class SwarmNetworks implements SwarmNetworkSource {
     await this.#options.network.remove(id);
   }
 
-  /** This node's addresses changed: waiters look again, ingress is made or renewed, what lost its address goes. */
+  /**
+   * Applies this node's load balancer addresses: wakes waiting tasks, creates or updates ingress, and removes networks
+   * that lost theirs.
+   */
   async configure(node: Node): Promise<void> {
     const { network } = this.#options;
     const next = loadBalancersOf(node);
-    // Known before it is done: a task whose network cannot be made then tells why, instead of waiting for an address.
+    // Publish the addresses first, so that a task whose network cannot be created reports that error instead of timing
+    // out.
     this.#loadBalancers = next;
     this.#changed.resolve();
     this.#changed = deferred();
     await network.setLoadBalancers(next);
     for (const attachment of node.attachments.length ? node.attachments : node.attachment ? [node.attachment] : []) {
-      if (attachment.network && isIngress(attachment.network)) await this.#realize(toNetworkSpec(attachment.network));
+      if (attachment.network && isIngress(attachment.network))
+        await this.#ensureNetwork(toNetworkSpec(attachment.network));
     }
   }
 
-  /** No swarm, no networks of one. */
+  /** Forgets all addresses after this node has left the swarm. */
   clear(): void {
     this.#loadBalancers = new Map();
   }
@@ -133,36 +140,37 @@ export class SwarmNetworks implements SwarmNetworkSource {
     const attachments = taskAttachments(task, this.#loadBalancers);
     for (const { network } of attachments) {
       signal?.throwIfAborted();
-      await this.#realize(network);
+      await this.#ensureNetwork(network);
     }
     return attachments;
   }
 
   /**
-   * Before a task's start. Between a node's last task on a network and its next one the managers take the network away and give it
-   * back, and the next one may have been prepared on what was about to go. Its networks stay until the result is disposed of.
+   * Recreates a task's networks if necessary before it starts, and pins them until the result is disposed. Between two
+   * tasks on a node, the managers release and reassign the network, so the task may have been prepared on one that was
+   * about to be removed.
    */
   async renew(task: Task, signal: AbortSignal): Promise<Disposable> {
     const { network } = this.#options;
-    const wanted = overlaysOf(task);
+    const overlays = overlaysOf(task);
     using held = new DisposableStack();
-    for (const id of wanted) held.use(await network.hold(id));
-    if (wanted.some((id) => !network.get(id))) await this.attachments(task, signal);
+    for (const id of overlays) held.use(await network.hold(id));
+    if (overlays.some((id) => !network.get(id))) await this.attachments(task, signal);
     return held.move();
   }
 
-  /** Creates the network on this host unless it is there. */
-  async #realize(spec: NetworkSpec): Promise<void> {
+  /** Creates the network on this host unless it exists. */
+  async #ensureNetwork(spec: NetworkSpec): Promise<void> {
     const { network } = this.#options;
     await this.#creating.run(spec.id, async () => {
       using _ = await network.hold(spec.id);
-      // One of another driver is told that it is wanted, or it might go for want of users.
+      // For other drivers, `create` also marks the network as in use, which prevents its removal.
       if (network.get(spec.id) && spec.driver === "overlay") return;
       const lbAddress = this.#loadBalancers.get(spec.id);
       try {
         await network.create(spec, lbAddress === undefined ? {} : { lbAddress });
       } catch (error) {
-        // Somebody else was faster (a standalone container on the same network).
+        // A standalone container has created the same network concurrently.
         if (error instanceof SkeinError && error.code === "conflict" && network.get(spec.id)) return;
         throw error;
       }
@@ -170,8 +178,8 @@ export class SwarmNetworks implements SwarmNetworkSource {
   }
 
   async #waitForAddresses(task: Task, signal: AbortSignal | undefined): Promise<void> {
-    const wanted = overlaysOf(task);
-    const missing = () => wanted.some((id) => !this.#loadBalancers.has(id));
+    const overlays = overlaysOf(task);
+    const missing = () => overlays.some((id) => !this.#loadBalancers.has(id));
     if (!missing()) return;
     const { clock } = this.#options;
     const done = new AbortController();
@@ -191,7 +199,7 @@ export class SwarmNetworks implements SwarmNetworkSource {
   }
 }
 
-/** A network whose driver this host does not know is not shown, rather than hiding all others behind an error. */
+/** Skips a network with an unknown driver, so that it does not make the whole list fail. */
 const viewOf = memoize((network: Network): SwarmNetworkView[] => {
   try {
     const version = network.meta?.version;

@@ -1,4 +1,4 @@
-/** Checks of `swarm init` on the cluster's address pools and its VXLAN port, with Docker's words. */
+/** Validates the address pools and VXLAN port of `swarm init`, with Docker's error messages. */
 import ipaddr from "ipaddr.js";
 import { invalid } from "../../base/errors.ts";
 

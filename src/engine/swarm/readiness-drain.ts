@@ -1,6 +1,7 @@
 /**
- * The connections of one task: it gets its first one when it listens and everybody knows of it, and is told to stop when
- * nobody sends it another one and those that it has are done, or have had their time.
+ * Readiness and connection draining for a task. It receives traffic once it is listening and all nodes know about it.
+ * It is stopped once no node sends it new connections, and its existing ones have finished or the drain timeout has
+ * expired.
  */
 import { create } from "@bufbuild/protobuf";
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
@@ -28,47 +29,51 @@ export interface TrafficHost {
   readonly log: Logger;
 }
 
-/** Published ports that nobody listens on yet keep a task out of the balancers for so long. */
-const LISTEN_MS = 5_000;
-/** How often connections are looked at. */
-const LOOK_MS = 50;
-/** The same during a long drain: each poll walks the machine's socket table. */
+/** How long to wait for a task to listen on its published ports before adding it to the load balancers anyway. */
+const LISTEN_TIMEOUT_MS = 5_000;
+/** The poll interval for sockets and connections. */
+const POLL_INTERVAL_MS = 50;
+/** The poll interval during a long drain: each poll walks the machine's socket table. */
 const DRAIN_POLL_MS = 200;
-/** A withdrawn task whose connections were quiet at so many looks in a row may stop: packets are still on their way. */
-const QUIET_LOOKS = 3;
+/**
+ * A withdrawn task must be idle for this many consecutive polls before it stops, because packets may still be in
+ * flight.
+ */
+const IDLE_POLLS = 3;
 /** Docker signals a task this long after withdrawing it. No client gets less time here, and no outage gets longer. */
 const BRIEF_MS = 2_000;
 
-/** True when there is a network on which others can find this task; on the default bridge there are no names. */
+/** Whether the task has a network with service discovery. The default bridge has no DNS. */
 export const isNamed = (task: Task): boolean =>
   task.networks.some(({ network }) => network !== undefined && !isPredefined(network));
 
-/** True when others may have connections to this task by way of its service. */
+/** Whether the task can receive connections through its service's load balancer. */
 export const isBalanced = (task: Task): boolean =>
   task.serviceId !== "" && task.networks.some(({ network }) => network?.driverState?.name === "overlay");
 
-/** Lets the world in to the running container `id`. `goesOn` tells whether it still runs. */
+/** Waits until the container `id` is ready, then announces it. `isRunning` reports whether it is still running. */
 export async function admit(
   host: TrafficHost,
   task: Task,
   id: string,
-  goesOn: () => boolean,
+  isRunning: () => boolean,
   signal: AbortSignal,
 ): Promise<void> {
-  await listening(host, task, id, goesOn, signal);
+  await listening(host, task, id, isRunning, signal);
   await host.containers.setActivity(id, "active");
   if (isBalanced(task)) await acknowledged(host, id, signal);
 }
 
 /**
- * Withdraws the task everywhere, then drains its connections while it `goesOn`: for `BRIEF_MS` if it has any client, and up
- * to the drain timeout while connections are busy and other tasks take the new ones. Does nothing where nobody can have any.
+ * Withdraws the task from all nodes, then drains its connections while it `isRunning`: for `BRIEF_MS` if it has any
+ * client, and up to the drain timeout while connections are busy and other tasks take the new ones. Does nothing for a
+ * task that is not load-balanced.
  */
 export async function withdraw(
   host: TrafficHost,
   task: Task,
   { id, hostname, graceMs }: { id: string; hostname: string; graceMs: number },
-  goesOn: () => boolean,
+  isRunning: () => boolean,
   signal: AbortSignal,
 ): Promise<void> {
   if (!isBalanced(task)) return;
@@ -81,9 +86,9 @@ export async function withdraw(
       serviceOptions(task.serviceAnnotations?.labels ?? {}).drainTimeoutMs ?? Math.max(graceMs, BRIEF_MS);
     const elapsed = () => clock.steady() - began;
     const isBrief = () => elapsed() < BRIEF_MS;
-    const mayWait = () => elapsed() < timeoutMs && goesOn() && (isBrief() || network.hasSubstitute(id, hostname));
-    for (let quiet = 0; quiet < QUIET_LOOKS && mayWait(); ) {
-      const pollMs = isBrief() || quiet > 0 ? LOOK_MS : DRAIN_POLL_MS;
+    const mayWait = () => elapsed() < timeoutMs && isRunning() && (isBrief() || network.hasSubstitute(id, hostname));
+    for (let quiet = 0; quiet < IDLE_POLLS && mayWait(); ) {
+      const pollMs = isBrief() || quiet > 0 ? POLL_INTERVAL_MS : DRAIN_POLL_MS;
       await sleep(clock, Math.min(pollMs, timeoutMs - elapsed()), signal);
       const isInUse = isBrief() ? network.mayHaveClients(id) : network.busyConnections(id) > 0;
       quiet = isInUse ? 0 : quiet + 1;
@@ -91,47 +96,48 @@ export async function withdraw(
   } catch (error) {
     if (signal.aborted) throw error;
     if (hasLeft(error)) return;
-    log.warn("a task could not be withdrawn before its end", { task: task.id, error: messageOf(error) });
+    log.warn("failed to withdraw a task before stopping it", { task: task.id, error: messageOf(error) });
   }
 }
 
-/** Waits until the published TCP ports are listened on, but not for ever: it is not known whether they ever are. */
+/** Waits until the task listens on its published TCP ports. The wait is bounded, because it may never listen. */
 async function listening(
   { clock, network, log }: TrafficHost,
   task: Task,
   id: string,
-  goesOn: () => boolean,
+  isRunning: () => boolean,
   signal: AbortSignal,
 ): Promise<void> {
   const ports = (task.endpoint?.ports ?? [])
     .filter(({ protocol, targetPort }) => protocol === PortConfig_Protocol.TCP && targetPort > 0)
     .map(({ targetPort }) => targetPort);
   if (ports.length === 0) return;
-  const until = clock.steady() + LISTEN_MS;
+  const until = clock.steady() + LISTEN_TIMEOUT_MS;
   try {
-    while (!network.isListening(id, ports) && clock.steady() < until && goesOn()) await sleep(clock, LOOK_MS, signal);
+    while (!network.isListening(id, ports) && clock.steady() < until && isRunning())
+      await sleep(clock, POLL_INTERVAL_MS, signal);
   } catch (error) {
     if (signal.aborted) throw error;
-    log.warn("cannot see whether a task listens: it is announced at once", { error: messageOf(error) });
+    log.warn("failed to check whether a task is listening; announcing it immediately", { error: messageOf(error) });
   }
 }
 
-/** Waits until other nodes act on the task's activity. */
+/** Waits until the other nodes have applied the task's new activity. */
 async function acknowledged({ network, log }: TrafficHost, id: string, signal: AbortSignal): Promise<void> {
   try {
-    const silent = await network.acknowledged(id, signal);
-    if (silent.length > 0)
-      log.warn("some nodes did not confirm in time that they know of a task's start or end: it goes on without them", {
-        nodes: silent,
+    const unresponsive = await network.acknowledged(id, signal);
+    if (unresponsive.length > 0)
+      log.warn("some nodes did not confirm a task's start or stop in time; continuing without them", {
+        nodes: unresponsive,
       });
   } catch (error) {
     if (signal.aborted) throw error;
     if (hasLeft(error)) return;
-    log.warn("other nodes could not be asked whether they know of a task's start or end", { error: messageOf(error) });
+    log.warn("failed to request confirmation of a task's start or stop from other nodes", { error: messageOf(error) });
   }
 }
 
-/** Host-mode ports that are really bound. */
+/** The host-mode ports that are actually bound. */
 export function hostPorts({ network }: Pick<TrafficHost, "network">, task: Task, id: string): PortConfig[] {
   if (!task.endpoint?.ports.some(({ publishMode }) => publishMode === PortConfig_PublishMode.HOST)) return [];
   const protocols = { tcp: PortConfig_Protocol.TCP, udp: PortConfig_Protocol.UDP, sctp: PortConfig_Protocol.SCTP };
@@ -150,5 +156,5 @@ export function hostPorts({ network }: Pick<TrafficHost, "network">, task: Task,
   return [...seen.values()];
 }
 
-/** The task has ended by itself, and left its networks. */
+/** Whether the error means that the task has already exited and left its networks. */
 const hasLeft = (error: unknown): boolean => error instanceof SkeinError && error.code === "notFound";

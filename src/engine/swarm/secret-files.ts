@@ -1,4 +1,4 @@
-/** Secrets and configs of a task as the files its container gets. */
+/** Renders a task's secrets and configs into the files that its container mounts. */
 import { isAbsolute, join } from "node:path";
 import type { Config, Secret, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
@@ -43,7 +43,7 @@ function rendered(
   return expandPayload(kind, { id, data }, context, functions);
 }
 
-/** Throws when a secret or config that the spec names has not come to this node. */
+/** Throws if this node has not received a secret or config that the spec names. */
 export function secretFiles(
   task: Task,
   spec: ContainerSpec,
@@ -52,7 +52,7 @@ export function secretFiles(
 ): PayloadFile[] {
   const env = new Map(spec.env.map((entry) => [entry.split("=", 1)[0] ?? "", entry.slice(entry.indexOf("=") + 1)]));
   const secretOf = (id: string): Secret => {
-    // A secret from a driver that may not be reused has an id of its own per task.
+    // A non-reusable secret from a driver has a separate id for each task.
     const secret = dependencies.secret(id) ?? dependencies.secret(`${id}.${task.id}`);
     if (!secret) throw notFound(`unable to get secret from secret store: secret ${id} not found`);
     return secret;

@@ -1,22 +1,22 @@
-/** What the health check of a task's container says, as its events tell it. */
+/** Waits for the health status of a task's container, driven by its events. */
 import { orAbort } from "../../base/async.ts";
 import type { ContainerStatus, Events } from "../types.ts";
 
 export type Verdict = "healthy" | "unhealthy" | "ended";
 
-/** What a container's state says of its health; undefined while that is open. One without a check is healthy. */
+/** Returns undefined while the health check is still starting. A container without a check is healthy. */
 function verdictOf(state: ContainerStatus | undefined): Verdict | undefined {
   if (!state || (state.status !== "running" && state.status !== "paused")) return "ended";
   if (state.health === "healthy" || state.health === undefined) return "healthy";
   return state.health === "unhealthy" ? "unhealthy" : undefined;
 }
 
-/** The first verdict on container `id` that `wanted` takes. `look` gives its present state. */
+/** Resolves with the first verdict on container `id` that `accepts` matches. `getState` returns its current state. */
 export async function verdict(
   events: Events,
   id: string,
-  look: () => ContainerStatus | undefined,
-  wanted: (verdict: Verdict) => boolean,
+  getState: () => ContainerStatus | undefined,
+  accepts: (verdict: Verdict) => boolean,
   signal: AbortSignal,
 ): Promise<Verdict> {
   let change = Promise.withResolvers<void>();
@@ -25,8 +25,8 @@ export async function verdict(
   });
   try {
     for (;;) {
-      const found = verdictOf(look());
-      if (found !== undefined && wanted(found)) return found;
+      const found = verdictOf(getState());
+      if (found !== undefined && accepts(found)) return found;
       await orAbort(change.promise, signal);
       change = Promise.withResolvers<void>();
     }

@@ -1,6 +1,6 @@
 /**
- * The image of a task. A tag may have moved since it was pulled, so the registry is asked at each start, as by Docker's
- * nodes; only a digest names the same image for ever. A registry that does not answer stops no task whose image is here.
+ * Pulls a task's image. A tag may have moved, so the registry is checked at each start, as on Docker nodes; only a
+ * digest is immutable. An unresponsive registry does not block a task whose image is already present.
  */
 import type { ContainerSpec } from "#proto/docker/swarmkit/specs_pb.js";
 import { orAbort } from "../../base/async.ts";
@@ -10,10 +10,10 @@ import type { Logger } from "../../base/log.ts";
 import type { Images } from "../types.ts";
 import { registryAuth } from "./task-io.ts";
 
-/** How long a registry may be silent while the image of yesterday is here. */
-const PATIENCE_MS = 10_000;
+/** How long to wait for the registry's first response if the image is already present. */
+const REGISTRY_TIMEOUT_MS = 10_000;
 
-/** By digest, or by the image's own id. */
+/** Whether the reference is a digest or an image id. */
 const isPinned = (image: string): boolean => /(^|@)sha256:[0-9a-f]{64}$/.test(image);
 
 interface Host {
@@ -28,10 +28,16 @@ interface Pull {
   waiting: number;
 }
 
-/** Pulls under way, by image and credentials: thirty tasks that start together are one question to the registry. */
-const underWay = new WeakMap<Images, Map<string, Pull>>();
+/**
+ * Singleflight: pulls in progress by image and credentials, so that tasks that start together share one registry
+ * request.
+ */
+const inFlight = new WeakMap<Images, Map<string, Pull>>();
 
-/** Present and up to date, as far as the registry says. Where there is none to be had the message is that of the missing image. */
+/**
+ * Ensures that the image is present, and current if the registry responds. If it cannot be pulled, throws "No such
+ * image".
+ */
 export async function ensureImage(host: Host, spec: ContainerSpec, signal: AbortSignal): Promise<void> {
   const { images, log } = host;
   const { image } = spec;
@@ -42,7 +48,7 @@ export async function ensureImage(host: Host, spec: ContainerSpec, signal: Abort
   } catch (error) {
     signal.throwIfAborted();
     if (present) {
-      log.warn("a registry was not to be asked: the image that is here is used", { image, error: messageOf(error) });
+      log.warn("failed to check the registry; using the local image", { image, error: messageOf(error) });
       return;
     }
     log.error("pulling image failed", { image, error });
@@ -51,10 +57,10 @@ export async function ensureImage(host: Host, spec: ContainerSpec, signal: Abort
   }
 }
 
-/** Ends with the last task that waits for it. */
+/** Joins or starts a shared pull. It is cancelled when the last task stops waiting. */
 async function shared(host: Host, spec: ContainerSpec, present: boolean, signal: AbortSignal): Promise<void> {
-  const pulls = underWay.get(host.images) ?? new Map<string, Pull>();
-  underWay.set(host.images, pulls);
+  const pulls = inFlight.get(host.images) ?? new Map<string, Pull>();
+  inFlight.set(host.images, pulls);
   const key = JSON.stringify([spec.image, spec.pullOptions?.registryAuth ?? ""]);
   let pull = pulls.get(key);
   if (!pull) {
@@ -72,7 +78,7 @@ async function shared(host: Host, spec: ContainerSpec, present: boolean, signal:
   } finally {
     if (--pull.waiting === 0) {
       if (pulls.get(key) === pull) pulls.delete(key);
-      pull.stop.abort(new Error("nobody waits for the image any more"));
+      pull.stop.abort(new Error("no task is waiting for the image any more"));
     }
   }
 }
@@ -81,19 +87,19 @@ async function run(host: Host, spec: ContainerSpec, present: boolean, stop: Abor
   const { images, clock } = host;
   const { image, pullOptions } = spec;
   const auth = registryAuth(pullOptions?.registryAuth ?? "");
-  const answered = new AbortController();
+  const responded = new AbortController();
   if (present) {
-    sleep(clock, PATIENCE_MS, answered.signal).then(
-      () => stop.abort(new Error(`no answer from the registry within ${PATIENCE_MS / 1000} s`)),
+    sleep(clock, REGISTRY_TIMEOUT_MS, responded.signal).then(
+      () => stop.abort(new Error(`no response from the registry within ${REGISTRY_TIMEOUT_MS / 1000} s`)),
       () => {},
     );
   }
   try {
     for await (const _ of images.pull(image, { ...(auth && { auth }), patient: !present, signal: stop.signal })) {
-      answered.abort();
+      responded.abort();
       stop.signal.throwIfAborted();
     }
   } finally {
-    answered.abort();
+    responded.abort();
   }
 }

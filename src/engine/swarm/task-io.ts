@@ -1,4 +1,4 @@
-/** What goes in and out of a task beside its container: log lines and registry credentials. Pure. */
+/** Converts a task's log lines and registry credentials between SwarmKit's and the engine's formats. Pure. */
 import { create } from "@bufbuild/protobuf";
 import type { Timestamp } from "@bufbuild/protobuf/wkt";
 import { LogAttrSchema, type LogMessage, LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
@@ -16,14 +16,14 @@ export function logLine(entry: LogEntry, attrs: LogMessage["attrs"]): TaskLogLin
   };
 }
 
-/** What each line tells of its container, as `service logs --details` shows it. */
+/** The container attributes of each line, as `service logs --details` shows them. */
 export const logAttrs = (attributes: Readonly<Record<string, string>>): LogMessage["attrs"] =>
   Object.entries(attributes).map(([key, value]) => create(LogAttrSchema, { key, value }));
 
-/** Where lines are many, most are of the same second as the one before. */
+/** Caches the last parsed second: in a busy log, most lines share it with the previous line. */
 let last = { whole: "", seconds: 0n };
 
-/** RFC 3339 with nanoseconds, none lost. */
+/** Parses RFC 3339 with full nanosecond precision. */
 export function timestampOf(text: string): Timestamp {
   const [, before = text, fraction = "", zone = ""] = /^([^.]*)\.(\d{1,9})\d*(.*)$/.exec(text) ?? [];
   const whole = before + zone;
@@ -31,7 +31,7 @@ export function timestampOf(text: string): Timestamp {
   return { $typeName: "google.protobuf.Timestamp", seconds: last.seconds, nanos: Number(fraction.padEnd(9, "0")) };
 }
 
-/** The credentials that came with the task: base64url of JSON. What cannot be read is none. */
+/** Decodes a task's registry credentials (base64url JSON). Malformed credentials are treated as absent. */
 export function registryAuth(encoded: string): RegistryAuth | undefined {
   if (encoded === "") return undefined;
   try {

@@ -21,7 +21,7 @@ import type { Filters, Json, System } from "../types.ts";
 import { COMMIT, VERSION } from "../version.ts";
 import { volumeDocument } from "../volumes/volumes.ts";
 
-/** The API as Docker counts it; the API room speaks the same figures. */
+/** The range of Docker API versions that `src/api` serves. */
 export interface ApiRange {
   readonly max: string;
   readonly min: string;
@@ -37,11 +37,11 @@ export interface SystemOptions {
   readonly registries: RegistryRules;
   readonly proxies: () => ProxySettings;
   readonly isDebug: () => boolean;
-  /** The `Swarm` section, made by whoever knows the swarm. */
+  /** Builds the `Swarm` section. */
   readonly swarmInfo: () => SwarmSection;
 }
 
-/** Of `docker info`. Its warnings are shown to people only where those of the whole answer have them, too. */
+/** The `Swarm` section of `docker info`. Users see its warnings only if they are also in the top-level list. */
 export interface SwarmSection {
   readonly LocalNodeState: string;
   readonly Warnings?: readonly string[] | undefined;
@@ -66,8 +66,8 @@ function osVersion(): string {
 
 const none: Filters = new Map();
 const used = ["container", "image", "volume", "build-cache"];
-/** Volumes that are measured at a time: more would keep other work from the disk. */
-const VOLUMES_AT_ONCE = 4;
+/** Number of volumes measured concurrently. More would starve other disk I/O. */
+const SIZE_CONCURRENCY = 4;
 const isCidr = (text: string): boolean => text.includes("/");
 
 const profileName = (seccomp: string): string => (["builtin", "unconfined"].includes(seccomp) ? seccomp : "custom");
@@ -215,8 +215,8 @@ async function volumeUsage(ctx: EngineContext): Promise<Json[]> {
   const users = usersOfVolumes(ctx);
   const all = ctx.volumes.all();
   const documents: Json[] = [];
-  await inParallel(all, VOLUMES_AT_ONCE, async (volume, index) => {
-    // The files of one that is a mount are elsewhere, perhaps on a server.
+  await inParallel(all, SIZE_CONCURRENCY, async (volume, index) => {
+    // A volume with mount options stores its files on another file system, possibly a remote one.
     const UsageData = {
       Size: volume.options.type ? 0 : await layerSize(volume.path),
       RefCount: users(volume.name).length,
@@ -226,7 +226,7 @@ async function volumeUsage(ctx: EngineContext): Promise<Json[]> {
   return documents;
 }
 
-/** Docker's names for the file systems that it is seen on. */
+/** Docker's names for the common backing file systems. */
 function fileSystemOf(dir: string): string {
   const names: Readonly<Record<number, string>> = {
     61267: "extfs",
@@ -239,7 +239,7 @@ function fileSystemOf(dir: string): string {
   return names[statfsSync(dir).type] ?? "<unknown>";
 }
 
-/** What images take together, and of each what others have too. */
+/** The total size of all images, and each image's shared size. */
 function imageUsage(ctx: EngineContext, images: readonly Image[]): Json {
   const containers = new Map<string, number>();
   for (const { record } of ctx.registry.all()) {
@@ -256,12 +256,12 @@ function imageUsage(ctx: EngineContext, images: readonly Image[]): Json {
   };
 }
 
-/** What is on disk and could not be taken up, or not be removed. */
+/** Warnings about state on disk that could not be loaded or removed. */
 export function unreadableStateWarnings(ctx: EngineContext): string[] {
   return [...[...ctx.registry.unread(), ...ctx.network.unread()].map(describeUnreadable), ...ctx.leftovers.list()];
 }
 
-/** What `docker info` shows as warnings. */
+/** The warnings of `docker info`. */
 function warnings(ctx: EngineContext): string[] {
   const narrow = ctx.network.paths().filter(({ mtu, expected }) => mtu !== undefined && mtu < expected);
   const texts = narrow.map(
@@ -271,13 +271,13 @@ function warnings(ctx: EngineContext): string[] {
   for (const { owner, count, max, refused } of ctx.network.fullConnectionTables()) {
     const lost = refused > 0 ? `${refused} packets of new connections were lost` : "new connections may be lost";
     texts.push(
-      `WARNING: the connection table of ${owner} is full (${count} of ${max}): ${lost}; see net.netfilter.nf_conntrack_max`,
+      `WARNING: the conntrack table of ${owner} is full (${count} of ${max}): ${lost}; see net.netfilter.nf_conntrack_max`,
     );
   }
-  texts.push(...ctx.network.obstacles().map((words) => `WARNING: ${words}`));
+  texts.push(...ctx.network.obstacles().map((message) => `WARNING: ${message}`));
   if (ctx.diskPressure.problem) texts.push(`WARNING: ${ctx.diskPressure.problem}`);
   const { profile, missing } = ctx.runtime.appArmor;
   if (profile === "") texts.push(`WARNING: containers run without an AppArmor profile: ${missing}`);
-  texts.push(...unreadableStateWarnings(ctx).map((words) => `WARNING: ${words}`));
+  texts.push(...unreadableStateWarnings(ctx).map((message) => `WARNING: ${message}`));
   return texts;
 }

@@ -1,4 +1,4 @@
-/** What a volume that is a mount itself has mounted, by its options. */
+/** Derives the file system to mount from a volume's `type`, `device` and `o` options. */
 import { lookup } from "node:dns/promises";
 import { isIP } from "node:net";
 import { messageOf } from "../../base/errors.ts";
@@ -6,7 +6,7 @@ import type { FileSystem } from "../../kernel/mounts/mount-process.ts";
 
 type Options = Readonly<Record<string, string>>;
 
-/** Two commas in a row within a password are one of its characters. */
+/** In a password, two consecutive commas stand for a literal comma. */
 export const fileSystemOf = ({ type = "", device = "", o = "" }: Options): FileSystem => ({
   type,
   source: device,
@@ -15,15 +15,18 @@ export const fileSystemOf = ({ type = "", device = "", o = "" }: Options): FileS
 
 const addressOf = async (name: string): Promise<string> => (await lookup(name, { order: "ipv4first" })).address;
 
-/** The kernel takes a server by its address only; users name it in `addr=`, or in a share such as //server/music. */
-export async function withAddress(wanted: FileSystem, find = addressOf): Promise<FileSystem> {
-  const { type, source, options } = wanted;
-  if (!["nfs", "nfs4", "cifs", "smb3"].includes(type)) return wanted;
+/**
+ * Resolves the server name in `addr=` or in a share such as //server/music, because the kernel accepts only an IP
+ * address.
+ */
+export async function withAddress(fileSystem: FileSystem, find = addressOf): Promise<FileSystem> {
+  const { type, source, options } = fileSystem;
+  if (!["nfs", "nfs4", "cifs", "smb3"].includes(type)) return fileSystem;
   const others = options.filter((option) => !option.startsWith("addr="));
   const given = options.findLast((option) => option.startsWith("addr="))?.slice("addr=".length);
   const hasIp = options.some((option) => option.startsWith("ip="));
   const name = given ?? (hasIp ? undefined : /^\/\/([^/]+)\//.exec(source)?.[1]);
-  if (!name || isIP(name)) return wanted;
+  if (!name || isIP(name)) return fileSystem;
   try {
     return { type, source, options: [...others, `addr=${await find(name)}`] };
   } catch (error) {
@@ -31,6 +34,6 @@ export async function withAddress(wanted: FileSystem, find = addressOf): Promise
   }
 }
 
-/** For messages, which all who see a task's state may read. */
+/** Masks passwords for error messages, which anyone who can see a task's status can read. */
 export const withoutPasswords = (options: string): string =>
   options.replace(/(^|,)(pass|password2?|secret)=(?:,,|[^,])*/g, "$1$2=********");

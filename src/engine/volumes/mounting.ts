@@ -1,7 +1,7 @@
 /**
- * Volumes that are mounts themselves (`volume create --opt type=… --opt device=… --opt o=…`): mounted when the first
- * container that has one starts, unmounted when the last one ends. The kernel's own list says what is mounted, so that a
- * daemon that was killed finds it again.
+ * Mounts volumes that have mount options (`volume create --opt type=… --opt device=… --opt o=…`) when the first
+ * container that uses them starts, and unmounts them when the last one stops. The kernel's mount table is the source of
+ * truth, so this survives a daemon crash.
  */
 import { existsSync } from "node:fs";
 import { messageOf, notFound, SkeinError } from "../../base/errors.ts";
@@ -14,7 +14,7 @@ import type { EngineContext } from "../context.ts";
 import { fileSystemOf, withAddress, withoutPasswords } from "./file-system.ts";
 import { refuseUnreadable, type Volume } from "./stored.ts";
 
-/** Records name their volumes. Where those are is found out by each daemon: the data root may have been moved. */
+/** Resolves the volume paths in all records by name at startup, because the data root may have been moved. */
 export function placeVolumes(ctx: EngineContext): void {
   for (const { record } of ctx.registry.all()) {
     for (const mount of record.mounts) {
@@ -30,13 +30,13 @@ const mountable = (ctx: EngineContext, container: Container): Volume[] =>
   });
 
 /**
- * Finds the container's volumes and mounts those that need it; resolves when all that it mounts answers. Throws Docker's words,
- * with nothing of it left mounted.
+ * Resolves the container's volumes and mounts those that need it. Resolves when all of its mount sources respond. On
+ * failure, unmounts them again and throws Docker's error.
  */
 export async function mountVolumes(ctx: EngineContext, container: Container): Promise<void> {
   container.holdsVolumes = true;
   try {
-    await mountThose(ctx, container, () => true);
+    await mountMatching(ctx, container, () => true);
     await mountsRespond(ctx, container.record.mounts);
   } catch (error) {
     await unmountVolumes(ctx, container);
@@ -44,48 +44,53 @@ export async function mountVolumes(ctx: EngineContext, container: Container): Pr
   }
 }
 
-/** The same for a copy of files, until that is over, and only for some of the volumes if so wanted. */
+/** Like `mountVolumes`, for the duration of a file copy. `names` restricts it to some of the volumes. */
 export async function borrowVolumes(
   ctx: EngineContext,
   container: Container,
   names?: ReadonlySet<string>,
 ): Promise<AsyncDisposable> {
-  const giveBack = () => {
+  const release = () => {
     container.copies--;
     return unmountUnused(ctx, container);
   };
-  const wanted = (name: string) => names?.has(name) !== false;
+  const isNeeded = (name: string) => names?.has(name) !== false;
   container.copies++;
   try {
-    await mountThose(ctx, container, wanted);
+    await mountMatching(ctx, container, isNeeded);
     await mountsRespond(
       ctx,
-      container.record.mounts.filter(({ name }) => wanted(name)),
+      container.record.mounts.filter(({ name }) => isNeeded(name)),
     );
   } catch (error) {
-    await giveBack();
+    await release();
     throw error;
   }
-  return { [Symbol.asyncDispose]: giveBack };
+  return { [Symbol.asyncDispose]: release };
 }
 
-/** Before the daemon's own thread touches what is in them. */
+/** Waits until mount sources that may be remote respond. Call this before accessing them from the event loop. */
 export function mountsRespond(ctx: EngineContext, mounts: readonly MountPoint[]): Promise<void> {
-  const isElsewhere = ({ type, name }: MountPoint) =>
+  const mayBeRemote = ({ type, name }: MountPoint) =>
     type === "bind" || (type === "volume" && ctx.volumes.find(name)?.options.type);
-  return untilServed(mounts.filter(isElsewhere).map(({ source }) => source));
+  return untilServed(mounts.filter(mayBeRemote).map(({ source }) => source));
 }
 
-async function mountThose(ctx: EngineContext, container: Container, wanted: (name: string) => boolean): Promise<void> {
+async function mountMatching(
+  ctx: EngineContext,
+  container: Container,
+  isNeeded: (name: string) => boolean,
+): Promise<void> {
   for (const mount of container.record.mounts) {
-    if (mount.type !== "volume" || !wanted(mount.name)) continue;
+    if (mount.type !== "volume" || !isNeeded(mount.name)) continue;
     const { path, options } = refuseUnreadable(ctx.volumes.get(mount.name), "mount");
     mount.source = path;
-    // The OCI runtime would make an empty directory in its place. A file server that is mounted there may not answer.
+    // The OCI runtime would create an empty directory instead. Volumes with mount options are not checked, because that
+    // may block.
     if (!options.type && !existsSync(path)) throw notFound(`get ${mount.name}: its files are not at ${path}`);
   }
   for (const volume of mountable(ctx, container)) {
-    if (wanted(volume.name)) await ctx.volumes.mounts.run(volume.name, () => mount(volume));
+    if (isNeeded(volume.name)) await ctx.volumes.mounts.run(volume.name, () => mount(volume));
   }
 }
 
@@ -103,7 +108,7 @@ async function mount({ path, options }: Volume): Promise<void> {
   }
 }
 
-/** Tells that the volumes of a container are in its reach now, or no longer. */
+/** Emits a mount or unmount event for each of the container's volumes. */
 export function emitVolumeEvents(ctx: EngineContext, { record }: Container, action: "mount" | "unmount"): void {
   for (const { type, name, target, propagation, rw } of record.mounts) {
     if (type !== "volume") continue;
@@ -114,8 +119,8 @@ export function emitVolumeEvents(ctx: EngineContext, { record }: Container, acti
 }
 
 /**
- * Unmounts what no running container has, nor one that is being started or copied from. Call it when this one does not run. Never
- * rejects: what stays mounted is tried again by the next who leaves it, and by `volume rm`.
+ * Unmounts the volumes that no running, starting or copying container uses. Call it when this container is not running.
+ * Never rejects: a failed unmount is retried when the next user stops, and by `volume rm`.
  */
 export function unmountVolumes(ctx: EngineContext, container: Container): Promise<void> {
   container.holdsVolumes = false;
@@ -127,7 +132,7 @@ async function unmountUnused(ctx: EngineContext, container: Container): Promise<
   const unmount = async (volume: Volume) => {
     if (ctx.registry.all().some((other) => has(other) && mountable(ctx, other).includes(volume))) return;
     await unmountInSubprocess(fileSystemOf(volume.options), volume.path).catch((error) =>
-      ctx.log.warn("a volume that nobody uses stays mounted", { volume: volume.name, error: messageOf(error) }),
+      ctx.log.warn("failed to unmount an unused volume", { volume: volume.name, error: messageOf(error) }),
     );
   };
   await Promise.all(mountable(ctx, container).map((one) => ctx.volumes.mounts.run(one.name, () => unmount(one))));

@@ -1,10 +1,10 @@
 /** Options of the `local` driver: the type, device and options of a mount. */
 import { invalid } from "../../base/errors.ts";
 
-/** What each option needs beside it. */
+/** The other options that each option requires. */
 const needs: Record<string, readonly string[]> = { type: ["device"], device: ["type"], o: ["device", "type"] };
 
-/** Refuses options of the local driver in Docker's words. */
+/** Validates the options of the local driver, with Docker's error messages. */
 export function verifyOptions(volume: string, options: Readonly<Record<string, string>>): void {
   const refuse = (why: string) => invalid(`create ${volume}: ${why}`);
   if (options.size !== undefined) throw refuse("quota size requested but no quota support");

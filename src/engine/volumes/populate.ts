@@ -1,7 +1,8 @@
 /**
- * A fresh volume, or an empty part of one, takes over files of an image. They are copied beside it first, or into it where the
- * volume is another file system: a copy that fails, for want of space for one, leaves the volume as it was. Then they are
- * moved in, never over a file that somebody else has put there meanwhile; by the next daemon, where this one is killed.
+ * Populates an empty volume or subpath with files from an image. The files are first copied to a staging directory next
+ * to the volume, or inside it if it is another file system, so a failed copy (such as on a full disk) leaves the volume
+ * unchanged. They are then moved in, never replacing a file that another process has created meanwhile. After a crash,
+ * the next daemon finishes the move.
  */
 import { execFile } from "node:child_process";
 import { linkSync, lstatSync, readlinkSync, renameSync, statSync, symlinkSync, unlinkSync, utimesSync } from "node:fs";
@@ -16,64 +17,64 @@ import { mountPointsIn } from "../../kernel/mounts/mount.ts";
 import { openInRoot } from "../containers/files/rootpath.ts";
 
 const run = promisify(execFile);
-/** In a volume that is a disk, or a directory of the host. */
+/** The staging directory inside a volume that is a separate disk or a host directory. */
 const INSIDE = ".skein-new";
-/** Ends the name of a copy that is complete. */
-const WHOLE = "-whole";
+/** The name suffix of a completed staging copy. */
+const COMPLETE_SUFFIX = "-whole";
 const isEmpty = (dir: string): boolean => isEmptyDirectory(dir, INSIDE);
 
-/** Where files wait to be moved into a volume. */
-const beside = (volume: string): string => join(dirname(volume), "new");
-/** A link whose text is the part of the volume that those are meant for; none for the whole. */
-const meantFor = (volume: string): string => `${beside(volume)}-for`;
-const isThere = (path: string): boolean => lstatSync(path, { throwIfNoEntry: false }) !== undefined;
+/** The staging directory next to a volume. */
+const stagingDir = (volume: string): string => join(dirname(volume), "new");
+/** A symlink whose target names the subpath that the staged files are for. It is absent for the whole volume. */
+const subpathMarker = (volume: string): string => `${stagingDir(volume)}-for`;
+const exists = (path: string): boolean => lstatSync(path, { throwIfNoEntry: false }) !== undefined;
 
-/** Whether a daemon was killed while it filled a volume that is no mount. */
+/** Whether a crash interrupted the population of a volume without mount options. */
 export const isCutOff = (volume: string): boolean =>
-  [beside(volume), beside(volume) + WHOLE, meantFor(volume)].some(isThere);
+  [stagingDir(volume), stagingDir(volume) + COMPLETE_SUFFIX, subpathMarker(volume)].some(exists);
 
-/** Ends what a killed daemon has begun there. */
+/** Completes or discards an interrupted population. */
 export async function finishPopulate(volume: string): Promise<void> {
-  const isPart = isThere(meantFor(volume));
-  using place = openPlace(volume, isPart ? readlinkSync(meantFor(volume)) : "");
-  await finish(beside(volume), place?.dir);
-  if (isPart) unlinkSync(meantFor(volume));
+  const isPart = exists(subpathMarker(volume));
+  using place = openPlace(volume, isPart ? readlinkSync(subpathMarker(volume)) : "");
+  await finish(stagingDir(volume), place?.dir);
+  if (isPart) unlinkSync(subpathMarker(volume));
 }
 
-/** `subpath`: only that directory of the volume, if there is one. */
+/** With `subpath`, populates only that directory of the volume, if it exists. */
 export async function populateIfEmpty(volume: string, from: string, subpath = ""): Promise<void> {
   if (isCutOff(volume)) await finishPopulate(volume);
   using place = openPlace(volume, subpath);
   if (!place) return;
   const { dir, path } = place;
   const isOnMount = mountPointsIn(volume).some((at) => `${path}/`.startsWith(`${at}/`));
-  const copy = isOnMount ? join(dir, INSIDE) : beside(volume);
+  const copy = isOnMount ? join(dir, INSIDE) : stagingDir(volume);
   if (isOnMount) await finish(copy, dir);
   if (!isEmpty(dir)) return;
-  // The directory's own owner, mode and times: nothing to copy, nothing to harm.
+  // The source is empty, so this only sets the directory's owner, mode and times and needs no staging.
   if (isEmpty(from)) {
     await run("cp", ["-aT", "--", from, dir]);
     return;
   }
   const isNoted = subpath !== "" && !isOnMount;
-  if (isNoted) symlinkSync(subpath, meantFor(volume));
+  if (isNoted) symlinkSync(subpath, subpathMarker(volume));
   try {
     await run("cp", ["-aT", "--", from, copy]);
-    if (isEmpty(dir)) renameSync(copy, copy + WHOLE);
+    if (isEmpty(dir)) renameSync(copy, copy + COMPLETE_SUFFIX);
   } finally {
     await finish(copy, dir);
-    if (isNoted) unlinkSync(meantFor(volume));
+    if (isNoted) unlinkSync(subpathMarker(volume));
   }
 }
 
 interface Place extends Disposable {
-  /** Means the same directory whatever links a container puts into the volume meanwhile, also to programs that we run. */
+  /** A descriptor-based path, which a container cannot redirect with symlinks. It is also valid in subprocesses. */
   readonly dir: string;
-  /** What the kernel's list of mounts would call it. */
+  /** The path as it would appear in the kernel's mount table. */
   readonly path: string;
 }
 
-/** Undefined where the part is no directory: a start says what is wrong with it, if anything. */
+/** Returns undefined if the subpath is not a directory. The start reports that, if it is an error. */
 function openPlace(volume: string, subpath: string): Place | undefined {
   if (subpath === "") return { dir: volume, path: volume, [Symbol.dispose]() {} };
   try {
@@ -86,10 +87,10 @@ function openPlace(volume: string, subpath: string): Place | undefined {
   }
 }
 
-/** A copy that was complete is moved in, any other goes; so does one whose place has gone. */
+/** Moves a completed copy into the volume. Deletes an incomplete one, or one whose destination is gone. */
 async function finish(copy: string, dir: string | undefined): Promise<void> {
-  if (lstatSync(copy + WHOLE, { throwIfNoEntry: false })?.isDirectory()) {
-    await (dir === undefined ? removeTreeLater(copy + WHOLE) : moveIn(copy + WHOLE, dir));
+  if (lstatSync(copy + COMPLETE_SUFFIX, { throwIfNoEntry: false })?.isDirectory()) {
+    await (dir === undefined ? removeTreeLater(copy + COMPLETE_SUFFIX) : moveIn(copy + COMPLETE_SUFFIX, dir));
   }
   await removeTreeLater(copy);
 }
@@ -97,9 +98,9 @@ async function finish(copy: string, dir: string | undefined): Promise<void> {
 async function moveIn(copy: string, volume: string): Promise<void> {
   try {
     const { atime, mtime } = statSync(copy);
-    const breath = createYielder();
+    const yieldIfDue = createYielder();
     for (const name of await readdir(copy, "buffer")) {
-      await breath();
+      await yieldIfDue();
       const [source, target] = [copy, volume].map((dir) => Buffer.concat([Buffer.from(`${dir}/`), name]));
       if (source && target) move(source, target);
     }
@@ -110,7 +111,7 @@ async function moveIn(copy: string, volume: string): Promise<void> {
   }
 }
 
-/** Moves, but never over anything: `rename` takes the place of files, `link` does not. */
+/** Moves without overwriting: `rename` replaces existing files, but `link` does not. */
 function move(source: Buffer, target: Buffer): void {
   try {
     if (lstatSync(source).isDirectory()) renameSync(source, target);
@@ -120,11 +121,11 @@ function move(source: Buffer, target: Buffer): void {
     }
   } catch (error) {
     const code = errnoOf(error) ?? "";
-    // A file system without links.
+    // The file system does not support hard links.
     if (["EPERM", "EOPNOTSUPP"].includes(code) && !lstatSync(target, { throwIfNoEntry: false })) {
       renameSync(source, target);
     } else if (code === "EEXIST" && lstatSync(source).ino === lstatSync(target).ino) {
-      // Linked by a daemon that was killed.
+      // A previous daemon linked it and then crashed.
       unlinkSync(source);
     } else if (!["EEXIST", "ENOTEMPTY", "ENOTDIR"].includes(code)) throw error;
   }

@@ -1,4 +1,4 @@
-/** Volumes of the `local` driver: `<dir>/<name>/_data` and what is known of it in `volume.json`. */
+/** Stores the volumes of the `local` driver: files in `<dir>/<name>/_data`, metadata in `volume.json`. */
 import { chmodSync, existsSync, mkdirSync, readdirSync, realpathSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { KeyedMutex } from "../../base/async.ts";
@@ -21,8 +21,8 @@ import { readVolume, refuseUnreadable, type Volume } from "./stored.ts";
 
 export type { Volume } from "./stored.ts";
 
-/** No volume's name: a removal that was cut off. */
-const GONE = ".removed-";
+/** The prefix of a directory that is being deleted. It is not a valid volume name. */
+const REMOVED_PREFIX = ".removed-";
 const valid = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/;
 
 export class VolumeStore {
@@ -32,34 +32,43 @@ export class VolumeStore {
   readonly #usersOf: (name: string) => readonly string[];
   readonly #volumes = new Map<string, Volume>();
   readonly #files = new DurableFiles();
-  /** Of volumes whose record is on its way to the disk, or has not got there. */
-  readonly #making = new Map<string, Promise<void>>();
+  /** Record writes that are pending or have failed, by volume name. */
+  readonly #pendingWrites = new Map<string, Promise<void>>();
   readonly #filling = new KeyedMutex();
-  /** Held, by its name, while a volume is mounted or unmounted. */
+  /** Locks a volume by name while it is being mounted or unmounted. */
   readonly mounts = new KeyedMutex();
 
-  /** `usersOf` gives the ids of the containers that mount a volume: asked at every removal, whoever wants it. */
+  /** `usersOf` returns the ids of the containers that mount a volume. Every removal checks it. */
   constructor(dir: string, clock: Clock, log: Logger, usersOf: (name: string) => readonly string[]) {
     mkdirSync(dir, { recursive: true, mode: 0o701 });
-    // Resolved once: the kernel's list of mounts knows no links.
+    // Resolve symlinks once, because the kernel's mount table has only real paths.
     this.#dir = realpathSync(dir);
     this.#clock = clock;
     this.#log = log;
     this.#usersOf = usersOf;
     for (const name of readdirSync(this.#dir)) {
       const at = join(this.#dir, name);
-      if (name.startsWith(GONE)) {
+      if (name.startsWith(REMOVED_PREFIX)) {
         void this.#sweep(at);
         continue;
       }
       const volume = readVolume(at, name);
       if (!volume) continue;
       this.#volumes.set(name, volume);
-      if (volume.unread) log.error("volume is left as it is", { volume: name, error: volume.unread });
+      if (volume.unread)
+        log.error("failed to read a volume's metadata; leaving the volume untouched", {
+          volume: name,
+          error: volume.unread,
+        });
       else if (isCutOff(volume.path)) {
         this.#filling
           .run(name, () => finishPopulate(volume.path))
-          .catch((error) => log.error("a volume lacks files of its image", { volume: name, error: messageOf(error) }));
+          .catch((error) =>
+            log.error("failed to finish populating a volume; it lacks files from its image", {
+              volume: name,
+              error: messageOf(error),
+            }),
+          );
       }
     }
   }
@@ -71,7 +80,7 @@ export class VolumeStore {
   find(name: string): Volume | undefined {
     const known = this.#volumes.get(name);
     if (!known?.unread) return known;
-    // Mended meanwhile?
+    // The file may have been repaired since it was last read.
     const again = readVolume(join(this.#dir, name), name) ?? known;
     this.#volumes.set(name, again);
     return again;
@@ -83,7 +92,7 @@ export class VolumeStore {
     return volume;
   }
 
-  /** Gives the volume of that name, made when it is not there. `made` tells which. Nothing is put into it before it is `whole`. */
+  /** Finds or creates the named volume; `made` is true if it was created. Await `whole` before writing to it. */
   create(request: {
     name: string;
     driver?: string;
@@ -113,28 +122,30 @@ export class VolumeStore {
     const record = { name, created: rfc3339Nano(this.#clock.now()), labels, options, anonymous };
     const volume: Volume = { ...record, path, unread: undefined };
     this.#volumes.set(name, volume);
-    const making = this.#files.write(join(this.#dir, name, "volume.json"), JSON.stringify(record));
-    this.#making.set(name, making);
-    making.then(
-      () => this.#making.get(name) === making && this.#making.delete(name),
-      () => this.#making.get(name) === making && this.#volumes.delete(name),
+    const write = this.#files.write(join(this.#dir, name, "volume.json"), JSON.stringify(record));
+    this.#pendingWrites.set(name, write);
+    write.then(
+      () => this.#pendingWrites.get(name) === write && this.#pendingWrites.delete(name),
+      () => this.#pendingWrites.get(name) === write && this.#volumes.delete(name),
     );
     return { volume, made: true };
   }
 
-  /** Resolves when a power cut leaves the volume what it is. Throws where its record could not be written: then there is none. */
+  /**
+   * Resolves when the volume's record is durable. Throws if the write failed, in which case the volume does not exist.
+   */
   async whole(name: string): Promise<void> {
-    await this.#making.get(name);
+    await this.#pendingWrites.get(name);
   }
 
   /**
-   * Removes a volume that no container has, with what is in it; what is mounted in it by others is in the way. When not
-   * all of it can go, the volume stays, with the rest. Gives false when there is none and `force` takes that for done.
-   * `mounts`: for who removes many.
+   * Removes an unused volume and its files. Fails if something else is mounted inside it. If some files cannot be
+   * deleted, the volume stays with those files. With `force`, returns false instead of throwing for a missing volume.
+   * `mounts` caches the mount table across many removals.
    */
   async remove(name: string, force: boolean, mounts?: MountWatch): Promise<boolean> {
     if (this.find(name)?.options.type) await this.mounts.run(name, () => this.#unmountUnused(name));
-    while (this.#making.has(name) && this.#volumes.has(name)) await this.whole(name).catch(() => {});
+    while (this.#pendingWrites.has(name) && this.#volumes.has(name)) await this.whole(name).catch(() => {});
     const volume = this.find(name);
     if (!volume) {
       if (force) return false;
@@ -146,8 +157,9 @@ export class VolumeStore {
     const dir = join(this.#dir, name);
     const [mounted] = mountPointsIn(dir, mounts?.table());
     if (mounted !== undefined) throw conflict(`remove ${name}: something is mounted at ${mounted}, unmount it first`);
-    // All at once first: of a removal that is cut off nothing comes back in a new volume of that name.
-    const gone = join(this.#dir, `${GONE}${hexId()}`);
+    // Rename atomically first, so that files from an interrupted removal cannot reappear in a new volume of the same
+    // name.
+    const gone = join(this.#dir, `${REMOVED_PREFIX}${hexId()}`);
     try {
       renameSync(dir, gone);
     } catch (error) {
@@ -162,34 +174,37 @@ export class VolumeStore {
         renameSync(gone, dir);
         this.#volumes.set(name, volume);
       }
-      const words = messageOf(error);
-      throw new SkeinError("internal", `remove ${name}: ${back ? words.replaceAll(gone, dir) : words}`);
+      const message = messageOf(error);
+      throw new SkeinError("internal", `remove ${name}: ${back ? message.replaceAll(gone, dir) : message}`);
     }
     await this.#sweep(gone);
     return true;
   }
 
-  /** What a daemon that was killed has left mounted. */
+  /** Unmounts a volume that a crashed daemon left mounted. */
   async #unmountUnused(name: string): Promise<void> {
     const volume = this.find(name);
     if (!volume?.options.type || this.#usersOf(name).length > 0) return;
     await unmountInSubprocess(fileSystemOf(volume.options), volume.path);
   }
 
-  /** Gives a volume, or a part, that has no files yet those of a directory. One at a time: of thirty equal containers one copies. */
+  /**
+   * Populates an empty volume or subpath from a directory. Calls are serialized, so only one of many identical
+   * containers copies.
+   */
   fill(name: string, from: string, subpath = ""): Promise<void> {
     return this.#filling.run(name, () => populateVolume(this.get(name).path, from, subpath));
   }
 
-  /** Resolves when no files are on their way into the volume: one that is not empty may have only the first of them. */
+  /** Resolves when no population is in progress. Until then, a non-empty volume may be incomplete. */
   filled(name: string): Promise<void> {
     return this.#filling.run(name, async () => {});
   }
 
-  /** Removes what nobody asks for any more; what cannot go is tried again at the next start. */
+  /** Deletes the directory of a removed volume. A failure is retried at the next daemon start. */
   async #sweep(path: string): Promise<void> {
     await removeTreeLater(path).catch((error) =>
-      this.#log.warn("files of a removed volume could not be deleted: the next start tries again", {
+      this.#log.warn("failed to delete a removed volume's files; will retry at the next daemon start", {
         error: messageOf(error),
       }),
     );

@@ -1,4 +1,7 @@
-/** What is on disk of a volume. What cannot be read stays as it is and keeps its name, so that a mended file brings it back. */
+/**
+ * Reads a volume from disk. An unreadable volume is left untouched and keeps its name, so that repairing its file
+ * restores it.
+ */
 import { readdirSync, rmdirSync, statSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
 import { conflict, errnoOf, messageOf } from "../../base/errors.ts";
@@ -11,15 +14,15 @@ const volumeRecord = struct({ name: str, created: str, labels: dict(str), option
 
 export type Volume = Decoded<typeof volumeRecord> & {
   readonly path: string;
-  /** Why its `volume.json` cannot be read: nobody knows what it is, and nobody may use or remove it. */
+  /** Why its `volume.json` cannot be read. Such a volume must not be used or removed. */
   readonly unread: string | undefined;
 };
 
-/** The volume in a directory; undefined when the directory, or file, is none. */
+/** Reads the volume in `dir`. Returns undefined if the path is not a volume. */
 export function readVolume(dir: string, name: string): Volume | undefined {
   const path = join(dir, "_data");
   const file = join(dir, "volume.json");
-  const bare = () => ({ name, created: madeAt(dir), labels: {}, options: {}, anonymous: false, path });
+  const bare = () => ({ name, created: createdAt(dir), labels: {}, options: {}, anonymous: false, path });
   try {
     const text = readFileIfAny(file);
     if (text !== undefined)
@@ -28,7 +31,7 @@ export function readVolume(dir: string, name: string): Volume | undefined {
     if (errnoOf(error) === "ENOTDIR") return undefined;
     return { ...bare(), unread: `${file} cannot be read: ${messageOf(error)}` };
   }
-  // A creation that was cut off has left nothing in it. Files without a description are somebody's, and shown.
+  // An interrupted creation leaves an empty directory. Files without metadata are user data, so list them as a volume.
   return isFilled(path, dir) ? { ...bare(), unread: undefined } : undefined;
 }
 
@@ -39,16 +42,16 @@ function isFilled(path: string, dir: string): boolean {
     rmdirSync(path);
     rmdirSync(dir);
   } catch {
-    // No volume at all, or something beside its files.
+    // The directory is not a volume, or contains other files.
   }
   return false;
 }
 
-function madeAt(dir: string): string {
+function createdAt(dir: string): string {
   return rfc3339Nano(statSync(dir).birthtimeMs);
 }
 
-/** Lets a volume pass that is understood. */
+/** Returns the volume, or throws if its metadata is unreadable. */
 export function refuseUnreadable(volume: Volume, action: string): Volume {
   if (volume.unread === undefined) return volume;
   throw conflict(`${action} ${volume.name}: the volume is left as it is until it can be read again: ${volume.unread}`);

@@ -1,8 +1,10 @@
 /**
- * A part of a volume (`--mount type=volume,volume-subpath=…`). What lies in a volume is its containers' doing: the way to
- * the part is gone component by component inside the volume, and what was opened is what is mounted, whatever links a
- * container puts there meanwhile. The OCI runtime wants a path, in a mount namespace of its own: for the time of a start
- * the part is mounted at a place that only we write to. So are images (`--mount type=image`), whole or in part.
+ * Mounts volume subpaths (`--mount type=volume,volume-subpath=…`) and images (`--mount type=image`).
+ *
+ * Containers control a volume's content, so the subpath is opened one component at a time inside the volume, and the
+ * open descriptor is what gets mounted. Symlinks created meanwhile cannot redirect it. The OCI runtime needs a path in
+ * its own mount namespace, so during the start the subpath is bind-mounted in a directory that only the daemon can
+ * write to.
  */
 import { constants, fstatSync, lstatSync, mkdirSync, readdirSync, rmdirSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -15,16 +17,16 @@ import { type OpenDir, openInRoot } from "../containers/files/rootpath.ts";
 const placesIn = (run: string): string => join(run, "parts");
 
 export interface VolumeParts extends Disposable {
-  /** A path that means the part as long as this is not disposed of. */
+  /** Returns a path to the subpath, valid until this object is disposed. */
   partOf(mount: Pick<MountPoint, "image" | "name" | "source" | "subpath">): string;
-  /** Mounts the images that mounts name; before `partOf` of one of them. */
+  /** Mounts the images that `mounts` refer to. Call this before `partOf` for an image mount. */
   openImages(
     mounts: readonly MountPoint[],
     mountImage: (imageId: string, place: string) => Promise<void>,
   ): Promise<void>;
 }
 
-/** Parts for one start, mounted below the run directory. */
+/** Creates the temporary mounts for one start, below the run directory. */
 export function openParts(run: string): VolumeParts {
   const places: string[] = [];
   const images = new Map<string, string>();
@@ -56,18 +58,18 @@ export function openParts(run: string): VolumeParts {
       if (kind === constants.S_IFDIR) mkdirSync(place);
       else touch(place);
       places.push(place);
-      // With what is mounted below: a volume may be a mount itself.
+      // Recursive, because the volume may itself be a mount.
       bindMount(`/proc/self/fd/${part.fd}`, place, { recursive: true });
       return place;
     },
     [Symbol.dispose]() {
-      // A part of an image before the image.
+      // Unmount an image's subpath before the image.
       for (const place of places.reverse()) clear(place);
     },
   };
 }
 
-/** Takes away what a daemon that was killed in the middle of a start has left. */
+/** Removes the temporary mounts that a crash during a start left behind. */
 export function sweepParts(run: string): void {
   try {
     for (const name of readdirSync(placesIn(run))) clear(join(placesIn(run), name));
@@ -78,7 +80,7 @@ export function sweepParts(run: string): void {
 
 function clear(place: string): void {
   unmount(place);
-  // Only what is empty goes: were it mounted still, this would be the volume's own.
+  // Never delete recursively: if it were still mounted, that would delete the volume's files.
   if (lstatSync(place).isDirectory()) rmdirSync(place);
   else unlinkSync(place);
 }

@@ -69,16 +69,17 @@ export function createVolumes(ctx: EngineContext): Volumes {
       using mounts = new MountWatch();
       for (const volume of ctx.volumes.all()) {
         if ((!all && !volume.anonymous) || volume.unread || users(volume.name).length > 0) continue;
-        // As Docker: one that is a mount takes no room here, and its options may be known nowhere else.
+        // As in Docker, skip a volume with mount options: it uses no local space, and its options may not be recorded
+        // anywhere else.
         if (volume.options.type) continue;
         if (!labels(filters, volume.labels) || !withoutLabels(filters, volume.labels)) continue;
         const size = await layerSize(volume.path);
-        // Somebody may have come to use it meanwhile, or have been quicker.
+        // The volume may have been removed or come into use while it was measured.
         if (ctx.volumes.find(volume.name) !== volume || volumeUsers(ctx, volume.name).length > 0) continue;
         try {
           if (!(await ctx.volumes.remove(volume.name, true, mounts))) continue;
         } catch (error) {
-          ctx.log.warn("a volume could not be removed: prune goes on without it", {
+          ctx.log.warn("failed to prune a volume; skipping it", {
             volume: volume.name,
             error: messageOf(error),
           });

@@ -1,4 +1,4 @@
-/** Refuses limits that no container can have, in Docker's words. Reads which CPUs and memory nodes there are. */
+/** Validates resource limits, with Docker's error messages. Reads the online CPUs and memory nodes from sysfs. */
 import { existsSync, readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { invalid } from "../../../base/errors.ts";
@@ -8,9 +8,9 @@ import type { HostConfig } from "../../request-schemas.ts";
 
 const MIN_MEMORY = 6 * 1024 * 1024;
 
-/** What this kernel lacks and Docker leaves out with a warning, which the command line shows. */
-export function discardUnsupported(wanted: HostConfig, sys = "/sys"): { host: HostConfig; warnings: string[] } {
-  const host = { ...wanted };
+/** Drops the options that this kernel does not support, as Docker does. The CLI prints the returned warnings. */
+export function discardUnsupported(requested: HostConfig, sys = "/sys"): { host: HostConfig; warnings: string[] } {
+  const host = { ...requested };
   const warnings: string[] = [];
   const has = (file: string) => existsSync(`${sys}/fs/cgroup/${file}`);
   const v1 = !has("cgroup.controllers");
@@ -27,7 +27,7 @@ export function discardUnsupported(wanted: HostConfig, sys = "/sys"): { host: Ho
     }
   }
   host.BlkioWeightDevice = host.BlkioWeightDevice.filter(({ Path }) => {
-    if (!knowsNoWeights(Path, sys)) return true;
+    if (!lacksIoWeights(Path, sys)) return true;
     warnings.push(`Block I/O weight_device needs the I/O scheduler bfq on ${Path}. Weight-device discarded.`);
     return false;
   });
@@ -56,8 +56,11 @@ export function discardUnsupported(wanted: HostConfig, sys = "/sys"): { host: Ho
   return { host, warnings };
 }
 
-/** By the scheduler of a disk. crun starts nothing with a weight for such a one. What is no disk is the start's to refuse. */
-function knowsNoWeights(path: string, sys: string): boolean {
+/**
+ * Whether the disk's I/O scheduler lacks weights; crun fails to start a container that sets one there. A path that is
+ * not a disk is left for the start to reject.
+ */
+function lacksIoWeights(path: string, sys: string): boolean {
   if (!existsSync(path)) return false;
   const { major, minor } = deviceNumber(path);
   const schedulers = readFileIfAny(`${sys}/dev/block/${major}:${minor}/queue/scheduler`);
@@ -121,7 +124,7 @@ function verifyCpu(host: HostConfig): void {
   verifySet("cpuset mems", "memory nodes", host.CpusetMems, "/sys/devices/system/node/online");
 }
 
-/** "0-2,4" as numbers; undefined where it is no such list. */
+/** Parses a cpuset list such as "0-2,4". Returns undefined if it is malformed. */
 function parseSet(text: string): number[] | undefined {
   const numbers: number[] = [];
   for (const part of text.trim().split(",")) {
@@ -134,14 +137,14 @@ function parseSet(text: string): number[] | undefined {
   return numbers;
 }
 
-function verifySet(option: string, kind: string, wanted: string, online: string): void {
-  if (wanted === "") return;
-  const numbers = parseSet(wanted);
-  if (!numbers) throw invalid(`Invalid value ${wanted} for ${option}`);
+function verifySet(option: string, kind: string, requested: string, online: string): void {
+  if (requested === "") return;
+  const numbers = parseSet(requested);
+  if (!numbers) throw invalid(`Invalid value ${requested} for ${option}`);
   const text = existsSync(online) ? readFileSync(online, "utf8").trim() : "0";
   const available = parseSet(text) ?? [];
   if (!numbers.every((n) => available.includes(n))) {
-    throw invalid(`Requested ${kind} are not available - requested ${wanted}, available: ${text}`);
+    throw invalid(`Requested ${kind} are not available - requested ${requested}, available: ${text}`);
   }
 }
 

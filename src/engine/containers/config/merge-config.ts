@@ -1,4 +1,4 @@
-/** The configuration of a container: what the client asked for, completed from its image by Docker's rules. */
+/** Merges a container's requested configuration with that of its image, by Docker's rules. */
 import { invalid } from "../../../base/errors.ts";
 import type { ImageConfig } from "../../../runtime/types.ts";
 import type { ContainerConfig } from "../../request-schemas.ts";
@@ -11,7 +11,7 @@ function mergeEnv(own: readonly string[], image: readonly string[]): string[] {
   return [...own, ...image.filter((variable) => !have.has(keyOf(variable)))];
 }
 
-/** An image may say `VOLUME data`. */
+/** Makes volume paths absolute: an image may declare `VOLUME data`. */
 const fromRoot = (volumes: ImageConfig["Volumes"]) =>
   Object.fromEntries(Object.entries(volumes ?? {}).map(([path, one]) => [path.replace(/^(?!\/)/, "/"), one]));
 
@@ -58,7 +58,10 @@ export function commandLine(config: ContainerConfig): { path: string; args: stri
   return { path, args };
 }
 
-/** The environment of the process: Docker's defaults, then the configured variables; a bare KEY stays in the place of the one that it removes. */
+/**
+ * The process environment: Docker's defaults, then the configured variables. A bare KEY replaces the variable that it
+ * unsets.
+ */
 export function processEnv(config: Pick<ContainerConfig, "Env" | "Tty">, hostname: string): string[] {
   const variables = new Map<string, string>([
     ["PATH", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],

@@ -1,4 +1,4 @@
-/** Names of containers: the rule for chosen ones, and invented ones ("adjective_scientist"). */
+/** Validates container names and generates random ones ("adjective_scientist"). */
 import { randomInt } from "node:crypto";
 import { invalid } from "../../../base/errors.ts";
 
@@ -30,7 +30,7 @@ const surnames = (
   "postel ramanujan rham riemann ritchie rubin sagan shannon stallman tarjan tesla thompson turing volta wiles wirth yalow yonath"
 ).split(" ");
 
-/** A name that `taken` does not know. */
+/** Generates a random name that is not `taken`. */
 export function randomName(taken: (name: string) => boolean): string {
   const pick = (words: string[]) => words[randomInt(words.length)] ?? "x";
   for (let attempt = 0; ; attempt++) {

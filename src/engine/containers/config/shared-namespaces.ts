@@ -1,4 +1,7 @@
-/** Containers whose namespaces another one joins: `--network`, `--pid` and `--ipc container:X`. They may end at any time. */
+/**
+ * Resolves the donors of shared namespaces (`--network`, `--pid` and `--ipc container:X`). A donor may exit at any
+ * time.
+ */
 import { conflict, type SkeinError } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
 import type { Container } from "../container.ts";
@@ -28,7 +31,9 @@ export function ipcOf(ctx: EngineContext, ref: string): { containerPid: number; 
   return { containerPid: other.record.state.pid, containerId: other.id };
 }
 
-/** Starts a container's process. Of a donor that ends meanwhile the runtime says many things, but not that. */
+/**
+ * Runs `start`. If a donor exits meanwhile, reports that instead of the runtime's error, which never names the cause.
+ */
 export async function withSharedNamespaces<T>(
   ctx: EngineContext,
   container: Container,

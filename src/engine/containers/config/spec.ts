@@ -1,4 +1,4 @@
-/** From a container's record to what the runtime runs. Pure. */
+/** Converts a container record into the runtime's container spec. Pure. */
 import type { ContainerSpec, Mount, Resources, RootfsSpec, TerminalSize } from "../../../runtime/types.ts";
 import { type ContainerDefaults, ulimitsWithDefaults } from "../../defaults.ts";
 import { processEnv } from "./merge-config.ts";
@@ -8,9 +8,9 @@ import { securityOptions } from "./validate.ts";
 
 export type HostNames = Pick<ContainerRecord["config"], "Hostname" | "Domainname">;
 
-/** What was decided for this run. */
+/** The inputs of the spec that are resolved for each run. */
 export interface RunPaths {
-  /** Absent: its own. */
+  /** Defaults to the container's own host and domain name. */
   readonly names?: HostNames;
   /** Undefined: the host's network namespace. */
   readonly netnsPath: string | undefined;
@@ -20,12 +20,12 @@ export interface RunPaths {
   pidOf(ref: string): number;
   /** The container behind "container:<id>" of --ipc. */
   ipcOf(ref: string): { containerPid: number; containerId: string };
-  /** Where a part of a volume, or an image, can be mounted from. */
+  /** The host path from which a volume subpath or an image can be mounted. */
   partOf(mount: MountPoint): string;
   /** Variables that links add. */
   readonly linkEnv?: readonly string[];
   readonly defaults: ContainerDefaults;
-  /** What its terminal was last resized to. */
+  /** The size of the last terminal resize. */
   readonly size?: TerminalSize | undefined;
 }
 
@@ -91,7 +91,7 @@ function ipcMode(mode: string, place: RunPaths): ContainerSpec["ipcMode"] {
   return mode === "host" || mode === "none" || mode === "shareable" ? mode : "private";
 }
 
-/** What is made of a container when it is created. */
+/** The part of the spec that the runtime needs to create the root file system. */
 export const rootfsSpec = ({
   id,
   imageId,

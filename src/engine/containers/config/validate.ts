@@ -1,6 +1,6 @@
 /**
- * Refuses what a container cannot have. Two kinds: wrong input, in Docker's words (400), and options that Skein does not
- * do (501, by name): an option that would change behaviour is never ignored.
+ * Validates a container's configuration. Invalid input gets Docker's message (400). An unsupported option is rejected
+ * by name (501): an option that would change behaviour is never ignored.
  */
 import { invalid, notImplemented } from "../../../base/errors.ts";
 import { verifyLog } from "../../logs/validate.ts";
@@ -56,17 +56,20 @@ function verifyHost(config: ContainerConfig, host: HostConfig): void {
 const sharesNetwork = ({ NetworkMode }: HostConfig): boolean =>
   NetworkMode.startsWith("container:") || NetworkMode === "host";
 
-/** Of what the client says itself: an image may expose ports in any case, and every container gets a host name. */
-export function refuseConflicts(asked: ContainerConfig, host: HostConfig): void {
-  if (asked.Hostname && host.UTSMode === "host") throw invalid("conflicting options: hostname and the UTS mode");
+/**
+ * Checks the client's request before it is merged: an image may always expose ports, and every container gets a host
+ * name.
+ */
+export function refuseConflicts(requested: ContainerConfig, host: HostConfig): void {
+  if (requested.Hostname && host.UTSMode === "host") throw invalid("conflicting options: hostname and the UTS mode");
   if (host.NetworkMode.startsWith("container:")) {
-    if (asked.Hostname) throw invalid("conflicting options: hostname and the network mode");
+    if (requested.Hostname) throw invalid("conflicting options: hostname and the network mode");
     if (host.Dns.length) throw invalid("conflicting options: dns and the network mode");
     if (host.ExtraHosts.length) throw invalid("conflicting options: custom host-to-IP mapping and the network mode");
     if (Object.keys(host.PortBindings).length || host.PublishAllPorts) {
       throw invalid("conflicting options: port publishing and the container type network mode");
     }
-    if (Object.keys(asked.ExposedPorts).length) {
+    if (Object.keys(requested.ExposedPorts).length) {
       throw invalid("conflicting options: port exposing and the container type network mode");
     }
   }

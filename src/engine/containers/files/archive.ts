@@ -1,4 +1,4 @@
-/** Files of containers as tar streams: `docker cp` and `export`. */
+/** Transfers a container's files as tar streams: `docker cp` and `docker export`. */
 import { posix } from "node:path";
 import { conflict, forbidden } from "../../../base/errors.ts";
 import type { EngineContext } from "../../context.ts";
@@ -11,29 +11,34 @@ import { abortWhenStalled } from "./stalled-upload.ts";
 import { openInRoot } from "./rootpath.ts";
 import { filled, pack } from "./tar.ts";
 
-interface Wanted {
+interface SplitPath {
   /** The directory to open. */
   readonly dir: string;
-  /** An entry of it; "." is the directory itself, and so is "/" of the root: clients replace that name in the archive. */
+  /**
+   * An entry of `dir`. "." is the directory itself, as is "/" for the root: clients replace that name in the archive.
+   */
   readonly name: string;
   readonly follow: boolean;
 }
 
-/** "/a/b" is entry b of /a; "/a/.", "/a/b/.." and "/" are a directory itself. A last link is followed only before a slash. */
-function splitPath(path: string): Wanted {
+/**
+ * "/a/b" is entry b of /a; "/a/.", "/a/b/.." and "/" name a directory itself. A final symlink is followed only before a
+ * slash.
+ */
+function splitPath(path: string): SplitPath {
   const name = posix.basename(path);
   if (name === "." || name === "..") return { dir: path, name: ".", follow: false };
   if (name === "") return { dir: "/", name: "/", follow: false };
   return { dir: posix.dirname(path), name, follow: path.endsWith("/") };
 }
 
-/** Removes ".." as text and keeps a trailing "/" or "/.". Docker does this for a download, but not for a stat. */
+/** Resolves ".." lexically and keeps a trailing "/" or "/.". Docker does this for a download, but not for a stat. */
 function cleaned(path: string): string {
   const absolute = posix.normalize(`/${path}`);
   return posix.basename(path) === "." ? `${absolute.replace(/\/$/, "")}/.` : absolute;
 }
 
-/** Refuses a directory that the container itself could not write to, whatever links lead there. */
+/** Rejects a directory that is read-only for the container itself, after resolving symlinks. */
 async function requireWritable({ record }: Container, dir: string, inRoot: InRoot): Promise<void> {
   const { mounts, hostConfig } = record;
   if (!hostConfig.ReadonlyRootfs && mounts.every(({ rw }) => rw)) return;
@@ -41,7 +46,7 @@ async function requireWritable({ record }: Container, dir: string, inRoot: InRoo
   const path = await resolve(dir);
   const around: { at: string; rw: boolean }[] = [];
   for (const { target, rw } of mounts) {
-    // A look at a mount may have to wait for a file server.
+    // Resolving a mount target may block on a network file system, so avoid it when the path has no symlinks.
     const at = path === posix.resolve(dir) ? target : await resolve(target);
     if (`${path}/`.startsWith(`${at}/`)) around.push({ at, rw });
   }
@@ -55,8 +60,11 @@ export function archives(
 ): Pick<Containers, "export" | "changes" | "archiveStat" | "archiveGet" | "archivePut"> {
   const get = (ref: string) => ctx.registry.get(ref);
   const shown = (container: Container, path: string) => `${path} in container ${container.name}`;
-  /** Its files go after its record, and to tar one that is gone is no error. */
-  const requireWhole = (container: Container) => {
+  /**
+   * Detects a concurrent removal. The files are deleted after the record, and tar does not fail on a file that
+   * vanishes.
+   */
+  const requireNotRemoved = (container: Container) => {
     if (ctx.registry.byId(container.id) !== container)
       throw conflict(`container ${container.name} was removed while it was read`);
   };
@@ -77,7 +85,7 @@ export function archives(
         ctx.runtime.withLayers(container.id, async (root) => {
           using open = openInRoot(root, "/");
           await pack(open.fd, ".", out, ["--transform=flags=rSH;s,^\\./,,"]);
-          requireWhole(container);
+          requireNotRemoved(container);
           emitContainer(ctx, container, "export");
         }),
       );
@@ -98,7 +106,7 @@ export function archives(
       const body = filled((out) =>
         readFiles(ctx, container, posix.join(dir, name), async (inRoot) => {
           await inRoot({ kind: "pack", dir, name, follow, shown: shown(container, path) }, { output: out });
-          requireWhole(container);
+          requireNotRemoved(container);
           emitContainer(ctx, container, "archive-path");
         }),
       );
@@ -109,7 +117,7 @@ export function archives(
       const container = get(ref);
       const { record } = container;
       const dir = posix.normalize(`/${path}`);
-      // With -a everything gets the container's user; one that has none keeps what the archive says.
+      // With -a, all files are owned by the container's user. If it has none, the archive's owners are kept.
       const owner =
         options.copyUidGid && record.config.User !== ""
           ? await ctx.runtime.userOf(container.id, record.config.User)

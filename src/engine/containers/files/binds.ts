@@ -1,4 +1,4 @@
-/** Files of the host that containers mount, and that have gone or were made anew since. */
+/** Handles bind mount sources that were deleted or recreated on the host after the container was created. */
 import { resolve } from "node:path";
 import { messageOf } from "../../../base/errors.ts";
 import { remount } from "../../../kernel/mounts/mount-process.ts";
@@ -7,31 +7,32 @@ import { provideSource } from "./mounts.ts";
 import type { ContainerRecord, MountPoint } from "../record.ts";
 
 /**
- * Before a start, when file servers have answered. As Docker makes the directories of `-v` that a reboot has taken from /run or
- * /tmp. Not for a socket: its server may be about to start, and could not with a directory in its place.
+ * Recreates missing `-v` directories before a start, as Docker does: a reboot removes those in /run and /tmp. Call it
+ * once network file systems have responded. Sockets are skipped, because a directory at that path would stop their
+ * server from starting.
  */
 export function provideSources({ mounts, hostConfig }: ContainerRecord): void {
-  const mayMake = ({ fromMounts, source, target }: MountPoint) =>
+  const mayCreate = ({ fromMounts, source, target }: MountPoint) =>
     fromMounts
       ? hostConfig.Mounts.some((spec) => spec.BindOptions?.CreateMountpoint && resolve(spec.Target) === target)
       : !source.endsWith(".sock");
-  for (const mount of mounts) if (mount.type === "bind") provideSource(mount.source, mayMake(mount));
+  for (const mount of mounts) if (mount.type === "bind") provideSource(mount.source, mayCreate(mount));
 }
 
 /**
- * Containers outlive a daemon, and its socket does not. Those that have an earlier one's mounted, as proxies and agents do, get the
- * one that is at this path now. Never rejects.
+ * Mounts the socket that is now at `path` into running containers that have a previous daemon's, such as proxies and
+ * agents. Containers outlive a daemon restart, but its socket does not. Never rejects.
  */
 export async function renewSocket(ctx: EngineContext, path: string): Promise<void> {
   const binding = ctx.registry.all().filter(({ record }) => record.mounts.some(({ type }) => type === "bind"));
   await Promise.all(
     binding.map((container) =>
-      // Behind a start that is under way, which may have found the old one.
+      // The lock waits for a start in progress, which may have mounted the old socket.
       ctx.locks.run(container.id, async () => {
         if (!container.up) return;
         await remount(path, container.record.state.pid).catch((error) =>
           ctx.log.warn(
-            "a container may have the socket of an earlier daemon: it gets this one's when it is restarted",
+            "failed to remount the API socket in a container; it may keep the previous daemon's socket until it is restarted",
             {
               container: container.id,
               error: messageOf(error),

@@ -1,4 +1,4 @@
-/** A fresh volume takes over what the image has at its place, owners and modes included. */
+/** Copy-up: populates a new volume with the image's files at the mount point, including owners and modes. */
 import { lstatSync, readlinkSync } from "node:fs";
 import { join, posix } from "node:path";
 import { errnoOf, invalid } from "../../../base/errors.ts";
@@ -9,8 +9,8 @@ import type { Container } from "../container.ts";
 const MAX_LINKS = 40;
 
 /**
- * The host path of a path inside a root file system. Links are followed as the container would follow them: an absolute
- * one starts at the root, ".." stops there. Parts that do not exist are kept as they are.
+ * Returns the host path of a path inside a root file system. Symlinks resolve as they would in the container: an
+ * absolute link starts at the root, and ".." stops there. Components that do not exist are left unchanged.
  */
 export function resolveInRoot(root: string, path: string, options: { followLast?: boolean } = {}): string {
   let rest = path.split("/").filter(Boolean);
@@ -47,13 +47,13 @@ export async function copyUp(ctx: EngineContext, container: Container): Promise<
   const { record } = container;
   const fresh = record.mounts.filter((mount) => mount.copyUp);
   if (fresh.length === 0) return;
-  // Read-only: the end of a mount that can be written to waits until the whole disk is flushed.
+  // Mount read-only: unmounting a writable overlay waits until the whole disk is flushed.
   await ctx.runtime.withLayers(record.id, async (root) => {
     const sources = fresh.flatMap(({ name, target, subpath }) => {
       const path = resolveInRoot(root, target);
       return lstatSync(path, { throwIfNoEntry: false })?.isDirectory() ? [{ name, path, subpath }] : [];
     });
-    // A file server that is away is in the way of nobody who needs no copy.
+    // Mount only the volumes that need a copy, so that an unreachable network file system does not block the others.
     await using _ = await borrowVolumes(ctx, container, new Set(sources.map(({ name }) => name)));
     for (const { name, path, subpath } of sources) await ctx.volumes.fill(name, path, subpath);
   });

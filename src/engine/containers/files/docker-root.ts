@@ -22,7 +22,7 @@ type Paths = Pick<EnginePaths, "dockerRoot" | "volumes" | "containers">;
 const isWithin = (path: string, dir: string): boolean => path === dir || path.startsWith(`${dir}/`);
 const clean = (path: string): string => posix.normalize(path).replace(/(.)\/$/, "$1");
 
-/** Missing, or an empty directory such as `-v` leaves behind. */
+/** Whether the path is missing, or an empty directory such as `-v` leaves behind. */
 function holdsNothing(path: string): boolean {
   try {
     return isEmptyDirectory(path);
@@ -31,7 +31,7 @@ function holdsNothing(path: string): boolean {
   }
 }
 
-/** Whether a bind of `source` means Docker's whole directory, and that holds no data. */
+/** Whether `source` is Docker's whole data directory, and that directory has no data. */
 export function isUnusedDockerRoot({ dockerRoot }: Paths, source: string): boolean {
   if (clean(source) !== dockerRoot) return false;
   try {
@@ -50,13 +50,13 @@ export function bindSource(paths: Paths, source: string): string {
   const rest = path.slice(theirs.length);
   const hasDocker = dockerMarkers.some((name) => existsSync(`${paths.dockerRoot}/${name}`));
   if (!hasDocker && holdsNothing(theirs)) return paths[kind] + rest;
-  // Next to Docker, a path into one volume or container belongs to the engine that has it.
+  // If Docker is installed too, a path into one volume or container belongs to the engine that has that object.
   const [, name] = rest.split("/");
   const isOurs = name !== undefined && !existsSync(`${theirs}/${name}`) && existsSync(`${paths[kind]}/${name}`);
   return isOurs ? paths[kind] + rest : source;
 }
 
-/** The mounts of a container, with its own binds of Docker's directory replaced by what stands in for them. */
+/** Returns the container's mounts with binds of Docker's data directory redirected to this engine's directories. */
 export function redirectDockerBinds(paths: Paths, mounts: readonly MountPoint[]): MountPoint[] {
   const isFree = (target: string) => !mounts.some((other) => other.target === target);
   return mounts.flatMap((mount): MountPoint[] => {

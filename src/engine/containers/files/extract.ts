@@ -1,12 +1,12 @@
 /**
- * `docker cp` into a container: an archive unpacked below a directory of its root file system.
+ * Extracts a tar archive into a container's root file system, for `docker cp`.
  *
- * Not by the system's tar, which asks the host where a link of the container leads: an entry "link/x", where the container
- * has link → /etc, would be written into the host's /etc. Here each parent is opened component by component inside the
- * root (`openInRoot`), and each last step is a call that follows no link, so that a process of the container that swaps a
- * directory for a link meanwhile gains nothing, and the container need not be frozen.
+ * The system's tar is unsafe here because it resolves symlinks on the host: if the container has link → /etc, the entry
+ * "link/x" would be written to the host's /etc. This code opens each parent one component at a time inside the root
+ * (`openInRoot`) and never follows a symlink in the last step. A container process that swaps a directory for a symlink
+ * meanwhile (a TOCTOU race) gains nothing, so the container need not be frozen.
  *
- * Names are bytes, which need not be UTF-8: inside here a path is a string with one character per byte (`Raw`).
+ * File names are bytes and need not be UTF-8. In this file a path is a string with one character per byte (`Raw`).
  */
 import { execFile } from "node:child_process";
 import {
@@ -43,29 +43,32 @@ const run = promisify(execFile);
 type Raw = string;
 const raw = (name: Buffer): Raw => name.toString("latin1");
 const bytes = (name: Raw): Buffer => Buffer.from(name, "latin1");
-/** For people. */
+/** Formats a name for messages. */
 const shownAs = (name: Raw): string => JSON.stringify(bytes(name).toString());
 
-/** What is carried: the kernel's own and the file system's (trusted, overlay's among them) are no archive's to say. */
-const isCarried = (attribute: string): boolean => attribute === "security.capability" || attribute.startsWith("user.");
+/**
+ * The extended attributes that are restored. An archive must not set those of the kernel or file system (trusted.*,
+ * overlayfs).
+ */
+const isRestored = (attribute: string): boolean => attribute === "security.capability" || attribute.startsWith("user.");
 
 export interface ExtractOptions {
-  /** Everything gets this owner; absent, each entry its own. */
+  /** The owner of all extracted files. Defaults to each entry's own. */
   readonly owner?: { readonly uid: number; readonly gid: number };
-  /** Refuse to put a file in the place of a directory, or a directory in that of a file. */
+  /** Refuse to replace a directory with a file, or a file with a directory. */
   readonly noOverwriteDirNonDir?: boolean;
-  /** The directory in messages. */
+  /** The directory's name in messages. */
   readonly shown?: string;
 }
 
-/** Unpacks below `dir`, a path inside `root`. What was written before an error stays, as with Docker. */
+/** Extracts below `dir`, a path inside `root`. Files written before an error remain, as in Docker. */
 export async function extract(
   root: string,
   dir: string,
   archive: Readable,
   options: ExtractOptions = {},
 ): Promise<void> {
-  // Fails before anything is read where there is no such directory.
+  // Fail before reading the archive if the directory does not exist.
   openInRoot(root, dir, options.shown === undefined ? {} : { shown: options.shown })[Symbol.dispose]();
   const extraction = new Extraction(root, dir, options);
   try {
@@ -80,9 +83,9 @@ class Extraction implements Disposable {
   readonly #root: string;
   readonly #dir: Raw;
   readonly #options: ExtractOptions;
-  /** Times of directories are set when nothing is written into them any more. */
+  /** Directories whose times are set last, because writing into a directory changes them. */
   readonly #dirs: { path: Raw; header: TarHeader }[] = [];
-  /** The parent that was opened last: entries come directory by directory. */
+  /** Caches the last opened parent: archives list their entries directory by directory. */
   #parent: { path: Raw; open: OpenDir } | undefined;
 
   constructor(root: string, dir: string, options: ExtractOptions) {
@@ -97,11 +100,11 @@ class Extraction implements Disposable {
       if (path === ".") return;
       const entry = this.#entry(path);
       if (header.type === "file" || header.type === "contiguous-file") await this.#file(entry, path, header, stream);
-      else await this.#make(entry, path, header);
+      else await this.#createSpecial(entry, path, header);
     } catch (error) {
       const code = errnoOf(error);
       if (error instanceof SkeinError || code === undefined) throw error;
-      // Node names the descriptor that we went by; the user knows the path.
+      // Node's message has our /proc/self/fd path; show the user's path instead.
       const why = messageOf(error).replace(/^\w+: ([^,]*),[\s\S]*$/, "$1");
       throw new SkeinError("internal", `${bytes(posix.join(this.#dir, path)).toString()}: ${why}`, { cause: error });
     }
@@ -118,17 +121,17 @@ class Extraction implements Disposable {
     return this.#parentOf(path).entryOf(bytes(posix.basename(path)));
   }
 
-  /** A name of the archive, relative to the directory that it is unpacked in. */
-  #inside(name: Buffer, words: () => string): Raw {
+  /** Normalizes an entry name relative to the target directory, and rejects one that escapes it. */
+  #inside(name: Buffer, describe: () => string): Raw {
     const clean = posix.normalize(raw(name));
-    if (clean === ".." || clean.startsWith("../")) throw invalid(`${words()} of ${shownAs(this.#dir)}`);
+    if (clean === ".." || clean.startsWith("../")) throw invalid(`${describe()} of ${shownAs(this.#dir)}`);
     return clean.replace(/^\/+/, "").replace(/\/$/, "") || ".";
   }
 
   #parentOf(path: Raw): OpenDir {
     const parent = posix.dirname(path);
     if (this.#parent?.path !== parent) {
-      // The archive need not name the directories of its files.
+      // The archive need not have entries for parent directories.
       const open = openInRoot(this.#root, bytes(posix.join(this.#dir, parent)), { make: true });
       this[Symbol.dispose]();
       this.#parent = { path: parent, open };
@@ -136,30 +139,31 @@ class Extraction implements Disposable {
     return this.#parent.open;
   }
 
-  /** What lies at the place of an entry goes, unless both are directories. */
-  #makeRoom(entry: Buffer, path: Raw, { type }: TarHeader): void {
-    const there = statOf(entry);
-    if (!there) return;
+  /** Removes an existing file at the entry's path, unless both are directories. */
+  #removeExisting(entry: Buffer, path: Raw, { type }: TarHeader): void {
+    const existing = statOf(entry);
+    if (!existing) return;
     const directory = type === "directory";
-    if (there.isDirectory() && directory) return;
+    if (existing.isDirectory() && directory) return;
     const { noOverwriteDirNonDir } = this.#options;
     const shown = shownAs(posix.join(this.#dir, path));
     const dest = shownAs(this.#dir);
-    if (noOverwriteDirNonDir && there.isDirectory()) {
+    if (noOverwriteDirNonDir && existing.isDirectory()) {
       throw invalid(`cannot overwrite directory ${shown} with non-directory ${dest}`);
     }
     if (noOverwriteDirNonDir && directory) {
       throw invalid(`cannot overwrite non-directory ${shown} with directory ${dest}`);
     }
     const place = bytes(posix.join(this.#dir, path)).toString();
-    // The kernel would take a running container's mount away, and the copy would be hidden from its next start on.
+    // The kernel would detach a running container's mount, and the mount would hide the copy again after the next
+    // start.
     if (isMountPoint(entry, this.#parentOf(path).fd)) {
       throw conflict(`cannot overwrite ${shown}: ${place}: something is mounted there`);
     }
     try {
       removeTree(entry);
     } catch (error) {
-      // It went by our descriptor; the user knows the path.
+      // The message has our /proc/self/fd path; show the user's path instead.
       const why = messageOf(error).replace(/^.*\/proc\/self\/fd\/\d+\/[^/:]*/, () => place);
       throw conflict(`cannot overwrite ${shown}: ${why}`);
     }
@@ -170,7 +174,7 @@ class Extraction implements Disposable {
     const fd = this.#create(entry, path, header);
     try {
       await writeFile(fd, header, stream);
-      // In this order: a change of the owner clears set-uid bits and capabilities.
+      // The order matters: chown clears setuid bits and capabilities.
       fchownSync(fd, uid, gid);
       fchmodSync(fd, header.mode & 0o7777);
       setAttributes(fd, header);
@@ -180,21 +184,21 @@ class Extraction implements Disposable {
     }
   }
 
-  /** Mostly nothing is in the way, and to look first would ask each layer of the image twice. */
+  /** Creates the file optimistically. It rarely exists, and a stat first would search each image layer twice. */
   #create(entry: Buffer, path: Raw, header: TarHeader): number {
     const create = () => openSync(entry, O_CREAT | O_EXCL | O_WRONLY | O_NOFOLLOW, 0o600);
     try {
       return create();
     } catch (error) {
       if (errnoOf(error) !== "EEXIST") throw error;
-      this.#makeRoom(entry, path, header);
+      this.#removeExisting(entry, path, header);
       return create();
     }
   }
 
-  /** Anything but a file. */
-  async #make(entry: Buffer, path: Raw, header: TarHeader): Promise<void> {
-    this.#makeRoom(entry, path, header);
+  /** Creates any entry other than a regular file. */
+  async #createSpecial(entry: Buffer, path: Raw, header: TarHeader): Promise<void> {
+    this.#removeExisting(entry, path, header);
     const { uid, gid } = this.#options.owner ?? header;
     const mode = header.mode & 0o7777;
     const at = timeOf(header);
@@ -238,7 +242,8 @@ class Extraction implements Disposable {
     const { fd, entry: pathOf } = this.#parentOf(path);
     const kind = type === "fifo" ? "p" : type === "block-device" ? "b" : "c";
     const numbers = type === "fifo" ? [] : [String(devmajor), String(devminor)];
-    // Node has no mknod; the program reaches the directory through our own descriptor of it, and cannot be told of bytes.
+    // Node has no mknod. The mknod program reaches the directory through our descriptor and gets a temporary name,
+    // because arguments cannot carry arbitrary bytes.
     const name = `.skein-${hexId().slice(0, 16)}`;
     const place = `/proc/${process.pid}/fd/${fd}/${name}`;
     await run("mknod", ["-m", (mode & 0o7777).toString(8), "--", place, kind, ...numbers]);
@@ -255,15 +260,15 @@ function statOf(path: Buffer): Stats | undefined {
   return lstatSync(path, { throwIfNoEntry: false });
 }
 
-/** Of a file with holes the pieces only. */
+/** Writes a file's content. For a sparse file, writes only the data segments. */
 async function writeFile(fd: number, { pieces, size }: TarHeader, stream: TarEntry["stream"]): Promise<void> {
   const rest = pieces && [...pieces];
   let piece = rest?.shift();
   let written = 0;
   for await (const chunk of stream) {
     for (let done = 0; done < chunk.length; ) {
-      const most = piece ? Math.min(piece.length - written, chunk.length - done) : chunk.length - done;
-      const count = writeSync(fd, chunk, done, most, piece ? piece.offset + written : null);
+      const length = piece ? Math.min(piece.length - written, chunk.length - done) : chunk.length - done;
+      const count = writeSync(fd, chunk, done, length, piece ? piece.offset + written : null);
       done += count;
       written += count;
       if (piece && written === piece.length) {
@@ -278,13 +283,13 @@ async function writeFile(fd: number, { pieces, size }: TarHeader, stream: TarEnt
 function setAttributes(fd: number, { xattrs }: TarHeader): void {
   for (const [name, value] of xattrs) {
     try {
-      if (isCarried(name)) setExtendedAttribute(fd, name, value);
+      if (isRestored(name)) setExtendedAttribute(fd, name, value);
     } catch (error) {
-      // As Docker: not every file system has them.
+      // Ignored as in Docker: not every file system supports extended attributes.
       if (errnoOf(error) !== "ENOTSUP" && errnoOf(error) !== "EOPNOTSUPP") throw error;
     }
   }
 }
 
-/** Seconds since the epoch, which is also the time of what is older. */
+/** The modification time in seconds since the epoch. Earlier times are clamped to 0. */
 const timeOf = ({ mtime }: TarHeader): number => Math.max(0, mtime);

@@ -1,8 +1,12 @@
 /**
- * The files of a container as its processes see them. Where none runs, its layers are mounted for a while, with its volumes,
- * bind mounts and images in their places: `docker cp` of a database's directory finds the database, and what is copied there
- * is not hidden by the volume at the next start. Who reads has a view of its own, and holds nobody up, however slow it is.
- * Nothing starts the container while somebody writes, which would lose what either writes.
+ * Gives access to a container's files as its processes see them.
+ *
+ * For a stopped container, its layers are mounted temporarily together with its volumes, bind mounts and image mounts.
+ * `docker cp` of a database directory thus finds the database, and a file copied there is not hidden by the volume at
+ * the next start.
+ *
+ * Each reader gets a private mount and blocks no other operation, however slow it is. A writer blocks the container's
+ * start, because two writable mounts of the same layers would lose writes.
  */
 import { lstatSync, mkdirSync, realpathSync, statSync } from "node:fs";
 import { posix } from "node:path";
@@ -23,46 +27,49 @@ import { openInRoot } from "./rootpath.ts";
 
 type Use<T> = (inRoot: InRoot) => Promise<T>;
 
-/** Runs `use` with the container's root, to read there. `wanted`, inside it, is what that is for. */
-export function readFiles<T>(ctx: EngineContext, container: Container, wanted: string, use: Use<T>): Promise<T> {
-  return withFiles(ctx, container, wanted, use, async () => {
-    const view = () => opened((use) => inPlace(ctx, container, wanted, use, "read"), use);
+/** Runs `use` with read access to the container's root. `requested` is the path that it will read. */
+export function readFiles<T>(ctx: EngineContext, container: Container, requested: string, use: Use<T>): Promise<T> {
+  return withFiles(ctx, container, requested, use, async () => {
+    const view = () => opened((use) => withMountedRootfs(ctx, container, requested, use, "read"), use);
     try {
       return await view();
     } catch (error) {
       if (errnoOf(error) !== "EROFS") throw error;
-      // It has never run: a place for one of its mounts is still to be made.
-      await inPlace(ctx, container, wanted, async () => {}, "write");
+      // The container has never run, so a mount point still has to be created.
+      await withMountedRootfs(ctx, container, requested, async () => {}, "write");
       return await view();
     }
   });
 }
 
-/** The same to write there. */
-export function writeFiles<T>(ctx: EngineContext, container: Container, wanted: string, use: Use<T>): Promise<T> {
+/** Like `readFiles`, with write access. */
+export function writeFiles<T>(ctx: EngineContext, container: Container, requested: string, use: Use<T>): Promise<T> {
   const noted: Use<T> = (inRoot) => {
     const write = use(inRoot);
     container.writes.add(write);
     return write.finally(() => container.writes.delete(write));
   };
-  return withFiles(ctx, container, wanted, noted, async () => {
-    const value = await inPlace(ctx, container, wanted, use, "write");
+  return withFiles(ctx, container, requested, noted, async () => {
+    const value = await withMountedRootfs(ctx, container, requested, use, "write");
     return { done: Promise.resolve(value) };
   });
 }
 
-/** `atRest` runs under the container's lock, what it gives no longer. */
+/**
+ * `atRest` handles a stopped container. It runs under the container's lock; the `done` that it returns is awaited
+ * without it.
+ */
 async function withFiles<T>(
   ctx: EngineContext,
   container: Container,
-  wanted: string,
+  requested: string,
   use: Use<T>,
   atRest: () => Promise<{ done: Promise<T> }>,
 ): Promise<T> {
   const { id, record } = container;
-  const path = posix.resolve("/", wanted).replace(/\/$/, "");
+  const path = posix.resolve("/", requested).replace(/\/$/, "");
   for (;;) {
-    // A process that has ended counts as running until its exit has been dealt with.
+    // An exited process counts as running until its exit has been handled.
     const live = await queryProcess(ctx, container, async () => {
       const pid = container.run?.process.pid;
       const running = pid !== undefined;
@@ -71,21 +78,21 @@ async function withFiles<T>(
       return container.up && (await reach(opened(open, use)));
     });
     if (live) return await live.done;
-    // Before the lock is taken.
+    // This can block, so do it before taking the lock.
     await mountsRespond(
       ctx,
       record.mounts.filter(({ target }) => overlap(path, target)),
     );
     const rested = await ctx.locks.run(id, async () => {
       if (ctx.registry.byId(id) !== container) throw notFound(`No such container: ${id}`);
-      // Started meanwhile: one that runs is not locked while files are copied.
+      // If it has started meanwhile, retry: a running container is not locked during a copy.
       return container.up ? undefined : await atRest();
     });
     if (rested) return await rested.done;
   }
 }
 
-/** Settles as soon as the files lie open. */
+/** Resolves as soon as the root file system is open, before `use` finishes. */
 async function opened<T>(open: (use: Use<T>) => Promise<T>, use: Use<T>): Promise<{ done: Promise<T> }> {
   const isOpen = deferred<void>();
   const done = open((inRoot) => {
@@ -96,10 +103,10 @@ async function opened<T>(open: (use: Use<T>) => Promise<T>, use: Use<T>): Promis
   return { done };
 }
 
-async function inPlace<T>(
+async function withMountedRootfs<T>(
   ctx: EngineContext,
   container: Container,
-  wanted: string,
+  requested: string,
   use: Use<T>,
   to: "read" | "write",
 ): Promise<T> {
@@ -108,22 +115,23 @@ async function inPlace<T>(
   return (await open.call(ctx.runtime, container.id, async (root) => {
     await using borrowed = new AsyncDisposableStack();
     using places = new DisposableStack();
-    const path = resolveInRoot(root, wanted);
-    const isWanted = (target: string) => overlap(path, resolveInRoot(root, target));
+    const path = resolveInRoot(root, requested);
+    const isNeeded = (target: string) => overlap(path, resolveInRoot(root, target));
     const { started, config } = container.record;
-    if (!started && isWanted(config.WorkingDir)) makeDirectory(root, config.WorkingDir);
-    for (const [target, source] of to === "read" && started ? etcPlaces(ctx, container) : []) {
+    if (!started && isNeeded(config.WorkingDir)) makeDirectory(root, config.WorkingDir);
+    for (const [target, source] of to === "read" && started ? etcMounts(ctx, container) : []) {
       const isThere = lstatSync(resolveInRoot(root, target), { throwIfNoEntry: false })?.isFile();
-      if (isThere && isWanted(target)) putInPlace(root, { target, rw: false }, source, places);
+      if (isThere && isNeeded(target)) mountAt(root, { target, rw: false }, source, places);
     }
-    // A file server that does not answer is in nobody's way who wants other files.
-    if (mounts.some(({ target }) => isWanted(target))) {
+    // Mount volumes only if the path needs one, so that an unresponsive network file system does not block other
+    // copies.
+    if (mounts.some(({ target }) => isNeeded(target))) {
       borrowed.use(await borrowVolumes(ctx, container));
       using parts = openParts(ctx.paths.run);
       await parts.openImages(mounts, (image, place) => ctx.runtime.mountImage(container.id, image, place));
       for (const mount of mounts.toSorted((a, b) => depth(a) - depth(b))) {
         const whole = mount.subpath === "" && mount.type !== "image";
-        putInPlace(root, mount, whole ? mount.source : parts.partOf(mount), places);
+        mountAt(root, mount, whole ? mount.source : parts.partOf(mount), places);
       }
     }
     return await use(jobsIn(root, hasNetworkFsIn(realpathSync(root))));
@@ -134,7 +142,7 @@ const depth = ({ target }: MountPoint): number => target.split("/").length;
 
 const overlap = (a: string, b: string): boolean => `${a}/`.startsWith(`${b}/`) || `${b}/`.startsWith(`${a}/`);
 
-/** As the first start would. What is in its way is for that to tell. */
+/** Creates the working directory, as the first start would. Conflicts are left for that start to report. */
 function makeDirectory(root: string, path: string): void {
   try {
     openInRoot(root, path, { make: true })[Symbol.dispose]();
@@ -143,28 +151,28 @@ function makeDirectory(root: string, path: string): void {
   }
 }
 
-/** What its last run had in /etc. */
-function etcPlaces(ctx: EngineContext, container: Container): [target: string, source: string][] {
+/** The /etc files of the container's last run. */
+function etcMounts(ctx: EngineContext, container: Container): [target: string, source: string][] {
   const { hosts, hostname, resolvConf } = etcFiles(ctx, container);
   return Object.entries({ "/etc/hosts": hosts, "/etc/hostname": hostname, "/etc/resolv.conf": resolvConf });
 }
 
-/** Makes the place where there is none, as a start does. */
-function putInPlace(
+/** Bind-mounts `source` at `target`. Creates a missing mount point, as a start does. */
+function mountAt(
   root: string,
   { target, rw }: Pick<MountPoint, "target" | "rw">,
   source: string,
   places: DisposableStack,
 ): void {
   const kind = statSync(source, { throwIfNoEntry: false });
-  // A directory of the host that is gone: nothing to see.
+  // The host directory no longer exists, so there is nothing to mount.
   if (!kind) return;
   using parent = openInRoot(root, posix.dirname(target), { make: true });
   const entry = parent.entry(posix.basename(target));
   if (!lstatSync(entry, { throwIfNoEntry: false })) kind.isDirectory() ? mkdirSync(entry, 0o755) : touch(entry);
   using place = openInRoot(root, target, { leaf: true });
   bindMount(source, pathOf(place), { recursive: true });
-  // Opened again it is what is mounted there.
+  // Reopen the path to get a descriptor of the new mount.
   const mounted = places.use(openInRoot(root, target, { leaf: true }));
   places.defer(() => unmount(pathOf(mounted)));
   if (!rw) makeReadOnly(pathOf(mounted));

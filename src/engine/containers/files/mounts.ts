@@ -1,4 +1,4 @@
-/** Where the files of a container come from: -v, --mount, --tmpfs, --volumes-from and the image's VOLUMEs. */
+/** Plans a container's mounts from -v, --mount, --tmpfs, --volumes-from and the image's VOLUMEs. */
 import { mkdirSync, statSync } from "node:fs";
 import { posix } from "node:path";
 import { errnoOf, invalid, notImplemented } from "../../../base/errors.ts";
@@ -7,9 +7,9 @@ import type { ContainerConfig, HostConfig, MountSpec } from "../../request-schem
 import type { Volume } from "../../volumes/stored.ts";
 import type { ContainerRecord, MountPoint } from "../record.ts";
 
-/** What the planning needs of the host. */
+/** The host operations that planning needs. */
 export interface MountHost {
-  /** Creates or finds a volume; "" makes one for this mount alone. */
+  /** Finds or creates a volume. The name "" creates an anonymous volume. */
   volume(request: {
     name: string;
     driver?: string;
@@ -21,9 +21,9 @@ export interface MountHost {
   mountsOf(ref: string): readonly MountPoint[];
   /** Makes sure that the source of a bind exists: see `provideSource`. */
   provide(source: string, mayMake: boolean): void;
-  /** An image that is here, by any of its names. */
+  /** Finds a local image by any of its names. */
   image(ref: string): Image | undefined;
-  /** The client is of a time when read-only mounts left what is mounted below them writable. */
+  /** The client's API version predates recursive read-only mounts, so submounts stay writable. */
   readonly flatReadOnly: boolean;
 }
 
@@ -62,36 +62,38 @@ function checkTarget(target: string, spec: string): string {
 }
 
 /**
- * The mount of a volume, found or made. Whether it goes with the container is decided here, by what was asked for: a name
- * means somebody else's volume, even one that has no better name than that which it was given when it was made.
+ * Finds or creates a volume and returns its mount. The request decides whether the container owns the volume: a volume
+ * requested by name is never owned, even if that name was generated.
  */
 function volumeMount(
   host: MountHost,
-  wanted: Parameters<MountHost["volume"]>[0],
+  requested: Parameters<MountHost["volume"]>[0],
   target: string,
   part: Partial<MountPoint> & { nocopy?: boolean },
 ): MountPoint {
   const { nocopy, ...rest } = part;
-  const volume = host.volume(wanted);
+  const volume = host.volume(requested);
   return point(target, {
     type: "volume",
     name: volume.name,
     source: volume.path,
-    own: wanted.name === "",
-    // What one holds that is a mount itself shows when it is mounted; what a part holds, when it is opened.
+    own: requested.name === "",
+    // Whether a volume with mount options, or a subpath, is empty is only known once it is mounted or opened.
     copyUp: !nocopy && (volume.options.type !== undefined || Boolean(part.subpath) || host.isEmpty(volume)),
     mode: "z",
     ...rest,
   });
 }
 
-/** `--volume-driver`, where a volume needs it. 400, where Docker has 404: the command line would take that for a missing image. */
+/**
+ * Validates `--volume-driver`. Returns 400 where Docker returns 404, which the CLI would mistake for a missing image.
+ */
 function knownDriver(driver: string): string {
   if (driver === "" || driver === "local") return driver;
   throw invalid(`error looking up volume plugin ${driver}: plugin "${driver}" not found`);
 }
 
-/** A path of the host that is to be mounted: where nothing is there, a directory is made or the mount refused. */
+/** Ensures that a bind source exists: creates a missing directory if allowed, otherwise rejects the mount. */
 export function provideSource(source: string, mayMake: boolean): void {
   try {
     statSync(source);
@@ -141,7 +143,7 @@ function parseBind(host: MountHost, spec: string, driver: string): MountPoint {
   return point(target, { source, ...common, below, propagation: common.propagation || "rprivate" });
 }
 
-/** Whether a path stays below where it begins, by its text. */
+/** Whether a path is relative and lexically stays inside its base directory, like Go's filepath.IsLocal. */
 function isLocal(path: string): boolean {
   const clean = posix.normalize(path);
   return !posix.isAbsolute(path) && clean !== ".." && !clean.startsWith("../") && !path.includes("\0");
@@ -162,13 +164,13 @@ function parseMount(host: MountHost, spec: MountSpec): MountPoint {
       const subpath = options?.Subpath ?? "";
       if (subpath !== "" && spec.Source === "") throw bad("must not set Subpath when using anonymous volumes");
       if (!isLocal(subpath)) throw bad("subpath must be a relative path within the volume");
-      const wanted = {
+      const requested = {
         name: spec.Source,
         ...(options?.DriverConfig?.Name && { driver: options.DriverConfig.Name }),
         ...(options?.DriverConfig && { options: options.DriverConfig.Options }),
         ...(options && { labels: options.Labels }),
       };
-      return volumeMount(host, wanted, target, { ...common, nocopy: options?.NoCopy ?? false, subpath });
+      return volumeMount(host, requested, target, { ...common, nocopy: options?.NoCopy ?? false, subpath });
     }
     case "tmpfs": {
       if (spec.Source !== "") throw bad("field Source must not be specified");
@@ -184,7 +186,7 @@ function parseMount(host: MountHost, spec: MountSpec): MountPoint {
       const subpath = spec.ImageOptions?.Subpath ?? "";
       if (!isLocal(subpath)) throw bad("subpath must be a relative path within the image");
       const image = host.image(spec.Source);
-      // 400 and not 404, which the command line takes for a missing image of the container itself.
+      // 400 rather than 404, which the CLI would take to mean that the container's own image is missing.
       if (!image) throw invalid(`No such image: ${spec.Source}`);
       if (image.layers.length === 0) throw bad(`image ${spec.Source} has no files`);
       return point(target, { type: "image", name: spec.Source, image: image.id, subpath, ...common, rw: false });
@@ -226,7 +228,7 @@ function bindMount(
   });
 }
 
-/** The paths of the host that `planMounts` looks at. */
+/** The host paths that `planMounts` accesses. */
 export const hostPaths = ({ Binds, Mounts }: HostConfig): string[] =>
   [
     ...Binds.flatMap((spec) => (spec.includes(":") ? spec.slice(0, spec.indexOf(":")) : [])),
@@ -265,8 +267,8 @@ export function planMounts(
   for (const [target, options] of Object.entries(hostConfig.Tmpfs)) {
     add(point(checkTarget(target, target), { type: "tmpfs", options: options.split(",").filter(Boolean) }));
   }
-  for (const wanted of Object.keys(config.Volumes)) {
-    const target = checkTarget(wanted, wanted);
+  for (const requested of Object.keys(config.Volumes)) {
+    const target = checkTarget(requested, requested);
     if (!byTarget.has(target))
       byTarget.set(
         target,
@@ -276,7 +278,7 @@ export function planMounts(
   return [...byTarget.values()];
 }
 
-/** The volumes that were made for unnamed mounts of this container: the only ones that may go with it. */
+/** The anonymous volumes created for this container. Only these may be removed with it. */
 export function ownVolumes({ mounts, hostConfig }: Pick<ContainerRecord, "mounts" | "hostConfig">): string[] {
   return mounts
     .filter((mount) => mount.type === "volume" && (mount.own ?? wasOwn(mount, hostConfig)))
@@ -284,8 +286,8 @@ export function ownVolumes({ mounts, hostConfig }: Pick<ContainerRecord, "mounts
 }
 
 /**
- * Format 1 has only the volume's `anonymous`. A volume that the request names, or that may have come from another container,
- * is not ours; in doubt it stays, for `docker volume prune`.
+ * Infers ownership for format 1 records, which have only the volume's `anonymous` flag. A volume that the request
+ * names, or that may come from another container, is not owned. In doubt it is left for `docker volume prune`.
  */
 const wasOwn = ({ name, anonymous }: MountPoint, { Binds, Mounts, VolumesFrom }: HostConfig): boolean =>
   anonymous &&

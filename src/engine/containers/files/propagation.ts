@@ -1,4 +1,7 @@
-/** A bind mount can spread mounts only as far as the host's own mount does: Docker refuses what could not work. */
+/**
+ * Checks mount propagation. A bind mount can only propagate as its source mount does, and Docker rejects modes that
+ * cannot work.
+ */
 import { readFileSync, realpathSync } from "node:fs";
 import { invalid } from "../../../base/errors.ts";
 import { mountHolding } from "../../../kernel/mounts/mount-table.ts";

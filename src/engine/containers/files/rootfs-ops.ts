@@ -1,4 +1,4 @@
-/** What `docker cp` does in a container's root file system, in whichever process. */
+/** The operations of `docker cp` on a root file system. They run in the daemon or in a subprocess. */
 import { constants, fstatSync, lstatSync, readlinkSync, type Stats } from "node:fs";
 import { posix } from "node:path";
 import type { JobStreams } from "../../../base/process/subprocess-job.ts";
@@ -10,8 +10,8 @@ import { MAX_LINKS, openInRoot } from "./rootpath.ts";
 import { namedAs, pack } from "./tar.ts";
 
 /**
- * Each about a directory, or its entry `name`. `shown`: the path in messages. `follow`: the entry must be a directory, or a
- * link that stands for one.
+ * An operation on the directory `dir` or its entry `name`. `shown` is the path for messages. With `follow`, the entry
+ * must be a directory or a symlink to one.
  */
 export type RootfsOperation = { readonly dir: string; readonly shown: string } & (
   | { readonly kind: "stat" | "pack"; readonly name: string; readonly follow: boolean }
@@ -19,10 +19,10 @@ export type RootfsOperation = { readonly dir: string; readonly shown: string } &
   | { readonly kind: "extract"; readonly options: ExtractOptions }
 );
 
-/** No part of a copy of the whole root: many of them cannot be read. */
+/** Excludes /proc and /sys from a copy of the whole root: many of their files cannot be read. */
 const withoutKernelFiles = ["--anchored", "--exclude=./proc/*", "--exclude=./sys/*"];
 
-/** `stat` gives its document, `resolve` the `path` without links. */
+/** `stat` returns the stat document; `resolve` returns the `path` with symlinks resolved. */
 export async function runInRootfs(root: string, job: RootfsOperation, { input, output }: JobStreams): Promise<Json> {
   const { dir, shown } = job;
   if (job.kind === "extract") {
@@ -43,7 +43,7 @@ export async function runInRootfs(root: string, job: RootfsOperation, { input, o
     const linkTarget = stat.isSymbolicLink() ? finalTarget(root, path, shown) : "";
     return { size: stat.size, mode: goFileMode(stat), mtime: rfc3339Nano(stat.mtimeMs), linkTarget };
   }
-  if (!output) throw new Error("there is no place for the archive");
+  if (!output) throw new Error("there is no output stream for the archive");
   if ((target?.path ?? path) === "/")
     await pack((target ?? parent).fd, ".", output, ["--absolute-names", namedAs(job.name), ...withoutKernelFiles]);
   else if (target) await pack(target.fd, ".", output, [namedAs(job.name)]);
@@ -56,7 +56,7 @@ function requireDirectory(root: string, dir: string, shown: string): void {
   if (!fstatSync(found.fd).isDirectory()) throw invalid("extraction point is not a directory");
 }
 
-/** Where a link leads in the end, as an absolute path, also if nothing is there: `docker cp` creates that file. */
+/** The absolute final target of a symlink, even if it does not exist: `docker cp` creates that file. */
 function finalTarget(root: string, path: string, shown: string): string {
   let remaining = path.split("/");
   let current = "/";
@@ -72,7 +72,7 @@ function finalTarget(root: string, path: string, shown: string): string {
   return current;
 }
 
-/** Undefined for anything but a link. */
+/** Returns undefined if the path is not a symlink. */
 function linkAt(root: string, path: string): string | undefined {
   try {
     using parent = openInRoot(root, posix.dirname(path));
@@ -84,7 +84,7 @@ function linkAt(root: string, path: string): string | undefined {
   }
 }
 
-/** Undefined where the path leads nowhere. */
+/** Returns undefined if the path does not exist. */
 function resolved(root: string, path: string): string | undefined {
   try {
     using found = openInRoot(root, path, { leaf: true });
@@ -95,7 +95,7 @@ function resolved(root: string, path: string): string | undefined {
   }
 }
 
-/** Go's os.FileMode of a file: permission bits below, kinds in the high bits. */
+/** Go's os.FileMode of a file: permissions in the low bits, the file type in the high bits. */
 function goFileMode(stat: Pick<Stats, "mode">): number {
   const kinds = new Map([
     [constants.S_IFDIR, 2 ** 31],

@@ -1,28 +1,29 @@
 /**
- * Opens a directory inside a container's root file system as a descriptor, one component after another, never following
- * a link but by its text: a process in the container that swaps a directory for a link meanwhile cannot lead us out.
+ * Opens a path inside a root file system, one component at a time. Symlinks are read and resolved here, never followed
+ * by the kernel, so a container process that swaps a directory for a symlink (a TOCTOU race) cannot make us escape the
+ * root.
  */
 import { closeSync, constants, mkdirSync, openSync, readlinkSync } from "node:fs";
 import { posix } from "node:path";
 import { errnoOf, invalid, notFound } from "../../../base/errors.ts";
 
 export const MAX_LINKS = 40;
-/** O_PATH, which Node does not name: neither read nor written. */
-const POINT = 0o10000000 | constants.O_NOFOLLOW;
+/** O_PATH, for which Node has no constant: opens a file without read or write access. */
+const PATH_ONLY = 0o10000000 | constants.O_NOFOLLOW;
 const DIRECTORY = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW;
 
-/** A directory that stays what it is, however its path changes. */
+/** An open directory. It stays valid if its path changes. */
 export interface OpenDir extends Disposable {
   readonly fd: number;
-  /** Where it is inside the root, without links. */
+  /** Its path inside the root, with symlinks resolved. */
   readonly path: string;
-  /** Path of an entry of this directory, for calls that do not follow a last link. */
+  /** The path of an entry of this directory, for system calls that do not follow a final symlink. */
   entry(name: string): string;
-  /** The same for a name that is bytes. */
+  /** Like `entry`, for a name given as bytes. */
   entryOf(name: Buffer): Buffer;
 }
 
-/** The link's text, undefined for what is no link. */
+/** Returns a symlink's target, or undefined for other files. With `make`, creates a missing directory. */
 function linkText(path: Buffer, make: boolean): string | undefined {
   try {
     return readlinkSync(path, { encoding: "latin1" });
@@ -37,23 +38,23 @@ function linkText(path: Buffer, make: boolean): string | undefined {
 interface OpenOptions {
   /** The path in messages. */
   readonly shown?: string;
-  /** Directories that are not there are made, but none that only a link leads to. */
+  /** Create missing directories, except those that only a symlink's target names. */
   readonly make?: boolean;
-  /** The last part may be something else than a directory: opened only to be pointed at. */
+  /** Allow the last component to be any type of file. It is opened with O_PATH. */
   readonly leaf?: boolean;
 }
 
-/** `path` may be bytes: names of files need not be UTF-8. */
+/** `path` may be a Buffer, because file names need not be UTF-8. */
 export function openInRoot(root: string, path: string | Buffer, options: OpenOptions = {}): OpenDir {
   const { shown = path.toString(), make = false, leaf = false } = options;
-  // The way back for "..": the root at the bottom, never left.
+  // The open ancestors, for "..". The root is at the bottom and is never popped.
   const stack = [openSync(root, constants.O_RDONLY | constants.O_DIRECTORY)];
   const top = () => stack.at(-1) ?? -1;
   const names: string[] = [];
   // One character per byte from here on.
   let rest = Buffer.from(path).toString("latin1").split("/").filter(Boolean);
   let links = 0;
-  // How many of the next parts come from the text of a link.
+  // Number of upcoming components that come from a symlink's target.
   let linked = 0;
   try {
     while (rest.length > 0) {
@@ -70,7 +71,7 @@ export function openInRoot(root: string, path: string | Buffer, options: OpenOpt
       const target = linkText(here, make && own);
       if (target === undefined) {
         names[stack.length - 1] = part;
-        stack.push(openSync(here, leaf && rest.length === 0 ? POINT : DIRECTORY));
+        stack.push(openSync(here, leaf && rest.length === 0 ? PATH_ONLY : DIRECTORY));
         continue;
       }
       if (++links > MAX_LINKS) throw invalid(`too many levels of symbolic links in ${shown}`);

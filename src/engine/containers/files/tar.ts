@@ -1,35 +1,35 @@
-/** The system's tar on an open directory, which it gets as descriptor 3. */
+/** Runs the system's tar on an open directory, which is passed as descriptor 3. */
 import { type ChildProcess, spawn } from "node:child_process";
 import { PassThrough, type Writable } from "node:stream";
 import { pipeline } from "node:stream/promises";
 import { invalid } from "../../../base/errors.ts";
 
-const MAX_WORDS = 4096;
-/** The mark of an archive's end, and what fills its last record. */
+const MAX_STDERR = 4096;
+/** The end-of-archive marker plus the padding of the last record. */
 const END_BYTES = 1024 + 10_240;
 
 function done(child: ChildProcess): Promise<void> {
-  let words = "";
+  let stderr = "";
   child.stderr?.on("data", (chunk: Buffer) => {
-    if (words.length < MAX_WORDS) words += chunk.toString();
+    if (stderr.length < MAX_STDERR) stderr += chunk.toString();
   });
   return new Promise((resolve, reject) => {
     child.once("error", reject);
     child.once("close", (code) => {
-      // 1: a file changed while it was read, which a running container's files do.
+      // Exit code 1 means that a file changed while it was read, which is normal in a running container.
       if (code === 0 || code === 1) resolve();
-      else reject(invalid(`tar: ${words.trim() || `ended with ${code}`}`));
+      else reject(invalid(`tar: ${stderr.trim() || `exited with code ${code}`}`));
     });
   });
 }
 
-/** As Docker: file capabilities and users' own attributes, and no times but whole seconds. */
+/** As in Docker: include file capabilities and user attributes, and times only in whole seconds. */
 const attributes = [
   ...["--xattrs", "--xattrs-include=security.capability", "--xattrs-include=user.*"],
   "--pax-option=delete=atime,delete=ctime,delete=mtime",
 ];
 
-/** The option by which the archive of "." has another name. */
+/** The tar option that renames "." in the archive. */
 export const namedAs = (name: string): string =>
   name === "/"
     ? "--transform=flags=rSh;s,^\\./*,/,"
@@ -69,23 +69,23 @@ export async function pack(fd: number, name: string, out: Writable, options: rea
 }
 
 /**
- * An archive that `work` fills; ends or fails with it. Its end is kept back until then: clients read no further, and would not
- * hear that files are missing.
+ * Returns the archive stream that `work` writes. The end-of-archive marker is held back until `work` succeeds: clients
+ * stop reading at the marker and would miss a later error.
  */
 export function filled(work: (out: PassThrough) => Promise<void>): PassThrough {
-  const kept: Buffer[] = [];
+  const buffered: Buffer[] = [];
   let size = 0;
   const out = new PassThrough({
     transform(chunk: Buffer, _, done) {
-      kept.push(chunk);
+      buffered.push(chunk);
       size += chunk.length;
-      for (let first = kept[0]; first && size - first.length >= END_BYTES; first = kept[0]) {
+      for (let first = buffered[0]; first && size - first.length >= END_BYTES; first = buffered[0]) {
         size -= first.length;
-        this.push(kept.shift());
+        this.push(buffered.shift());
       }
       done();
     },
-    flush: (done) => done(null, Buffer.concat(kept)),
+    flush: (done) => done(null, Buffer.concat(buffered)),
   });
   work(out).then(
     () => out.end(),

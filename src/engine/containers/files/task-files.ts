@@ -1,9 +1,9 @@
 /**
- * What a swarm task brings along: its secrets and configs as files, and its attachments.
+ * Stores a swarm task's secrets and configs as files, and converts its network attachments for the record.
  *
- * The files lie in a tmpfs of their own, whatever the run directory is on: secrets are never written to a disk, and nobody
- * but root gets to them. A container has each mounted by itself, so its user needs no way there. The tmpfs is there from the
- * first task to the last; daemons that come and go leave it.
+ * The files are on a dedicated tmpfs, whatever the run directory is on, so secrets never reach a disk and only root can
+ * open them. Each file is bind-mounted separately, so the container's user needs no access to the directory. The tmpfs
+ * exists from the first task to the last and survives daemon restarts.
  */
 import { chmodSync, chownSync, cpSync, mkdirSync, readdirSync, rmdirSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -19,7 +19,7 @@ const taskDir = (ctx: EngineContext, id: string): string => join(homeOf(ctx), id
 
 const isMounted = (dir: string): boolean => statSync(dir).dev !== statSync(dirname(dir)).dev;
 
-/** Files that lie there without a tmpfs, of an earlier version, come along. */
+/** Mounts the tmpfs. Files that an earlier version left there without one are moved into it. */
 function openHome(home: string): void {
   makeDirectory(home, 0o700);
   if (isMounted(home)) return;
@@ -36,7 +36,7 @@ function openHome(home: string): void {
   rmdirSync(fresh);
 }
 
-/** Which `cpSync` does not copy. */
+/** Copies owners and modes, which `cpSync` does not preserve. */
 function copyOwners(from: string, to: string): void {
   const { uid, gid, mode } = statSync(from);
   chownSync(to, uid, gid);
@@ -46,13 +46,13 @@ function copyOwners(from: string, to: string): void {
   }
 }
 
-/** Of a daemon's start: what an earlier version left open to others is closed. */
+/** At startup, secures task files that an earlier version left accessible to other users. */
 export function adoptTaskFiles(ctx: Pick<EngineContext, "paths">): void {
   const home = join(ctx.paths.run, "tasks");
   if (statSync(home, { throwIfNoEntry: false })) openHome(home);
 }
 
-/** Never throws: its container is on its way out, and would stay there. */
+/** Never throws, because an error would leave the container stuck in removal. */
 export function removeTaskFiles(ctx: EngineContext, id: string): void {
   const home = homeOf(ctx);
   ctx.leftovers.remove(taskDir(ctx, id));
@@ -61,7 +61,7 @@ export function removeTaskFiles(ctx: EngineContext, id: string): void {
     if (isMounted(home)) unmount(home);
     rmdirSync(home);
   } catch {
-    // It stays for the next task.
+    // The tmpfs stays for the next task.
   }
 }
 

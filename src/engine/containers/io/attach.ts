@@ -1,4 +1,4 @@
-/** `docker attach` and the foreground of `docker run`: a client on the stdio of the container's own process. */
+/** Attaches a client to the stdio of a container's main process: `docker attach` and foreground `docker run`. */
 import type { Writable } from "node:stream";
 import { AsyncQueue } from "../../../base/async.ts";
 import { conflict } from "../../../base/errors.ts";
@@ -12,9 +12,9 @@ import { Backlog, CLIENT_HIGH } from "./backpressure.ts";
 import { runSession } from "./session.ts";
 
 /**
- * Live output is listened to from the moment the session is made: `docker run` attaches before it starts, and the first
- * byte must not be lost between the answer 101 and the listener. Where the log is asked for as well, the listening begins
- * where the log ends.
+ * Subscribes to output as soon as the session is created: `docker run` attaches before it starts the container, and no
+ * byte may be lost between the 101 response and the subscription. If the log is requested too, live output begins where
+ * the log ends.
  */
 export function attach(ctx: EngineContext, container: Container, options: AttachOptions): AttachSession {
   const { config, state } = container.record;
@@ -40,9 +40,9 @@ export function attach(ctx: EngineContext, container: Container, options: Attach
     );
   if (options.stream && !options.logs) listen();
   const { run: before } = container;
-  const tell = (action: string) =>
+  const emit = (action: string) =>
     ctx.events.emit({ type: "container", action, id: container.id, attributes: attributesOf(container) });
-  tell("attach");
+  emit("attach");
   return {
     tty: config.Tty,
     async run(io) {
@@ -61,14 +61,14 @@ export function attach(ctx: EngineContext, container: Container, options: Attach
           backlog,
           stdin: takesInput ? stdinOf(container) : undefined,
           inputEnded: (stdin) => {
-            // The client of a former run.
+            // The client was attached to a previous run.
             if (stdin !== container.run?.process.io.stdin) return;
-            // With -i and no terminal the process sees end of file when its one client has no more to say.
+            // With -i and no terminal, the process gets EOF when its only client closes its input.
             if (config.StdinOnce && !config.Tty) void container.run?.process.io.closeStdin().catch(() => {});
           },
           detachKeys: config.Tty && takesInput ? keys : undefined,
         });
-        if (result === "detached") tell("detach");
+        if (result === "detached") emit("detach");
       } finally {
         for (const stop of stops) stop();
       }
@@ -76,7 +76,7 @@ export function attach(ctx: EngineContext, container: Container, options: Attach
   };
 }
 
-/** The stdin of the present process, or of the next one. */
+/** The stdin of the current process, or of the next one. */
 function stdinOf(container: Container): Promise<Writable | undefined> {
   if (container.run) return Promise.resolve(container.run.process.io.stdin);
   return new Promise((resolve) => {
@@ -87,7 +87,7 @@ function stdinOf(container: Container): Promise<Writable | undefined> {
   });
 }
 
-/** What the log has by now, all that was said included. */
+/** The log so far, including output that was still buffered. */
 function pastOf(container: Container, options: AttachOptions, io: AttachIo): AsyncIterable<readonly LogEntry[]> {
   container.run?.intake.finish();
   return container.log.readSome(

@@ -1,6 +1,6 @@
 /**
- * Holds up a process whose output is taken more slowly than it comes: by the log, or by an attached client. Any holder
- * stops the reading; it goes on when none is left.
+ * Applies backpressure to a process whose output is produced faster than the log or an attached client consumes it.
+ * Reading pauses while there is at least one holder.
  */
 import type { ProcessIo } from "../../../runtime/types.ts";
 
@@ -23,7 +23,7 @@ export class Backpressure {
     if (this.#holders.delete(holder) && this.#holders.size === 0) this.#io.resume?.();
   }
 
-  /** The process has ended: what is left in the pipe is little, and is read at once. */
+  /** Disables backpressure after the process has exited. The little that is left in the pipe is read immediately. */
   open(): void {
     this.#open = true;
     if (this.#holders.size === 0) return;
@@ -32,10 +32,12 @@ export class Backpressure {
   }
 }
 
-/** Bytes that a client of `attach` or `exec` may be behind before the process is held up for it. */
+/** High-water mark in bytes for a client of `attach` or `exec`. */
 export const CLIENT_HIGH = 1024 * 1024;
 
-/** One reader's backlog in bytes: holds above the high mark, releases below the low one. */
+/**
+ * One reader's backlog in bytes. Applies backpressure above the high-water mark and releases it at a quarter of that.
+ */
 export class Backlog {
   readonly #flow: () => Backpressure | undefined;
   readonly #high: number;

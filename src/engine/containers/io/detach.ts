@@ -1,4 +1,4 @@
-/** The key sequence that leaves an attached terminal without stopping anything. */
+/** Detach keys: the key sequence that leaves an attached terminal without stopping the process. */
 import { invalid } from "../../../base/errors.ts";
 
 const defaultKeys = Buffer.from([0x10, 0x11]);
@@ -17,8 +17,8 @@ export function parseDetachKeys(text: string): Buffer {
 }
 
 /**
- * Looks for the sequence in typed input. `push` gives what is to be passed on; keys of a sequence that was begun are
- * held back until it is complete or broken.
+ * Scans input for the detach sequence. `push` returns the bytes to forward. A partial match is held back until the
+ * sequence completes or fails.
  */
 export class DetachScanner {
   readonly #keys: Buffer;

@@ -1,4 +1,4 @@
-/** `docker exec`: a further process in a running container. */
+/** `docker exec`: runs an additional process in a running container. */
 import { AsyncQueue } from "../../../base/async.ts";
 import { conflict, messageOf, notFound, SkeinError } from "../../../base/errors.ts";
 import { hexId } from "../../../base/id.ts";
@@ -15,8 +15,8 @@ import { processEnv } from "../config/merge-config.ts";
 import { delegateNetwork, hostNames } from "../network/network-owner.ts";
 import { runSession } from "./session.ts";
 
-/** How many ended execs a container remembers for `exec inspect`. */
-const REMEMBERED = 100;
+/** Number of finished execs that a container retains for `exec inspect`. */
+const MAX_FINISHED_EXECS = 100;
 
 export function requireRunning(container: Container, doing: string): void {
   const { status } = container.record.state;
@@ -33,7 +33,7 @@ export function createExec(ctx: EngineContext, container: Container, config: Exe
   ctx.runtime.expectExec();
   const exec: Exec = { id: hexId(), config, state: "created", process: undefined, exitCode: null, size: undefined };
   const ended = [...container.execs.values()].filter((known) => known.state === "exited");
-  for (const old of ended.slice(0, Math.max(0, ended.length - REMEMBERED))) container.execs.delete(old.id);
+  for (const old of ended.slice(0, Math.max(0, ended.length - MAX_FINISHED_EXECS))) container.execs.delete(old.id);
   container.execs.set(exec.id, exec);
   emitContainer(ctx, container, `exec_create: ${config.Cmd.join(" ")}`, { execID: exec.id });
   return exec;
@@ -48,8 +48,8 @@ export function findExec(ctx: EngineContext, id: string): { container: Container
 }
 
 /**
- * Only the first start runs the process; undefined for that one. As in Docker, a later start that attaches gets the error in its
- * stream and not as a status: Compose starts the execs of `watch` twice.
+ * Marks the exec as started and returns undefined the first time. As in Docker, a later start that attaches gets the
+ * error in its stream rather than as an HTTP status: `docker compose watch` starts its execs twice.
  */
 export function claimExec(exec: Exec, { detach, tty }: { detach: boolean; tty: boolean }): AttachSession | undefined {
   if (exec.state === "created") {
@@ -92,9 +92,9 @@ export async function launch(ctx: EngineContext, container: Container, exec: Exe
   } catch (error) {
     exec.state = "exited";
     exec.exitCode = startExitCode(messageOf(error));
-    const isOfRuntime = error instanceof SkeinError && ["internal", "unavailable", "notFound"].includes(error.code);
-    // Of a container that has just ended the runtime says many things, but not that.
-    if (isOfRuntime && (!run || (await hasExited(ctx, run, EXIT_EVENT_WAIT_MS)))) {
+    const isRuntimeError = error instanceof SkeinError && ["internal", "unavailable", "notFound"].includes(error.code);
+    // The runtime's errors never say that the container has just exited, so check for that.
+    if (isRuntimeError && (!run || (await hasExited(ctx, run, EXIT_EVENT_WAIT_MS)))) {
       throw conflict(`container ${container.id} is not running`);
     }
     throw error;
@@ -109,16 +109,16 @@ export function startExitCode(message: string): number {
   return 128;
 }
 
-/** Runs the process with nobody at its output. */
+/** Runs the process and discards its output. */
 export async function launchDetached(ctx: EngineContext, container: Container, exec: Exec): Promise<void> {
   const { io } = await launch(ctx, container, exec);
   io.discard();
 }
 
 /**
- * As dockerd, a process that cannot be started is told in the stream, not as an HTTP error: the CLI then takes the exit
- * code from `exec inspect`.
- * `tty`: what the client that starts it takes its stream for, whatever the process has.
+ * As in dockerd, a failure to start the process is reported in the stream rather than as an HTTP error; the CLI then
+ * gets the exit code from `exec inspect`. `tty` is the stream format that the client expects, whether or not the
+ * process has a terminal.
  */
 export function execSession(
   ctx: EngineContext,
@@ -137,12 +137,12 @@ export function execSession(
         await io.write({ stream: "stdout", data: Buffer.from(`${messageOf(error)}\r\n`) });
         return;
       }
-      await converse(exec, process, io, keys);
+      await streamExec(exec, process, io, keys);
     },
   };
 }
 
-async function converse(exec: Exec, process: StartedProcess, io: AttachIo, keys: Buffer): Promise<void> {
+async function streamExec(exec: Exec, process: StartedProcess, io: AttachIo, keys: Buffer): Promise<void> {
   const { config } = exec;
   const output = new AsyncQueue<OutputChunk>();
   const flow = new Backpressure(process.io);
@@ -159,7 +159,7 @@ async function converse(exec: Exec, process: StartedProcess, io: AttachIo, keys:
       output,
       backlog,
       stdin: config.AttachStdin ? Promise.resolve(process.io.stdin) : undefined,
-      // The end of input is no end of a terminal: the client left by its keys, and closing would hang the process up.
+      // Keep a terminal open on end of input: the client has detached, and closing would hang up the process.
       inputEnded: () => {
         if (!config.Tty) void process.io.closeStdin().catch(() => {});
       },

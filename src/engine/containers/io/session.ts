@@ -1,4 +1,6 @@
-/** The traffic of one attached client: output queued to it in order, its input handed to the process. */
+/**
+ * Streams the I/O of one attached client: sends it the queued output in order, and forwards its input to the process.
+ */
 import type { Writable } from "node:stream";
 import type { AsyncQueue } from "../../../base/async.ts";
 import { errnoOf } from "../../../base/errors.ts";
@@ -9,19 +11,19 @@ import type { Backlog } from "./backpressure.ts";
 
 export interface SessionParts {
   readonly io: AttachIo;
-  /** Chunks for the client; its end is the end of the session. */
+  /** Output for the client. The session ends when this queue does. */
   readonly output: AsyncQueue<OutputChunk>;
-  /** Holds the process up for a client that takes them slowly. */
+  /** Applies backpressure to the process when the client is slow. */
   readonly backlog: Backlog;
-  /** Where input goes; undefined discards it. Resolves when there is a process. */
+  /** The destination of input; undefined discards it. Resolves when there is a process. */
   readonly stdin: Promise<Writable | undefined> | undefined;
-  /** Called when the client's input has ended, or the client is gone; with where it went. */
+  /** Called with the destination when the client closes its input or disconnects. */
   readonly inputEnded: (stdin: Writable | undefined) => void;
   /** Key sequence that ends the session, on terminals. */
   readonly detachKeys: Buffer | undefined;
 }
 
-/** Resolves with "detached" when the client left by keys, "over" otherwise. */
+/** Resolves with "detached" if the client typed the detach keys, otherwise with "over". */
 export async function runSession(parts: SessionParts): Promise<"over" | "detached"> {
   const { io, output } = parts;
   let detached = false;
@@ -49,7 +51,7 @@ export async function runSession(parts: SessionParts): Promise<"over" | "detache
   return detached ? "detached" : "over";
 }
 
-/** Reads the input to nothing, so that the end of the connection is noticed. */
+/** Drains the input, so that a closed connection is noticed. */
 async function discard(io: AttachIo): Promise<void> {
   io.input.resume();
 }
@@ -66,14 +68,14 @@ async function feed(parts: SessionParts, target: Promise<Writable | undefined>):
       if (typed.detached) return "detached";
     }
   } catch (error) {
-    // Closed from this side, by a daemon that ends: the process goes on.
+    // The daemon closed the stream because it is shutting down. The process keeps running.
     if (errnoOf(error) === "ERR_STREAM_PREMATURE_CLOSE") throw error;
   }
   parts.inputEnded(stdin);
   return "ended";
 }
 
-/** Resolves when there is room for more, or nobody who would read it. */
+/** Resolves when the stream drains or closes. */
 function drained(stdin: Writable): Promise<void> {
   return new Promise((resolve) => {
     const done = () => {

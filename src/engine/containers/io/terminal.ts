@@ -1,8 +1,8 @@
-/** Sizes of terminals, as clients tell them. */
+/** Validates the terminal sizes that clients send. */
 import { invalid } from "../../../base/errors.ts";
 import type { TerminalSize } from "../../../runtime/types.ts";
 
-/** The kernel keeps 16 bits of each. */
+/** The kernel stores 16 bits per dimension. */
 const capped = (width: number, height: number): TerminalSize => ({
   height: Math.min(height, 0xffff),
   width: Math.min(width, 0xffff),
@@ -15,7 +15,7 @@ export function checkedSize(width: number, height: number): TerminalSize {
   return capped(width, height);
 }
 
-/** Of `ConsoleSize`, which is zeros for a client without a terminal. */
+/** Converts `ConsoleSize`, which is all zeros for a client without a terminal. */
 export function sizeOf([height = 0, width = 0]: readonly number[] = []): TerminalSize | undefined {
   return height > 0 && width > 0 ? capped(width, height) : undefined;
 }

@@ -1,21 +1,21 @@
 /**
- * What a daemon that was killed between two steps left of a container that runs on. Its record is the truth: a step that
- * it does not tell of was promised to nobody, and is undone.
+ * Repairs a running container after the daemon crashed in the middle of an operation. The record is the source of
+ * truth: a step that it does not include was never acknowledged to a client, and is rolled back.
  */
 import type { EngineContext } from "../../context.ts";
 import type { Container } from "../container.ts";
 
-/** `frozen`: whether the kernel holds its processes still. */
+/** `frozen` is the state of the container's cgroup freezer. */
 export async function recoverAfterCrash(ctx: EngineContext, container: Container, frozen: boolean): Promise<void> {
-  await mendPause(ctx, container, frozen);
-  await mendNetworks(ctx, container);
+  await recoverPause(ctx, container, frozen);
+  await recoverNetworks(ctx, container);
 }
 
-/** Killed in the middle of `pause`, `unpause`, or a `commit`, which holds the container still. */
-async function mendPause(ctx: EngineContext, container: Container, frozen: boolean): Promise<void> {
+/** Recovers from a crash during `pause`, `unpause` or `commit`, which also freezes the container. */
+async function recoverPause(ctx: EngineContext, container: Container, frozen: boolean): Promise<void> {
   const { state } = container.record;
   if (frozen === (state.status === "paused")) return;
-  ctx.log.info("a container was left half paused; it goes on", { container: container.id });
+  ctx.log.info("resuming a container after an interrupted pause or unpause", { container: container.id });
   if (frozen) await ctx.runtime.unpause(container.id);
   else {
     state.status = "running";
@@ -24,16 +24,16 @@ async function mendPause(ctx: EngineContext, container: Container, frozen: boole
 }
 
 /**
- * Killed in the middle of `network connect`, `network disconnect` or `rename`. The record tells which networks are wanted; what
- * they gave the container is kept by the network room alone.
+ * Recovers from a crash during `network connect`, `network disconnect` or `rename`. The record lists the desired
+ * networks; only the network controller stores the actual endpoints.
  */
-async function mendNetworks(ctx: EngineContext, { id, name, record }: Container): Promise<void> {
-  // A task's endpoints are its service's doing.
+async function recoverNetworks(ctx: EngineContext, { id, name, record }: Container): Promise<void> {
+  // A task's endpoints are managed by its service.
   if (record.task || !ctx.network.sandbox(id)) return;
   const known = new Set(Object.values(record.networks).map(({ networkId }) => networkId));
   for (const { networkId } of ctx.network.sandboxEndpoints(id)) {
     if (known.has(networkId)) continue;
-    ctx.log.info("a connection that was cut off is undone: the container goes on without that network", {
+    ctx.log.info("rolling back an interrupted network connect; the container keeps running without that network", {
       container: id,
       network: networkId,
     });

@@ -1,6 +1,6 @@
 /**
- * `docker create`: from a request to a container that is ready to start, or to nothing. Volumes that the request names stay
- * in any case, as with Docker: somebody else may have come to use them.
+ * `docker create`: creates a container that is ready to start, or rolls everything back. Named volumes are never rolled
+ * back, as in Docker: another container may already use them.
  */
 import { isIP } from "node:net";
 import { deferred } from "../../../base/async.ts";
@@ -38,13 +38,16 @@ import { rootfsSpec } from "../config/spec.ts";
 import { storeTask } from "../files/task-files.ts";
 import { refuseConflicts, validateConfig } from "../config/validate.ts";
 
-/** "alpine" is asked for as "alpine:latest"; digests and ids stay. */
+/** Adds ":latest" to a reference without a tag or digest. */
 function withTag(reference: string): string {
   return /[:@][^/]*$/.test(reference) ? reference : `${reference}:latest`;
 }
 
-/** Hundreds may be asked for at once, each a millisecond of work and a file. */
-const turn = createTickQueue();
+/**
+ * Spreads creations over event-loop iterations: hundreds may arrive together, each costing a millisecond and a file
+ * write.
+ */
+const nextTick = createTickQueue();
 
 export async function createContainer(
   ctx: EngineContext,
@@ -52,20 +55,21 @@ export async function createContainer(
 ): Promise<{ Id: string; Warnings: string[] }> {
   if (request.config.Image === "") throw invalid("no image specified");
   const id = hexId();
-  const wanted = request.name && checkName(request.name);
+  const requested = request.name && checkName(request.name);
   const platform = request.platform ? parsePlatform(request.platform) : undefined;
-  await turn();
+  await nextTick();
   const image = await ctx.runtime.images.find(request.config.Image, platform);
   if (!image) throw notFound(`No such image: ${withTag(request.config.Image)}`);
   requirePlatform(request.config.Image, image, platform, isCompatible);
-  // Chosen and taken at once: others choose at the same time.
-  const name = wanted || randomName((taken) => ctx.registry.nameTaken(taken));
+  // Choose and reserve the name synchronously, because other creations run concurrently.
+  const name = requested || randomName((taken) => ctx.registry.nameTaken(taken));
   ctx.registry.reserve(name, id);
-  // Others see it as soon as it has its volumes, so that nobody takes those away; they wait until it is whole.
-  return await ctx.locks.run(id, () => makeOrUndo(ctx, id, name, image, request));
+  // The container becomes visible as soon as it has volumes, which protects them from removal. The lock makes other
+  // operations wait until it is complete.
+  return await ctx.locks.run(id, () => createOrRollBack(ctx, id, name, image, request));
 }
 
-async function makeOrUndo(
+async function createOrRollBack(
   ctx: EngineContext,
   id: string,
   name: string,
@@ -85,14 +89,17 @@ async function makeOrUndo(
   }
 }
 
-/** Another container that this one needs; 400 and not 404, which the command line takes for a missing image. */
+/**
+ * Finds a container that this one depends on. Fails with 400 rather than 404, which the CLI would mistake for a missing
+ * image.
+ */
 function existing(ctx: EngineContext, ref: string): Container {
   const found = ctx.registry.find(ref);
   if (!found) throw invalid(`No such container: ${ref}`);
   return found;
 }
 
-/** The images that mounts name, as far as they are here. */
+/** Finds the local images that image mounts refer to. */
 async function mountedImages(ctx: EngineContext, { Mounts }: HostConfig): Promise<Map<string, Image>> {
   const images = new Map<string, Image>();
   for (const { Type, Source } of Mounts) {
@@ -102,7 +109,7 @@ async function mountedImages(ctx: EngineContext, { Mounts }: HostConfig): Promis
   return images;
 }
 
-/** Docker's warning of an image that this machine may not be able to run, where nobody asked for its platform. */
+/** Docker's warning about an image for a foreign platform, if the request did not specify one. */
 function platformWarning(request: ContainerCreate, image: Image): string[] {
   const [host, actual] = [cpuPlatform(), normalPlatform(image)];
   if (request.platform || isCompatible(host, actual)) return [];
@@ -120,15 +127,15 @@ async function build(
   request: ContainerCreate,
   undo: AsyncDisposableStack,
 ): Promise<{ container: Container; warnings: string[] }> {
-  const wanted = withDefaults(request.hostConfig, ctx.defaults);
+  const requested = withDefaults(request.hostConfig, ctx.defaults);
   const config = mergeConfig(request.config, image.config);
-  refuseConflicts(request.config, wanted);
-  validateConfig(config, wanted);
-  checkParent(ctx.runtime.cgroupDriver, wanted.CgroupParent);
-  wanted.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
-  runtimeNamed(ctx.runtime.ociRuntimes, wanted.Runtime);
-  const { host: hostConfig, warnings } = discardUnsupported(wanted);
-  // On other networks a link is a name, for whoever has it at the time.
+  refuseConflicts(request.config, requested);
+  validateConfig(config, requested);
+  checkParent(ctx.runtime.cgroupDriver, requested.CgroupParent);
+  requested.Runtime ||= runtimeNamed(ctx.runtime.ociRuntimes, "").name;
+  runtimeNamed(ctx.runtime.ociRuntimes, requested.Runtime);
+  const { host: hostConfig, warnings } = discardUnsupported(requested);
+  // On other networks a link is only a name, which is resolved when it is used.
   if (hostConfig.NetworkMode === "bridge") checkLinks(ctx, hostConfig.Links);
   else hostConfig.Links.forEach(parseLink);
   if (!config.Hostname) {
@@ -143,11 +150,11 @@ async function build(
     ...Object.keys(request.networking.EndpointsConfig),
   ]);
   const planned = planMounts(config, hostConfig, {
-    volume: (wanted) => {
-      const { volume, made } = ctx.volumes.create(wanted);
+    volume: (requested) => {
+      const { volume, made } = ctx.volumes.create(requested);
       if (made) {
         ctx.events.emit({ type: "volume", action: "create", id: volume.name, attributes: { driver: "local" } });
-        if (wanted.name === "") undo.defer(() => removeVolumes(ctx, [volume.name]));
+        if (requested.name === "") undo.defer(() => removeVolumes(ctx, [volume.name]));
       }
       return volume;
     },
@@ -182,19 +189,19 @@ async function build(
   };
   const container = ctx.registry.add(record);
   undo.defer(() => {
-    // For those who wait to start it.
+    // Makes a start that is waiting for the lock fail.
     record.state.status = "dead";
     return ctx.registry.drop(container);
   });
   undo.defer(() =>
     ctx.runtime.remove(id).catch((error) =>
-      ctx.log.warn("a container that could not be created is not removed: the next start removes it", {
+      ctx.log.warn("failed to clean up after a failed container creation; will retry at the next daemon start", {
         container: id,
         error: messageOf(error),
       }),
     ),
   );
-  // Only now does it count as their user.
+  // The container protects its images from removal only from here on, so check that they still exist.
   for (const [ref, { id }] of [[request.config.Image, image] as const, ...images]) {
     if (!(await ctx.runtime.images.remains(id))) throw notFound(`No such image: ${withTag(ref)}`);
   }
@@ -207,7 +214,7 @@ async function build(
     const needsLayer = mounts.some((mount) => mount.copyUp);
     await ctx.runtime.create(rootfsSpec(record), needsLayer ? undefined : recorded.promise);
     await copyUp(ctx, container);
-    // Last: what has no record when a daemon was killed was promised to nobody, and is swept.
+    // Save the record last. After a crash, a container without one was never acknowledged and is cleaned up.
     await ctx.registry.save(container);
   } finally {
     recorded.resolve();
@@ -235,7 +242,7 @@ function cgroupnsMode({ Privileged }: HostConfig, defaults: ContainerDefaults): 
   return defaults.cgroupnsMode ?? (v2 ? "private" : "host");
 }
 
-/** The networks of a new container by name, its main one first. */
+/** The networks of a new container by name, the primary network first. */
 function planNetworks(
   ctx: EngineContext,
   host: HostConfig,
@@ -258,11 +265,12 @@ function planNetworks(
   const nameOf = (key: string) => (key === "default" ? "bridge" : (find(key)?.name ?? key));
   const main = nameOf(mode);
   const named = Object.entries(request.networking.EndpointsConfig).map(([key, one]) => [nameOf(key), one] as const);
-  // The default bridge is for who names no network: one that is to be on an internal one has no way out beside it.
+  // Use the default bridge only if the request names no network: it would give a container on an internal network
+  // external access.
   const isImplied = named.length > 0 && ["", "default"].includes(request.hostConfig.NetworkMode);
   const first = isImplied && !named.some(([name]) => name === main) ? [] : [[main, emptySettings()] as const];
-  const wanted = new Map<string, EndpointSettings>([...first, ...named]);
-  if (wanted.size > 1 && ["host", "none"].includes(main)) {
+  const requested = new Map<string, EndpointSettings>([...first, ...named]);
+  if (requested.size > 1 && ["host", "none"].includes(main)) {
     throw invalid(
       main === "host"
         ? "cannot connect container to host network - container must be in host network mode"
@@ -270,7 +278,7 @@ function planNetworks(
     );
   }
   const out: Record<string, NetworkUse> = {};
-  for (const [name, settings] of wanted) {
+  for (const [name, settings] of requested) {
     const network = find(name);
     checkSettings(name, settings, network);
     refuseOverlap(ctx, network, Object.keys(out));
@@ -279,7 +287,7 @@ function planNetworks(
   return out;
 }
 
-/** What only user-defined networks can do. */
+/** Validates endpoint settings, some of which only user-defined networks support. */
 export function checkSettings(name: string, settings: EndpointSettings, network: NetworkSpec | undefined): void {
   const isDefault = ["bridge", "host", "none"].includes(name);
   const { IPv4Address = "", IPv6Address = "", LinkLocalIPs = [] } = settings.IPAMConfig ?? {};

@@ -1,4 +1,4 @@
-/** Health checks: a probe run in the container again and again, and Docker's rules for what its results mean. */
+/** Health checks: runs a probe in the container periodically and derives the health status by Docker's rules. */
 import type { Clock } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
 import type { ContainerConfig } from "../../request-schemas.ts";
@@ -9,9 +9,11 @@ type Check = NonNullable<ContainerConfig["Healthcheck"]>;
 
 const MS = 1e-6;
 const defaults = { interval: 30_000, timeout: 30_000, startInterval: 5_000, retries: 3 };
-const KEPT_RESULTS = 5;
-/** For a probe to begin, as with Docker. That time is the engine's, and no part of the check's timeout. */
-const BEGIN_MS = 30_000;
+const MAX_RESULTS = 5;
+/**
+ * Timeout for starting a probe, as in Docker. This time is the engine's and does not count toward the check's timeout.
+ */
+const START_TIMEOUT_MS = 30_000;
 
 export interface ProbeResult {
   readonly Start: string;
@@ -26,7 +28,7 @@ export interface Health {
   readonly log: readonly ProbeResult[];
 }
 
-/** The arguments of the probe, or undefined where there is none ("NONE" switches the image's off). */
+/** The probe's arguments, or undefined if there is no probe ("NONE" disables the image's). */
 export function probeCommand(
   check: ContainerConfig["Healthcheck"],
   shell: readonly string[] | undefined,
@@ -39,18 +41,18 @@ export function probeCommand(
 
 /** The health after a probe. Failures within the start period do not count unless a probe has succeeded before. */
 export function applyProbeResult(health: Health, result: ProbeResult, retries: number, inStartPeriod: boolean): Health {
-  const log = [...health.log, result].slice(-KEPT_RESULTS);
+  const log = [...health.log, result].slice(-MAX_RESULTS);
   if (result.ExitCode === 0) return { status: "healthy", failingStreak: 0, log };
   if (health.status === "starting" && inStartPeriod) return { ...health, log };
   const failingStreak = health.failingStreak + 1;
   return { status: failingStreak >= retries ? "unhealthy" : health.status, failingStreak, log };
 }
 
-/** What a probe tells while it runs. */
+/** Callbacks through which a running probe reports progress. */
 export interface ProbeProgress {
-  /** Its process is there, for as long as `isRunning` says. */
+  /** The probe's process has started. `isRunning` reports whether it still exists. */
   began(isRunning: () => boolean): void;
-  /** All that it has said so far. */
+  /** Receives all of the probe's output so far. */
   heard(output: string): void;
 }
 
@@ -60,7 +62,10 @@ export interface HealthMonitorOptions {
   readonly clock: Clock;
   /** Runs the probe; rejects when it could not be run or took longer than the timeout (the signal aborts then). */
   readonly probe: (signal: AbortSignal, progress: ProbeProgress) => Promise<{ exitCode: number; output: string }>;
-  /** How often the container was thawed; undefined while it is frozen. No probe begins then, and one that met it does not count. */
+  /**
+   * Number of times the container was unfrozen; undefined while it is frozen. No probe starts while it is frozen, and a
+   * probe that overlaps a freeze is discarded.
+   */
   readonly thaws: () => number | undefined;
   readonly onChange: (status: HealthStatus) => void;
 }
@@ -107,8 +112,8 @@ export class HealthMonitor {
     const abort = new AbortController();
     const began = clock.now();
     const inStartPeriod = this.#inStartPeriod();
-    let late = `timed out starting health check for container ${containerId}`;
-    let timer = clock.after(BEGIN_MS, () => abort.abort());
+    let timeoutMessage = `timed out starting health check for container ${containerId}`;
+    let timer = clock.after(START_TIMEOUT_MS, () => abort.abort());
     this.#cancel = () => {
       timer();
       abort.abort();
@@ -117,9 +122,9 @@ export class HealthMonitor {
     let output = "";
     const progress: ProbeProgress = {
       began: (isRunning) => {
-        late = `Health check exceeded timeout (${timeout >= 1000 ? `${timeout / 1000}s` : `${timeout}ms`})`;
+        timeoutMessage = `Health check exceeded timeout (${timeout >= 1000 ? `${timeout / 1000}s` : `${timeout}ms`})`;
         timer();
-        // One that has ended is not to blame for a containerd that tells of it late.
+        // Do not fail a probe that has exited just because containerd reports the exit late.
         timer = clock.after(timeout, () => isRunning() && abort.abort());
       },
       heard: (soFar) => {
@@ -130,7 +135,7 @@ export class HealthMonitor {
       const result = await Promise.race([probe(abort.signal, progress), aborted(abort.signal)]);
       ({ exitCode, output } = result);
     } catch (error) {
-      output = abort.signal.aborted ? `${late}${output && `: ${output}`}` : messageOf(error);
+      output = abort.signal.aborted ? `${timeoutMessage}${output && `: ${output}`}` : messageOf(error);
     } finally {
       timer();
     }
@@ -156,6 +161,6 @@ export class HealthMonitor {
 
 function aborted(signal: AbortSignal): Promise<never> {
   return new Promise((_, reject) => {
-    signal.addEventListener("abort", () => reject(new Error("time is up")), { once: true });
+    signal.addEventListener("abort", () => reject(new Error("timed out")), { once: true });
   });
 }

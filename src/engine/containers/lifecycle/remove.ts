@@ -1,4 +1,4 @@
-/** `docker rm` and the end of --rm containers. */
+/** `docker rm`, and the automatic removal of --rm containers. */
 import { createYielder } from "../../../base/yield.ts";
 import { sleep } from "../../../base/time/clock.ts";
 import { conflict, messageOf } from "../../../base/errors.ts";
@@ -11,7 +11,7 @@ import { isMoving, next } from "./states.ts";
 import { forceKill } from "./stop.ts";
 import { removeTaskFiles } from "../files/task-files.ts";
 
-/** When a layer that could not be removed is tried again, the last of them until it is gone. */
+/** Retry delays for a layer that could not be removed. The last one repeats until the removal succeeds. */
 const removeAgainMs = [2_000, 10_000, 60_000];
 
 export async function remove(
@@ -24,21 +24,21 @@ export async function remove(
   if (container.removal || state.status === "removing") {
     throw conflict(`removal of container ${container.name} is already in progress`);
   }
-  const refuseMoving = () => {
+  const rejectIfActive = () => {
     if (state.status === "paused") throw refuse("container is paused and must be unpaused first");
     if (isMoving(state.status)) {
       throw refuse(`container is ${state.status}: stop the container before removing or force remove`);
     }
   };
-  if (!options.force) refuseMoving();
-  // From here on nothing starts it, so with force it goes whatever it does.
+  if (!options.force) rejectIfActive();
+  // This flag blocks all starts, so a forced removal always succeeds.
   container.removal = true;
   try {
     if (options.force) await forceKill(ctx, container);
     await ctx.locks.run(container.id, async () => {
-      // --rm was quicker.
+      // --rm has already removed it.
       if (ctx.registry.byId(container.id) !== container) return;
-      refuseMoving();
+      rejectIfActive();
       await removeNow(ctx, container, { volumes: options.volumes });
     });
   } finally {
@@ -47,9 +47,9 @@ export async function remove(
 }
 
 /**
- * Removes a container that does not run. Call it under the container's lock. Its record goes first; nobody waits for the
- * writable layer, and nobody keeps half a container because a disk is busy: what cannot be removed now is tried again, and
- * what a crash leaves is swept.
+ * Removes a stopped container. Call it under the container's lock. The record is deleted first and the writable layer
+ * in the background, so a busy disk neither delays the caller nor leaves half a container. Failures are retried, and
+ * the next daemon cleans up after a crash.
  */
 export async function removeNow(
   ctx: EngineContext,
@@ -61,10 +61,10 @@ export async function removeNow(
   container.cancelRestart?.();
   if (record.task) removeTaskFiles(ctx, record.id);
   const dropped = ctx.registry.drop(container);
-  // Before whatever takes its name.
+  // Emit before any event of a new container that reuses the name.
   emitContainer(ctx, container, "destroy");
   await dropped;
-  void removeBehind(ctx, record.id);
+  void removeInBackground(ctx, record.id);
   if (options.volumes) await removeVolumes(ctx, ownVolumes(record));
   container.ends.emit({ what: "removed", exitCode: record.state.exitCode });
 }
@@ -76,13 +76,16 @@ export function claim(ctx: EngineContext, id: string): AsyncDisposable {
     [Symbol.asyncDispose]: () =>
       ctx.runtime.remove(id).then(
         () => ctx.registry.finish(id),
-        () => void removeBehind(ctx, id),
+        () => void removeInBackground(ctx, id),
       ),
   };
 }
 
-/** containerd may be away for the moment, and a disk busy for long. What is left when the daemon ends is for the next one. */
-async function removeBehind(ctx: EngineContext, id: string): Promise<void> {
+/**
+ * Retries until the layer is removed: containerd may be down, or the disk busy for a long time. After a shutdown the
+ * next daemon continues.
+ */
+async function removeInBackground(ctx: EngineContext, id: string): Promise<void> {
   let told = "";
   for (let tries = 0; ; tries++) {
     try {
@@ -91,7 +94,7 @@ async function removeBehind(ctx: EngineContext, id: string): Promise<void> {
     } catch (error) {
       const reason = messageOf(error);
       if (reason !== told)
-        ctx.log.warn("a removed container's layer stays, and is tried again", { container: id, reason });
+        ctx.log.warn("failed to delete a removed container's layer; will retry", { container: id, reason });
       told = reason;
       const { signal } = ctx.ending;
       await sleep(ctx.clock, removeAgainMs[tries] ?? removeAgainMs.at(-1) ?? 0, signal).catch(() => {});
@@ -100,18 +103,21 @@ async function removeBehind(ctx: EngineContext, id: string): Promise<void> {
   }
 }
 
-/** Removes volumes of a container that is gone, or never came to be; those that others have come to use stay. */
+/**
+ * Removes the anonymous volumes of a container that was removed or failed to be created, except those that other
+ * containers use.
+ */
 export async function removeVolumes(ctx: EngineContext, own: readonly string[]): Promise<void> {
-  const breath = createYielder();
+  const yieldIfDue = createYielder();
   for (const name of own) {
-    await breath();
+    await yieldIfDue();
     if (volumeUsers(ctx, name).length > 0) continue;
     try {
       if (await ctx.volumes.remove(name, true)) {
         ctx.events.emit({ type: "volume", action: "destroy", id: name, attributes: { driver: "local" } });
       }
     } catch (error) {
-      ctx.log.warn("a removed container's anonymous volume could not be removed", {
+      ctx.log.warn("failed to delete a removed container's anonymous volume", {
         volume: name,
         error: messageOf(error),
       });

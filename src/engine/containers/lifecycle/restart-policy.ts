@@ -1,10 +1,10 @@
-/** Restart policies: a pure decision per exit. */
+/** Restart policies: decides for each exit whether to restart, with exponential backoff. Pure. */
 import { invalid } from "../../../base/errors.ts";
 import type { RestartPolicy } from "../../request-schemas.ts";
 
 const FIRST_DELAY = 100;
 const MAX_DELAY = 60_000;
-/** A run of this length was a success: the back-off starts again. */
+/** A run of at least this many milliseconds resets the backoff. */
 const GOOD_RUN = 10_000;
 
 export function checkRestartPolicy(policy: RestartPolicy): void {
@@ -42,14 +42,14 @@ export interface Exit {
   readonly lastDelay: number;
 }
 
-/** Milliseconds until the next start, or undefined to leave it. */
+/** Milliseconds until the next start, or undefined if the container stays stopped. */
 export function restartDelay(policy: RestartPolicy, exit: Exit): number | undefined {
   if (exit.manually || !restarts(policy, exit)) return undefined;
   if (exit.ran >= GOOD_RUN || exit.lastDelay === 0) return FIRST_DELAY;
   return Math.min(exit.lastDelay * 2, MAX_DELAY);
 }
 
-/** Whether the policy answers this exit with a start. */
+/** Whether the policy restarts the container after this exit. */
 export function restarts(policy: RestartPolicy, exit: Pick<Exit, "exitCode" | "restarts">): boolean {
   switch (policy.Name) {
     case "always":
@@ -69,8 +69,7 @@ export function startsAtBoot(policy: RestartPolicy, wasStarted: boolean, manuall
 }
 
 /**
- * What is left of the pause before the next start, ms, where the daemon ended in the middle of it. The clock may have been
- * set meanwhile.
+ * The remaining restart delay in milliseconds after a daemon restart. Clamped, because the clock may have been changed.
  */
 export function remainingDelay(delay: number, finishedAt: number, now: number): number {
   return Math.min(Math.max(finishedAt + delay - now, 0), delay);

@@ -1,4 +1,7 @@
-/** After a restart of the daemon or the host: what still runs is adopted, what does not is brought to its true state. */
+/**
+ * Restores containers after a daemon or host restart: adopts those that still run, and corrects the state of the
+ * others.
+ */
 import { sleep } from "../../../base/time/clock.ts";
 import { messageOf, SkeinError } from "../../../base/errors.ts";
 import { waitFor } from "../../../base/time/slow-wait-log.ts";
@@ -20,13 +23,14 @@ import { next } from "./states.ts";
 import { cancelRestart } from "./stop.ts";
 
 const PARALLEL = 16;
-/** A container that takes longer does not keep the others from being reached, ms. */
-const PATIENCE_MS = 10_000;
-/** How often one is tried whose shim does not answer, ms. */
+/** Startup continues without a container that takes longer than this to restore. */
+const RESTORE_TIMEOUT_MS = 10_000;
+/** Retry interval for a shim that does not respond. */
 const AGAIN_MS = 5_000;
-/** Docker's exit code of a process whose end nobody saw. */
+/** Docker's exit code for a process whose exit was not observed. */
 const UNSEEN_EXIT = 255;
-const STRANGER = "it has no directory here; an empty one of that name gives it up at the next start";
+const FOREIGN_REASON =
+  "it has no directory here; create an empty one of that name to have it removed at the next daemon start";
 
 async function inParallel<T>(items: readonly T[], work: (item: T) => Promise<void>): Promise<void> {
   const rest = [...items];
@@ -37,8 +41,8 @@ async function inParallel<T>(items: readonly T[], work: (item: T) => Promise<voi
 }
 
 /**
- * Call before the API is served. Resolves when adopted containers are true again, but for those whose shims or disks do
- * not answer; they and restarts go on behind it.
+ * Call this before serving the API. Resolves when all containers are restored, except those whose shim or disk does not
+ * respond. Those, and restarts, continue in the background.
  */
 export async function restoreContainers(ctx: EngineContext): Promise<void> {
   const during = <T>(what: string, work: Promise<T>) => waitFor(what, work, ctx.log, ctx.clock);
@@ -52,29 +56,29 @@ export async function restoreContainers(ctx: EngineContext): Promise<void> {
     if ((ctx.registry.byId(id)?.up || unread.has(id)) && (running || silent)) alive.add(id);
   }
   await during("the networks of containers", ctx.network.restore(alive));
-  const strangers = known.filter(({ id }) => !ctx.registry.byId(id) && !unread.has(id));
-  for (const { id } of strangers) {
-    // Another engine's on the same containerd, or what is left where the directory of containers was lost.
-    if (!ctx.registry.isUnfinished(id)) ctx.leftovers.note(`container ${id} of containerd`, STRANGER);
+  const foreign = known.filter(({ id }) => !ctx.registry.byId(id) && !unread.has(id));
+  for (const { id } of foreign) {
+    // It belongs to another engine on the same containerd, or our containers directory was lost.
+    if (!ctx.registry.isUnfinished(id)) ctx.leftovers.note(`container ${id} of containerd`, FOREIGN_REASON);
   }
   await inParallel(
-    strangers.filter(({ id }) => ctx.registry.isUnfinished(id)),
+    foreign.filter(({ id }) => ctx.registry.isUnfinished(id)),
     async ({ id }) => {
-      ctx.log.info("removing a container that was left half-made or half-removed", { container: id });
+      ctx.log.info("removing a container whose creation or removal was interrupted", { container: id });
       const removed = ctx.runtime
         .remove(id)
         .then(() => ctx.registry.finish(id))
         .catch((error) =>
-          ctx.log.warn("a half-made container could not be removed: the next start tries again", {
+          ctx.log.warn("failed to remove an incomplete container; will retry at the next daemon start", {
             container: id,
             error: messageOf(error),
           }),
         );
-      await inTime(ctx, during(`the end of ${id}`, removed));
+      await inTime(ctx, during(`the removal of ${id}`, removed));
     },
   );
   for (const id of ctx.registry.unfinished()) if (!found.has(id)) ctx.registry.finish(id);
-  for (const { id, running } of known) if (running && unread.has(id)) void keepGoing(ctx, id);
+  for (const { id, running } of known) if (running && unread.has(id)) void drainOutput(ctx, id);
   const late = new Set<Container>();
   await inParallel(ctx.registry.all(), async (container) => {
     const { id } = container;
@@ -87,14 +91,14 @@ export async function restoreContainers(ctx: EngineContext): Promise<void> {
   for (const container of ctx.registry.all()) if (!late.has(container)) boot(ctx, container);
 }
 
-/** Whether `work`, which does not reject, is done before patience ends. It goes on in any case. */
+/** Whether `work`, which must not reject, finishes within the timeout. It keeps running either way. */
 async function inTime(ctx: EngineContext, work: Promise<void>): Promise<boolean> {
   const over = new AbortController();
-  const patience = sleep(ctx.clock, PATIENCE_MS, over.signal).then(
+  const timeout = sleep(ctx.clock, RESTORE_TIMEOUT_MS, over.signal).then(
     () => false,
     () => true,
   );
-  const done = await Promise.race([work.then(() => true), patience]);
+  const done = await Promise.race([work.then(() => true), timeout]);
   over.abort();
   return done;
 }
@@ -131,7 +135,7 @@ async function restoreOne(ctx: EngineContext, container: Container, found: Liste
       state.pid = process.pid;
       if (found?.running) {
         await recoverAfterCrash(ctx, container, found.paused).catch((error) =>
-          ctx.log.error("what an interrupted command left of a container could not be undone", {
+          ctx.log.error("failed to roll back an interrupted operation on a container", {
             container: container.id,
             error: messageOf(error),
           }),
@@ -142,28 +146,32 @@ async function restoreOne(ctx: EngineContext, container: Container, found: Liste
       watch(ctx, container, process);
       return;
     }
-    // The daemon was killed between the task and its own word of it: what was promised to nobody does not run on.
+    // The daemon crashed after starting the containerd task but before recording it. The start was never acknowledged,
+    // so undo it.
     if (found?.task && !container.up) await ctx.runtime.end(container.id);
-    // The daemon ended before its layer was there.
+    // The daemon exited before the layer was created.
     if (!found && !record.started) await ctx.runtime.create(rootfsSpec(record));
     if (state.status === "created" || state.status === "exited") {
       void unmountVolumes(ctx, container);
-      // The daemon ended in the middle of its `docker restart`.
+      // The daemon exited in the middle of a `docker restart`.
       if (state.status === "exited" && record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
       return;
     }
-    await lost(ctx, container);
+    await markLost(ctx, container);
     if (record.hostConfig.AutoRemove) await removeNow(ctx, container, { volumes: true });
   } catch (error) {
-    ctx.log.error("a container could not be restored: its state is the one last written", {
+    ctx.log.error("failed to restore a container; it keeps its last saved state", {
       container: container.id,
       error: messageOf(error),
     });
   }
 }
 
-/** A container that runs by a record which this version cannot read: what it says is kept, lest it waits for a reader. */
-async function keepGoing(ctx: EngineContext, id: string): Promise<void> {
+/**
+ * Logs the output of a running container whose record this version cannot read, so that it does not block on a full
+ * pipe.
+ */
+async function drainOutput(ctx: EngineContext, id: string): Promise<void> {
   try {
     const process = await ctx.runtime.adopt(id);
     if (!process) return;
@@ -173,18 +181,20 @@ async function keepGoing(ctx: EngineContext, id: string): Promise<void> {
     await process.io.drained;
     log.end();
   } catch (error) {
-    ctx.log.error("a container's output is not read", { container: id, error: messageOf(error) });
+    ctx.log.error("failed to read a container's output", { container: id, error: messageOf(error) });
   }
 }
 
-/** The process of a container that ran. As long as its shim does not answer it is taken for one that runs. */
+/**
+ * Adopts the process of a container that was running. It counts as running for as long as its shim does not respond.
+ */
 async function adopt(ctx: EngineContext, { id }: Container): Promise<StartedProcess | undefined> {
   for (;;) {
     try {
       return await ctx.runtime.adopt(id);
     } catch (error) {
       if (!(error instanceof SkeinError && error.code === "unavailable")) throw error;
-      ctx.log.warn("a container's shim does not answer: it counts as running, and is asked again", {
+      ctx.log.warn("a container's shim is not responding; assuming that it is running and retrying", {
         container: id,
         error: error.message,
       });
@@ -193,12 +203,12 @@ async function adopt(ctx: EngineContext, { id }: Container): Promise<StartedProc
   }
 }
 
-/** It ran when the daemon was last here; nobody saw its end. */
-async function lost(ctx: EngineContext, container: Container): Promise<void> {
+/** Handles a container that was running under the previous daemon and whose exit was not observed. */
+async function markLost(ctx: EngineContext, container: Container): Promise<void> {
   const { state } = container.record;
   const ran = container.up;
   state.pid = 0;
-  // Between two runs of its restart policy it stays there: attempts and pauses go on.
+  // A container that was waiting for a restart stays in that state and keeps its attempt count and backoff.
   if (ran) {
     state.status = "exited";
     state.exitCode = UNSEEN_EXIT;

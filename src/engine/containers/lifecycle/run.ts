@@ -1,10 +1,10 @@
 /**
- * Runs of a container: how one begins, and what its end sets in motion.
+ * Starts a container's process and handles its exit.
  *
  *   start ──▶ sandbox, endpoints, files ──▶ runtime.start ──▶ running ──▶ exit
  *                                                                        │ output drained (bounded)
  *             removed (--rm) ◀── exited ◀──────────────┐                 ▼
- *             start again ◀── delay ◀── restarting ◀── decision ◀── network left, log ended
+ *             start again ◀── delay ◀── restarting ◀── decision ◀── networks released, log closed
  */
 
 import { deferred } from "../../../base/async.ts";
@@ -34,22 +34,22 @@ import { runtimeSpec } from "../config/spec.ts";
 import { next } from "./states.ts";
 import { cancelRestart } from "./stop.ts";
 
-/** Nobody wants the start that was under way. */
-class GivenUp extends Error {}
+/** A start in progress was cancelled. */
+class StartCancelled extends Error {}
 
 /**
- * Starts a container that does not run. Call it under the container's lock. `wanted` is asked on the way: a start by the
- * restart policy takes a while, and somebody may stop the container meanwhile.
+ * Starts a stopped container. Call it under the container's lock. `isDesired` is checked just before the process
+ * starts: a start by the restart policy takes time, and a user may stop the container meanwhile.
  */
 export async function startNow(
   ctx: EngineContext,
   container: Container,
-  wanted: () => boolean = () => true,
+  isDesired: () => boolean = () => true,
 ): Promise<void> {
   const { record } = container;
   const { state } = record;
   if (container.writes.size > 0) {
-    // They go through the former run's mount of its layers: a second mount would not see all of them.
+    // These copies use the previous run's mount of the layers. A second mount would not see all of their writes.
     container.awaitsWrites = true;
     await Promise.allSettled(container.writes);
     container.awaitsWrites = false;
@@ -90,7 +90,7 @@ export async function startNow(
         size: container.size,
         names: hostNames(ctx, container),
       });
-      if (!wanted()) throw new GivenUp("it was stopped meanwhile");
+      if (!isDesired()) throw new StartCancelled("it was stopped meanwhile");
       const activity = record.task || !place.own ? undefined : ctx.network.setActivity(record.id, "active");
       [process] = await Promise.all([withSharedNamespaces(ctx, container, () => ctx.runtime.start(spec)), activity]);
     } catch (error) {
@@ -120,7 +120,7 @@ async function failStart(ctx: EngineContext, container: Container, error: unknow
   const { state } = container.record;
   await unmountVolumes(ctx, container);
   state.status = next(state.status, "startFailed");
-  if (!(error instanceof GivenUp)) {
+  if (!(error instanceof StartCancelled)) {
     state.exitCode = startExitCode(messageOf(error));
     state.error = messageOf(error);
   }
@@ -130,14 +130,14 @@ async function failStart(ctx: EngineContext, container: Container, error: unknow
   else ctx.registry.note(container);
 }
 
-/** What cannot be run is the client's fault (400), as with dockerd. */
+/** A command that cannot be executed is a client error (400), as in dockerd. */
 function startError(error: unknown): unknown {
   if (error instanceof SkeinError && error.code !== "internal") return error;
   const message = messageOf(error);
   return startExitCode(message) === 128 ? error : new SkeinError("invalid", message, { cause: error });
 }
 
-/** Connects a process, started or adopted, with its container. */
+/** Connects a started or adopted process to its container: output, health checks and exit handling. */
 export function watch(ctx: EngineContext, container: Container, process: StartedProcess): void {
   const flow = new Backpressure(process.io);
   const run: ContainerRun = {
@@ -158,10 +158,8 @@ export function watch(ctx: EngineContext, container: Container, process: Started
   }
   beginHealth(ctx, container);
   void process.exit
-    .then((status) => ended(ctx, container, run, status))
-    .catch((error) =>
-      ctx.log.error("a container ended, and what follows from it failed", { container: container.id, error }),
-    );
+    .then((status) => handleExit(ctx, container, run, status))
+    .catch((error) => ctx.log.error("failed to handle a container's exit", { container: container.id, error }));
 }
 
 function beginHealth(ctx: EngineContext, container: Container): void {
@@ -180,7 +178,12 @@ function beginHealth(ctx: EngineContext, container: Container): void {
   });
 }
 
-async function ended(ctx: EngineContext, container: Container, run: ContainerRun, status: ExitStatus): Promise<void> {
+async function handleExit(
+  ctx: EngineContext,
+  container: Container,
+  run: ContainerRun,
+  status: ExitStatus,
+): Promise<void> {
   run.flow.open();
   await run.process.io.drained;
   try {
@@ -196,13 +199,14 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   const { state } = record;
   container.health?.stop();
   run.intake.finish();
-  // Output is read back as it was written. What is mixed with others' lines, or sent line by line, gets an end.
+  // An unfinished last line normally stays unfinished. It gets a newline if it will be merged with other tasks' lines
+  // or forwarded.
   if (!record.task && !container.log.forwarder) container.log.writeUnfinished();
   container.log.end();
   const began = parseRfc3339(state.startedAt) ?? ctx.clock.now();
   const ran = ctx.clock.now() - began;
   await leaveNetworks(ctx, container);
-  // Nothing is waited for between the question whether it was stopped and its new state.
+  // There must be no await between reading `manuallyStopped` and setting the new state.
   const delay = restartDelay(record.hostConfig.RestartPolicy, {
     exitCode: status.exitCode,
     ran,
@@ -234,7 +238,7 @@ async function settle(ctx: EngineContext, container: Container, run: ContainerRu
   await unmounted;
 }
 
-/** Starts it again after the delay, and again after each failure to start, until that works or it is stopped. */
+/** Restarts the container after `delay`. A failed start is retried as the restart policy allows. */
 export function scheduleRestart(ctx: EngineContext, container: Container, delay: number): void {
   container.cancelRestart?.();
   container.cancelRestart = ctx.clock.after(delay, () => {
@@ -251,22 +255,22 @@ async function restartNow(ctx: EngineContext, container: Container): Promise<voi
   const { record } = container;
   const { state, hostConfig } = record;
   if (state.status !== "restarting") return;
-  const wanted = () =>
+  const isDesired = () =>
     !record.manuallyStopped &&
     !container.removal &&
     (record.endedByHost || restarts(record.hostConfig.RestartPolicy, { exitCode: state.exitCode, restarts: tried }));
   const tried = record.restartCount;
-  if (!wanted()) {
+  if (!isDesired()) {
     cancelRestart(ctx, container);
     return;
   }
-  // A start at boot is no restart.
+  // A start at boot does not count as a restart.
   if (record.restartDelay > 0) record.restartCount++;
   try {
-    await startNow(ctx, container, wanted);
+    await startNow(ctx, container, isDesired);
   } catch (error) {
-    if (ctx.registry.byId(container.id) !== container || !wanted()) return;
-    ctx.log.warn("a container could not be restarted: its restart policy decides whether it is tried again", {
+    if (ctx.registry.byId(container.id) !== container || !isDesired()) return;
+    ctx.log.warn("failed to restart a container; will retry if its restart policy allows", {
       container: container.id,
       error: messageOf(error),
     });

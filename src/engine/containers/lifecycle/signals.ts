@@ -3,7 +3,7 @@ import { invalid } from "../../../base/errors.ts";
 
 const byName = new Map<string, number>(Object.entries(constants.signals));
 
-/** A signal by number or name, with or without SIG; throws Docker's words. */
+/** Parses a signal number or name, with or without SIG. Throws Docker's error message. */
 export function parseSignal(text: string): number {
   if (/^\d+$/.test(text)) {
     const number = Number(text);

@@ -8,15 +8,17 @@ import { startNow } from "./run.ts";
 import { isMoving } from "./states.ts";
 import { type StopOptions, stop } from "./stop.ts";
 
-/** Docker's answers where there is nothing to start. */
-function refuseMoving({ record }: Container): void {
+/** Throws Docker's error if the container is already running, paused or restarting. */
+function rejectIfActive({ record }: Container): void {
   const { status } = record.state;
   if (status === "paused") throw conflict("cannot start a paused container, try unpause instead");
   if (isMoving(status)) throw new SkeinError("notModified", "");
 }
 
-/** The user wants it up: its restart policy counts from here. Call it under the container's lock. */
-async function begin(ctx: EngineContext, container: Container): Promise<void> {
+/**
+ * Starts the container on a user's request, which resets its restart policy state. Call it under the container's lock.
+ */
+async function startManually(ctx: EngineContext, container: Container): Promise<void> {
   const { record } = container;
   record.manuallyStopped = false;
   record.restartCount = 0;
@@ -26,8 +28,8 @@ async function begin(ctx: EngineContext, container: Container): Promise<void> {
 
 export async function start(ctx: EngineContext, container: Container): Promise<void> {
   await ctx.locks.run(container.id, async () => {
-    refuseMoving(container);
-    await begin(ctx, container);
+    rejectIfActive(container);
+    await startManually(ctx, container);
   });
 }
 
@@ -37,18 +39,18 @@ export async function restart(ctx: EngineContext, container: Container, options:
   try {
     if (isMoving(record.state.status)) await stop(ctx, container, options);
     await ctx.locks.run(container.id, async () => {
-      // Another restart was quicker: its process began after both were asked for.
-      if (!container.up) await begin(ctx, container);
+      // If it is running, a concurrent restart has started it after this request arrived, which is sufficient.
+      if (!container.up) await startManually(ctx, container);
     });
   } finally {
     container.restarts--;
-    await removeLeft(ctx, container);
+    await removeIfAbandoned(ctx, container);
   }
   emitContainer(ctx, container, "restart");
 }
 
-/** A --rm container that was stopped to be started again, and was not. */
-async function removeLeft(ctx: EngineContext, container: Container): Promise<void> {
+/** Removes a --rm container that a restart stopped but did not start again. */
+async function removeIfAbandoned(ctx: EngineContext, container: Container): Promise<void> {
   const left = () =>
     container.restarts === 0 && container.record.hostConfig.AutoRemove && container.record.state.status === "exited";
   if (!left()) return;

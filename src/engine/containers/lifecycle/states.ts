@@ -1,4 +1,4 @@
-/** The states of a container and the only ways between them. */
+/** The container state machine: states and allowed transitions. */
 import { conflict } from "../../../base/errors.ts";
 
 export type Status = "created" | "running" | "paused" | "restarting" | "exited" | "removing" | "dead";
@@ -33,15 +33,15 @@ export const transitions: Record<Status, Partial<Record<Transition, Status>>> = 
   dead: { remove: "removing" },
 };
 
-/** The state after `transition`; throws when the table has no such way. */
+/** Returns the state after `transition`. Throws if the transition is not allowed. */
 export function next(status: Status, transition: Transition): Status {
   const to = transitions[status][transition];
   if (to === undefined) throw conflict(`container is ${status}: it cannot ${transition}`);
   return to;
 }
 
-/** A process is there (possibly frozen). */
+/** Whether the container has a process, possibly frozen. */
 export const isUp = (status: Status): boolean => status === "running" || status === "paused";
 
-/** What Docker calls running: a process is there, or the restart policy is about to start one. */
+/** Docker's notion of running: the container has a process, or its restart policy is about to start one. */
 export const isMoving = (status: Status): boolean => isUp(status) || status === "restarting";

@@ -1,6 +1,7 @@
 /**
- * Stop, kill, pause. A stop says first what is wanted (`wantDown`): a start by the restart policy that is under way asks,
- * and gives up. State is looked at, and signals are sent, under the container's lock; the wait for the end is without it.
+ * `docker stop`, `kill`, `pause` and `unpause`. A stop first records the desired state (`markStopped`), which cancels a
+ * start by the restart policy that is in progress. State is read and signals are sent under the container's lock; the
+ * wait for the exit is not.
  */
 import { sleep } from "../../../base/time/clock.ts";
 import { conflict, messageOf, SkeinError } from "../../../base/errors.ts";
@@ -14,26 +15,26 @@ import { isMoving, next } from "./states.ts";
 
 const DEFAULT_GRACE = 10;
 const SIGKILL = 9;
-/** After SIGKILL the kernel may still need a while (uninterruptible I/O); then it is told. */
+/** How long to wait for the exit after SIGKILL before failing. Uninterruptible I/O can delay it. */
 const KILL_WAIT_MS = 30_000;
 
 export interface StopOptions {
-  /** Seconds until SIGKILL; less than 0: never. */
+  /** Seconds until SIGKILL. A negative value waits indefinitely. */
   readonly timeout?: number | undefined;
   readonly signal?: string | undefined;
 }
 
 const stopSignal = (container: Container): number => parseSignal(container.record.config.StopSignal || "SIGTERM");
 
-/** No restart policy acts on the coming exit. */
-function wantDown(ctx: EngineContext, container: Container): void {
+/** Prevents the restart policy from acting on the next exit. */
+function markStopped(ctx: EngineContext, container: Container): void {
   if (container.record.manuallyStopped || ctx.ending.signal.aborted) return;
   container.record.manuallyStopped = true;
-  // Without one, nothing asks before its end is written.
+  // Without a restart policy, the flag need not be saved before the exit is.
   if (container.record.hostConfig.RestartPolicy.Name !== "no") ctx.registry.note(container);
 }
 
-/** A container between two runs of its restart policy comes to rest. Call it under the container's lock. */
+/** Cancels a pending restart and marks the container as exited. Call it under the container's lock. */
 export function cancelRestart(ctx: EngineContext, container: Container): void {
   const { state } = container.record;
   if (state.status !== "restarting") return;
@@ -50,33 +51,33 @@ async function signalProcess(ctx: EngineContext, container: Container, signal: n
   const { config, state } = container.record;
   await ctx.runtime.kill(container.id, signal);
   emitContainer(ctx, container, "kill", { signal: String(signal) });
-  // A frozen process acts on its signal only when it is thawed. One that the image does not stop by can wait, as Docker's.
+  // A frozen process handles a signal only after it is thawed. As in Docker, only a stop signal thaws it.
   const stops = signal === SIGKILL || config.StopSignal === "" || signal === stopSignal(container);
   if (state.status === "paused" && stops) await thaw(ctx, container);
 }
 
-interface Farewell {
-  /** Whose end is to be waited for; undefined where nothing runs. */
+interface StopSignalResult {
+  /** The run whose exit to wait for; undefined if nothing was running. */
   readonly run: ContainerRun | undefined;
-  /** The signal did not reach it. It may have ended by itself, and its exit is about to be dealt with. */
+  /** The signal could not be delivered. The process may have exited already, with its exit not yet handled. */
   readonly failure?: unknown;
 }
 
-/** Signals the process that is to end, and keeps the restart policy from starting another. */
-async function bringDown(ctx: EngineContext, container: Container, signal: number): Promise<Farewell> {
-  if (isMoving(container.record.state.status)) wantDown(ctx, container);
+/** Sends a stop signal and prevents the restart policy from starting a new process. */
+async function signalStop(ctx: EngineContext, container: Container, signal: number): Promise<StopSignalResult> {
+  if (isMoving(container.record.state.status)) markStopped(ctx, container);
   return await ctx.locks.run(container.id, async () => {
     cancelRestart(ctx, container);
     if (!container.up) return { run: undefined };
-    wantDown(ctx, container);
-    // Or a daemon that is killed now would leave its end to the restart policy.
+    markStopped(ctx, container);
+    // Persist the flag first. Otherwise the restart policy would act on the exit if the daemon crashed now.
     await ctx.registry.written(container.id);
     const { run } = container;
     try {
       await signalProcess(ctx, container, signal);
       return { run };
     } catch (failure) {
-      ctx.log.info("a signal did not reach a container", {
+      ctx.log.info("failed to signal a container", {
         container: container.id,
         signal,
         error: messageOf(failure),
@@ -86,8 +87,8 @@ async function bringDown(ctx: EngineContext, container: Container, signal: numbe
   });
 }
 
-/** Waits for a run to be over. False when the time ran out. */
-async function awaitOver(ctx: EngineContext, run: ContainerRun, ms: number): Promise<boolean> {
+/** Waits until a run's exit has been handled. Returns false on timeout. */
+async function waitForExit(ctx: EngineContext, run: ContainerRun, ms: number): Promise<boolean> {
   if (ms < 0) {
     await run.over.promise;
     return true;
@@ -106,26 +107,29 @@ async function awaitOver(ctx: EngineContext, run: ContainerRun, ms: number): Pro
 
 export async function stop(ctx: EngineContext, container: Container, options: StopOptions = {}): Promise<void> {
   const { config, state } = container.record;
-  const moving = isMoving(state.status);
+  const isActive = isMoving(state.status);
   const signal = options.signal ? parseSignal(options.signal) : stopSignal(container);
   const grace = options.timeout ?? config.StopTimeout ?? DEFAULT_GRACE;
-  const { run } = await bringDown(ctx, container, signal);
-  if (!run && !moving) throw new SkeinError("notModified", "");
-  if (run && !(await awaitOver(ctx, run, grace < 0 ? -1 : grace * 1000))) await forceKill(ctx, container);
+  const { run } = await signalStop(ctx, container, signal);
+  if (!run && !isActive) throw new SkeinError("notModified", "");
+  if (run && !(await waitForExit(ctx, run, grace < 0 ? -1 : grace * 1000))) await forceKill(ctx, container);
   emitContainer(ctx, container, "stop");
 }
 
-/** SIGKILL, and the wait until the exit has been dealt with. False where nothing ran. */
+/** Sends SIGKILL and waits until the exit has been handled. Returns false if nothing was running. */
 export async function forceKill(ctx: EngineContext, container: Container): Promise<boolean> {
-  const moving = isMoving(container.record.state.status);
-  const { run } = await bringDown(ctx, container, SIGKILL);
-  if (run && !(await awaitOver(ctx, run, KILL_WAIT_MS))) {
+  const isActive = isMoving(container.record.state.status);
+  const { run } = await signalStop(ctx, container, SIGKILL);
+  if (run && !(await waitForExit(ctx, run, KILL_WAIT_MS))) {
     throw new SkeinError("internal", `tried to kill container, but did not receive an exit event`);
   }
-  return moving || run !== undefined;
+  return isActive || run !== undefined;
 }
 
-/** Only SIGKILL and the signal that the container stops by say that it is wanted down: nginx reloads by SIGHUP. */
+/**
+ * Only SIGKILL and the container's stop signal count as a manual stop. Others need not stop it: nginx reloads on
+ * SIGHUP.
+ */
 export async function kill(ctx: EngineContext, container: Container, signal = "SIGKILL"): Promise<void> {
   const number = parseSignal(signal);
   const refuse = (why: string) => conflict(`cannot kill container: ${container.name}: ${why}`);
@@ -136,9 +140,9 @@ export async function kill(ctx: EngineContext, container: Container, signal = "S
   }
   const { state } = container.record;
   if (number === stopSignal(container)) {
-    const moving = isMoving(state.status);
-    const { run, failure } = await bringDown(ctx, container, number);
-    if (!run && !moving) throw notRunning();
+    const isActive = isMoving(state.status);
+    const { run, failure } = await signalStop(ctx, container, number);
+    if (!run && !isActive) throw notRunning();
     if (run && failure !== undefined && !(await hasExited(ctx, run))) throw failure;
     return;
   }

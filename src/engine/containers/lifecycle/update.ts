@@ -38,7 +38,10 @@ const changed: ReadonlySet<string> = new Set([
   ...["CpusetCpus", "CpusetMems", "PidsLimit", "RestartPolicy"],
 ]);
 
-/** Warnings for what an update does not reach, which Docker ignores silently. Clients send whole documents back. */
+/**
+ * Warns about fields that an update cannot change, which Docker ignores silently. Unchanged values are fine: clients
+ * send back whole documents.
+ */
 function ignoredFields(now: HostConfig, change: Partial<HostConfig>): string[] {
   return Object.entries(change).flatMap(([name, value]) => {
     const isSet = Array.isArray(value) ? value.length > 0 : Boolean(value);
@@ -48,7 +51,7 @@ function ignoredFields(now: HostConfig, change: Partial<HostConfig>): string[] {
   });
 }
 
-/** Zero and "" mean "as it was", as the CLI sends them; but for the number of processes. */
+/** Zero and "" mean "unchanged", as the CLI sends them. The exception is PidsLimit. */
 export async function update(
   ctx: EngineContext,
   container: Container,
@@ -60,27 +63,27 @@ export async function update(
       throw conflict(`Cannot update container ${record.id}: container is marked for removal and cannot be "update"`);
     }
     const ignored = ignoredFields(record.hostConfig, change);
-    const wanted: HostConfig = { ...record.hostConfig };
-    if (wanted.MemorySwap > 0 && (change.Memory ?? 0) > wanted.MemorySwap && !change.MemorySwap) {
+    const requested: HostConfig = { ...record.hostConfig };
+    if (requested.MemorySwap > 0 && (change.Memory ?? 0) > requested.MemorySwap && !change.MemorySwap) {
       throw conflict(
         "Memory limit should be smaller than already set memoryswap limit, update the memoryswap at the same time",
       );
     }
-    for (const name of limits) if (change[name]) wanted[name] = change[name];
-    for (const name of deviceRules) if (change[name]) Object.assign(wanted, { [name]: change[name] });
-    if (change.CpusetCpus) wanted.CpusetCpus = change.CpusetCpus;
-    if (change.CpusetMems) wanted.CpusetMems = change.CpusetMems;
-    // 0 is a number of its own here: no limit.
-    if (change.PidsLimit !== undefined) wanted.PidsLimit = Math.max(0, change.PidsLimit);
+    for (const name of limits) if (change[name]) requested[name] = change[name];
+    for (const name of deviceRules) if (change[name]) Object.assign(requested, { [name]: change[name] });
+    if (change.CpusetCpus) requested.CpusetCpus = change.CpusetCpus;
+    if (change.CpusetMems) requested.CpusetMems = change.CpusetMems;
+    // Here 0 is a real value and means unlimited.
+    if (change.PidsLimit !== undefined) requested.PidsLimit = Math.max(0, change.PidsLimit);
     if (change.RestartPolicy?.Name) {
       checkRestartPolicy(change.RestartPolicy);
-      if (wanted.AutoRemove && change.RestartPolicy.Name !== "no") {
+      if (requested.AutoRemove && change.RestartPolicy.Name !== "no") {
         throw invalid("Restart policy cannot be updated because AutoRemove is enabled for the container");
       }
-      wanted.RestartPolicy = change.RestartPolicy;
+      requested.RestartPolicy = change.RestartPolicy;
     }
-    validateConfig(record.config, wanted);
-    const { host, warnings } = discardUnsupported(wanted);
+    validateConfig(record.config, requested);
+    const { host, warnings } = discardUnsupported(requested);
     if (container.up) {
       const resources = { ...resourcesOf(host), pidsLimit: host.PidsLimit || -1 };
       await reach(ctx.runtime.update(record.id, resources, resourcesOf(record.hostConfig)));
@@ -94,7 +97,7 @@ export async function update(
 
 const sharable = ["NetworkMode", "PidMode", "IpcMode"] as const;
 
-/** The settings by which a container names `target`, with its id in the place of its name. */
+/** The settings in which `container` refers to `target` by name, rewritten to use its id. */
 function pinned(container: Container, target: Container): Partial<HostConfig> {
   const { hostConfig } = container.record;
   const modes = sharable.filter((mode) => joined(hostConfig[mode])?.replace(/^\//, "") === target.name);
@@ -102,7 +105,10 @@ function pinned(container: Container, target: Container): Partial<HostConfig> {
   return { ...Object.fromEntries(modes.map((mode) => [mode, `container:${target.id}`])), ...(Links && { Links }) };
 }
 
-/** Those who share a namespace of a container, or link to it, stay with it whatever it is called. */
+/**
+ * Rewrites the references of containers that share a namespace with `target` or link to it, so that they survive its
+ * rename.
+ */
 async function pinDependents(ctx: EngineContext, target: Container): Promise<void> {
   for (const other of ctx.registry.all().filter((one) => Object.keys(pinned(one, target)).length > 0)) {
     await ctx.locks.run(other.id, async () => {
@@ -113,9 +119,9 @@ async function pinDependents(ctx: EngineContext, target: Container): Promise<voi
   }
 }
 
-export async function rename(ctx: EngineContext, container: Container, wanted: string): Promise<void> {
-  if (wanted === "") throw invalid("Neither old nor new names may be empty");
-  const name = checkName(wanted);
+export async function rename(ctx: EngineContext, container: Container, requested: string): Promise<void> {
+  if (requested === "") throw invalid("Neither old nor new names may be empty");
+  const name = checkName(requested);
   if (!ctx.registry.nameTaken(name)) await pinDependents(ctx, container);
   await ctx.locks.run(container.id, async () => {
     const { record } = container;

@@ -1,4 +1,6 @@
-/** `docker wait`: answers when a run ends, also one that the restart policy follows up, or when the container is gone. */
+/**
+ * `docker wait`: resolves when a run exits, even if the restart policy restarts it, or when the container is removed.
+ */
 import type { WaitCondition } from "../../types.ts";
 import type { Container, ContainerExit } from "../container.ts";
 import { isMoving } from "./states.ts";

@@ -19,7 +19,7 @@ function refuseShared(container: Container): void {
   }
 }
 
-/** Connected again before it runs: what is asked for now goes before what was. */
+/** Merges the settings when a stopped container is connected again. New values take precedence. */
 function combined(before: EndpointSettings, now: EndpointSettings): EndpointSettings {
   return {
     IPAMConfig: now.IPAMConfig?.IPv4Address || now.IPAMConfig?.IPv6Address ? now.IPAMConfig : before.IPAMConfig,
@@ -68,19 +68,22 @@ export async function connect(
       throw forbidden(`endpoint with name ${record.name} already exists in network ${key}`);
     }
     checkSettings(key, settings, network);
-    const wanted = use(known ? combined(known.settings, settings) : settings, network?.id ?? "");
+    const requested = use(known ? combined(known.settings, settings) : settings, network?.id ?? "");
     refuseOverlap(ctx, network, Object.keys(record.networks));
     if (container.up) {
-      await connectUse(ctx, container, key, wanted);
+      await connectUse(ctx, container, key, requested);
       if (!record.task) await ctx.network.setActivity(record.id, "active");
     }
-    record.networks[key] = wanted;
+    record.networks[key] = requested;
     if (container.up) updateLinked(ctx, container);
     await ctx.registry.save(container);
   });
 }
 
-/** This host is in no swarm any more. Containers that do not run keep its networks for now: it may join again before they start. */
+/**
+ * Called when this host has left its swarm. Stopped containers keep its networks, because the host may rejoin before
+ * they start.
+ */
 export async function leaveSwarm(ctx: EngineContext): Promise<void> {
   for (const container of ctx.registry.all()) {
     await ctx.locks.run(container.id, () => {
@@ -92,7 +95,7 @@ export async function leaveSwarm(ctx: EngineContext): Promise<void> {
 export async function disconnect(ctx: EngineContext, container: Container, networkRef: string): Promise<void> {
   await ctx.locks.run(container.id, async () => {
     const { record } = container;
-    // One that is gone can be left where nothing runs that would still be on it.
+    // A stopped container can be disconnected from a network that no longer exists.
     const gone = record.networks[networkRef] && !container.up ? { id: "", name: networkRef, driver: "" } : undefined;
     const network = ctx.networks.find(networkRef) ?? gone ?? ctx.networks.get(networkRef);
     if (network.driver === "host" || record.hostConfig.NetworkMode === "host") {
@@ -103,7 +106,8 @@ export async function disconnect(ctx: EngineContext, container: Container, netwo
     );
     if (!entry) throw forbidden(`container ${record.id} is not connected to network ${network.name}`);
     const [key, known] = entry;
-    // The record first: an endpoint that it does not know is taken away at the next start (`engine/containers/lifecycle/crash-recovery.ts`).
+    // Save the record first: after a crash, `lifecycle/crash-recovery.ts` removes an endpoint that the record does not
+    // list.
     const before = record.networks;
     record.networks = Object.fromEntries(Object.entries(before).filter(([name]) => name !== key));
     await ctx.registry.save(container);

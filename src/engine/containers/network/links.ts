@@ -1,6 +1,7 @@
 /**
- * `--link`: other containers by an alias of one's own, in /etc/hosts; on the default bridge as variables too, elsewhere in DNS. The
- * hosts file follows a target that starts again with another address; the variables are those of the start, as Docker's.
+ * `--link`: makes another container reachable under an alias. The alias is added to /etc/hosts, and also to the
+ * environment on the default bridge or to DNS on other networks. The hosts file follows a target that restarts with a
+ * new address. The environment keeps its values from the start, as in Docker.
  */
 import { conflict, invalid, messageOf, notFound, SkeinError } from "../../../base/errors.ts";
 import { shortId } from "../../../base/id.ts";
@@ -24,7 +25,7 @@ export function parseLink(text: string): Link {
   return { ref: ref.replace(/^\//, ""), alias: name };
 }
 
-/** Refuses links of a new container that lead nowhere. */
+/** Rejects a new container's links if a target does not exist or uses the host network. */
 export function checkLinks(ctx: EngineContext, links: readonly string[]): void {
   for (const text of links) {
     const { ref } = parseLink(text);
@@ -32,7 +33,7 @@ export function checkLinks(ctx: EngineContext, links: readonly string[]): void {
     try {
       target = networkOwner(ctx, ctx.registry.get(ref));
     } catch (error) {
-      // As Docker 400 and not 404, which the command line takes for a missing image.
+      // 400 as in Docker, rather than 404, which the CLI would mistake for a missing image.
       throw new SkeinError("invalid", `could not get container for ${ref}: ${messageOf(error)}`, { cause: error });
     }
     if (target.record.hostConfig.NetworkMode === "host") {
@@ -43,19 +44,19 @@ export function checkLinks(ctx: EngineContext, links: readonly string[]): void {
   }
 }
 
-/** On the default bridge links are Docker's old ones; elsewhere the network's endpoint has them as well. */
+/** Links on the default bridge are Docker's legacy links. On other networks they are endpoint settings. */
 const isLegacy = (container: Container): boolean => container.record.hostConfig.NetworkMode === "bridge";
 
-/** A link to a container in another's network namespace leads to that other. */
+/** A link to a container that shares another's network namespace resolves to the namespace's owner. */
 function targetOf(ctx: EngineContext, ref: string): Container | undefined {
   const named = ctx.registry.find(ref);
   return named && ownerIfAny(ctx, named);
 }
 
-/** Words such as "db" and "db1": names that people give, with which some id of a host begins all too often. */
+/** Matches short names such as "db" and "db1", which are often also a prefix of some container id. */
 const shortName = /^[a-f][0-9a-f]{0,2}$/;
 
-/** Beside the default bridge a link is to a name, which need not be there yet, or be that of a container. */
+/** Outside the default bridge, a link refers to a name, which need not exist yet or belong to a container. */
 const refOn = (network: string, ref: string): string => (network !== "bridge" && shortName.test(ref) ? `/${ref}` : ref);
 
 interface Resolved extends Link {
@@ -63,7 +64,7 @@ interface Resolved extends Link {
   readonly ipv4: string;
 }
 
-/** Links that hold now: the target runs on the network that the link was asked for. */
+/** The active links: those whose target is running on the link's network. */
 function resolved(ctx: EngineContext, container: Container): { legacy: Resolved[]; all: Resolved[] } {
   const { hostConfig, networks } = container.record;
   const on = (network: string, texts: readonly string[]): Resolved[] =>
@@ -77,7 +78,7 @@ function resolved(ctx: EngineContext, container: Container): { legacy: Resolved[
   return { legacy, all: [...legacy, ...Object.entries(networks).flatMap(([key, use]) => on(key, use.settings.Links))] };
 }
 
-/** For the name server. What is no container of this host may be one that comes later, one of another host, or a service. */
+/** Links for the DNS resolver. An unknown target may be a future container, one on another host, or a service. */
 export const nameLinks = (ctx: EngineContext, network: string, links: readonly string[]): NameLink[] =>
   links.map(parseLink).map(({ ref, alias }) => ({ alias, name: targetOf(ctx, refOn(network, ref))?.name ?? ref }));
 
@@ -91,7 +92,7 @@ export function linkHosts(ctx: EngineContext, container: Container): string {
     .join("");
 }
 
-/** The variables of a start on the default bridge. Throws where a target does not run. */
+/** The environment variables of legacy links. Throws if a target is not running. */
 export function linkEnv(ctx: EngineContext, container: Container): string[] {
   if (!isLegacy(container)) return [];
   const { legacy } = resolved(ctx, container);
@@ -133,7 +134,7 @@ const linkedRefs = (container: Container): string[] => [
   ),
 ];
 
-/** A container's links on the default bridge with the id of `target` for its name; undefined where none has that. */
+/** The container's legacy links with `target`'s name replaced by its id; undefined if none uses that name. */
 export function pinnedLinks(container: Container, target: Container): string[] | undefined {
   const links = isLegacy(container) ? container.record.hostConfig.Links.map(parseLink) : [];
   if (!links.some(({ ref }) => ref === target.name)) return undefined;

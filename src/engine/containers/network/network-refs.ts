@@ -1,12 +1,14 @@
 /**
- * Which network a user means. A worker knows only those of the swarm's networks that it has, so that `db` may be the name of one
- * that it has not, and the beginning of a local one's id as well. The name goes first, as on a manager.
+ * Resolves network references. A worker knows only the swarm networks that it uses, so `db` may be both the name of a
+ * swarm network unknown here and the id prefix of a local network. The name takes precedence, as on a manager.
  */
 import { SkeinError } from "../../../base/errors.ts";
 import type { NetworkSpec } from "../../../network/types.ts";
 import type { EngineContext } from "../../context.ts";
 
-/** Undefined for a network that is not here: the managers are asked for it at the container's start. */
+/**
+ * Returns undefined for a network that is not on this host. The managers are queried for it when the container starts.
+ */
 export type FindNetwork = (ref: string) => NetworkSpec | undefined;
 
 export async function findNetworks(
@@ -22,17 +24,20 @@ export async function findNetworks(
   return (ref) => (theirs.has(ref) ? undefined : ctx.networks.find(ref));
 }
 
-/** A worker may ask for nothing but an address on it. Managers that cannot be asked have none. */
+/**
+ * Probes for a swarm network by requesting an address, the only query that a worker may make. False if no manager is
+ * reachable.
+ */
 async function managersHave(ctx: EngineContext, containerId: string, name: string): Promise<boolean> {
   const node = ctx.swarm()?.node;
   if (!node) return false;
   try {
     const { attachmentId } = await node.attachNetwork({ target: name, addresses: [], containerId });
-    // Where that fails the agent gives it back, as any address that no container has.
+    // If this fails, the agent releases the address, as it does any address that no container uses.
     await node.detachNetwork(attachmentId).catch(() => {});
     return true;
   } catch (error) {
-    // The container's start is refused in the same words.
+    // The network exists, and the container's start will fail with the same error.
     return error instanceof SkeinError && error.code === "forbidden";
   }
 }

@@ -1,6 +1,6 @@
 /**
- * A container's part in networks: its sandbox is made when it starts and removed when it stops; what it is to be connected
- * to is kept in its record. On attachable swarm networks the managers are asked for an address first.
+ * Connects containers to networks. The sandbox is created at start and removed at stop; the desired networks are in the
+ * record. On attachable swarm networks, an address is first requested from the managers.
  */
 import { sleepWhile } from "../../../base/time/clock.ts";
 import { forbidden, messageOf, notFound, SkeinError, unavailable } from "../../../base/errors.ts";
@@ -22,8 +22,8 @@ import { refuseOverlap } from "./subnet-overlap.ts";
 import { portBindings } from "./ports.ts";
 import type { NetworkUse, StoredAttachment } from "../record.ts";
 
-/** As long as managers may take for an address. */
-const MANAGERS_MS = 20_000;
+/** How long to wait for a pending node to reach its managers. */
+const MANAGERS_TIMEOUT_MS = 20_000;
 
 interface Place {
   readonly netnsPath: string | undefined;
@@ -32,7 +32,7 @@ interface Place {
   readonly own: boolean;
 }
 
-/** Makes the sandbox and connects it to everything the record names. Leaves nothing behind when it fails. */
+/** Creates the sandbox and connects it to all networks in the record. Rolls back on failure. */
 export async function joinNetworks(ctx: EngineContext, container: Container): Promise<Place> {
   const other = shares(container);
   if (other !== undefined) return joinOther(ctx, other);
@@ -65,12 +65,12 @@ export async function joinNetworks(ctx: EngineContext, container: Container): Pr
   }
 }
 
-/** Where `--network container:X` leads: whose namespace that is, and its path unless it is the host's. */
+/** Resolves `--network container:X` to the namespace's owner and its path, which is undefined for the host network. */
 export function networkToJoin(ctx: EngineContext, ref: string): { owner: Container; path: string | undefined } {
   const named = ctx.registry.get(ref);
   const other = networkOwner(ctx, named);
   for (const one of [named, other]) if (!one.up) throw notRunning("network", one);
-  // One that has ended counts as running until it has left its networks. No path would mean the host's.
+  // An exited container counts as running until it has left its networks. A missing path would mean the host network.
   const sandbox = ctx.network.sandbox(other.id);
   if (!sandbox) throw notRunning("network", other);
   return { owner: other, path: sandbox.path };
@@ -81,13 +81,16 @@ function joinOther(ctx: EngineContext, ref: string): Place {
   return { netnsPath: path, etc: etcFiles(ctx, owner), own: false };
 }
 
-/** Removes the sandbox and gives back what the managers lent. Never rejects: what is left is swept at the next start. */
+/**
+ * Removes the sandbox and releases addresses allocated by the managers. Never rejects: the next daemon start cleans up
+ * leftovers.
+ */
 export async function leaveNetworks(ctx: EngineContext, container: Container): Promise<void> {
   if (shares(container) !== undefined) return;
   try {
     await ctx.network.removeSandbox(container.id);
   } catch (error) {
-    ctx.log.error("an ended container's network namespace could not be removed: the next start removes it", {
+    ctx.log.error("failed to remove a stopped container's network namespace; will retry at the next daemon start", {
       container: container.id,
       error: messageOf(error),
     });
@@ -97,7 +100,7 @@ export async function leaveNetworks(ctx: EngineContext, container: Container): P
   }
 }
 
-/** In the background: nobody waits for the managers to hear that an address is free. */
+/** Releases the address in the background: nothing needs to wait for the managers. */
 function detachFromManagers(ctx: EngineContext, container: Container, use: NetworkUse): void {
   const id = use.attachmentId;
   use.attachmentId = "";
@@ -106,21 +109,21 @@ function detachFromManagers(ctx: EngineContext, container: Container, use: Netwo
     .swarm()
     ?.node.detachNetwork(id)
     .catch((error) =>
-      ctx.log.warn("the managers did not take back a container's address on a swarm network", {
+      ctx.log.warn("failed to release a container's address on a swarm network", {
         container: container.id,
         error: messageOf(error),
       }),
     );
 }
 
-/** DNS names beside the container's own. The default bridge has none. */
+/** The container's DNS names in addition to its own name. The default bridge has none. */
 export function dnsNames(container: Container, network: NetworkSpec, use: NetworkUse): string[] {
   if (["bridge", "host", "none"].includes(network.name) && network.scope === "local") return [];
   const { config, id } = container.record;
   return [...new Set([...use.settings.Aliases, shortId(id), config.Hostname])].filter((name) => name !== "");
 }
 
-async function ensureHere(ctx: EngineContext, network: NetworkSpec, lbAddress: string | undefined): Promise<void> {
+async function ensureNetwork(ctx: EngineContext, network: NetworkSpec, lbAddress: string | undefined): Promise<void> {
   if (ctx.network.get(network.id)) return;
   await ctx.network.create(network, lbAddress ? { lbAddress } : {});
 }
@@ -129,7 +132,7 @@ async function connectTask(ctx: EngineContext, container: Container, stored: Sto
   const network = ctx.networks.find(stored.networkId);
   if (!network) throw notFound(`network ${stored.networkName} not found`);
   refuseOverlap(ctx, network, connected(ctx, container));
-  await ensureHere(ctx, network, stored.lbAddress);
+  await ensureNetwork(ctx, network, stored.lbAddress);
   const { service, ...request } = stored.request;
   const endpoint = await ctx.network.connect(container.id, {
     ...withoutEmpty(request),
@@ -152,7 +155,7 @@ function withoutEmpty(request: Omit<StoredAttachment["request"], "service">): Om
 const connected = (ctx: EngineContext, container: Container): string[] =>
   ctx.network.sandboxEndpoints(container.id).map(({ networkId }) => networkId);
 
-/** Connects a sandbox that exists to one network. */
+/** Connects an existing sandbox to one network. */
 export async function connectUse(
   ctx: EngineContext,
   container: Container,
@@ -166,9 +169,9 @@ export async function connectUse(
   refuseOverlap(ctx, network, connected(ctx, container));
   const { settings } = use;
   const mac = settings.MacAddress || mainMac(container, network);
-  const lent = lentAddresses.get(use);
-  const ipv4 = lent?.ipv4 ?? settings.IPAMConfig?.IPv4Address;
-  const ipv6 = lent?.ipv6 ?? settings.IPAMConfig?.IPv6Address;
+  const allocated = allocatedAddresses.get(use);
+  const ipv4 = allocated?.ipv4 ?? settings.IPAMConfig?.IPv4Address;
+  const ipv6 = allocated?.ipv6 ?? settings.IPAMConfig?.IPv6Address;
   const endpoint = await ctx.network.connect(container.id, {
     networkId: network.id,
     name: container.name,
@@ -176,7 +179,7 @@ export async function connectUse(
     links: nameLinks(ctx, key, use.settings.Links),
     ...(ipv4 && { ipv4 }),
     ...(ipv6 && { ipv6 }),
-    spared: namedOn(ctx, network),
+    spared: staticAddressesOn(ctx, network),
     ...(mac && { mac }),
     driverOptions: settings.DriverOpts,
     ...(settings.GwPriority !== 0 && { gatewayPriority: settings.GwPriority }),
@@ -184,50 +187,56 @@ export async function connectUse(
   use.networkId = endpoint.networkId;
 }
 
-/** Addresses that containers name for themselves, running or not: after a reboot, or in Compose, any of them may start first. */
-function namedOn(ctx: EngineContext, { name }: NetworkSpec): string[] {
+/**
+ * The static addresses of all containers, running or not. They are reserved because start order is arbitrary after a
+ * reboot or in Compose.
+ */
+function staticAddressesOn(ctx: EngineContext, { name }: NetworkSpec): string[] {
   return ctx.registry.all().flatMap(({ record }) => {
     const named = record.networks[name]?.settings?.IPAMConfig;
     return named ? [named.IPv4Address, named.IPv6Address].filter(Boolean) : [];
   });
 }
 
-/** The MAC address that older clients give to a container as a whole is that on the network of its mode. */
+/** Older clients set one MAC address per container. It applies to the network that the network mode names. */
 export function mainMac({ record }: Container, network: NetworkSpec): string {
   const mode = record.hostConfig.NetworkMode === "default" ? "bridge" : record.hostConfig.NetworkMode;
   const [first] = Object.keys(record.networks);
-  // By a short id; or no mode was named, and other networks than the default one.
+  // The mode is a short id, or no mode was given and the container has only non-default networks.
   const isMeant = network.id.startsWith(mode) || (mode === "bridge" && first === network.name);
   return mode === network.name || (isMeant && !(mode in record.networks)) ? record.config.MacAddress : "";
 }
 
-/** Addresses that the managers chose, between their answer and the connection. */
-const lentAddresses = new WeakMap<NetworkUse, { ipv4?: string; ipv6?: string }>();
+/** Addresses allocated by the managers, stored between their response and the connect. */
+const allocatedAddresses = new WeakMap<NetworkUse, { ipv4?: string; ipv6?: string }>();
 
-/** `held` keeps the network on this host: the managers' word that it is needed no more may still be on its way. */
+/**
+ * `held` pins the network on this host, because an earlier instruction from the managers to remove it may still be in
+ * flight.
+ */
 async function attachThroughManagers(
   ctx: EngineContext,
   container: Container,
   { key, known, use, held }: { key: string; known: NetworkSpec | undefined; use: NetworkUse; held: DisposableStack },
 ): Promise<NetworkSpec> {
   const swarm = await activeSwarm(ctx, key);
-  const wanted = [use.settings.IPAMConfig?.IPv4Address, use.settings.IPAMConfig?.IPv6Address].filter(
+  const requested = [use.settings.IPAMConfig?.IPv4Address, use.settings.IPAMConfig?.IPv6Address].filter(
     (address): address is string => address !== undefined && address !== "",
   );
   try {
     const { attachmentId, task } = await swarm.node.attachNetwork({
-      // By the name that the user gave, which is then the one in the managers' words; a short id they do not know.
+      // Use the user's name, so that it appears in the managers' errors. They do not accept a short id.
       target: known?.id.startsWith(key) ? known.id : key,
-      addresses: wanted,
+      addresses: requested,
       containerId: container.id,
     });
     use.attachmentId = attachmentId;
     for (const { network } of task.networks) if (network) held.use(await ctx.network.hold(network.id));
     const [attachment] = await swarm.networks.attachments(task);
     if (!attachment) throw unavailable("the managers assigned no address");
-    await ensureHere(ctx, attachment.network, attachment.lbAddress);
+    await ensureNetwork(ctx, attachment.network, attachment.lbAddress);
     const { ipv4, ipv6 } = attachment.request;
-    lentAddresses.set(use, { ...(ipv4 !== undefined && { ipv4 }), ...(ipv6 !== undefined && { ipv6 }) });
+    allocatedAddresses.set(use, { ...(ipv4 !== undefined && { ipv4 }), ...(ipv6 !== undefined && { ipv6 }) });
     return attachment.network;
   } catch (error) {
     detachFromManagers(ctx, container, use);
@@ -236,31 +245,31 @@ async function attachThroughManagers(
 }
 
 /**
- * The swarm that may have the network `key`. A node that is joining, or a manager that has just started, is not active yet: the
- * networks of its swarm are there all the same.
+ * Returns the swarm that may have the network `key`. Waits for a node that is joining or a manager that has just
+ * started: it is not active yet, but its swarm's networks exist.
  */
 export async function activeSwarm(ctx: EngineContext, key: string): Promise<ConnectedSwarm> {
   const swarm = ctx.swarm();
   if (!swarm) throw notFound(`network ${key} not found`);
   const { node } = swarm;
-  const isComing = ({ preparing, state }: LocalNode) => preparing || state === "pending";
+  const isPending = ({ preparing, state }: LocalNode) => preparing || state === "pending";
   const waited = sleepWhile(
     ctx.clock,
-    MANAGERS_MS,
-    () => isComing(node.local()),
+    MANAGERS_TIMEOUT_MS,
+    () => isPending(node.local()),
     (changed) => node.onChange(changed),
     ctx.ending.signal,
   );
   await waited.catch(() => {});
   const local = node.local();
   if (local.state === "active") return swarm;
-  if (local.state === "inactive" && !isComing(local)) throw notFound(`network ${key} not found`);
-  const why = isComing(local) ? "this node has not found its managers yet" : local.error;
+  if (local.state === "inactive" && !isPending(local)) throw notFound(`network ${key} not found`);
+  const why = isPending(local) ? "this node has not found its managers yet" : local.error;
   throw unavailable(`Could not attach to network ${key}: ${why}`);
 }
 
 function attachError(key: string, error: unknown): SkeinError {
-  // On a node of a swarm the agent has said it already.
+  // The agent's error already has the prefix.
   if (error instanceof SkeinError && /^(Could not attach to|attaching to) network /.test(error.message)) return error;
   const code = grpcCodeOf(error);
   const message = `Could not attach to network ${key}: ${rpcErrorText(error)}`;

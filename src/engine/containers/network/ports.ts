@@ -1,4 +1,7 @@
-/** Ports as clients write them ("80/tcp", "8000-8010"), as the network room wants them, and as Docker shows them. */
+/**
+ * Converts ports between the client's syntax ("80/tcp", "8000-8010"), the network controller's bindings and Docker's
+ * output.
+ */
 import { invalid } from "../../../base/errors.ts";
 import type { PortBinding, PublishedPort } from "../../../network/types.ts";
 import type { ContainerConfig, HostConfig } from "../../request-schemas.ts";
@@ -6,7 +9,7 @@ import type { Container } from "../container.ts";
 
 type Protocol = PortBinding["protocol"];
 
-/** "80/tcp" or "80"; throws Docker's words. */
+/** Parses "80/tcp" or "80". Throws Docker's error message. */
 export function parsePort(text: string): { port: number; protocol: Protocol } {
   const [port = "", protocol = "tcp"] = text.split("/");
   if (!/^\d+$/.test(port) || Number(port) > 65535) throw invalid(`invalid port specification: ${JSON.stringify(text)}`);
@@ -16,7 +19,10 @@ export function parsePort(text: string): { port: number; protocol: Protocol } {
   return { port: Number(port), protocol };
 }
 
-/** "80/tcp" of each, once. Clients and images also write "80", "80/TCP" and ranges; what is no port exposes nothing. */
+/**
+ * The unique exposed ports as "80/tcp". Clients and images also write "80", "80/TCP" and ranges. Invalid entries are
+ * ignored.
+ */
 export function exposedPorts({ ExposedPorts }: Pick<ContainerConfig, "ExposedPorts">): string[] {
   const ranges = Object.keys(ExposedPorts).flatMap((key) => {
     const [, from, to = from, protocol = "tcp"] =
@@ -34,7 +40,9 @@ export function exposedPorts({ ExposedPorts }: Pick<ContainerConfig, "ExposedPor
   return ports;
 }
 
-/** As Docker shows them: not of one that is on no network of its own, where no port is the container's and none is published. */
+/**
+ * Whether Docker shows ports for the container. It shows none unless the container is running on a network of its own.
+ */
 export const hasPorts = ({ up, record }: Container): boolean =>
   up && Object.keys(record.networks).some((name) => name !== "host" && name !== "none");
 
@@ -49,14 +57,14 @@ function parseHostPort(text: string): { from: number; to: number } {
   return { from, to };
 }
 
-/** What is to be published. With `--publish-all` every exposed port that has no binding gets a free one. */
+/** The ports to publish. With `--publish-all`, every exposed port without a binding gets a free host port. */
 export function portBindings(config: Pick<ContainerConfig, "ExposedPorts">, host: HostConfig): PortBinding[] {
   const bindings: PortBinding[] = [];
-  for (const [key, wanted] of Object.entries(host.PortBindings)) {
+  for (const [key, requested] of Object.entries(host.PortBindings)) {
     const { port, protocol } = parsePort(key);
-    for (const { HostIp, HostPort } of wanted.length ? wanted : [{ HostIp: "", HostPort: "" }]) {
+    for (const { HostIp, HostPort } of requested.length ? requested : [{ HostIp: "", HostPort: "" }]) {
       const { from, to } = parseHostPort(HostPort);
-      // 0.0.0.0 is IPv4 only; no address is all of both families.
+      // 0.0.0.0 means IPv4 only. An empty address means all addresses of both families.
       bindings.push({ protocol, containerPort: port, hostIp: HostIp, hostPort: from, hostPortEnd: to });
     }
   }
@@ -104,7 +112,7 @@ export function portList(
   exposed: readonly string[],
   published: readonly PublishedPort[],
 ): { IP?: string; PrivatePort: number; PublicPort?: number; Type: string }[] {
-  // A port at the container's own address is shown as one, whatever the families.
+  // A port without a host port is shown once, not once per family.
   const seen = new Set<string>();
   const spreadOut = spread(published).filter(({ hostPort, containerPort, protocol }) => {
     const key = `${containerPort}/${protocol}`;

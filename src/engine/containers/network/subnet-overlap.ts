@@ -1,16 +1,16 @@
-/** A container that is on two networks with the same addresses reaches one of them, and nobody says which. */
+/** Rejects overlapping subnets. A container on two such networks would reach only one of them, unpredictably. */
 import { overlaps, parseCidr } from "../../../base/net/address.ts";
 import { conflict } from "../../../base/errors.ts";
 import type { IpamPool, NetworkSpec } from "../../../network/types.ts";
 import type { EngineContext } from "../../context.ts";
 
-/** Refuses a network whose subnets meet those of the others that a container is on; `others` by name or id. */
+/** Throws if a subnet of `network` overlaps one of the `others`, which are given by name or id. */
 export function refuseOverlap(ctx: EngineContext, network: NetworkSpec | undefined, others: Iterable<string>): void {
   if (!network) return;
   for (const ref of others) {
     const other = ctx.networks.recorded(ref);
     if (!other || other.id === network.id) continue;
-    const shared = network.ipam.config.find((pool) => other.ipam.config.some((one) => meet(pool, one)));
+    const shared = network.ipam.config.find((pool) => other.ipam.config.some((one) => poolsOverlap(pool, one)));
     if (!shared) continue;
     throw conflict(
       `container cannot be connected to networks ${other.name} and ${network.name} at once: both have addresses of ${shared.subnet}`,
@@ -18,7 +18,7 @@ export function refuseOverlap(ctx: EngineContext, network: NetworkSpec | undefin
   }
 }
 
-function meet(a: IpamPool, b: IpamPool): boolean {
+function poolsOverlap(a: IpamPool, b: IpamPool): boolean {
   const [one, two] = [parseCidr(a.subnet)?.subnet, parseCidr(b.subnet)?.subnet];
   return one !== undefined && two !== undefined && overlaps(one, two);
 }

@@ -1,4 +1,4 @@
-/** A connection to a log receiver, whatever its kind. */
+/** Connections to log receivers over TCP, TLS, UDP and Unix sockets. */
 import dgram from "node:dgram";
 import { lookup } from "node:dns/promises";
 import { once } from "node:events";
@@ -12,29 +12,32 @@ import { keepAlive } from "../../../base/net/keep-alive.ts";
 import { connectUnixDatagrams } from "../../../kernel/sockets/unixgram.ts";
 import type { LogPacket, LogReceiver, TlsOptions } from "./types.ts";
 
-const CONNECT_MS = 10_000;
-/** So long a receiver may take to confirm, ms. */
-const CONFIRM_MS = 30_000;
-/** Datagrams in a row, before others have their turn and the receiver a moment. */
+const CONNECT_TIMEOUT_MS = 10_000;
+/** Default timeout for a receiver's acknowledgement. */
+const ACK_TIMEOUT_MS = 30_000;
+/** Number of datagrams sent before yielding to the event loop, which also lets the receiver catch up. */
 const BURST = 32;
-const FULL_MS = 5;
+const EAGAIN_RETRY_MS = 5;
 
 export interface ReceiverLink extends Disposable {
-  /** Resolves when the packet has left us, or is confirmed; gives how many datagrams were too large for their way. */
+  /**
+   * Resolves when the packet is written or, if required, acknowledged. Returns the number of datagrams dropped as too
+   * large.
+   */
   send(packet: LogPacket): Promise<number>;
   /** Aborted when the connection ends. */
   readonly lost: AbortSignal;
 }
 
 export async function openLink(target: LogReceiver, signal: AbortSignal): Promise<ReceiverLink> {
-  const patience = AbortSignal.any([signal, AbortSignal.timeout(CONNECT_MS)]);
-  if (target.kind === "udp") return udpLink(target, patience);
-  if (target.kind === "tcp") return streamLink(await tcpSocket(target, patience));
+  const timeout = AbortSignal.any([signal, AbortSignal.timeout(CONNECT_TIMEOUT_MS)]);
+  if (target.kind === "udp") return udpLink(target, timeout);
+  if (target.kind === "tcp") return streamLink(await tcpSocket(target, timeout));
   let refusal: unknown;
   for (const type of target.types) {
     try {
       if (type === "datagram") return unixDatagramLink(target.path, signal);
-      return streamLink(await connected(net.connect({ path: target.path }), "connect", patience));
+      return streamLink(await connected(net.connect({ path: target.path }), "connect", timeout));
     } catch (error) {
       refusal = error;
       // The socket is of the other type.
@@ -74,18 +77,18 @@ function tlsSettings({ ca, cert, key, skipVerify }: TlsOptions, host: string): t
 
 function streamLink(socket: net.Socket): ReceiverLink {
   const end = new AbortController();
-  let heard: Buffer = Buffer.alloc(0);
+  let received: Buffer = Buffer.alloc(0);
   let listen: (() => void) | undefined;
   socket.on("error", (error) => end.abort(error));
   socket.on("close", () => end.abort(new Error("the receiver has closed the connection")));
   socket.on("end", () => end.abort(new Error("the receiver has closed the connection")));
   socket.on("data", (data) => {
-    // Who has not been asked has nothing to say.
+    // Ignore data unless an acknowledgement is expected.
     if (!listen) return;
-    heard = Buffer.concat([heard, data]);
+    received = Buffer.concat([received, data]);
     listen();
   });
-  /** As the work, but fails with the connection. */
+  /** Waits for `work`, but rejects if the connection is lost. */
   const whileOpen = async (work: Promise<void>): Promise<void> => {
     const over = deferred<never>();
     const fail = () => over.reject(end.signal.reason);
@@ -99,18 +102,18 @@ function streamLink(socket: net.Socket): ReceiverLink {
   };
   return {
     lost: end.signal,
-    async send({ parts, confirmed, confirmMs = CONFIRM_MS }) {
-      const answer = deferred<void>();
-      heard = Buffer.alloc(0);
-      listen = confirmed && (() => confirmed(heard) && answer.resolve());
+    async send({ parts, confirmed, confirmMs = ACK_TIMEOUT_MS }) {
+      const ack = deferred<void>();
+      received = Buffer.alloc(0);
+      listen = confirmed && (() => confirmed(received) && ack.resolve());
       const written = deferred<void>();
       socket.write(Buffer.concat(parts), (error) => (error ? written.reject(error) : written.resolve()));
       await whileOpen(written.promise);
-      if (confirmed) await withinMs(confirmMs, whileOpen(answer.promise));
+      if (confirmed) await withinMs(confirmMs, whileOpen(ack.promise));
       return 0;
     },
     [Symbol.dispose]() {
-      // What was written is still sent.
+      // `end` still flushes what was written.
       socket.end();
       socket.unref();
       setTimeout(() => socket.destroy(), 1_000).unref();
@@ -118,11 +121,11 @@ function streamLink(socket: net.Socket): ReceiverLink {
   };
 }
 
-/** Rejects when the work takes longer. */
+/** Rejects if `work` takes longer than `ms`. */
 export async function withinMs<T>(ms: number, work: Promise<T>): Promise<T> {
   const timer = new AbortController();
   const late = sleep(ms, undefined, { signal: timer.signal, ref: false }).then(() => {
-    throw new Error(`the receiver does not answer within ${ms} ms`);
+    throw new Error(`the receiver did not respond within ${ms} ms`);
   });
   try {
     return await Promise.race([work, late]);
@@ -149,7 +152,7 @@ async function udpLink({ host, port }: LogReceiver & { kind: "udp" }, signal: Ab
     async send({ parts }) {
       let large = 0;
       for (const [index, part] of parts.entries()) {
-        // A host that is there and has no such receiver says so.
+        // An ICMP port unreachable for an earlier datagram arrives as a socket error.
         end.signal.throwIfAborted();
         const error = await new Promise<Error | null>((resolve) => socket.send(part, resolve));
         if (errnoOf(error) === "EMSGSIZE") large++;
@@ -165,7 +168,7 @@ async function udpLink({ host, port }: LogReceiver & { kind: "udp" }, signal: Ab
 function unixDatagramLink(path: string, signal: AbortSignal): ReceiverLink {
   const socket = connectUnixDatagrams(path);
   return {
-    // It is told of when something is sent.
+    // A lost receiver is only detected by the next send.
     lost: new AbortController().signal,
     async send({ parts }) {
       let large = 0;
@@ -175,7 +178,7 @@ function unixDatagramLink(path: string, signal: AbortSignal): ReceiverLink {
             large++;
             break;
           }
-          await sleep(FULL_MS, undefined, { signal });
+          await sleep(EAGAIN_RETRY_MS, undefined, { signal });
         }
         if (index % BURST === BURST - 1) await breathe();
       }
@@ -184,7 +187,7 @@ function unixDatagramLink(path: string, signal: AbortSignal): ReceiverLink {
     [Symbol.dispose]: () => socket[Symbol.dispose](),
   };
 
-  /** Why it was not taken, where the receiver is still there. */
+  /** Sends a datagram. Returns the error code if it was rejected although the receiver still exists. */
   function refusal(part: Buffer): string | undefined {
     try {
       socket.send(part);

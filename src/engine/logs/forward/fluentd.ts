@@ -1,4 +1,7 @@
-/** Fluentd's forward protocol, version 1: many entries in one message, confirmed by its receiver where that is asked for. */
+/**
+ * The fluentd log driver. Forward protocol version 1: many entries per message, optionally acknowledged by the
+ * receiver.
+ */
 import { randomBytes } from "node:crypto";
 import { decode, ExtData, encode } from "@msgpack/msgpack";
 import { invalid } from "../../../base/errors.ts";
@@ -56,7 +59,7 @@ function reader(config: LogConfig) {
   };
 }
 
-/** Seconds, or Fluentd's own type with nanoseconds. */
+/** The time in seconds, or as Fluentd's EventTime with nanoseconds. */
 function eventTime(time: string, exact: boolean): number | ExtData {
   const seconds = Math.floor((parseRfc3339(time) ?? 0) / 1000);
   if (!exact) return seconds;
@@ -87,7 +90,7 @@ function isAck(reply: Buffer, chunk: string): boolean {
     const value = decode(reply);
     return typeof value === "object" && value !== null && "ack" in value && value.ack === chunk;
   } catch {
-    // Not all of it is here.
+    // The response is still incomplete.
     return false;
   }
 }
@@ -104,7 +107,7 @@ export const fluentd: LogDriver = {
     if (config["fluentd-async"] && config["fluentd-async-connect"]) {
       throw invalid("conflicting options: cannot specify both 'fluentd-async' and 'fluentd-async-connect'");
     }
-    // Containers never wait for the connection: what these ask for is always so.
+    // These options are only validated: containers never wait for the connection anyway.
     read.flag("fluentd-async");
     read.flag("fluentd-async-connect");
     const renewMs = read.ms("fluentd-async-reconnect-interval", 0);

@@ -1,13 +1,13 @@
 /**
- * Sends one container's log to its receiver. It reads the log's files, as `docker logs` does, so nothing waits in memory,
- * and a receiver that is away is tried again for as long as it takes.
+ * Forwards one container's log to its receiver. It reads the log files, as `docker logs` does, so nothing is queued in
+ * memory. An unreachable receiver is retried with exponential backoff, by default indefinitely.
  *
  *   files ──▶ tail ──▶ driver ──▶ link ──▶ receiver
  *                ▲                  │
- *                └── settled ◀──────┘ confirmed, or in its hands for a while
+ *                └── settled ◀──────┘ acknowledged, or no error for a while
  *
- * Each line is sent at least once: after a broken connection, and after the end of the daemon, it goes on behind the last
- * line that is settled.
+ * Delivery is at least once: after a broken connection or a daemon restart, sending resumes after the last settled
+ * line.
  */
 import { deferred, Emitter } from "../../../base/async.ts";
 import { type Clock, sleep } from "../../../base/time/clock.ts";
@@ -21,9 +21,9 @@ import { PartialLines } from "./partial-lines.ts";
 import { type LogPosition, type Spot, Tail } from "./tail.ts";
 import type { LogConfig, LogDriver, LogFacts, Sink } from "./types.ts";
 
-/** After so long without trouble a receiver has read what its kernel took, ms. */
+/** Unacknowledged data counts as received (settled) after this long without an error. */
 const SETTLES_MS = 2_000;
-/** A write that takes longer says that the receiver is behind, ms. */
+/** A write that takes longer than this indicates that the receiver is lagging. */
 const SLOW_MS = 100;
 const LINES = 10_000;
 
@@ -44,7 +44,7 @@ interface Sent {
 }
 
 export class LogForwarder implements Disposable {
-  /** Something was sent, or the receiver came or went. */
+  /** Emits when lines were sent, the receiver became unreachable, or the forwarder stopped. */
   readonly changes = new Emitter<void>();
   readonly #options: ForwarderOptions;
   readonly #sink: Sink;
@@ -53,12 +53,12 @@ export class LogForwarder implements Disposable {
   readonly #empty = deferred<void>();
   #pieces = new PartialLines();
   #link: { readonly link: ReceiverLink; readonly since: number } | undefined;
-  /** Sent, and perhaps not received. */
+  /** Batches that were sent but may not have been received. */
   #sent: Sent[] = [];
   #settled: Spot | undefined;
   #cancelSettling: (() => void) | undefined;
   #failures = 0;
-  #away = false;
+  #isUnreachable = false;
   #missed = 0;
   #leaving = false;
 
@@ -78,18 +78,18 @@ export class LogForwarder implements Disposable {
   }
 
   /**
-   * Whether the log's oldest file may go. With `mode=blocking` the process waits instead until its lines are sent; without a
-   * mode it waits for a receiver that is slow, and not for one that is away.
+   * Whether the oldest log file may be deleted. With `mode=blocking`, the process is blocked until that file has been
+   * sent. Without a mode, it is blocked by a slow receiver but not by an unreachable one.
    */
   mayRotate(size: number, maxFiles: number): boolean {
     const mode = this.#options.config.mode ?? "";
-    if (mode === "non-blocking" || (mode === "" && this.#away)) return true;
+    if (mode === "non-blocking" || (mode === "" && this.#isUnreachable)) return true;
     const { turn, at } = this.#tail.spot;
     const { turns } = this.#options.growth;
     return turn > turns + 1 - maxFiles || (turn === turns && at >= size);
   }
 
-  /** The container is gone, its files are here now. Resolves when all is sent. */
+  /** Continues from `path`, where the files of a removed container were moved. Resolves when everything is sent. */
   leave(path: string): Promise<void> {
     this.#tail.path = path;
     this.#leaving = true;
@@ -97,7 +97,7 @@ export class LogForwarder implements Disposable {
     return this.#empty.promise;
   }
 
-  /** Whether a log whose last file has this size is sent to its end, and nothing of it may have been lost on its way. */
+  /** Whether the whole log, whose current file has this size, has been sent and settled. */
   hasSent(size: number): boolean {
     const { turns } = this.#options.growth;
     if (turns === 0 && size === 0) return true;
@@ -124,7 +124,7 @@ export class LogForwarder implements Disposable {
           this.#settled = this.#tail.spot;
         }
       } catch (error) {
-        // The pause after it ends with the forwarder.
+        // The backoff delay rejects when the forwarder stops.
         if (!signal.aborted) await this.#failed(error).catch(() => {});
       }
     }
@@ -136,12 +136,12 @@ export class LogForwarder implements Disposable {
     const lost = this.#link?.link.lost;
     if (lost?.aborted) {
       this.#unlink();
-      // What it had is lost with it, perhaps.
+      // Unsettled data may have been lost with the connection.
       if (this.#sent.length > 0) throw lost.reason;
     }
     const { told } = growth;
     const entries = await this.#tail.take(Math.min(LINES, this.#sink.lines ?? LINES));
-    this.#tellMissed();
+    this.#reportMissed();
     if (entries.length === 0) {
       if (this.#leaving && this.#sent.length === 0) this.#empty.resolve();
       if (growth.told === told) await growth.next(this.#stop.signal);
@@ -159,7 +159,7 @@ export class LogForwarder implements Disposable {
     const { spot } = this.#tail;
     if (packet.confirmed) this.#settledAt(spot);
     else {
-      // What went before may wait at the receiver, too.
+      // Earlier batches may still be queued at the receiver, so restart their settle time.
       if (now - began > SLOW_MS) this.#sent = this.#sent.map((each) => ({ ...each, at: now }));
       this.#sent.push({ spot, at: now });
     }
@@ -177,7 +177,7 @@ export class LogForwarder implements Disposable {
         link[Symbol.dispose]();
         this.#stop.signal.throwIfAborted();
       }
-      // Who waits for lines looks after it, too.
+      // Wake the send loop, which also handles a lost connection.
       link.lost.addEventListener("abort", () => growth.tell());
       this.#link = { link, since: clock.steady() };
     }
@@ -189,7 +189,7 @@ export class LogForwarder implements Disposable {
     this.#link = undefined;
   }
 
-  /** Goes back to what is settled, and waits before the next attempt. */
+  /** Rewinds to the last settled position and backs off before the next attempt. */
   async #failed(error: unknown): Promise<void> {
     const { clock, log } = this.#options;
     const { retry } = this.#sink;
@@ -197,11 +197,12 @@ export class LogForwarder implements Disposable {
     this.#sent = [];
     this.#pieces = new PartialLines();
     if (this.#settled) this.#tail.seek(this.#settled);
-    if (!this.#away) log.warn("a log receiver is away: lines wait in the log's files", { error: messageOf(error) });
-    this.#away = true;
+    if (!this.#isUnreachable)
+      log.warn("a log receiver is unreachable; buffering lines in the log files", { error: messageOf(error) });
+    this.#isUnreachable = true;
     this.changes.emit();
     if (++this.#failures > retry.most) {
-      log.warn("log lines were dropped: their receiver was tried as often as its options allow", {
+      log.warn("log lines were dropped: the retry limit for their receiver was reached", {
         tries: this.#failures,
       });
       this.#tail.skip();
@@ -223,19 +224,19 @@ export class LogForwarder implements Disposable {
     if (last) this.#settledAt(last.spot);
     if (this.#settled) this.#store(this.#settled);
     if (this.#sent.length > 0) this.#cancelSettling = clock.after(SETTLES_MS / 2, () => this.#settle());
-    // Somebody may wait for the last of it.
+    // Wake the send loop, so that `leave` can resolve.
     else if (this.#leaving) this.#options.growth.tell();
   }
 
   #settledAt(spot: Spot): void {
     this.#settled = spot;
     this.#failures = 0;
-    if (!this.#away) return;
-    this.#away = false;
-    this.#options.log.info("a log receiver is back");
+    if (!this.#isUnreachable) return;
+    this.#isUnreachable = false;
+    this.#options.log.info("a log receiver is reachable again");
   }
 
-  #tellMissed(): void {
+  #reportMissed(): void {
     if (this.#tail.missed === this.#missed) return;
     this.#options.log.warn("log lines were dropped: their files were rotated away before they were sent", {
       files: this.#tail.missed - this.#missed,
@@ -250,7 +251,7 @@ export class LogForwarder implements Disposable {
       const { file, at } = value;
       return typeof file === "string" && typeof at === "number" ? { file, at } : undefined;
     } catch {
-      // Sent once more is better than not at all.
+      // Start over: duplicates are better than lost lines.
       return undefined;
     }
   }
@@ -260,10 +261,10 @@ export class LogForwarder implements Disposable {
     try {
       writeFileAtomicNoSync(markPath(this.#tail.path), JSON.stringify({ file, at }));
     } catch (error) {
-      this.#options.log.debug("a log's mark could not be written: lines may be sent again", { error });
+      this.#options.log.debug("failed to save a log's send position; lines may be sent twice", { error });
     }
   }
 }
 
-/** Where it is kept how far a log is sent. */
+/** The checkpoint file that stores how much of a log has been sent. */
 export const markPath = (path: string): string => `${path}.sent`;

@@ -1,6 +1,6 @@
 /**
- * All logs of the host that are sent on. What a removed container has not sent yet is moved aside and sent from there, for a
- * while; also by the next daemon.
+ * Manages the host's log forwarders. The unsent logs of a removed container are moved aside and sent from there for a
+ * limited time, also after a daemon restart.
  */
 import { mkdirSync, readdirSync, renameSync, statSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
@@ -18,12 +18,12 @@ import { FollowNotifier } from "../follow-notifier.ts";
 import { LogForwarder } from "./forwarder.ts";
 import type { LogFacts } from "./types.ts";
 
-/** So long the receiver of a removed container's last lines may be away, ms. */
-const PATIENCE_MS = 10 * 60_000;
+/** How long to keep trying to send the last lines of a removed container. */
+const DRAIN_TIMEOUT_MS = 10 * 60_000;
 const FILE = "forward.json";
 const LOG = "log";
 
-/** What is kept of a removed container to send its last lines. */
+/** The metadata stored for a removed container in order to send its last lines. */
 const remains = struct({
   driver: str,
   config: dict(str),
@@ -49,7 +49,7 @@ export class Forwarding implements Disposable {
     this.#leftovers = leftovers;
   }
 
-  /** Undefined for drivers that only keep lines. */
+  /** Returns undefined for a driver that does not forward. */
   start(
     log: { readonly path: string; readonly growth: FollowNotifier },
     { Type, Config }: HostConfig["LogConfig"],
@@ -72,7 +72,7 @@ export class Forwarding implements Disposable {
     return forwarder;
   }
 
-  /** The container is being removed: call it before its files go. */
+  /** Call this when a container is removed, before its files are deleted. */
   release(driver: string, path: string, forwarder: LogForwarder): void {
     if (forwarder.hasSent(statSync(path, { throwIfNoEntry: false })?.size ?? 0)) {
       this.#end(forwarder);
@@ -88,7 +88,7 @@ export class Forwarding implements Disposable {
         if (file.startsWith(name)) renameSync(join(dirname(path), file), join(place, LOG + file.slice(name.length)));
       }
     } catch (error) {
-      this.#log.warn("a removed container's last log lines are not sent", {
+      this.#log.warn("failed to preserve a removed container's last log lines; they will not be sent", {
         container: facts.id,
         error: messageOf(error),
       });
@@ -99,14 +99,14 @@ export class Forwarding implements Disposable {
     void this.#drain(forwarder, place);
   }
 
-  /** Goes on with what an earlier daemon had not sent of removed containers. */
+  /** Resumes sending the logs of removed containers that the previous daemon did not finish. */
   load(): void {
     mkdirSync(this.#dir, { recursive: true, mode: 0o700 });
     for (const name of readdirSync(this.#dir)) {
       const place = join(this.#dir, name);
       try {
         const text = readFileIfAny(join(place, FILE));
-        // It was killed before anything was moved there.
+        // The daemon crashed before it moved any file here.
         if (text === undefined) {
           this.#leftovers.remove(place);
           continue;
@@ -125,16 +125,16 @@ export class Forwarding implements Disposable {
   async #drain(forwarder: LogForwarder, place: string): Promise<void> {
     const over = new AbortController();
     const sent = forwarder.leave(join(place, LOG)).then(() => true);
-    const late = sleep(this.#clock, PATIENCE_MS, AbortSignal.any([over.signal, this.#stop.signal])).then(
+    const late = sleep(this.#clock, DRAIN_TIMEOUT_MS, AbortSignal.any([over.signal, this.#stop.signal])).then(
       () => false,
       () => undefined,
     );
     const done = await Promise.race([sent, late]);
     over.abort();
-    // The next daemon goes on with it.
+    // The daemon is shutting down; the next one continues.
     if (done === undefined) return;
     if (!done) {
-      this.#log.warn("a removed container's last log lines were dropped: their receiver stays away", {
+      this.#log.warn("a removed container's last log lines were dropped: their receiver is still unreachable", {
         container: forwarder.facts.id,
       });
     }

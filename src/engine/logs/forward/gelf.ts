@@ -1,4 +1,7 @@
-/** Graylog's Extended Log Format 1.1: compressed datagrams in chunks, or JSON between zero bytes over TCP. */
+/**
+ * The gelf log driver. Graylog Extended Log Format 1.1: compressed, chunked UDP datagrams, or NUL-delimited JSON over
+ * TCP.
+ */
 import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { deflateSync, gzipSync } from "node:zlib";
@@ -9,9 +12,9 @@ import { type LogConfig, type LogDriver, type LogFacts, type LogLine, defaultRet
 
 const ERROR = 3;
 const INFO = 6;
-/** Bytes of a message per datagram: with its headers it fits Ethernet. */
+/** Payload bytes per datagram. With the headers this fits the Ethernet MTU. */
 const CHUNK = 1408;
-const MOST_CHUNKS = 128;
+const MAX_CHUNKS = 128;
 const BEST_SPEED = 1;
 
 type Compress = (data: Buffer) => Buffer;
@@ -71,11 +74,14 @@ function document({ stream, text, time }: LogLine, facts: LogFacts): Buffer {
   );
 }
 
-/** A message that needs more chunks than the protocol has is none: receivers drop it whole. */
+/**
+ * Splits a message into chunks. One that exceeds the protocol's chunk limit is dropped, as receivers would drop it
+ * anyway.
+ */
 function chunks(message: Buffer): Buffer[] {
   if (message.length <= CHUNK) return [message];
   const count = Math.ceil(message.length / CHUNK);
-  if (count > MOST_CHUNKS) return [];
+  if (count > MAX_CHUNKS) return [];
   const id = randomBytes(8);
   return Array.from({ length: count }, (_, index) =>
     Buffer.concat([
@@ -114,7 +120,7 @@ export const gelf: LogDriver = {
       target: () => ({ kind: scheme, ...place }),
       retry: retryOf(config),
       encode: (lines, facts) => ({
-        // The protocol has no empty messages.
+        // GELF does not allow empty messages.
         parts: lines
           .filter((line) => line.text !== "")
           .flatMap((line) => {

@@ -1,4 +1,4 @@
-/** systemd's journal, by its native protocol: a datagram of fields for each line. */
+/** The journald log driver. Uses the native journal protocol: one datagram of fields per line. */
 import { existsSync } from "node:fs";
 import { invalid } from "../../../base/errors.ts";
 import { shortId } from "../../../base/id.ts";
@@ -8,14 +8,14 @@ const SOCKET = "/run/systemd/journal/socket";
 const ERROR = "3";
 const INFO = "6";
 
-/** Capitals, digits and underscores, none of which begins it. */
+/** Converts a key to a journal field name: capitals, digits and underscores, with no leading underscore. */
 export const fieldName = (key: string): string =>
   key
     .toUpperCase()
     .replace(/[^A-Z0-9]/g, "_")
     .replace(/^_+/, "");
 
-/** A value of several lines comes with its length. */
+/** Encodes a field. A multi-line value needs the length-prefixed form. */
 function field(name: string, value: string): Buffer {
   if (!value.includes("\n")) return Buffer.from(`${name}=${value}\n`);
   const bytes = Buffer.from(value);

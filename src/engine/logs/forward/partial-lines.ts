@@ -1,4 +1,4 @@
-/** Entries of a log as receivers are to have them: lines without newline, and which of them are pieces of one. */
+/** Converts log entries for receivers: strips the newline and numbers the parts of a long line. */
 import { createHash } from "node:crypto";
 import type { LogEntry } from "../../types.ts";
 import type { LogLine, MessagePart } from "./types.ts";
@@ -6,7 +6,7 @@ import type { LogLine, MessagePart } from "./types.ts";
 type Stream = LogEntry["stream"];
 
 export class PartialLines {
-  /** The line that goes on, of each stream. */
+  /** The unfinished line of each stream. */
   readonly #open = new Map<Stream, MessagePart>();
 
   line({ stream, line, time }: LogEntry): LogLine {
@@ -15,7 +15,7 @@ export class PartialLines {
     const before = this.#open.get(stream);
     let piece: MessagePart | undefined;
     if (before) piece = { id: before.id, ordinal: before.ordinal + 1, last };
-    // The same when it is sent again.
+    // The id is deterministic, so that a resent part has the same one.
     else if (!last) piece = { id: createHash("sha256").update(`${stream} ${time}`).digest("hex"), ordinal: 1, last };
     if (piece && !last) this.#open.set(stream, piece);
     else this.#open.delete(stream);

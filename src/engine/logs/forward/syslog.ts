@@ -1,4 +1,7 @@
-/** Syslog: RFC 3164 and what came before it, RFC 5424; over TLS with lengths as RFC 5425 has them. */
+/**
+ * The syslog log driver: the traditional format, RFC 3164 and RFC 5424. Over TLS, RFC 5424 uses the octet counting of
+ * RFC 5425.
+ */
 import { existsSync } from "node:fs";
 import { hostname } from "node:os";
 import { invalid } from "../../../base/errors.ts";
@@ -22,7 +25,7 @@ const facilities = [
 const ERROR = 3;
 const INFO = 6;
 const PORT = 514;
-/** Where a system's own syslog may listen. */
+/** The usual socket paths of the local syslog daemon. */
 const localFacilities = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 
 function facilityOf(text: string | undefined): number {
@@ -38,7 +41,7 @@ function localSyslog(): LogReceiver {
   return { kind: "unix", path, types: ["datagram", "stream"] };
 }
 
-/** Undefined for the host's own. */
+/** Returns undefined for the local syslog daemon. */
 function addressOf(config: LogConfig): LogReceiver | undefined {
   const text = config["syslog-address"] ?? "";
   if (text === "") return undefined;
@@ -60,7 +63,7 @@ function addressOf(config: LogConfig): LogReceiver | undefined {
   }
 }
 
-/** Throws where its files are not there. */
+/** Throws if the target's socket or TLS files do not exist. */
 function found(target: LogReceiver): LogReceiver {
   const tls = target.kind === "tcp" ? target.tls : undefined;
   const files = target.kind === "unix" ? [target.path] : tls ? [tls.ca, tls.cert, tls.key].filter(Boolean) : [];
@@ -72,21 +75,21 @@ function tlsOf(config: LogConfig): TlsOptions {
   const file = (name: string) => config[name] ?? "";
   const [ca, cert, key] = [file("syslog-tls-ca-cert"), file("syslog-tls-cert"), file("syslog-tls-key")];
   if ((cert === "") !== (key === "")) throw invalid("syslog-tls-cert and syslog-tls-key must be given together");
-  // As with Docker, it is the option that counts and not its value.
+  // As in Docker, the presence of the option counts, not its value.
   return { ca, cert, key, skipVerify: "syslog-tls-skip-verify" in config };
 }
 
 const two = (number: number): string => String(number).padStart(2, "0");
 const months = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
-/** "Jan  2 15:04:05" by the host's clock. */
+/** "Jan  2 15:04:05" in the host's time zone. */
 function stamp(ms: number): string {
   const at = new Date(ms);
   const time = [at.getHours(), at.getMinutes(), at.getSeconds()].map(two).join(":");
   return `${months[at.getMonth()]} ${String(at.getDate()).padStart(2)} ${time}`;
 }
 
-/** RFC 3339 by the host's clock; `digits` below the second are cut, as RFC 5424 allows six at most. */
+/** RFC 3339 in the host's time zone. The fraction is truncated to `digits`, because RFC 5424 allows at most six. */
 function rfc3339(ms: number, time: string, digits: number): string {
   const offset = -new Date(ms).getTimezoneOffset();
   const local = new Date(ms + offset * 60_000).toISOString().slice(0, 19);
@@ -96,7 +99,7 @@ function rfc3339(ms: number, time: string, digits: number): string {
   return `${local}${fraction && `.${fraction}`}${zone}`;
 }
 
-/** A tag stays one word, whatever its template says. */
+/** Makes a tag a single token of printable ASCII, whatever its template produces. */
 const word = (tag: string): string => tag.replace(/[^!-~]/g, "_") || "-";
 const oneLine = (tag: string): string => tag.replace(/\p{Cc}/gu, "_");
 
@@ -105,7 +108,7 @@ type Format = (priority: number, line: LogLine, facts: LogFacts) => string;
 function rfc5424(digits: number): Format {
   return (priority, { text, time }, { tag }) => {
     const at = rfc3339(parseRfc3339(time) ?? 0, time, digits);
-    // rsyslog makes its %syslogtag% of the application's name.
+    // rsyslog derives %syslogtag% from APP-NAME.
     return `<${priority}>1 ${at} ${hostname()} ${word(tag)} ${process.pid} ${word(tag)} - ${text}\n`;
   };
 }

@@ -1,6 +1,6 @@
 /**
- * Reads a log for who sends it on: what is new, as soon as it is there, from a place that outlives the daemon. A file is
- * known by the time of its first line, which stays when it is rotated and compressed.
+ * Tails a log for its forwarder, from a position that survives daemon restarts. A file is identified by the timestamp
+ * of its first line, which does not change when it is rotated or compressed.
  */
 import { closeSync, fstatSync, readSync } from "node:fs";
 import type { LogEntry } from "../../types.ts";
@@ -12,20 +12,20 @@ import { openPlain } from "../read.ts";
 const BLOCK = 128 * 1024;
 const NEWLINE = 0x0a;
 
-/** As it is written beside the log. */
+/** A position as stored in the checkpoint file. */
 export interface LogPosition {
-  /** Time of the file's first line; "" where it has none yet. */
+  /** The timestamp of the file's first line; "" if the file is empty. */
   readonly file: string;
-  /** Bytes into it. */
+  /** The byte offset in the file. */
   readonly at: number;
 }
 
 export interface Spot extends LogPosition, LogLocation {}
 
 export class Tail {
-  /** The log's files; they may be moved. */
+  /** The log's current file. It changes when the files are moved. */
   path: string;
-  /** Files that were gone before they were come to. */
+  /** Number of files that were deleted before they were read. */
   missed = 0;
   readonly #growth: FollowNotifier;
   #fd: number | undefined;
@@ -41,7 +41,7 @@ export class Tail {
     return this.#spot;
   }
 
-  /** Goes on behind a mark; without one, or where its file is gone, at the oldest line there is. */
+  /** Seeks to a checkpoint, or to the oldest line if there is none or its file is gone. */
   async find(mark: LogPosition | undefined): Promise<void> {
     let oldest = this.#growth.turns;
     for (let turn = this.#growth.turns; ; turn--) {
@@ -63,7 +63,7 @@ export class Tail {
     this.#spot = spot;
   }
 
-  /** Passes over all there is. */
+  /** Skips to the end of the log. */
   skip(): void {
     this.seek({ turn: this.#growth.turns, at: 0, file: "" });
     const file = openLogFile(this.path, 0);
@@ -73,17 +73,17 @@ export class Tail {
     this.#spot = { ...this.#spot, at: file.size, file: first?.time ?? "" };
   }
 
-  /** The next entries, `most` of them or fewer; none when all are read. */
-  async take(most: number): Promise<LogEntry[]> {
+  /** Reads up to `limit` entries. Returns none at the end of the log. */
+  async take(limit: number): Promise<LogEntry[]> {
     for (;;) {
       const { turn } = this.#spot;
       this.#fd ??= await this.#open(turn);
       if (this.#fd !== undefined) {
         const { size } = fstatSync(this.#fd);
-        // Somebody else has emptied it.
+        // Another process has truncated the file.
         if (size < this.#spot.at) this.#spot = { turn, at: 0, file: "" };
         const { at, file } = this.#spot;
-        const { entries, end } = linesOf(this.#fd, at, size, most);
+        const { entries, end } = linesOf(this.#fd, at, size, limit);
         this.#spot = { turn, at: end, file: file || (entries[0]?.time ?? "") };
         if (entries.length > 0) return entries;
         if (end > at) continue;
@@ -103,8 +103,8 @@ export class Tail {
   }
 }
 
-/** Whole lines from a place on, about a block of them, and where they end. */
-function linesOf(fd: number, start: number, size: number, most = Number.POSITIVE_INFINITY) {
+/** Reads about one block of complete lines from `start`, and returns them with their end offset. */
+function linesOf(fd: number, start: number, size: number, limit = Number.POSITIVE_INFINITY) {
   const entries: LogEntry[] = [];
   for (let length = BLOCK; ; length *= 2) {
     const block = Buffer.alloc(Math.min(length, size - start));
@@ -113,7 +113,7 @@ function linesOf(fd: number, start: number, size: number, most = Number.POSITIVE
     for (let newline = block.indexOf(NEWLINE); newline >= 0 && newline < got; newline = block.indexOf(NEWLINE, line)) {
       const entry = decodeEntry(block.toString("utf8", line, newline));
       line = newline + 1;
-      if (entry && entries.push(entry) >= most) break;
+      if (entry && entries.push(entry) >= limit) break;
     }
     // A line may be longer than a block.
     if (line > 0 || start + length >= size) return { entries, end: start + line };

@@ -1,10 +1,10 @@
-/** What a log driver is: where lines go, and how they are written there. */
+/** The interface of a forwarding log driver: its destination and its encoding. */
 import type { OutputChunk } from "../../../runtime/types.ts";
 
-/** `--log-opt`, word by word. */
+/** The `--log-opt` key-value pairs. */
 export type LogConfig = Readonly<Record<string, string>>;
 
-/** What receivers are told of a container. */
+/** The container metadata that is sent to receivers. */
 export interface LogFacts {
   readonly id: string;
   readonly name: string;
@@ -13,14 +13,14 @@ export interface LogFacts {
   readonly command: string;
   readonly created: string;
   readonly tag: string;
-  /** Labels and variables that `labels`, `env` and their `-regex` forms choose. */
+  /** The labels and environment variables selected by `labels`, `env` and their `-regex` forms. */
   readonly extra: Readonly<Record<string, string>>;
 }
 
-/** Of a line that is longer than a log's entries. */
+/** Identifies one part of a line that is longer than a log entry. */
 export interface MessagePart {
   readonly id: string;
-  /** From 1 on. */
+  /** Starts at 1. */
   readonly ordinal: number;
   readonly last: boolean;
 }
@@ -37,11 +37,11 @@ export interface LogLine {
 export type LogReceiver =
   | { readonly kind: "tcp"; readonly host: string; readonly port: number; readonly tls?: TlsOptions }
   | { readonly kind: "udp"; readonly host: string; readonly port: number }
-  /** The first of the types that the socket has. */
+  /** The socket types are tried in order. */
   | { readonly kind: "unix"; readonly path: string; readonly types: readonly ("stream" | "datagram")[] };
 
 export interface TlsOptions {
-  /** Files; "" for none. */
+  /** File paths; "" for none. */
   readonly ca: string;
   readonly cert: string;
   readonly key: string;
@@ -49,39 +49,39 @@ export interface TlsOptions {
 }
 
 export interface LogPacket {
-  /** One datagram each, or one after another on a stream. */
+  /** Sent as one datagram each, or concatenated on a stream. */
   readonly parts: readonly Buffer[];
-  /** Whether the receiver's words so far confirm it; undefined where receivers say nothing. */
+  /** Whether the response so far acknowledges the packet. Undefined if the protocol has no acknowledgements. */
   readonly confirmed?: (reply: Buffer) => boolean;
-  /** Timeout of the confirmation, where it is not the default. */
+  /** Overrides the default acknowledgement timeout. */
   readonly confirmMs?: number;
 }
 
 export interface Retry {
-  /** Pause after the first failure, ms. */
+  /** The initial backoff delay in milliseconds. */
   readonly first: number;
-  /** Longest pause, ms: each is longer than the one before up to here. */
+  /** The maximum backoff delay in milliseconds. */
   readonly longest: number;
-  /** After so many failures in a row all that waits is dropped. */
+  /** After this many consecutive failures, all pending lines are dropped. */
   readonly most: number;
 }
 
 export interface Sink {
-  /** Throws where what it needs of this host is not there, as a socket. */
+  /** Throws if something that it needs on this host, such as a socket, is missing. */
   target(): LogReceiver;
   readonly retry: Retry;
-  /** Lines that are in memory at a time. */
+  /** The maximum number of lines in memory. */
   readonly lines?: number;
-  /** Longest time for a write, ms. */
+  /** The write timeout. */
   readonly writeMs?: number;
-  /** A connection that is older is made anew, ms: the name may lead elsewhere by now. */
+  /** A connection older than this is reopened, because the host name may resolve differently by now. */
   readonly renewMs?: number;
   encode(lines: readonly LogLine[], facts: LogFacts): LogPacket;
 }
 
 export interface LogDriver {
   readonly options: readonly string[];
-  /** Throws Docker's words for options that cannot be, whatever the host has at the moment. */
+  /** Validates the options without checking the host's current state. Throws Docker's error messages. */
   open(config: LogConfig): Sink;
 }
 
