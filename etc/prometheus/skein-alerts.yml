@@ -1,4 +1,4 @@
-# Rules for Prometheus: what wants somebody's attention. docs/metrics.md says what to do about each.
+# Rules for Prometheus: alerts for Skein. docs/metrics.md explains what to do about each.
 groups:
   - name: skein
     rules:
@@ -7,7 +7,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "skeind on {{ $labels.instance }} does not answer"
+          summary: "skeind on {{ $labels.instance }} is not responding"
       - alert: SkeinNodeDown
         expr: max(swarm_manager_nodes{state="down"}) > 0
         for: 1m
@@ -19,37 +19,37 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "no manager leads: services are not looked after"
+          summary: "the swarm has no leader; services are not being reconciled"
       - alert: SkeinNodeNotActive
         expr: skein_node_active == 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not take part in its swarm"
+          summary: "{{ $labels.instance }} is not active in its swarm"
       - alert: SkeinCertificateOld
         expr: skein_node_certificate_used_ratio > 0.9
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot renew its certificate: {{ $value | humanizePercentage }} of its time is over"
+          summary: "{{ $labels.instance }} cannot renew its certificate: {{ $value | humanizePercentage }} of its lifetime has elapsed"
       - alert: SkeinTasksMissing
         expr: max(skein_tasks_missing) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} tasks should run and do not"
+          summary: "{{ $value }} tasks should be running but are not"
       - alert: SkeinContainersFail
         expr: skein_containers_restarting > 0 or skein_containers_unhealthy > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "containers on {{ $labels.instance }} fail again and again"
+          summary: "containers on {{ $labels.instance }} keep failing"
       - alert: SkeinConnectionTableFills
         expr: skein_connections / on (instance) group_left skein_connections_limit > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "the connection table of {{ $labels.table }} on {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
+          summary: "the conntrack table of {{ $labels.table }} on {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
       - alert: SkeinPathTooSmall
         expr: skein_path_mtu_bytes < skein_path_mtu_expected_bytes
         for: 10m
@@ -61,22 +61,22 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} hears only {{ $value }} nodes of its swarm, itself included"
+          summary: "{{ $labels.instance }} sees only {{ $value }} nodes of its swarm, itself included"
       - alert: SkeinRepairsGoOn
         expr: sum by (instance) (increase(skein_repairs_total[15m])) > 20
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "another program changes Skein's networks on {{ $labels.instance }} again and again"
+          summary: "another program keeps changing Skein's networks on {{ $labels.instance }}"
       - alert: SkeinDnsFails
         expr: rate(skein_dns_failed_total[5m]) / rate(skein_dns_forwarded_total[5m]) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "name servers of {{ $labels.instance }} leave {{ $value | humanizePercentage }} of questions unanswered"
+          summary: "the DNS servers of {{ $labels.instance }} leave {{ $value | humanizePercentage }} of queries unanswered"
       - alert: SkeinEngineBusy
         expr: histogram_quantile(0.9, sum by (instance, le) (rate(skein_event_loop_delay_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "skeind on {{ $labels.instance }} is behind with its work"
+          summary: "skeind on {{ $labels.instance }} has a high event-loop delay"

@@ -42,7 +42,7 @@ test("containers that end while the daemon can open no file have ended, and can 
   try {
     await lab.in("host", "pkill", "-KILL", "-f", "^sleep 7777");
     const told = async () =>
-      /container's state could not be written/.test(readFileSync(lab.host("host").logFile, "utf8"));
+      /failed to save a container's state/.test(readFileSync(lab.host("host").logFile, "utf8"));
     await eventually("its end is dealt with", told, 10_000);
   } finally {
     limit(before);

@@ -86,7 +86,7 @@ test("what a killed daemon left mounted, and files that are nobody's, end no sta
   await start("m1");
   assert.ok(!(await lab.in("m1", "cat", "/proc/self/mounts")).stdout.includes(place));
   const { stderr, stdout } = await lab.try("m1", "info");
-  assert.match(stderr + stdout, /WARNING: \S+containers\/file stays: it is no container's/);
+  assert.match(stderr + stdout, /WARNING: \S+containers\/file was not removed: it is not a container directory/);
   assert.match(stderr + stdout, /WARNING: network later is left as it is/);
   assert.match((await lab.try("m1", "network", "create", "later")).stderr, /network with name later already exists/);
   assert.match(

@@ -1,9 +1,9 @@
-/** What wants attention, out of the rows. Pure. */
+/** Derives findings, the problems that need attention, from the rows. Pure. */
 import type { Finding, NodeRow, ServiceRow } from "./types.ts";
 
 const count = (n: number, one: string) => `${n} ${n === 1 ? one : `${one}s`}`;
-/** So many failures within an hour that it is no accident. */
-const LOOP = 3;
+/** This many failures within an hour indicate a crash loop. */
+const CRASH_LOOP_FAILURES = 3;
 
 export function serviceFinding(service: ServiceRow): Finding | undefined {
   const { id, name, running, wanted, failures, update, why } = service;
@@ -18,11 +18,11 @@ export function serviceFinding(service: ServiceRow): Finding | undefined {
     const lacking = running === 0 ? "does not run" : `${running} of ${wanted} tasks run`;
     return mark(
       failures > 0 || running === 0 ? "bad" : "warn",
-      failures >= LOOP ? `${lacking}, failed ${failures} times within the hour` : lacking,
+      failures >= CRASH_LOOP_FAILURES ? `${lacking}, failed ${failures} times within the hour` : lacking,
       why,
     );
   }
-  if (failures >= LOOP) return mark("warn", `failed ${failures} times within the hour`, why);
+  if (failures >= CRASH_LOOP_FAILURES) return mark("warn", `failed ${failures} times within the hour`, why);
   return undefined;
 }
 
@@ -44,7 +44,7 @@ export function nodeFindings(nodes: readonly NodeRow[]): Finding[] {
   });
 }
 
-/** What this host's engine warns of; what the rows tell already is left out. */
+/** Converts this host's warnings into findings, except those that the node rows already cover. */
 export function hostFindings(host: string, warnings: readonly string[]): Finding[] {
   return warnings
     .filter((text) => !/^(node|manager) /.test(text))

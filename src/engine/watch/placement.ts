@@ -1,6 +1,6 @@
 /**
- * What every node runs, for a picture of all of it: 30,000 tasks as they are listed elsewhere are 55 MB. A service is a number
- * here, and a task is that number in a row of its node.
+ * The `placement` topic: a compact map of what every node runs. As full rows, 30,000 tasks would take 55 MB. Here each
+ * service has a number, and a task is just that number in its node's row.
  */
 import type { Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { TaskState } from "#proto/docker/swarmkit/types_pb.js";
@@ -11,10 +11,10 @@ import type { RowSource } from "./row-source.ts";
 import { failuresOf, nameOf, reasonOf } from "./rows.ts";
 import type { PlacementRow } from "./types.ts";
 
-/** Of the tasks that no node has been found for. */
+/** The id of the row for unscheduled tasks. */
 const UNPLACED = "unplaced";
 
-export function placementSource(control: ControlApi, census: TaskIndex, now: () => number): RowSource {
+export function placementSource(control: ControlApi, taskIndex: TaskIndex, now: () => number): RowSource {
   const numbers = new Map<string, number>();
   const numberOf = (service: string): number => {
     const known = numbers.get(service) ?? numbers.size;
@@ -33,7 +33,7 @@ export function placementSource(control: ControlApi, census: TaskIndex, now: () 
     return { id, running: those(true), waiting: those(false) };
   };
   const ofService = (service: Service): PlacementRow => {
-    const tasks = census.ofService(service.id);
+    const tasks = taskIndex.ofService(service.id);
     return {
       id: service.id,
       service: numberOf(service.id),
@@ -45,10 +45,10 @@ export function placementSource(control: ControlApi, census: TaskIndex, now: () 
   return {
     ids: () => [UNPLACED, ...control.nodes().map(({ id }) => id), ...control.services().map(({ id }) => id)],
     row: (id) => {
-      if (id === UNPLACED) return ofNode(id, census.ofNode(""));
+      if (id === UNPLACED) return ofNode(id, taskIndex.ofNode(""));
       const service = control.service(id);
       if (service) return ofService(service);
-      return control.node(id) && ofNode(id, census.ofNode(id));
+      return control.node(id) && ofNode(id, taskIndex.ofNode(id));
     },
     touched: ({ action, object, old }) => {
       if (isTask(object)) {

@@ -1,6 +1,6 @@
 /**
- * Rows that several looks are made of, made once for all of them: `now` sums up the services that `services` lists. They are
- * kept until something touches them.
+ * Caches rows that several topics share: `now` summarizes the services that `services` lists. A row stays cached until
+ * a change invalidates it.
  */
 import type { ControlChange } from "./task-index.ts";
 import type { RowSource } from "./row-source.ts";
@@ -13,7 +13,7 @@ interface Shared {
 export class RowCache {
   readonly #all = new Map<string, Shared>();
 
-  /** The source of that name; `make` makes it where there is none yet. */
+  /** Returns the cached source of that name. `make` creates it on first use. */
   source(name: string, make: () => RowSource): RowSource {
     const known = this.#all.get(name) ?? { source: make(), rows: new Map() };
     this.#all.set(name, known);
@@ -27,7 +27,7 @@ export class RowCache {
     };
   }
 
-  /** To be told of each change before any look is. */
+  /** Invalidates rows. Call this for each change before any topic sees it. */
   apply(change: ControlChange): void {
     for (const { source, rows } of this.#all.values()) {
       const ids = source.touched(change);
@@ -36,7 +36,7 @@ export class RowCache {
     }
   }
 
-  /** Time went by: what rows say of the last hour may be otherwise. */
+  /** Invalidates the rows that depend on the current time, such as failures in the last hour. */
   age(): void {
     for (const { source, rows } of this.#all.values()) if (source.aged) rows.clear();
   }

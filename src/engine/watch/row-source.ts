@@ -1,18 +1,18 @@
-/** What a look is made of. */
+/** The interface through which a watch topic provides its rows. */
 import type { EngineEvent } from "../types.ts";
 import type { ControlChange } from "./task-index.ts";
 
 export interface RowSource {
   readonly ids: () => readonly string[];
   readonly row: (id: string) => { readonly id: string } | undefined;
-  /** Rows that a change of the store concerns; undefined: perhaps all. */
+  /** The rows that a store change affects; undefined means possibly all. */
   readonly touched: (change: ControlChange) => readonly string[] | undefined;
-  /** Those that an event of this host concerns. */
+  /** The rows that a local event affects. */
   readonly heard?: (event: EngineEvent) => readonly string[] | undefined;
-  /** Reads figures that change by themselves; afterwards all rows may be others. */
+  /** Samples continuously changing statistics. Any row may differ afterwards. */
   readonly sample?: () => Promise<void>;
-  /** Nobody looks any more. */
+  /** Called when the last reader leaves. */
   readonly close?: () => Promise<void>;
-  /** Time went by: what rows say of the last hour may be otherwise. */
+  /** Called periodically, for rows that depend on the current time. */
   readonly aged?: () => void;
 }

@@ -1,4 +1,4 @@
-/** The swarm's objects as rows. Pure. */
+/** Converts swarm objects into watch rows. Pure. */
 import type { Network, Node, Service, Task } from "#proto/docker/swarmkit/objects_pb.js";
 import { NodeSpec_Availability } from "#proto/docker/swarmkit/specs_pb.js";
 import {
@@ -22,14 +22,14 @@ const STACK = "com.docker.stack.namespace";
 const VNIS = "com.docker.network.driver.overlay.vxlanid_list";
 const HOUR = 3_600_000;
 
-/** What rows need of the other objects. */
+/** Lookups of the related objects that a row refers to. */
 export interface SwarmRows {
   readonly node: (id: string) => Node | undefined;
   readonly network: (id: string) => Network | undefined;
   readonly now: number;
 }
 
-const word = (names: Record<number, string>, value: number | undefined): string =>
+const enumName = (names: Record<number, string>, value: number | undefined): string =>
   (names[value ?? 0] ?? "").toLowerCase().replaceAll("_", "-");
 
 const msOf = (time: { seconds: bigint; nanos: number } | undefined): number =>
@@ -41,7 +41,7 @@ export const nameOf = (object: { spec?: { annotations?: { name: string } | undef
 export const nodeNameOf = (node: Node | undefined): string =>
   node === undefined ? "" : nameOf(node) || node.description?.hostname || node.id;
 
-/** As people write it: without the registry that is meant anyway, and without the digest. */
+/** The image's familiar name, without the default registry or the digest. */
 function imageOf({ spec }: { readonly spec?: Task["spec"] }): string {
   if (spec?.runtime.case !== "container") return "";
   const [plain = ""] = spec.runtime.value.image.split("@");
@@ -69,20 +69,20 @@ const modes = {
 
 const failed = (task: Task): boolean => stateOf(task) === TaskState.FAILED || stateOf(task) === TaskState.REJECTED;
 
-/** How many failed within the last hour. */
+/** Number of tasks that failed within the last hour. */
 export const failuresOf = (tasks: readonly Task[], now: number): number =>
   tasks.filter((task) => failed(task) && msOf(task.status?.timestamp) > now - HOUR).length;
 
-/** The newest reason that is known: of a task that waits, else of one that failed. */
+/** The newest error of a pending task, or else of a failed one. */
 export function reasonOf(tasks: readonly Task[]): string {
-  const told = tasks
+  const withErrors = tasks
     .filter(({ status }) => status?.err)
     .sort((a, b) => msOf(b.status?.timestamp) - msOf(a.status?.timestamp));
-  return (told.find((task) => isDesiredRunning(task) && !isOver(task)) ?? told[0])?.status?.err ?? "";
+  return (withErrors.find((task) => isDesiredRunning(task) && !isOver(task)) ?? withErrors[0])?.status?.err ?? "";
 }
 
-export function serviceRow(service: Service, tasks: readonly Task[], world: SwarmRows): ServiceRow {
-  const nodes = [...new Set(tasks.map(({ nodeId }) => nodeId))].flatMap((id) => world.node(id) ?? []);
+export function serviceRow(service: Service, tasks: readonly Task[], lookups: SwarmRows): ServiceRow {
+  const nodes = [...new Set(tasks.map(({ nodeId }) => nodeId))].flatMap((id) => lookups.node(id) ?? []);
   const counts = serviceStatuses([service], tasks, nodes).get(service.id);
   const { RunningTasks: running = 0, DesiredTasks: wanted = 0, CompletedTasks: completed = 0 } = counts ?? {};
   const mode = service.spec?.mode.case ?? "replicated";
@@ -97,15 +97,15 @@ export function serviceRow(service: Service, tasks: readonly Task[], world: Swar
     completed,
     image: imageOf({ spec: service.spec?.task }),
     networks: (service.spec?.task?.networks ?? []).map(({ target }) => {
-      const network = world.network(target);
+      const network = lookups.network(target);
       const vip = service.endpoint?.virtualIps.find(({ networkId }) => networkId === target)?.addr ?? "";
       return { id: target, name: (network && nameOf(network)) || target, vip: vip.split("/")[0] ?? "" };
     }),
     ports: (service.endpoint?.ports ?? []).map(portOf),
-    failures: failuresOf(tasks, world.now),
+    failures: failuresOf(tasks, lookups.now),
     why: running < wanted && !isJob ? reasonOf(tasks) : "",
     update: {
-      state: service.updateStatus ? word(UpdateStatus_UpdateState, service.updateStatus.state) : "",
+      state: service.updateStatus ? enumName(UpdateStatus_UpdateState, service.updateStatus.state) : "",
       message: service.updateStatus?.message ?? "",
     },
     version: Number(service.meta?.version?.index ?? 0n),
@@ -114,10 +114,10 @@ export function serviceRow(service: Service, tasks: readonly Task[], world: Swar
   };
 }
 
-export function taskRow(task: Task, service: Service | undefined, world: SwarmRows): TaskRow {
+export function taskRow(task: Task, service: Service | undefined, lookups: SwarmRows): TaskRow {
   const { status } = task;
   const container = status?.runtimeStatus.case === "container" ? status.runtimeStatus.value : undefined;
-  const node = world.node(task.nodeId);
+  const node = lookups.node(task.nodeId);
   return {
     id: task.id,
     service: task.serviceId,
@@ -125,8 +125,8 @@ export function taskRow(task: Task, service: Service | undefined, world: SwarmRo
     slot: Number(task.slot),
     node: task.nodeId,
     nodeName: nodeNameOf(node) || task.nodeId,
-    state: word(TaskState, stateOf(task)),
-    desired: word(TaskState, task.desiredState),
+    state: enumName(TaskState, stateOf(task)),
+    desired: enumName(TaskState, task.desiredState),
     message: status?.message ?? "",
     error: taskError(task),
     exitCode: container?.exitCode ?? 0,
@@ -159,9 +159,9 @@ export function nodeRow(node: Node, tasks: readonly Task[]): NodeRow {
     name: nodeNameOf(node),
     address: node.status?.addr || (managerStatus?.addr ?? "").replace(/:\d+$/, ""),
     role: managerStatus?.leader ? "leader" : managerStatus || node.role === NodeRole.MANAGER ? "manager" : "worker",
-    state: word(NodeStatus_State, node.status?.state),
+    state: enumName(NodeStatus_State, node.status?.state),
     message: node.status?.message ?? "",
-    availability: word(NodeSpec_Availability, node.spec?.availability),
+    availability: enumName(NodeSpec_Availability, node.spec?.availability),
     ...(managerStatus && { reachable: managerStatus.reachability === RaftMemberStatus_Reachability.REACHABLE }),
     engine: description?.engine?.engineVersion ?? "",
     skein: isSkeinNode(node),

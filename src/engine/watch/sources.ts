@@ -1,4 +1,4 @@
-/** What each look consists of, and which of its rows a change concerns. */
+/** Defines the rows of each watch topic, and which of them a change affects. */
 import { invalid, notFound } from "../../base/errors.ts";
 import type { ControlApi } from "../../swarm/types.ts";
 import type { EngineContext } from "../context.ts";
@@ -13,7 +13,7 @@ import { trafficSource } from "./traffic.ts";
 import type { ContainerRow } from "./types.ts";
 import { usageSource } from "./usage.ts";
 
-/** What a manager knows. */
+/** The swarm state that is available on a manager. */
 export interface Swarm {
   readonly control: ControlApi;
   readonly census: TaskIndex;
@@ -24,15 +24,15 @@ const nothing: RowSource = { ids: () => [], row: () => undefined, touched: () =>
 
 const TYPE = "docker.swarmkit.v1.";
 
-/** Heartbeats change nodes all the time; only this may move tasks or is shown with them. */
-function isNewsOfNode({ object, old, action }: ControlChange): boolean {
+/** Heartbeats update nodes constantly. Only these changes can move tasks or appear in their rows. */
+function isRelevantNodeChange({ object, old, action }: ControlChange): boolean {
   if (object.$typeName !== `${TYPE}Node` || old?.$typeName !== `${TYPE}Node`) return action !== "update";
   return object.status?.state !== old.status?.state || object.spec !== old.spec;
 }
 
 const idsOf = (objects: readonly { readonly id: string }[]) => objects.map(({ id }) => id);
 
-function worldOf({ control }: Swarm, now: number): SwarmRows {
+function lookupsOf({ control }: Swarm, now: number): SwarmRows {
   return { node: (id) => control.node(id), network: (id) => control.network(id), now };
 }
 
@@ -42,13 +42,13 @@ function services(swarm: Swarm, now: () => number): RowSource {
     ids: () => idsOf(control.services()),
     row: (id) => {
       const service = control.service(id);
-      return service && serviceRow(service, census.ofService(id), worldOf(swarm, now()));
+      return service && serviceRow(service, census.ofService(id), lookupsOf(swarm, now()));
     },
     touched: (change) => {
       const { object } = change;
       if (object.$typeName === `${TYPE}Service`) return [object.id];
       if (isTask(object)) return [object.serviceId];
-      if (object.$typeName !== `${TYPE}Node` || !isNewsOfNode(change)) return [];
+      if (object.$typeName !== `${TYPE}Node` || !isRelevantNodeChange(change)) return [];
       return [...new Set(census.ofNode(object.id).map(({ serviceId }) => serviceId))];
     },
     aged: () => {},
@@ -69,7 +69,7 @@ function nodes({ control, census }: Swarm): RowSource {
   };
 }
 
-/** Nodes as they are by themselves: how many tasks each has is not told, and costs nothing. */
+/** Node rows without task counts, which makes them cheap. */
 export function nodesAlone(swarm: Swarm | undefined): RowSource {
   if (!swarm) return nothing;
   const { control } = swarm;
@@ -105,14 +105,14 @@ function tasks(swarm: Swarm, by: "serviceId" | "nodeId", ref: string, now: () =>
     ids: () => idsOf(all()),
     row: (id) => {
       const task = control.task(id);
-      return task?.[by] === ref ? taskRow(task, control.service(task.serviceId), worldOf(swarm, now())) : undefined;
+      return task?.[by] === ref ? taskRow(task, control.service(task.serviceId), lookupsOf(swarm, now())) : undefined;
     },
     touched: (change) => {
       const { object, old } = change;
       if (isTask(object)) return object[by] === ref || (isTask(old) && old[by] === ref) ? [object.id] : [];
-      // Whether tasks are what is asked for now is told by the service, and by where they are.
+      // Whether a task is up to date depends on its service and its node.
       if (object.$typeName === `${TYPE}Service`) return by === "nodeId" || object.id === ref ? undefined : [];
-      return object.$typeName === `${TYPE}Node` && isNewsOfNode(change) ? undefined : [];
+      return object.$typeName === `${TYPE}Node` && isRelevantNodeChange(change) ? undefined : [];
     },
   };
 }
@@ -133,7 +133,7 @@ function containers({ registry }: EngineContext): RowSource {
         state: state.status,
         health: health?.status ?? "",
         exitCode: state.exitCode,
-        // Docker's time of what has not happened is the year 1.
+        // Docker represents "never" as the year 1.
         since: Math.floor(Math.max(parseRfc3339(time) ?? 0, parseRfc3339(record.created) ?? 0)),
         task: config.Labels[TASK_LABEL] ?? "",
         networks: Object.keys(record.networks),
@@ -147,13 +147,13 @@ function containers({ registry }: EngineContext): RowSource {
   };
 }
 
-/** Throws for a look that there is not, or whose object is not there. */
-export function sourceOf(look: string, swarm: Swarm | undefined, ctx: EngineContext): RowSource {
+/** Throws for an unknown topic, or if the topic's service or node does not exist. */
+export function sourceOf(topic: string, swarm: Swarm | undefined, ctx: EngineContext): RowSource {
   const now = () => ctx.clock.now();
-  const [kind = "", ref] = look.split(/:(.*)/s);
+  const [kind = "", ref] = topic.split(/:(.*)/s);
   if (kind === "traffic" && ref) return trafficSource(ctx, ref);
   if (ref !== undefined) {
-    if (ref === "" || (kind !== "tasks" && kind !== "node")) throw unknown(look);
+    if (ref === "" || (kind !== "tasks" && kind !== "node")) throw unknown(topic);
     if (!swarm) return nothing;
     const { control } = swarm;
     const found =
@@ -178,11 +178,11 @@ export function sourceOf(look: string, swarm: Swarm | undefined, ctx: EngineCont
     case "usage":
       return usageSource(ctx, kind === "usage");
     default:
-      throw unknown(look);
+      throw unknown(topic);
   }
 }
 
-const unknown = (look: string) =>
+const unknown = (topic: string) =>
   invalid(
-    `unknown topic ${JSON.stringify(look)}: expected summary, services, nodes, networks, placement, containers, load, usage, traffic:SERVICE, tasks:SERVICE or node:NODE`,
+    `unknown topic ${JSON.stringify(topic)}: expected summary, services, nodes, networks, placement, containers, load, usage, traffic:SERVICE, tasks:SERVICE or node:NODE`,
   );

@@ -1,4 +1,4 @@
-/** The look `now`: how everything is, in one row, and a row for each thing that wants attention. */
+/** The summary topic (`now`): one row with the overall status, and one row for each finding. */
 import type { EngineContext } from "../context.ts";
 import { VERSION } from "../version.ts";
 import { hostFindings, nodeFindings, serviceFinding } from "./findings.ts";
@@ -6,8 +6,8 @@ import type { RowSource } from "./row-source.ts";
 import { nodesAlone, type Swarm, sourceOf } from "./sources.ts";
 import type { Finding, NodeRow, ServiceRow, Summary } from "./types.ts";
 
-/** Rows of another look, made anew only where something touched them. */
-class Kept<Row> {
+/** Caches another topic's rows and rebuilds only those that a change has invalidated. */
+class CachedRows<Row> {
   readonly #source: RowSource;
   readonly #rows = new Map<string, Row>();
   #stale: Set<string> | undefined;
@@ -24,7 +24,7 @@ class Kept<Row> {
     return ids === undefined || ids.length > 0;
   }
 
-  /** Everything may have, by time alone. */
+  /** Invalidates all rows, because they depend on the current time. */
   age(): void {
     this.#stale = undefined;
   }
@@ -32,7 +32,7 @@ class Kept<Row> {
   all(): Row[] {
     for (const id of this.#stale ?? new Set([...this.#rows.keys(), ...this.#source.ids()])) {
       const row = this.#source.row(id);
-      // It is the source's own row: `sourceOf` gives the look's.
+      // The cast is safe: `sourceOf` returns the source for this row type.
       if (row) this.#rows.set(id, row as Row);
       else this.#rows.delete(id);
     }
@@ -46,8 +46,8 @@ export function summarySource(
   ctx: EngineContext,
   warnings: () => readonly string[],
 ): RowSource {
-  const services = new Kept<ServiceRow>(sourceOf("services", swarm, ctx));
-  const nodes = new Kept<NodeRow>(nodesAlone(swarm));
+  const services = new CachedRows<ServiceRow>(sourceOf("services", swarm, ctx));
+  const nodes = new CachedRows<NodeRow>(nodesAlone(swarm));
   let rows = new Map<string, Summary | Finding>();
   return {
     ids: () => {
@@ -93,12 +93,13 @@ function summaryOf(
     },
     ...(swarm && {
       services: {
-        well: swarm.services.filter((service) => serviceFinding(service)?.level !== "bad" && isWhole(service)).length,
+        well: swarm.services.filter((service) => serviceFinding(service)?.level !== "bad" && hasAllTasks(service))
+          .length,
         total: swarm.services.length,
       },
       tasks: {
         running: sum(({ running }) => running),
-        // What a job wants is how many may run at a time, also when it is done.
+        // A job's desired count is its concurrency limit, even after it has completed.
         wanted: sum(({ mode, running, wanted }) => (mode.endsWith("job") ? running : wanted)),
       },
       nodes: { ready: swarm.nodes.filter(({ state }) => state === "ready").length, total: swarm.nodes.length },
@@ -106,4 +107,4 @@ function summaryOf(
   };
 }
 
-const isWhole = ({ mode, running, wanted }: ServiceRow): boolean => mode.endsWith("job") || running >= wanted;
+const hasAllTasks = ({ mode, running, wanted }: ServiceRow): boolean => mode.endsWith("job") || running >= wanted;

@@ -1,6 +1,7 @@
 /**
- * One look: its rows, and when each changed last. Readers take what changed since they looked; a row that changed ten times
- * meanwhile comes once. Who was away for longer than removals are remembered gets everything.
+ * The rows of one topic, each with the sequence number of its last change. A reader gets the changes since its last
+ * read, with repeated changes of a row coalesced. A reader that is further behind than the retained tombstones gets the
+ * whole table.
  */
 import type { WatchLine } from "./types.ts";
 
@@ -8,19 +9,19 @@ interface Row {
   readonly id: string;
 }
 
-/** Ids of removed rows that are remembered. */
-const MEMORY = 10_000;
+/** Number of tombstones (ids of removed rows) to retain. */
+const MAX_TOMBSTONES = 10_000;
 
 export class WatchTable {
-  readonly #look: string;
+  readonly #topic: string;
   readonly #rows = new Map<string, { readonly row: Row; readonly text: string; readonly at: number }>();
   readonly #gone = new Map<string, number>();
-  /** Removals up to here are forgotten. */
+  /** Tombstones up to this sequence number have been discarded. */
   #forgotten = 0;
   #at = 0;
 
-  constructor(look: string) {
-    this.#look = look;
+  constructor(topic: string) {
+    this.#topic = topic;
   }
 
   get at(): number {
@@ -31,7 +32,7 @@ export class WatchTable {
     return [...this.#rows.keys()];
   }
 
-  /** Puts a row in the place of its former self; undefined takes it out. True where that is news. */
+  /** Replaces a row, or removes it if undefined. Returns true if anything changed. */
   put(id: string, row: Row | undefined): boolean {
     const known = this.#rows.get(id);
     if (row === undefined) {
@@ -39,7 +40,7 @@ export class WatchTable {
       this.#rows.delete(id);
       this.#gone.set(id, ++this.#at);
       for (const [oldest, at] of this.#gone) {
-        if (this.#gone.size <= MEMORY) break;
+        if (this.#gone.size <= MAX_TOMBSTONES) break;
         this.#gone.delete(oldest);
         this.#forgotten = at;
       }
@@ -52,9 +53,9 @@ export class WatchTable {
     return true;
   }
 
-  /** What changed after `since`; all, where that is unknown. Undefined where nothing did. */
+  /** The changes after `since`, or the whole table if they are unknown. Undefined if nothing changed. */
   after(since: number | undefined): WatchLine | undefined {
-    const head = { look: this.#look, at: this.#at };
+    const head = { look: this.#topic, at: this.#at };
     if (since === undefined || since < this.#forgotten) {
       return { ...head, all: [...this.#rows.values()].map(({ row }) => row) };
     }

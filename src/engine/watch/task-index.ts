@@ -1,4 +1,4 @@
-/** A manager's tasks by service and by node, kept up to date while somebody looks. */
+/** Indexes a manager's tasks by service and by node. It is maintained only while there are watchers. */
 import type { Task } from "#proto/docker/swarmkit/objects_pb.js";
 import type { ControlApi, StoreObject } from "../../swarm/types.ts";
 
@@ -7,7 +7,7 @@ export type ControlChange = Parameters<Parameters<ControlApi["onChange"]>[0]>[0]
 export const isTask = (object: StoreObject | undefined): object is Task =>
   object?.$typeName === "docker.swarmkit.v1.Task";
 
-/** Ids of tasks. Most changes of a task are of its state, and cost nothing here. */
+/** Only task ids are stored, so that the frequent state changes cost nothing. */
 type Index = Map<string, Set<string>>;
 
 export class TaskIndex {
@@ -48,7 +48,7 @@ export class TaskIndex {
     }
   }
 
-  /** What joins a container of `docker run` to a network is no task to anybody but the managers. */
+  /** Skips attachment tasks, which only connect a standalone container to a network. */
   #add(task: Task): void {
     if (task.spec?.runtime.case === "attachment") return;
     put(this.#byService, task.serviceId, task.id);

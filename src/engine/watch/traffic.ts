@@ -1,6 +1,6 @@
 /**
- * The look `traffic:SERVICE`: whom the service's containers on this host talk with, by service and network. The kernel counts
- * in these containers alone, and only while somebody looks.
+ * The `traffic:SERVICE` topic: the peers of the service's containers on this host, by service and network. The kernel
+ * counts traffic only in these containers, and only while there are watchers.
  */
 import type { PeerTraffic } from "../../network/types.ts";
 import type { EngineContext } from "../context.ts";
@@ -13,7 +13,7 @@ interface Reading {
   readonly peers: ReadonlyMap<string, PeerTraffic>;
 }
 
-/** What went on between two readings of each container, by whom it was with. */
+/** The traffic rates between two readings of each container, grouped by peer. */
 export function trafficBetween(
   before: ReadonlyMap<string, Reading>,
   now: ReadonlyMap<string, Reading>,
@@ -25,7 +25,7 @@ export function trafficBetween(
     const seconds = Math.max(0.001, (atMs - former.atMs) / 1000);
     for (const [key, peer] of peers) {
       const { way, network, service, open } = peer;
-      // A counter that began anew tells nothing yet.
+      // A counter that was reset yields a rate of zero.
       const rate = (what: "opened" | "sent" | "received") =>
         Math.max(0, peer[what] - (former.peers.get(key)?.[what] ?? 0)) / seconds;
       const id = [way, network, service].join(" ");
@@ -50,7 +50,7 @@ export function trafficBetween(
   return rows;
 }
 
-/** `ref`: name or id. A service without containers here has no rows. */
+/** `ref` is a name or id. A service without containers on this host has no rows. */
 export function trafficSource({ network, registry, clock }: EngineContext, ref: string): RowSource {
   let before = new Map<string, Reading>();
   let rows = new Map<string, TrafficRow>();
@@ -71,7 +71,7 @@ export function trafficSource({ network, registry, clock }: EngineContext, ref: 
         const peers = network.traffic(id);
         if (peers)
           now.set(id, { atMs: clock.steady(), peers: new Map(peers.map((one) => [`${one.way} ${one.peer}`, one])) });
-        // Others get their turn.
+        // Yield to the event loop.
         await new Promise(setImmediate);
       }
       rows = trafficBetween(before, now);

@@ -1,29 +1,30 @@
 /**
- * `GET /skein/v1/watch`: what goes on, as it changes. One JSON document a line; a look is a table of rows with ids.
- * Field names are kept once they are here. No secrets, environment or labels but the stack's.
+ * The types of `GET /skein/v1/watch`, which streams state changes as JSON Lines. Each topic is a table of rows with
+ * ids. Field names are a stable interface. Rows contain no secrets, environment variables or service labels other than
+ * the stack's.
  */
 
 export interface EngineWatch {
   /**
-   * The tables of these looks whole, then what changes in them, until the signal. Changes are gathered; a row that changed
-   * several times comes once, and a reader that is far behind gets its table whole again. Throws for unknown looks.
+   * Yields the full table of each topic, then its changes until the signal aborts. Changes are batched and coalesced
+   * per row. A reader that is far behind gets the full table again. Throws for an unknown topic.
    */
-  open(looks: readonly string[], signal: AbortSignal): AsyncIterable<WatchLine>;
+  open(topics: readonly string[], signal: AbortSignal): AsyncIterable<WatchLine>;
 }
 
 export interface WatchLine<Row extends { readonly id: string } = { readonly id: string }> {
   readonly look: string;
-  /** Grows with each line of a look. */
+  /** A sequence number that increases with each line of a topic. */
   readonly at: number;
-  /** The table from here on. */
+  /** Replaces the whole table. */
   readonly all?: readonly Row[];
-  /** Rows that are new or other than they were. */
+  /** Rows that were added or changed. */
   readonly set?: readonly Row[];
-  /** Ids of rows that are there no more. */
+  /** Ids of rows that were removed. */
   readonly gone?: readonly string[];
 }
 
-/** Of each look its rows. `tasks:SERVICE`, `traffic:SERVICE` and `node:NODE` take a name or id. */
+/** The row type of each topic. `tasks:SERVICE`, `traffic:SERVICE` and `node:NODE` take a name or id. */
 export interface WatchRows {
   now: Summary | Finding;
   services: ServiceRow;
@@ -31,51 +32,51 @@ export interface WatchRows {
   networks: NetworkRow;
   placement: PlacementRow;
   containers: ContainerRow;
-  /** This host alone. */
+  /** This host only. */
   load: UsageRow;
   /** This host and each of its running containers. */
   usage: UsageRow;
-  /** Of the service's containers on this host. */
+  /** The service's containers on this host. */
   traffic: TrafficRow;
   tasks: TaskRow;
   node: TaskRow;
 }
 
-/** With whom a service's containers talk at the moment. */
+/** The current traffic between a service's containers and one group of peers. */
 export interface TrafficRow {
   readonly id: string;
-  /** Who opens the connections: the service `calls`, or is `called`. */
+  /** The direction of the connections: the service `calls`, or is `called`. */
   readonly way: "calls" | "called";
-  /** "" for who is on none of its overlay networks. */
+  /** "" if the peer is on none of the service's overlay networks. */
   readonly network: string;
-  /** "" where it is no service's address. */
+  /** "" if the peer's address belongs to no service. */
   readonly service: string;
-  /** New connections a second. */
+  /** New connections per second. */
   readonly opened: number;
-  /** TCP connections that are open. */
+  /** Open TCP connections. */
   readonly open: number;
-  /** Bytes a second, by the service and to it. */
+  /** Bytes per second, from and to the service. */
   readonly sent: number;
   readonly received: number;
 }
 
-/** What is taken at the moment, by the host or one of its containers. */
+/** The current resource usage of the host or one of its containers. */
 export interface UsageRow {
-  /** "host", or the container's. */
+  /** "host", or the container's id. */
   readonly id: string;
-  /** "" for those outside of services. */
+  /** "" for a standalone container. */
   readonly task: string;
-  /** In billionths of a processor. */
+  /** In nanoCPUs. */
   readonly cpu: number;
-  /** Bytes, without what the kernel would give back at once; and how many there may be. */
+  /** Memory usage without reclaimable cache, and its limit, in bytes. */
   readonly memory: number;
   readonly limit: number;
-  /** Bytes a second. Of the host: of its containers; 0 in the look `load`. */
+  /** Bytes per second. For the host, the sum over its containers; 0 in the `load` topic. */
   readonly received: number;
   readonly sent: number;
 }
 
-/** How this engine and its swarm are, in numbers. */
+/** The overall status of this engine and its swarm. */
 export interface Summary {
   readonly id: "summary";
   readonly host: string;
@@ -84,49 +85,49 @@ export interface Summary {
   readonly swarm: string;
   readonly role: "leader" | "manager" | "worker" | "none";
   readonly nodeId: string;
-  /** Of this node, as the managers know it; "" on others. */
+  /** This node's address as the managers know it; "" on other nodes. */
   readonly address: string;
   readonly managers: readonly string[];
   readonly containers: { readonly running: number; readonly total: number };
-  /** On managers only, as is what follows. */
+  /** This and the following fields are present on managers only. */
   readonly services?: { readonly well: number; readonly total: number };
   readonly tasks?: { readonly running: number; readonly wanted: number };
   readonly nodes?: { readonly ready: number; readonly total: number };
 }
 
-/** Something that wants attention. */
+/** A problem that needs attention. */
 export interface Finding {
   readonly id: string;
   readonly kind: "service" | "node" | "host";
-  /** Whom it is about: an id. */
+  /** The id of the affected object. */
   readonly about: string;
   readonly name: string;
-  /** `bad`: something does not work; `warn`: it does, but has no reserve, or waits for somebody. */
+  /** `bad`: something does not work. `warn`: it works, but has no redundancy or needs an operator's action. */
   readonly level: "bad" | "warn";
   readonly what: string;
-  /** The engine's own reason. */
+  /** The reason that the engine reported. */
   readonly why: string;
 }
 
 export interface ServiceRow {
   readonly id: string;
   readonly name: string;
-  /** "" for those of no stack. */
+  /** "" if the service is not part of a stack. */
   readonly stack: string;
   readonly mode: "replicated" | "global" | "replicated job" | "global job";
   readonly running: number;
   readonly wanted: number;
-  /** Of a job. */
+  /** For jobs only. */
   readonly completed: number;
   readonly image: string;
   readonly networks: readonly { readonly id: string; readonly name: string; readonly vip: string }[];
   readonly ports: readonly PortRow[];
-  /** Tasks that failed within the last hour, as far as the managers remember them. */
+  /** Tasks that failed within the last hour, limited by the managers' task history. */
   readonly failures: number;
-  /** Why there are fewer tasks than wanted; "" where there are not, or nobody has said. */
+  /** Why fewer tasks than desired are running; "" if all are, or if no reason was reported. */
   readonly why: string;
   readonly update: { readonly state: string; readonly message: string };
-  /** Of the object, for updates. */
+  /** The object's version, which updates require. */
   readonly version: number;
   readonly canRollBack: boolean;
   readonly updatedAt: number;
@@ -152,14 +153,14 @@ export interface TaskRow {
   readonly message: string;
   readonly error: string;
   readonly exitCode: number;
-  /** When it came into its state, and when it was made; milliseconds since the epoch. */
+  /** When it entered its state, and when it was created, in milliseconds since the epoch. */
   readonly since: number;
   readonly created: number;
   readonly image: string;
   readonly container: string;
   readonly addresses: readonly { readonly network: string; readonly address: string }[];
   readonly ports: readonly PortRow[];
-  /** Runs what its service asks for now. */
+  /** The task matches its service's current spec. */
   readonly current: boolean;
 }
 
@@ -171,34 +172,37 @@ export interface NodeRow {
   readonly state: string;
   readonly message: string;
   readonly availability: string;
-  /** Of a manager. */
+  /** For managers only. */
   readonly reachable?: boolean;
   readonly engine: string;
-  /** Skein, or the real Docker Engine. */
+  /** True for Skein, false for Docker Engine. */
   readonly skein: boolean;
   readonly tasks: { readonly running: number; readonly wanted: number };
-  /** In billionths of a processor, and bytes. */
+  /** In nanoCPUs, and bytes. */
   readonly cpus: { readonly reserved: number; readonly total: number };
   readonly memory: { readonly reserved: number; readonly total: number };
   readonly labels: Readonly<Record<string, string>>;
   readonly version: number;
 }
 
-/** What a node runs, a number a task; and which service is that number. The row `unplaced` has those that no node was found for. */
+/**
+ * A node row lists one service number per task; a service row defines that number. The row `unplaced` has the
+ * unscheduled tasks.
+ */
 export type PlacementRow =
   | {
       readonly id: string;
       readonly running: readonly number[];
-      /** Wanted there, and not running yet, or not any more. */
+      /** Tasks that should be running there but are not. */
       readonly waiting: readonly number[];
     }
   | {
       readonly id: string;
       readonly service: number;
       readonly name: string;
-      /** Tasks of it failed within the last hour. */
+      /** Some of its tasks failed within the last hour. */
       readonly fails: boolean;
-      /** Why some of its tasks do not run; "" where all do, or nobody has said. */
+      /** Why some of its tasks are not running; "" if all are, or if no reason was reported. */
       readonly why: string;
     };
 
@@ -212,11 +216,11 @@ export interface NetworkRow {
   readonly attachable: boolean;
   readonly subnets: readonly string[];
   readonly vni: string;
-  /** Services that are on it. */
+  /** The ids of the attached services. */
   readonly services: readonly string[];
 }
 
-/** A container of this host, of a task or not. */
+/** A container on this host, whether standalone or a task's. */
 export interface ContainerRow {
   readonly id: string;
   readonly name: string;
@@ -226,7 +230,7 @@ export interface ContainerRow {
   readonly exitCode: number;
   /** Milliseconds since the epoch. */
   readonly since: number;
-  /** "" for those outside of services. */
+  /** "" for a standalone container. */
   readonly task: string;
   readonly networks: readonly string[];
 }

@@ -1,6 +1,6 @@
 /**
- * The looks `load` and `usage`: what this host and its containers take of processors, memory and network. Rates need two
- * moments, so figures are sampled every few seconds, only while somebody looks at them.
+ * The `load` and `usage` topics: CPU, memory and network usage of this host and its containers. A rate needs two
+ * readings, so the counters are sampled every few seconds, but only while there are watchers.
  */
 import { readFile } from "node:fs/promises";
 import type { EngineContext } from "../context.ts";
@@ -9,7 +9,7 @@ import { TASK_LABEL } from "../swarm/container.ts";
 import type { RowSource } from "./row-source.ts";
 import type { UsageRow } from "./types.ts";
 
-/** What counters say at one moment; bytes, and nanoseconds of all processors. */
+/** One sample of the counters: bytes, and CPU nanoseconds summed over all CPUs. */
 export interface Reading {
   readonly atMs: number;
   readonly cpuNs: number;
@@ -21,10 +21,10 @@ export interface Reading {
 
 const HOST = "host";
 const NS_PER_TICK = 1e7;
-/** Containers read before others get their turn. */
-const AT_ONCE = 16;
+/** Number of containers read before yielding to the event loop. */
+const BATCH_SIZE = 16;
 
-/** What was taken between two moments; a counter that began anew tells nothing yet. */
+/** The rates between two samples. A counter that was reset yields zero. */
 export function usageBetween(before: Reading, now: Reading): Pick<UsageRow, "cpu" | "received" | "sent"> {
   const seconds = Math.max(0.001, (now.atMs - before.atMs) / 1000);
   const rate = (name: "cpuNs" | "received" | "sent") => Math.round(Math.max(0, now[name] - before[name]) / seconds);
@@ -33,7 +33,7 @@ export function usageBetween(before: Reading, now: Reading): Pick<UsageRow, "cpu
 
 const textOf = (path: string): Promise<string> => readFile(path, "utf8").catch(() => "");
 
-/** Time that processors did anything, of /proc/stat; waiting for a disk is none, and guests are in `user` already. */
+/** The busy CPU time from /proc/stat. iowait does not count, and guest time is already included in `user`. */
 export function busyNs(procStat: string): number {
   const ticks = /^cpu\s+(.*)$/m.exec(procStat)?.[1]?.split(/\s+/).map(Number) ?? [];
   const [user = 0, nice = 0, system = 0, _idle, _iowait, irq = 0, softirq = 0, steal = 0] = ticks;
@@ -53,25 +53,25 @@ async function readContainer(ctx: EngineContext, id: string, atMs: number): Prom
   const { hostConfig, state } = container.record;
   try {
     const { cpu, memory } = await ctx.runtime.stats(id);
-    // A container on the host's network would be told the host's traffic.
+    // A container on the host network would report the host's traffic.
     const isOwn = hostConfig.NetworkMode !== "host";
     const links = isOwn ? Object.values(netCounters(await textOf(`/proc/${state.pid}/net/dev`))) : [];
     const sum = (name: "rx_bytes" | "tx_bytes") =>
       links.reduce((total: number, link) => total + Number((link as Record<string, unknown>)[name] ?? 0), 0);
-    // What the kernel would give back at once is no need of the container; `docker stats` counts the same.
-    const spare = memory.stats.total_inactive_file ?? memory.stats.inactive_file ?? 0;
+    // Exclude the reclaimable page cache, as `docker stats` does.
+    const reclaimable = memory.stats.total_inactive_file ?? memory.stats.inactive_file ?? 0;
     return {
-      ...{ atMs, cpuNs: cpu.usageNs, memory: Math.max(0, memory.usage - spare), limit: memory.limit },
+      ...{ atMs, cpuNs: cpu.usageNs, memory: Math.max(0, memory.usage - reclaimable), limit: memory.limit },
       ...{ received: sum("rx_bytes"), sent: sum("tx_bytes") },
     };
   } catch {
-    // It has just ended.
+    // The container has just exited.
     return undefined;
   }
 }
 
-/** `whole`: containers too, and the host's traffic as theirs. */
-export function usageSource(ctx: EngineContext, whole: boolean): RowSource {
+/** With `withContainers`, containers are included, and the host's traffic is the sum of theirs. */
+export function usageSource(ctx: EngineContext, withContainers: boolean): RowSource {
   let before = new Map<string, Reading>();
   let rows = new Map<string, UsageRow>();
   return {
@@ -80,25 +80,27 @@ export function usageSource(ctx: EngineContext, whole: boolean): RowSource {
     touched: () => [],
     sample: async () => {
       const now = new Map<string, Reading>([[HOST, await readHost(ctx.clock.steady())]]);
-      const ids = whole ? ctx.registry.all().map(({ record }) => record.id) : [];
-      for (let at = 0; at < ids.length; at += AT_ONCE) {
+      const ids = withContainers ? ctx.registry.all().map(({ record }) => record.id) : [];
+      for (let at = 0; at < ids.length; at += BATCH_SIZE) {
         await Promise.all(
-          ids.slice(at, at + AT_ONCE).map(async (id) => {
+          ids.slice(at, at + BATCH_SIZE).map(async (id) => {
             const reading = await readContainer(ctx, id, ctx.clock.steady());
             if (reading) now.set(id, reading);
           }),
         );
         await new Promise(setImmediate);
       }
-      const told = [...now].flatMap(([id, reading]): UsageRow[] => {
+      const sampled = [...now].flatMap(([id, reading]): UsageRow[] => {
         const former = before.get(id);
         if (!former) return [];
         const task = ctx.registry.byId(id)?.record.config.Labels[TASK_LABEL] ?? "";
         return [{ id, task, ...usageBetween(former, reading), memory: reading.memory, limit: reading.limit }];
       });
-      const own = told.filter(({ id }) => id !== HOST);
+      const own = sampled.filter(({ id }) => id !== HOST);
       const sum = (name: "received" | "sent") => own.reduce((total, row) => total + row[name], 0);
-      const all = told.map((row) => (row.id === HOST ? { ...row, received: sum("received"), sent: sum("sent") } : row));
+      const all = sampled.map((row) =>
+        row.id === HOST ? { ...row, received: sum("received"), sent: sum("sent") } : row,
+      );
       before = now;
       rows = new Map(all.map((row) => [row.id, row]));
     },

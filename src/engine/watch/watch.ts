@@ -1,6 +1,7 @@
 /**
- * Gathers what goes on into tables, once for all who look, and only while somebody does. Several changes within a moment
- * are one line; nothing is asked of the kernel or of other hosts but what the look `now` warns of, every few seconds.
+ * Maintains one table per watched topic, shared by all readers and only while it has any. Changes are batched into
+ * lines. Nothing polls the kernel or other hosts, except for the warnings of the summary topic and the sampled topics,
+ * every few seconds.
  */
 import { deferred, Emitter } from "../../base/async.ts";
 import { sleep } from "../../base/time/clock.ts";
@@ -16,34 +17,37 @@ import { type Swarm, sourceOf } from "./sources.ts";
 import { WatchTable } from "./table.ts";
 import type { EngineWatch, WatchLine } from "./types.ts";
 
-/** Changes within this time are one line. */
-const GATHER_MS = 100;
-/** What looks at a thousand nodes that all change is made less often: no look takes more than this part of the time. */
-const MOST = 1 / 50;
-/** How often this host is asked what it warns of. */
+/** Changes within this interval are sent as one line. */
+const BATCH_INTERVAL_MS = 100;
+/**
+ * The maximum share of time that rebuilding one topic may take. An expensive topic, such as 1,000 changing nodes, is
+ * updated less often.
+ */
+const MAX_DUTY_CYCLE = 1 / 50;
+/** The poll interval for this host's warnings. */
 const WARNINGS_MS = 5_000;
-/** Whoever opens a page waits for its tables, and looking at the host would hold them up. */
+/** Delays the first poll, so that it does not hold back the tables that a newly opened page is waiting for. */
 const FIRST_WARNINGS_MS = 300;
 const AGE_MS = 60_000;
-/** How often figures are read that change by themselves; a rate needs two readings, so the second comes soon. */
+/** The sampling interval for statistics. A rate needs two samples, so the second one comes sooner. */
 const SAMPLE_MS = 5_000;
 const FIRST_RATE_MS = 1_000;
-const MAX_LOOKS = 16;
+const MAX_TOPICS = 16;
 
 interface Live {
-  readonly look: string;
+  readonly topic: string;
   readonly table: WatchTable;
   source: RowSource;
-  /** Ids of rows to make anew; undefined: all. */
+  /** Ids of the rows to rebuild; undefined means all. */
   dirty: Set<string> | undefined;
   readers: number;
-  /** Ends the reading of figures. */
+  /** Stops the sampling. */
   stop: () => void;
-  /** When its changes were told last, and the end of the wait for the next time. */
-  toldAt: number;
-  /** How long it took to make what was told. */
+  /** When its changes were last published. */
+  publishedAt: number;
+  /** How long the last rebuild took. */
   tookMs: number;
-  cancelTelling: (() => void) | undefined;
+  cancelPublish: (() => void) | undefined;
 }
 
 const gone: RowSource = { ids: () => [], row: () => undefined, touched: () => [] };
@@ -56,18 +60,18 @@ export class WatchHub implements EngineWatch {
   #stopControl = () => {};
   #stops: (() => void)[] = [];
   #warnings: readonly string[] = [];
-  #asking = false;
-  readonly #told = new Emitter<void>();
+  #isPolling = false;
+  readonly #published = new Emitter<void>();
 
   constructor(ctx: EngineContext, warnings: () => Promise<readonly string[]>) {
     this.#ctx = ctx;
     this.#warningsNow = warnings;
   }
 
-  open(looks: readonly string[], signal: AbortSignal): AsyncIterable<WatchLine> {
-    const names = [...new Set(looks)];
+  open(topics: readonly string[], signal: AbortSignal): AsyncIterable<WatchLine> {
+    const names = [...new Set(topics)];
     if (names.length === 0) throw invalid("no topic specified: use for example ?topic=summary,services");
-    if (names.length > MAX_LOOKS) throw invalid(`${names.length} topics requested: the limit is ${MAX_LOOKS}`);
+    if (names.length > MAX_TOPICS) throw invalid(`${names.length} topics requested: the limit is ${MAX_TOPICS}`);
     const opened: Live[] = [];
     try {
       for (const name of names) opened.push(this.#enter(name));
@@ -80,7 +84,7 @@ export class WatchHub implements EngineWatch {
       if (inside) for (const entry of opened) this.#leave(entry);
       inside = false;
     };
-    // Also where nobody ever reads.
+    // Clean up even if the stream is never read.
     signal.addEventListener("abort", leave, { once: true });
     return this.#read(opened, signal, leave);
   }
@@ -88,16 +92,16 @@ export class WatchHub implements EngineWatch {
   async *#read(opened: readonly Live[], signal: AbortSignal, leave: () => void): AsyncGenerator<WatchLine> {
     const seen = new Map<string, number>();
     let wake = deferred<void>();
-    const stop = this.#told.on(() => wake.resolve());
+    const stop = this.#published.on(() => wake.resolve());
     const end = () => wake.resolve();
     signal.addEventListener("abort", end, { once: true });
     try {
       while (!signal.aborted) {
         wake = deferred();
-        for (const { look, table } of opened) {
-          const line = table.after(seen.get(look));
+        for (const { topic, table } of opened) {
+          const line = table.after(seen.get(topic));
           if (!line) continue;
-          seen.set(look, line.at);
+          seen.set(topic, line.at);
           yield line;
         }
         await wake.promise;
@@ -109,29 +113,31 @@ export class WatchHub implements EngineWatch {
     }
   }
 
-  #enter(look: string): Live {
+  #enter(topic: string): Live {
     if (this.#live.size === 0) this.#begin();
-    const known = this.#live.get(look);
+    const known = this.#live.get(topic);
     if (known) {
       known.readers++;
       return known;
     }
     try {
       const entry: Live = {
-        look,
-        table: new WatchTable(look),
-        source: this.#source(look),
+        topic,
+        table: new WatchTable(topic),
+        source: this.#source(topic),
         dirty: undefined,
         readers: 1,
         stop: () => {},
-        toldAt: Number.NEGATIVE_INFINITY,
+        publishedAt: Number.NEGATIVE_INFINITY,
         tookMs: 0,
-        cancelTelling: undefined,
+        cancelPublish: undefined,
       };
-      this.#live.set(look, entry);
+      this.#live.set(topic, entry);
       refresh(entry);
       entry.stop =
-        look === "now" ? this.#ctx.clock.after(FIRST_WARNINGS_MS, () => void this.#askWarnings()) : this.#sample(entry);
+        topic === "now"
+          ? this.#ctx.clock.after(FIRST_WARNINGS_MS, () => void this.#pollWarnings())
+          : this.#sample(entry);
       return entry;
     } finally {
       if (this.#live.size === 0) this.#end();
@@ -140,15 +146,17 @@ export class WatchHub implements EngineWatch {
 
   #leave(entry: Live): void {
     if (--entry.readers > 0) return;
-    this.#live.delete(entry.look);
+    this.#live.delete(entry.topic);
     entry.stop();
-    entry.cancelTelling?.();
+    entry.cancelPublish?.();
     const { log } = this.#ctx;
-    entry.source.close?.().catch((error) => log.warn(`${entry.look} goes on being read`, { error: messageOf(error) }));
+    entry.source
+      .close?.()
+      .catch((error) => log.warn(`failed to stop sampling ${entry.topic}`, { error: messageOf(error) }));
     if (this.#live.size === 0) this.#end();
   }
 
-  /** Reads an entry's figures for as long as somebody looks at it, one reading at a time. */
+  /** Samples an entry's statistics, one reading at a time, for as long as it has readers. */
   #sample(entry: Live): () => void {
     if (!entry.source.sample) return () => {};
     const stop = new AbortController();
@@ -159,14 +167,14 @@ export class WatchHub implements EngineWatch {
         this.#mark(entry, undefined);
         await sleep(clock, wait, stop.signal).catch(() => {});
       }
-    })().catch((error) => log.warn("figures cannot be read", { error: messageOf(error) }));
+    })().catch((error) => log.warn("failed to sample statistics", { error: messageOf(error) }));
     return () => stop.abort();
   }
 
-  #source(look: string): RowSource {
-    return look === "now"
+  #source(topic: string): RowSource {
+    return topic === "now"
       ? summarySource(this.#swarm, this.#ctx, () => this.#warnings)
-      : sourceOf(look, this.#swarm, this.#ctx);
+      : sourceOf(topic, this.#swarm, this.#ctx);
   }
 
   #begin(): void {
@@ -178,7 +186,7 @@ export class WatchHub implements EngineWatch {
       events.stream.on((event) => {
         for (const entry of this.#live.values()) if (entry.source.heard) this.#mark(entry, entry.source.heard(event));
       }),
-      clock.every(WARNINGS_MS, () => void this.#askWarnings()),
+      clock.every(WARNINGS_MS, () => void this.#pollWarnings()),
       clock.every(AGE_MS, () => {
         this.#swarm?.shared.age();
         for (const entry of this.#live.values()) {
@@ -198,7 +206,10 @@ export class WatchHub implements EngineWatch {
     this.#warnings = [];
   }
 
-  /** A manager's control comes and goes with the node's role. Without a quorum there is none, and what was known stays. */
+  /**
+   * Follows the control API as the node's role changes. Without quorum it is unavailable, and the last known rows
+   * remain.
+   */
   #follow(node: SwarmNode | undefined): void {
     const control = controlIfAny(node);
     const local = node?.local();
@@ -214,10 +225,10 @@ export class WatchHub implements EngineWatch {
           for (const entry of this.#live.values()) this.#mark(entry, entry.source.touched(change));
         }) ?? (() => {});
       for (const entry of this.#live.values()) {
-        // Figures of this host are no manager's.
+        // Sampled topics are local and do not depend on the control API.
         if (entry.source.sample) continue;
         try {
-          entry.source = this.#source(entry.look);
+          entry.source = this.#source(entry.topic);
         } catch {
           entry.source = gone;
         }
@@ -228,15 +239,15 @@ export class WatchHub implements EngineWatch {
     if (now) this.#mark(now, undefined);
   }
 
-  async #askWarnings(): Promise<void> {
-    if (this.#asking || !this.#live.has("now")) return;
-    this.#asking = true;
+  async #pollWarnings(): Promise<void> {
+    if (this.#isPolling || !this.#live.has("now")) return;
+    this.#isPolling = true;
     try {
       this.#warnings = await this.#warningsNow();
     } catch (error) {
-      this.#warnings = [`the host could not be looked at: ${messageOf(error)}`];
+      this.#warnings = [`failed to check the host: ${messageOf(error)}`];
     } finally {
-      this.#asking = false;
+      this.#isPolling = false;
     }
     const now = this.#live.get("now");
     if (now) this.#mark(now, undefined);
@@ -245,16 +256,16 @@ export class WatchHub implements EngineWatch {
   #mark(entry: Live, ids: readonly string[] | undefined): void {
     if (ids === undefined) entry.dirty = undefined;
     else for (const id of ids) entry.dirty?.add(id);
-    if (entry.cancelTelling || entry.dirty?.size === 0) return;
+    if (entry.cancelPublish || entry.dirty?.size === 0) return;
     const { clock } = this.#ctx;
-    // The first change after a quiet time is told at once; what happens in other looks is no disquiet.
-    const next = entry.toldAt + Math.max(GATHER_MS, entry.tookMs / MOST);
-    entry.cancelTelling = clock.after(Math.max(1, next - clock.steady()), () => {
-      entry.cancelTelling = undefined;
-      entry.toldAt = clock.steady();
+    // Throttle each topic separately. The first change after an idle period is published immediately.
+    const next = entry.publishedAt + Math.max(BATCH_INTERVAL_MS, entry.tookMs / MAX_DUTY_CYCLE);
+    entry.cancelPublish = clock.after(Math.max(1, next - clock.steady()), () => {
+      entry.cancelPublish = undefined;
+      entry.publishedAt = clock.steady();
       refresh(entry);
-      entry.tookMs = clock.steady() - entry.toldAt;
-      this.#told.emit();
+      entry.tookMs = clock.steady() - entry.publishedAt;
+      this.#published.emit();
     });
   }
 }

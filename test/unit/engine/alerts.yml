@@ -45,7 +45,7 @@ tests:
     input_series:
       - { series: 'up{job="skein",instance="one"}', values: "1x5 0x55" }
       - { series: 'swarm_manager_nodes{instance="one",state="down"}', values: "2x60" }
-      # The manager that led does not answer; the others have no quorum.
+      # The former leader is not responding; the others have no quorum.
       - { series: 'swarm_manager_leader{instance="two"}', values: "0x60" }
       - { series: 'skein_node_active{instance="one"}', values: "0x60" }
       - { series: 'skein_node_certificate_used_ratio{instance="one"}', values: "0.95x60" }
@@ -70,7 +70,7 @@ tests:
         alertname: SkeinEngineAway
         exp_alerts:
           - exp_labels: { severity: critical, job: skein, instance: one }
-            exp_annotations: { summary: "skeind on one does not answer" }
+            exp_annotations: { summary: "skeind on one is not responding" }
       - eval_time: 2m
         alertname: SkeinNodeDown
         exp_alerts:
@@ -80,32 +80,32 @@ tests:
         alertname: SkeinNoLeader
         exp_alerts:
           - exp_labels: { severity: critical }
-            exp_annotations: { summary: "no manager leads: services are not looked after" }
+            exp_annotations: { summary: "the swarm has no leader; services are not being reconciled" }
       - eval_time: 6m
         alertname: SkeinNodeNotActive
         exp_alerts:
           - exp_labels: { severity: critical, instance: one }
-            exp_annotations: { summary: "one does not take part in its swarm" }
+            exp_annotations: { summary: "one is not active in its swarm" }
       - eval_time: 6m
         alertname: SkeinCertificateOld
         exp_alerts:
           - exp_labels: { severity: critical, instance: one }
-            exp_annotations: { summary: "one cannot renew its certificate: 95% of its time is over" }
+            exp_annotations: { summary: "one cannot renew its certificate: 95% of its lifetime has elapsed" }
       - eval_time: 6m
         alertname: SkeinTasksMissing
         exp_alerts:
           - exp_labels: { severity: warning }
-            exp_annotations: { summary: "3 tasks should run and do not" }
+            exp_annotations: { summary: "3 tasks should be running but are not" }
       - eval_time: 11m
         alertname: SkeinContainersFail
         exp_alerts:
           - exp_labels: { severity: warning, instance: one }
-            exp_annotations: { summary: "containers on one fail again and again" }
+            exp_annotations: { summary: "containers on one keep failing" }
       - eval_time: 6m
         alertname: SkeinConnectionTableFills
         exp_alerts:
           - exp_labels: { severity: warning, instance: one, table: host }
-            exp_annotations: { summary: "the connection table of host on one is 90% full" }
+            exp_annotations: { summary: "the conntrack table of host on one is 90% full" }
       - eval_time: 11m
         alertname: SkeinPathTooSmall
         exp_alerts:
@@ -115,19 +115,19 @@ tests:
         alertname: SkeinGossipIncomplete
         exp_alerts:
           - exp_labels: { severity: warning, instance: two, state: alive }
-            exp_annotations: { summary: "two hears only 1 nodes of its swarm, itself included" }
+            exp_annotations: { summary: "two sees only 1 nodes of its swarm, itself included" }
       - eval_time: 35m
         alertname: SkeinRepairsGoOn
         exp_alerts:
           - exp_labels: { severity: warning, instance: one }
-            exp_annotations: { summary: "another program changes Skein's networks on one again and again" }
+            exp_annotations: { summary: "another program keeps changing Skein's networks on one" }
       - eval_time: 12m
         alertname: SkeinDnsFails
         exp_alerts:
           - exp_labels: { severity: warning, instance: one }
-            exp_annotations: { summary: "name servers of one leave 25% of questions unanswered" }
+            exp_annotations: { summary: "the DNS servers of one leave 25% of queries unanswered" }
       - eval_time: 16m
         alertname: SkeinEngineBusy
         exp_alerts:
           - exp_labels: { severity: warning, instance: one }
-            exp_annotations: { summary: "skeind on one is behind with its work" }
+            exp_annotations: { summary: "skeind on one has a high event-loop delay" }

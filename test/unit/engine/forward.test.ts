@@ -253,7 +253,7 @@ test("a receiver that is away at first, and is restarted, gets every line, in or
   await it.close();
   const { say } = it.container("a");
   for (const text of numbers(0, 100)) say(text);
-  await it.until("the log says so", () => it.words.some((word) => word.includes("a log receiver is away")));
+  await it.until("the log says so", () => it.words.some((word) => word.includes("a log receiver is unreachable")));
   await it.listen();
   await it.until("the first hundred", () => it.heard.length >= 100);
   assert.deepEqual(it.heard, numbers(0, 100));
@@ -333,7 +333,7 @@ test("datagrams: a receiver that comes late gets what was said before", limit, a
   socket.close();
   const { say } = it.container("a", { "syslog-address": `udp://127.0.0.1:${port}` });
   for (const text of numbers(0, 20)) say(text);
-  await it.until("the log says so", () => it.words.some((word) => word.includes("a log receiver is away")));
+  await it.until("the log says so", () => it.words.some((word) => word.includes("a log receiver is unreachable")));
   const late = dgram.createSocket(
     "udp4",
     (data) =>

@@ -66,6 +66,33 @@ test("an engine's figures follow what it does", async () => {
   assert.equal(new Set(series).size, series.length, "no series is told twice");
 });
 
+/** Earlier metric names, and the standard name of each. */
+const aliases = new Map([
+  ["skein_connections", "skein_conntrack_entries"],
+  ["skein_connections_limit", "skein_conntrack_entries_limit"],
+  ["skein_connection_tables_full", "skein_conntrack_tables_full"],
+  ["skein_dns_questions_total", "skein_dns_queries_total"],
+]);
+
+test("renamed metrics are exported and documented under both names", async () => {
+  await using host = await testHost();
+  const { view } = host.engine.network;
+  const measures = view.measures();
+  view.measures = () => ({ ...measures, tables: [{ owner: "host", count: 12, max: 100 }] });
+  const lines = host.engine.metrics().split("\n");
+  const samplesOf = (name: string) =>
+    lines.filter((line) => line.split(/[ {]/)[0] === name).map((line) => line.slice(name.length));
+  assert.deepEqual(
+    [...aliases.values()].map(samplesOf),
+    [['{table="host"} 12', '{table="fullest container"} 0'], [" 100"], [" 0"], [" 7"]],
+  );
+  const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
+  for (const [earlier, name] of aliases) {
+    assert.deepEqual(samplesOf(earlier), samplesOf(name), earlier);
+    assert.ok(page.includes(`| \`${name}\` | \`${earlier}\` |`), earlier);
+  }
+});
+
 test("the page: /metrics alone, and what fails there ends nothing", async () => {
   let text = "x 1\n";
   const read = () => {
@@ -104,7 +131,7 @@ const known = new Map(
 test("docs/metrics.md has every metric; SKEIN_GOLDEN=1 writes its table anew", () => {
   const path = join(root, "docs/metrics.md");
   const page = readFileSync(path, "utf8");
-  const head = "| metric | |\n|---|---|";
+  const head = "| Metric | Description |\n|---|---|";
   const rows = [...known].map(([name, help]) => `| \`${name}\` | ${help} |`);
   const wanted = `${page.slice(0, page.indexOf(head))}${[head, ...rows].join("\n")}\n`;
   assert.ok(known.size > 40, `found only ${known.size} metrics`);
@@ -127,7 +154,7 @@ test("alerts and dashboard ask for metrics that there are, and each alert is exp
     ...expr.matchAll(/\b(?:engine|swarm|skein|process)_[a-z\d_]+/g),
   ]);
   assert.ok(asked.length > 30);
-  const missing = asked.map(([name]) => name.replace(/_(?:bucket|sum|count)$/, "")).filter((name) => !known.has(name));
+  const missing = asked.map(([name]) => name.replace(/_(?:bucket|sum|count)$/, "")).filter((name) => !known.has(aliases.get(name) ?? name));
   assert.deepEqual(missing, []);
   const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
   for (const { alert } of alerts) assert.ok(page.includes(`| \`${alert}\` |`), alert);

@@ -62,31 +62,31 @@ test("each thing that deserves a look is told in words", () => {
   ] as const;
   const cases: [RegExp, Omit<StatusView, "warnings">, typeof quiet | undefined][] = [
     [/^swarm: no quorum$/, { ...well, swarm: { ...well.swarm, error: "no quorum" } }, quiet],
-    [/part in the swarm is locked/, { ...well, swarm: { ...well.swarm, state: "locked" } }, quiet],
+    [/swarm state is locked/, { ...well, swarm: { ...well.swarm, state: "locked" } }, quiet],
     [/manager worker-1 \(192.0.2.2\) is not reachable/, { ...well, swarm: { ...well.swarm, nodes } }, quiet],
     [/node worker-1 \(192.0.2.2\) is down/, { ...well, swarm: { ...well.swarm, nodes } }, quiet],
     [/node worker-1 is set to drain/, { ...well, swarm: { ...well.swarm, nodes } }, quiet],
-    [/2 managers bear no more failures than 1/, { ...well, swarm: { ...well.swarm, nodes } }, quiet],
-    [/waits for its keys/, well, { ...quiet, keys: [] }],
-    [/192.0.2.9 does not answer gossip/, well, { ...quiet, members: [member("192.0.2.9", "suspect")] }],
-    [/given 192.0.2.9 up/, well, { ...quiet, members: [member("192.0.2.9", "dead")] }],
-    [/gossip health 3/, well, { ...quiet, health: 3 }],
-    [/is UDP blocked/, well, { ...quiet, counters: { udpBlocked: 1 } }],
+    [/2 managers tolerate no more failures than 1/, { ...well, swarm: { ...well.swarm, nodes } }, quiet],
+    [/waiting for its keys/, well, { ...quiet, keys: [] }],
+    [/192.0.2.9 is not responding to gossip/, well, { ...quiet, members: [member("192.0.2.9", "suspect")] }],
+    [/declared 192.0.2.9 dead/, well, { ...quiet, members: [member("192.0.2.9", "dead")] }],
+    [/health score 3/, well, { ...quiet, health: 3 }],
+    [/whether UDP is blocked/, well, { ...quiet, counters: { udpBlocked: 1 } }],
     [/4 packets could not be decrypted/, well, { ...quiet, dropped: { undecryptable: 4 } }],
-    [/192.0.2.3 answers no echo/, { ...well, paths: [{ host: "192.0.2.3", mtu: null, expected: 1500 }] }, quiet],
+    [/192.0.2.3 does not respond to echo requests/, { ...well, paths: [{ host: "192.0.2.3", mtu: null, expected: 1500 }] }, quiet],
     [
       /5 VXLAN packets came from hosts outside of the swarm and were dropped: 192.0.2.9 \(5\)/,
       { ...well, refusedTunnels: { strangers: 5, elsewhere: 0, from: [{ host: "192.0.2.9", packets: 5 }] } },
       quiet,
     ],
     [
-      /7 VXLAN packets were dropped: they came by a device without the data path address/,
+      /7 VXLAN packets were dropped: they arrived on an interface without the data path address/,
       { ...well, refusedTunnels: { strangers: 0, elsewhere: 7, from: [] } },
       quiet,
     ],
     [/more than 1400 bytes/, { ...well, paths: [{ host: "192.0.2.3", mtu: 1400, expected: 1500 }] }, quiet],
     [
-      /overlay\/x is not as planned: set fdb a/,
+      /overlay\/x differs from the desired state: set fdb a/,
       { ...well, kernel: { ...well.kernel, differences: [{ namespace: "overlay/x", differences: ["set fdb a"] }] } },
       quiet,
     ],
@@ -111,8 +111,8 @@ test("a host that is in no swarm: a status, no gossip, nothing published, and wo
   const status = await views.status();
   assert.deepEqual([status.swarm.state, status.swarm.role, status.gossip], ["inactive", "none", undefined]);
   assert.deepEqual(status.warnings, []);
-  assert.throws(() => views.gossip(), /in no swarm/);
-  assert.throws(() => views.service("web"), /no network of this node tells of a service web/);
+  assert.throws(() => views.gossip(), /not in a swarm/);
+  assert.throws(() => views.service("web"), /service web not found on any network of this node/);
   await assert.rejects(views.network("nix"), /network nix not found/);
   assert.deepEqual(views.ports("8080"), []);
   for (const bad of ["0", "65536", "http", "80/icmp", "80/", "-1", "8080x"]) {

@@ -250,7 +250,7 @@ test("a copy that nobody reads or sends any further holds up no start", async ()
   const { Id: written } = await containers.create(request());
   const sent = new PassThrough();
   const copy = containers.archivePut(written, "/data", sent, { copyUidGid: false, noOverwriteDirNonDir: false });
-  const refused = assert.rejects(copy, /another command waits for the container/);
+  const refused = assert.rejects(copy, /another command was waiting for the container/);
   await settle();
   const started = containers.start(written);
   for (let n = 0; n < 3; n++) {
