@@ -41,8 +41,7 @@ test("containers that end while the daemon can open no file have ended, and can 
   limit("3");
   try {
     await lab.in("host", "pkill", "-KILL", "-f", "^sleep 7777");
-    const told = async () =>
-      /failed to save a container's state/.test(readFileSync(lab.host("host").logFile, "utf8"));
+    const told = async () => /failed to save a container's state/.test(readFileSync(lab.host("host").logFile, "utf8"));
     await eventually("its end is dealt with", told, 10_000);
   } finally {
     limit(before);

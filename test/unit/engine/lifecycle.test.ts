@@ -551,3 +551,12 @@ test("a client that vanishes has ended the input of its own process; a daemon th
   await late(reset);
   assert.equal(host.runtime.processes.get(id)?.inputClosed, false);
 });
+
+test("a drift event lists its repairs as `repaired`, and under the earlier name `mended`", async () => {
+  await using host = await testHost();
+  const seen: object[] = [];
+  host.engine.events.stream.on(({ action, attributes }) => void seen.push({ action, ...attributes }));
+  host.network.events.emit({ kind: "drift", namespace: "host", differences: ["add a", "add b"], total: 2 });
+  const repairs = "add a; add b";
+  assert.deepEqual(seen, [{ action: "drift", name: "host", repaired: repairs, mended: repairs, total: "2" }]);
+});

@@ -78,14 +78,16 @@ test("renamed metrics are exported and documented under both names", async () =>
   await using host = await testHost();
   const { view } = host.engine.network;
   const measures = view.measures();
-  view.measures = () => ({ ...measures, tables: [{ owner: "host", count: 12, max: 100 }] });
+  Object.assign(view, { measures: () => ({ ...measures, tables: [{ owner: "host", count: 12, max: 100 }] }) });
   const lines = host.engine.metrics().split("\n");
   const samplesOf = (name: string) =>
     lines.filter((line) => line.split(/[ {]/)[0] === name).map((line) => line.slice(name.length));
-  assert.deepEqual(
-    [...aliases.values()].map(samplesOf),
-    [['{table="host"} 12', '{table="fullest container"} 0'], [" 100"], [" 0"], [" 7"]],
-  );
+  assert.deepEqual([...aliases.values()].map(samplesOf), [
+    ['{table="host"} 12', '{table="fullest container"} 0'],
+    [" 100"],
+    [" 0"],
+    [" 7"],
+  ]);
   const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
   for (const [earlier, name] of aliases) {
     assert.deepEqual(samplesOf(earlier), samplesOf(name), earlier);
@@ -154,7 +156,9 @@ test("alerts and dashboard ask for metrics that there are, and each alert is exp
     ...expr.matchAll(/\b(?:engine|swarm|skein|process)_[a-z\d_]+/g),
   ]);
   assert.ok(asked.length > 30);
-  const missing = asked.map(([name]) => name.replace(/_(?:bucket|sum|count)$/, "")).filter((name) => !known.has(aliases.get(name) ?? name));
+  const missing = asked
+    .map(([name]) => name.replace(/_(?:bucket|sum|count)$/, ""))
+    .filter((name) => !known.has(aliases.get(name) ?? name));
   assert.deepEqual(missing, []);
   const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
   for (const { alert } of alerts) assert.ok(page.includes(`| \`${alert}\` |`), alert);

@@ -105,7 +105,7 @@ test("only what this engine was making or removing goes; without the directory o
   await host.restart();
   await host.restart();
   assert.deepEqual(host.runtime.removed, [half]);
-  assert.match((await warnings(host)).join("\n"), new RegExp(`container ${Id} of containerd stays`));
+  assert.match((await warnings(host)).join("\n"), new RegExp(`container ${Id} of containerd was not removed`));
 });
 
 test("killed while the layer of a --rm container was being removed: the next start goes on with it", async () => {

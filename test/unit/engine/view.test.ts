@@ -73,7 +73,11 @@ test("each thing that deserves a look is told in words", () => {
     [/health score 3/, well, { ...quiet, health: 3 }],
     [/whether UDP is blocked/, well, { ...quiet, counters: { udpBlocked: 1 } }],
     [/4 packets could not be decrypted/, well, { ...quiet, dropped: { undecryptable: 4 } }],
-    [/192.0.2.3 does not respond to echo requests/, { ...well, paths: [{ host: "192.0.2.3", mtu: null, expected: 1500 }] }, quiet],
+    [
+      /192.0.2.3 does not respond to echo requests/,
+      { ...well, paths: [{ host: "192.0.2.3", mtu: null, expected: 1500 }] },
+      quiet,
+    ],
     [
       /5 VXLAN packets came from hosts outside of the swarm and were dropped: 192.0.2.9 \(5\)/,
       { ...well, refusedTunnels: { strangers: 5, elsewhere: 0, from: [{ host: "192.0.2.9", packets: 5 }] } },
