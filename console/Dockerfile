@@ -1,4 +1,4 @@
-# The console as a service of its own (docs/console.md). Build it where Skein is set up: bin/build makes dist/console.
+# The team console as a container image (see docs/console.md). Run bin/build first to create dist/console.
 ARG BASE=node:24-slim
 FROM ${BASE}
 COPY dist/console /skein

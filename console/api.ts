@@ -1,36 +1,42 @@
-/** Questions to the console's own process, with this tab's session. */
+/** Sends API requests to the console's server, with this tab's session. */
 import { useEffect, useReducer, useState } from "preact/hooks";
 import { onOpen, onDisconnect } from "./subscriptions.ts";
 import { currentSession } from "./session.ts";
 
-/** The connection went before the answer came. */
-class Lost extends Error {}
+/** The connection was lost before the response arrived. */
+class ConnectionLost extends Error {}
 
-/** What waits on a dead wire would do so for ever, and a browser sends six requests at a time to one place. */
-let wire = new AbortController();
+/**
+ * Aborts pending requests on disconnect. They would otherwise hang and use up the browser's six connections per host.
+ */
+let inFlight = new AbortController();
 onDisconnect(() => {
-  wire.abort();
-  wire = new AbortController();
+  inFlight.abort();
+  inFlight = new AbortController();
 });
 
-/** With `body` it is a change, or what is too long for an address. */
+/** Sends a GET request, or a POST request if there is a `body`. */
 export async function ask<T>(path: string, body?: unknown): Promise<T> {
-  const { ok, status, answer } = await answerTo(path, body).catch((cause: unknown) => {
-    const doubt = body === undefined ? "" : ": look whether it was done";
-    throw new Lost(`The connection was lost before the answer came${doubt}.`, { cause });
+  const {
+    ok,
+    status,
+    answer: result,
+  } = await fetchJson(path, body).catch((cause: unknown) => {
+    const advice = body === undefined ? "" : "; check whether the change was applied";
+    throw new ConnectionLost(`The connection was lost before the response arrived${advice}.`, { cause });
   });
-  if (ok) return answer as T;
-  throw new Error((answer as { message?: string }).message ?? `status ${status}`);
+  if (ok) return result as T;
+  throw new Error((result as { message?: string }).message ?? `status ${status}`);
 }
 
-async function answerTo(path: string, body: unknown) {
+async function fetchJson(path: string, body: unknown) {
   const response = await fetch(path, {
     method: body === undefined ? "GET" : "POST",
     headers: {
       authorization: `Bearer ${currentSession()}`,
       ...(body !== undefined && { "content-type": "application/json" }),
     },
-    signal: wire.signal,
+    signal: inFlight.signal,
     ...(body !== undefined && { body: JSON.stringify(body) }),
   });
   const { ok, status } = response;
@@ -43,12 +49,12 @@ export interface Loadable<T> {
 }
 
 /**
- * The answer to a question, asked anew when `when` changes, and after a loss of the connection that took the answer with it; the
- * former one stays until then. "" asks nothing.
+ * Fetches `path`, and refetches when `when` changes or after a reconnect if the request was lost. The previous value is
+ * retained meanwhile. An empty path fetches nothing.
  */
 export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
-  const [answer, set] = useState<Loadable<T>>({ value: undefined, error: "" });
-  const [losses, askAgain] = useReducer<number, void>((n) => n + 1, 0);
+  const [result, set] = useState<Loadable<T>>({ value: undefined, error: "" });
+  const [losses, refetch] = useReducer<number, void>((n) => n + 1, 0);
   useEffect(() => {
     if (path === "") return;
     let current = true;
@@ -58,7 +64,7 @@ export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
       (error: Error) => {
         if (!current) return;
         set((known) => ({ ...known, error: error.message }));
-        if (error instanceof Lost) forget = onOpen(() => askAgain());
+        if (error instanceof ConnectionLost) forget = onOpen(() => refetch());
       },
     );
     return () => {
@@ -66,5 +72,5 @@ export function useApi<T>(path: string, when: unknown = 0): Loadable<T> {
       forget();
     };
   }, [path, when, losses]);
-  return answer;
+  return result;
 }

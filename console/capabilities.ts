@@ -1,4 +1,4 @@
-/** Where the browser reaches the swarm's published ports, and what this console may do. */
+/** Hooks for the current user's permissions and for the address of published ports. */
 import { useLayoutEffect, useReducer } from "preact/hooks";
 import { type About, onAbout, useTopic } from "./subscriptions.ts";
 
@@ -22,15 +22,18 @@ export function useAbout(): About | undefined {
   return about;
 }
 
-/** What this person may do here. The console asks again at each request: this is what the page offers. */
+/** Reports whether the user has a role. This only controls what the page offers; the server checks every request. */
 export function usePermission(needed: Role): boolean {
   const role = useAbout()?.role;
   return role !== undefined && roles.indexOf(role) >= roles.indexOf(needed);
 }
 
-/** What the operator said, else the address of the node that is asked: every node answers on a published port. */
+/**
+ * Returns `--node-address`, or else the connected node's address. The routing mesh serves published ports on every
+ * node.
+ */
 export function usePortHost(): string {
-  const said = useAbout()?.nodeAddress ?? "";
+  const configured = useAbout()?.nodeAddress ?? "";
   const summary = useTopic("now").rows.get("summary");
-  return said || (summary && "address" in summary ? summary.address : "");
+  return configured || (summary && "address" in summary ? summary.address : "");
 }

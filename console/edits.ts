@@ -1,4 +1,4 @@
-/** What differs between two documents, as edits of single places: what nobody touched is never sent. Pure. */
+/** Computes the field-level diff between two documents, so that unchanged fields are never sent. Pure. */
 export interface FieldChange {
   readonly path: readonly string[];
   readonly from: unknown;
@@ -21,7 +21,7 @@ export function at(document: unknown, ...path: readonly string[]): unknown {
   return value;
 }
 
-/** A copy with this in that place; undefined takes it out, and what is empty then stays. */
+/** Returns a copy with `value` at the path. Undefined deletes the field; parents that become empty remain. */
 export function put(document: unknown, [name, ...rest]: readonly string[], value: unknown): unknown {
   if (name === undefined) return value;
   const known = isObject(document) ? document : {};

@@ -1,10 +1,10 @@
-/** Events as people read them. Pure. */
+/** Formats events for display. Pure. */
 import type { StoredEvent } from "../src/engine/inspect/types.ts";
 
-/** So many changes of one task after each other are told by the newest of them. */
+/** This many consecutive events of one task are collapsed into the newest. */
 const FOLDED = 4;
 
-/** What comes again and again, such as a task that crashes, is one entry: it would push all else off the page. Pure. */
+/** Groups repeated events, such as those of a crash-looping task, so that they do not push all others off the page. */
 export function folded(events: readonly StoredEvent[]): readonly (readonly StoredEvent[])[] {
   const groups: StoredEvent[][] = [];
   for (const event of events) {
@@ -15,5 +15,5 @@ export function folded(events: readonly StoredEvent[]): readonly (readonly Store
   return groups.flatMap((group) => (group.length < FOLDED ? group.map((event) => [event]) : [group]));
 }
 
-/** Without the ids that tell nobody anything. */
+/** Returns the object's name without the task ID. */
 export const nameOf = ({ attributes, id }: StoredEvent) => (attributes.name || id).replace(/\.[a-z0-9]{25}$/, "");

@@ -1,6 +1,6 @@
 /**
- * One grammar for every list: words that a row has somewhere, `key:value` for one of its columns, `-` for "not". Values match
- * by a part of them, quotes keep blanks: `web state:failed -node:worker-1 "no such image"`. Pure.
+ * The filter syntax of all lists. Plain text matches any column, `key:value` matches one column, and `-` negates a
+ * term. Matching is by substring, and quotes preserve spaces: `web state:failed -node:worker-1 "no such image"`. Pure.
  */
 export type Columns = Readonly<Record<string, string>>;
 
@@ -15,7 +15,7 @@ export function parseFilter(query: string, keys: readonly string[]): Term[] {
     ([whole, not, key, quoted, plain]): Term[] => {
       const text = (quoted ?? plain ?? "").toLowerCase();
       if (key === undefined) return text === "" ? [] : [{ not: not === "-", key, text }];
-      // "10:30" and "sha256:ab" are no columns.
+      // A prefix that is not a column name, as in "10:30" or "sha256:ab", is plain text.
       if (keys.includes(key)) return [{ not: not === "-", key, text }];
       return [{ not: not === "-", key: undefined, text: whole.replace(/^-/, "").replaceAll('"', "").toLowerCase() }];
     },

@@ -1,14 +1,14 @@
-/** The usual fields of a service as people write them, and back into its spec. Pure. */
+/** Converts between a service spec and the text fields of the edit form. Pure. */
 import { at, put } from "./edits.ts";
 
 export interface Field {
   readonly name: string;
   readonly label: string;
   readonly hint: string;
-  /** Of several lines. */
+  /** True for a multi-line field. */
   readonly tall?: boolean;
   readonly read: (spec: unknown) => string;
-  /** The spec with it; throws for what cannot be. */
+  /** Returns the spec with the field set. Throws if the text is invalid. */
   readonly write: (spec: unknown, text: string) => unknown;
 }
 
@@ -32,7 +32,8 @@ export function parseBytes(text: string): number | undefined {
   if (text.trim() === "") return undefined;
   const [, number, unit = ""] = /^\s*(\d+(?:\.\d+)?)\s*([kmgt]?)(?:i?b)?\s*$/i.exec(text) ?? [];
   const factor = units[unit.toLowerCase()];
-  if (number === undefined || factor === undefined) throw new Error(`${text} is no amount of memory: 512m, 2g`);
+  if (number === undefined || factor === undefined)
+    throw new Error(`invalid memory size ${text}: expected a value such as 512m or 2g`);
   return Math.round(Number(number) * factor);
 }
 
@@ -46,7 +47,8 @@ function bytesText(value: unknown): string {
 
 function number(text: string, what: string): number {
   const value = Number(text);
-  if (text.trim() === "" || !Number.isFinite(value) || value < 0) throw new Error(`${text || "nothing"} is no ${what}`);
+  if (text.trim() === "" || !Number.isFinite(value) || value < 0)
+    throw new Error(`invalid ${what}: ${text || "empty value"}`);
   return value;
 }
 
@@ -64,7 +66,8 @@ function portText({ Protocol = "tcp", PublishedPort, PublishMode, TargetPort }: 
 function parsePort(text: string): Port {
   const [, published, target, protocol = "tcp", host] =
     /^(?:(\d+):)?(\d+)(?:\/(tcp|udp|sctp))?(\s+host)?$/.exec(text) ?? [];
-  if (target === undefined) throw new Error(`${text} is no port: 8080:80, 53:53/udp, 9100:9100 host`);
+  if (target === undefined)
+    throw new Error(`invalid port ${text}: expected a value such as 8080:80, 53:53/udp or 9100:9100 host`);
   return {
     Protocol: protocol,
     TargetPort: Number(target),
@@ -83,46 +86,46 @@ export const fields: readonly Field[] = [
     },
   },
   {
-    ...{ name: "replicas", label: "Tasks", hint: "how many" },
+    ...{ name: "replicas", label: "Replicas", hint: "number of tasks" },
     read: (spec) => String(at(spec, "Mode", "Replicated", "Replicas") ?? ""),
     write: (spec, text) =>
       at(spec, "Mode", "Replicated") === undefined
         ? spec
         : put(spec, ["Mode", "Replicated", "Replicas"], Math.floor(number(text, "number of tasks"))),
   },
-  lines("env", "Environment", "NAME=value, one a line", [...container, "Env"]),
-  lines("args", "Arguments", "one a line", [...container, "Args"]),
+  lines("env", "Environment", "NAME=value, one per line", [...container, "Env"]),
+  lines("args", "Arguments", "one per line", [...container, "Args"]),
   {
-    ...{ name: "ports", label: "Ports", hint: "8080:80, one a line", tall: true },
+    ...{ name: "ports", label: "Ports", hint: "8080:80, one per line", tall: true },
     read: (spec) =>
       list(at(spec, "EndpointSpec", "Ports"))
         .map((port) => portText(port as Port))
         .join("\n"),
     write: (spec, text) => {
       const before = list(at(spec, "EndpointSpec", "Ports")) as Port[];
-      // A port that reads as it did keeps what the form has no words for.
+      // An unchanged port retains the fields that the form cannot express.
       const ports = linesOf(text).map((line) => before.find((port) => portText(port) === line) ?? parsePort(line));
       return put(spec, ["EndpointSpec", "Ports"], ports.length > 0 ? ports : undefined);
     },
   },
-  lines("constraints", "Where", "node.role==worker, one a line", ["TaskTemplate", "Placement", "Constraints"]),
+  lines("constraints", "Constraints", "node.role==worker, one per line", ["TaskTemplate", "Placement", "Constraints"]),
   {
-    ...{ name: "memory", label: "Memory, at most", hint: "512m" },
+    ...{ name: "memory", label: "Memory limit", hint: "512m" },
     read: (spec) => bytesText(at(spec, "TaskTemplate", "Resources", "Limits", "MemoryBytes")),
     write: (spec, text) => put(spec, ["TaskTemplate", "Resources", "Limits", "MemoryBytes"], parseBytes(text)),
   },
   {
-    ...{ name: "cpus", label: "Processors, at most", hint: "0.5" },
+    ...{ name: "cpus", label: "CPU limit", hint: "0.5" },
     read: (spec) => String(Number(at(spec, "TaskTemplate", "Resources", "Limits", "NanoCPUs") ?? 0) / 1e9 || ""),
     write: (spec, text) =>
       put(
         spec,
         ["TaskTemplate", "Resources", "Limits", "NanoCPUs"],
-        text.trim() === "" ? undefined : Math.round(number(text, "number of processors") * 1e9),
+        text.trim() === "" ? undefined : Math.round(number(text, "number of CPUs") * 1e9),
       ),
   },
   {
-    ...{ name: "parallelism", label: "Updated at a time", hint: "0: all" },
+    ...{ name: "parallelism", label: "Update parallelism", hint: "0: all" },
     read: (spec) => String(at(spec, "UpdateConfig", "Parallelism") ?? 1),
     write: (spec, text) => put(spec, ["UpdateConfig", "Parallelism"], Math.floor(number(text, "number of tasks"))),
   },
@@ -130,13 +133,14 @@ export const fields: readonly Field[] = [
     ...{ name: "order", label: "Update order", hint: "stop-first or start-first" },
     read: (spec) => String(at(spec, "UpdateConfig", "Order") ?? "stop-first"),
     write: (spec, text) => {
-      if (text !== "stop-first" && text !== "start-first") throw new Error("the order is stop-first or start-first");
+      if (text !== "stop-first" && text !== "start-first")
+        throw new Error("the order must be stop-first or start-first");
       return put(spec, ["UpdateConfig", "Order"], text);
     },
   },
 ];
 
-/** The spec with what was typed; a field that reads as before touches nothing. */
+/** Applies the form's values to a spec. Unchanged fields are skipped. */
 export function specFrom(spec: unknown, typed: Readonly<Record<string, string>>): unknown {
   return fields.reduce((now, field) => {
     const text = typed[field.name];

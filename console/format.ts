@@ -1,8 +1,8 @@
 /**
- * Numbers and times as people read them. Pure. Not by `Intl`: a browser takes longer to load what it knows of languages than to
- * draw the first page.
+ * Formats numbers and times for display. Pure. It avoids `Intl`, whose locale data takes longer to load than the first
+ * render.
  */
-/** "30,000" */
+/** Adds thousands separators: "30,000". */
 export const number = (n: number): string => String(n).replace(/\B(?=(?:\d{3})+$)/g, ",");
 
 export const count = (n: number, one: string, many = `${one}s`): string => `${number(n)} ${n === 1 ? one : many}`;
@@ -22,18 +22,18 @@ export function bytes(n: number): string {
   return `${n >= 10 || at === 0 ? Math.round(n) : n.toFixed(1)} ${units[at]}`;
 }
 
-/** "0.4/s", "120/s", "3.1k/s". */
+/** Formats a rate: "0.4/s", "120/s", "3.1k/s". */
 export function rate(n: number): string {
   if (n >= 1_000) return `${n >= 10_000 ? Math.round(n / 1_000) : (n / 1_000).toFixed(1)}k/s`;
   return `${n > 0 && n < 10 ? Number(n.toFixed(1)) : Math.round(n)}/s`;
 }
 
-/** "a, b and c". */
-export function list(words: readonly string[]): string {
-  return words.length < 2 ? words.join("") : `${words.slice(0, -1).join(", ")} and ${words.at(-1)}`;
+/** Joins items as "a, b and c". */
+export function list(items: readonly string[]): string {
+  return items.length < 2 ? items.join("") : `${items.slice(0, -1).join(", ")} and ${items.at(-1)}`;
 }
 
-/** Names as they are compared, kept: a list of a thousand compares ten thousand times. */
+/** A cache of sort keys, since sorting a thousand names takes ten thousand comparisons. */
 const keys = new Map<string, string>();
 const MAX_KEYS = 20_000;
 
@@ -46,11 +46,11 @@ function keyOf(name: string): string {
   return key;
 }
 
-/** "node-2" comes before "node-10". */
+/** Compares names in natural order: "node-2" comes before "node-10". */
 export function byName(a: { readonly name: string }, b: { readonly name: string }): number {
   const [one, other] = [keyOf(a.name), keyOf(b.name)];
   return one === other ? 0 : one < other ? -1 : 1;
 }
 
-/** Why something failed, as whoever threw it put it. */
+/** Returns the message of a thrown value. */
 export const reasonIn = (error: unknown): string => (error instanceof Error ? error.message : String(error));

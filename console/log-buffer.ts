@@ -1,9 +1,9 @@
-/** The last lines of many logs, in the order of their times. Pure. */
+/** A bounded buffer of log lines from several sources, sorted by timestamp. Pure. */
 import type { LogRow } from "../src/engine/inspect/types.ts";
 
 export const MAX_LINES = 50_000;
 
-/** Lines of several hosts come a moment apart: each finds its place from the end. */
+/** Inserts lines in order. Lines from different hosts arrive almost sorted, so the search starts at the end. */
 export function add(lines: LogRow[], fresh: readonly LogRow[], max = MAX_LINES): void {
   for (const line of fresh) {
     let at = lines.length;

@@ -1,4 +1,4 @@
-/** The page's frame: where one is, the way elsewhere, and how the connection is. Start reading here. */
+/** Entry point of the page: layout, navigation and connection status. */
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Summary } from "../src/engine/watch/types.ts";
@@ -22,7 +22,7 @@ import { useAbout, usePermission } from "./capabilities.ts";
 import { type SessionStart, beginSession, hasLink, isTeam, signOut } from "./session.ts";
 
 const sections = [
-  { at: "", title: "Now" },
+  { at: "", title: "Overview" },
   { at: "services", title: "Services" },
   { at: "networks", title: "Networks" },
   { at: "nodes", title: "Nodes" },
@@ -31,7 +31,7 @@ const sections = [
   { at: "events", title: "Events" },
 ] as const;
 
-const roleWords = { look: "looks", logs: "reads logs", operate: "operates", own: "owner" } as const;
+const roleLabels = { look: "viewer", logs: "logs", operate: "operate", own: "admin" } as const;
 
 function titleOf({ path: [section = "", name] }: PageLocation): string {
   return name ?? sections.find(({ at }) => at === section)?.title ?? "Skein";
@@ -46,7 +46,7 @@ function Page({ place: { path } }: { readonly place: PageLocation }) {
   if (section === "networks") return <NetworksPage />;
   if (section === "logs") return <LogsPage />;
   if (section === "events") return <EventsPage />;
-  return <h1>There is no such page.</h1>;
+  return <h1>Page not found</h1>;
 }
 
 function Frame() {
@@ -63,9 +63,9 @@ function Frame() {
   useEffect(() => {
     document.title = `${titleOf(place)} · ${summary?.host ?? "Skein"}`;
   }, [at, summary?.host]);
-  // With the drawing, not after it: a key pressed at once may already have put the focus elsewhere.
+  // Use a layout effect, because a quick key press could move the focus before a deferred effect runs.
   useLayoutEffect(() => {
-    // Whoever reads by ear hears the new page, and Tab goes on within it.
+    // Move the focus so that screen readers announce the new page and Tab continues within it.
     if (!first.current) main.current?.focus({ preventScroll: true });
     first.current = false;
   }, [at]);
@@ -80,16 +80,16 @@ function Frame() {
                 You are signed out.{" "}
                 <a href="/" target="_blank" rel="noopener">
                   Sign in in another tab
-                </a>
-                : this one then goes on, and nothing that you typed is lost.
+                </a>{" "}
+                to continue here without losing your input.
               </>
             ) : (
-              "This console has ended. Start it again and open its new link: this tab then goes on."
+              "The session has ended. Restart the console and open its new link to reconnect this tab."
             ))}
           {link.state === "lost" && "No connection: "}
           {link.state === "lost" && (
             <>
-              {link.why}. What is shown is as it was <Ago at={link.since} /> ago.
+              {link.why}. Showing data from <Ago at={link.since} /> ago.
             </>
           )}
         </div>
@@ -126,17 +126,17 @@ function Frame() {
                 {name}
               </span>
               <span>
-                {roleWords[role ?? "look"]} ·{" "}
+                {roleLabels[role ?? "look"]} ·{" "}
                 <button type="button" class="plain inline" onClick={() => void leave()}>
                   Sign out
                 </button>
               </span>
             </>
           ) : (
-            role && <span class={change ? "mode change" : "mode"}>{change ? "Changes are on" : "Only looks"}</span>
+            role && <span class={change ? "mode change" : "mode"}>{change ? "Changes enabled" : "Read-only"}</span>
           )}
           <button type="button" class="plain wide" onClick={() => setOpen("help")}>
-            Keys
+            Shortcuts
           </button>
         </div>
       </header>
@@ -155,7 +155,7 @@ function Stopped({ why }: { readonly why: string }) {
     <main class="stop">
       <h1>{why}</h1>
       <p>
-        A link opens the console once. Press Enter where <code>skein console</code> runs for another one, or start it
+        Each link works once. For a new one, press Enter in the terminal of <code>skein console</code>, or start it
         again.
       </p>
     </main>
@@ -163,32 +163,32 @@ function Stopped({ why }: { readonly why: string }) {
 }
 
 /**
- * Drawn outside of the document until what it shows has come, or is late: what a browser lays out and paints empty first, it does
- * twice, and the list is there later.
+ * The page is rendered detached until its data has arrived or `EMPTY_MS` has passed. Laying out and painting an empty
+ * page first would double the work and delay the content.
  */
 const body = document.createElement("div");
 const EMPTY_MS = 150;
-// Once: taken out and put back, it would lose the focus.
-const putIn = () => {
+// Attach only once, because reattaching would lose the focus.
+const attach = () => {
   if (!body.isConnected) document.body.replaceChildren(body);
 };
 
-function show(beginning: SessionStart): void {
-  if (beginning.is === "in") connect();
-  else putIn();
+function show(start: SessionStart): void {
+  if (start.is === "in") connect();
+  else attach();
   render(
-    beginning.is === "in" ? (
+    start.is === "in" ? (
       <Frame />
-    ) : beginning.is === "out" ? (
-      <Stopped why={beginning.why} />
+    ) : start.is === "out" ? (
+      <Stopped why={start.why} />
     ) : (
-      <SignIn door={beginning.door} done={() => show({ is: "in" })} />
+      <SignIn door={start.door} done={() => show({ is: "in" })} />
     ),
     body,
   );
 }
 
-/** Without loading the page anew: a browser whose network changes at that moment would show nothing at all. */
+/** Signs out without a reload, which would leave a blank page if the browser's network changed at that moment. */
 async function leave(): Promise<void> {
   await signOut();
   disconnect();
@@ -196,12 +196,12 @@ async function leave(): Promise<void> {
   show(await beginSession());
 }
 
-// What the page looks at is known once it is drawn: then it is asked for as soon as there is a session.
+// Render early to collect the page's topics, so that they are requested as soon as there is a session.
 if (hasLink()) show({ is: "in" });
 show(await beginSession());
-// Not before there is a session: whoever sees the page may go elsewhere on it.
-void Promise.race([whenComplete, pause(EMPTY_MS)]).then(putIn);
-// The next link, opened in a tab that is here already, is no new page to the browser.
+// Attach only once there is a session, since the user may navigate as soon as the page is visible.
+void Promise.race([whenComplete, pause(EMPTY_MS)]).then(attach);
+// Opening a new link in this tab changes only the fragment and does not reload the page.
 addEventListener("hashchange", () => {
   if (hasLink()) void beginSession().then(show);
 });

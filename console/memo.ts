@@ -1,6 +1,6 @@
 /**
- * A component that is drawn anew only when one of its properties is another one. `preact/compat` has the same, and with it
- * looks at every element that the page makes.
+ * Wraps a component so that it re-renders only when a prop changes. `preact/compat` has `memo` too, but importing it
+ * adds overhead to every element.
  */
 import { Component, type ComponentChildren } from "preact";
 

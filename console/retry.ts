@@ -1,40 +1,43 @@
 /**
- * Asks the console until it answers. What is sent into a dead wire is lost or comes late, and nobody tells a browser when the
- * wire lives again: so it is asked anew all the time, beside what still waits.
+ * Polls the server with hedged requests until it responds. Requests sent during an outage are lost or delayed, and a
+ * browser is not notified when the network recovers. So new requests start while earlier ones are still pending.
  */
-const EVERY_MS = 200;
-/** A browser sends six requests at a time to one place. */
-const AT_ONCE = 4;
-/** For the oldest of them, which is the one that is answered where a line is slow. The others make room for new ones. */
-const PATIENCE_MS = 10_000;
+const INTERVAL_MS = 200;
+/** Stays below a browser's limit of six connections per host. */
+const MAX_IN_FLIGHT = 4;
+/**
+ * The timeout of the oldest request, which is the one that succeeds on a slow link. Newer ones are aborted to free
+ * slots.
+ */
+const TIMEOUT_MS = 10_000;
 
 export const pause = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms));
 
-/** The first answer that comes; undefined when it is not wanted any more. */
-export async function answerOf<T>(path: string, isWanted = () => true): Promise<T | undefined> {
+/** Returns the first response, or undefined once `isNeeded` returns false. */
+export async function answerOf<T>(path: string, isNeeded = () => true): Promise<T | undefined> {
   const waiting = new Set<AbortController>();
-  const { promise: answered, resolve } = Promise.withResolvers<{ readonly value: T }>();
-  const ask = async () => {
+  const { promise: responded, resolve } = Promise.withResolvers<{ readonly value: T }>();
+  const attempt = async () => {
     const stop = new AbortController();
-    const late = setTimeout(() => stop.abort(), PATIENCE_MS);
+    const timer = setTimeout(() => stop.abort(), TIMEOUT_MS);
     waiting.add(stop);
     try {
-      // Of requests that its cache may answer, a browser sends one at a time: all would wait for the one that is lost.
+      // Bypass the cache: browsers serialize cacheable requests for one URL, so all would wait for a lost one.
       const response = await fetch(path, { cache: "no-store", signal: stop.signal });
       resolve({ value: await response.json() });
     } catch {
-      // The next one is on its way.
+      // Ignore the error; the next request is already scheduled.
     }
-    clearTimeout(late);
+    clearTimeout(timer);
     waiting.delete(stop);
   };
-  let answer: { readonly value: T } | undefined;
-  while (!answer && isWanted()) {
+  let result: { readonly value: T } | undefined;
+  while (!result && isNeeded()) {
     const [, second] = waiting;
-    if (waiting.size >= AT_ONCE) second?.abort();
-    void ask();
-    answer = await Promise.race([answered, pause(EVERY_MS).then(() => undefined)]);
+    if (waiting.size >= MAX_IN_FLIGHT) second?.abort();
+    void attempt();
+    result = await Promise.race([responded, pause(INTERVAL_MS).then(() => undefined)]);
   }
   for (const stop of waiting) stop.abort();
-  return answer?.value;
+  return result?.value;
 }

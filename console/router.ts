@@ -1,8 +1,11 @@
-/** The address is the state: it can be shared, gone back to, and opened in another tab. */
+/**
+ * Client-side routing. All view state is in the URL, so it can be shared, restored from history and opened in another
+ * tab.
+ */
 import { useLayoutEffect, useState } from "preact/hooks";
 
 export interface PageLocation {
-  /** "/services/web" as ["services", "web"]. */
+  /** The path segments: "/services/web" becomes ["services", "web"]. */
   readonly path: readonly string[];
   readonly query: URLSearchParams;
 }
@@ -24,7 +27,7 @@ export function navigate(address: string): void {
   moved();
 }
 
-/** Changes what is asked for on this page; typing a filter makes no steps to go back through. */
+/** Updates the query string without adding a history entry, so typing a filter does not fill the history. */
 export function choose(changes: Readonly<Record<string, string>> | URLSearchParams): void {
   const isWhole = changes instanceof URLSearchParams;
   const query = isWhole ? changes : new URLSearchParams(location.search);
@@ -37,7 +40,7 @@ export function choose(changes: Readonly<Record<string, string>> | URLSearchPara
   moved();
 }
 
-/** Links within the page change it in place; those that are to open elsewhere do. */
+/** Handles internal links without a page load. Links with a target and modified clicks keep their default behaviour. */
 document.addEventListener("click", (event) => {
   const link = event.target instanceof Element ? event.target.closest("a") : null;
   if (!link || link.target || link.origin !== location.origin || link.hash) return;

@@ -1,22 +1,25 @@
 /**
- * Who this tab is. For one person: the link's key is after `#`, so that it is in no log and no referrer; it is changed for a
- * session at once. Open tabs hand theirs to new ones, and a tab whose console was started anew goes on with the next link's.
- * For a team: the session is a cookie that no script reads, and this only knows that there is one.
+ * Manages this tab's session.
+ *
+ * In the single-user console, the link's key is in the URL fragment, which keeps it out of logs and referrers, and is
+ * immediately exchanged for a session. Tabs share the session over a BroadcastChannel, also after the console restarts.
+ *
+ * In the team console, the session is an HttpOnly cookie, and this module only knows whether it exists.
  */
 import { answerOf, pause } from "./retry.ts";
 
 const KEY = "skein-session";
-/** In the place of a session that is a cookie. */
+/** The placeholder token for a session that is stored in a cookie. */
 const COOKIE = "cookie";
-/** How long other tabs are given to answer. */
-const ANSWER_MS = 250;
+/** How long to wait for another tab to share its session. */
+const TAB_REPLY_TIMEOUT_MS = 250;
 
 const channel = new BroadcastChannel("skein-console");
 const listeners = new Set<() => void>();
 let session = sessionStorage.getItem(KEY) ?? "";
 
-function take(value: unknown, isAnew = false): void {
-  if (typeof value !== "string" || (value === session && !isAnew)) return;
+function setSession(value: unknown, force = false): void {
+  if (typeof value !== "string" || (value === session && !force)) return;
   session = value;
   sessionStorage.setItem(KEY, session);
   for (const listener of listeners) listener();
@@ -24,21 +27,21 @@ function take(value: unknown, isAnew = false): void {
 
 channel.addEventListener("message", ({ data }: MessageEvent<{ ask?: true; session?: string }>) => {
   if (data.ask && session && session !== COOKIE) channel.postMessage({ session });
-  if (data.session) take(data.session);
+  if (data.session) setSession(data.session);
 });
 
 export const onSession = (listener: () => void): void => void listeners.add(listener);
 export const currentSession = (): string => session;
-/** People sign in here, and out. */
-export const isTeam = (): boolean => door?.by === "team";
+/** Reports whether this is a team console with sign-in. */
+export const isTeam = (): boolean => loginMethods?.by === "team";
 
-/** It is worth nothing any more: other tabs must not get it. */
+/** Discards an invalid session, so that it is not shared with other tabs. */
 export function dropSession(): void {
   session = "";
   sessionStorage.removeItem(KEY);
 }
 
-/** How one comes in. */
+/** The authentication methods that the server offers. */
 export type LoginMethods =
   | { readonly by: "link" }
   | {
@@ -47,17 +50,17 @@ export type LoginMethods =
       readonly hasPasswords: boolean;
       /** The identity provider's name. */
       readonly provider?: string;
-      /** Why the last try did not succeed. */
+      /** The reason why the last sign-in failed. */
       readonly why?: string;
     };
-let door: LoginMethods | undefined;
+let loginMethods: LoginMethods | undefined;
 
-interface Answer {
+interface SessionResponse {
   readonly session?: string;
   readonly message?: string;
 }
 
-async function post(path: string, body: unknown, signal?: AbortSignal): Promise<Answer> {
+async function post(path: string, body: unknown, signal?: AbortSignal): Promise<SessionResponse> {
   const response = await fetch(path, {
     method: "POST",
     headers: { "content-type": "application/json" },
@@ -67,16 +70,16 @@ async function post(path: string, body: unknown, signal?: AbortSignal): Promise<
   return await response.json();
 }
 
-const PATIENCE_MS = 4_000;
-const AGAIN_MS = 200;
+const REQUEST_TIMEOUT_MS = 4_000;
+const RETRY_MS = 200;
 
-/** Until there is an answer: one request that is lost, or its answer, must change nothing. */
-async function postAgain(path: string, body: unknown): Promise<Answer> {
+/** Retries a POST until it gets a response. The request must be idempotent, since a response can be lost. */
+async function postWithRetry(path: string, body: unknown): Promise<SessionResponse> {
   for (;;) {
     try {
-      return await post(path, body, AbortSignal.timeout(PATIENCE_MS));
+      return await post(path, body, AbortSignal.timeout(REQUEST_TIMEOUT_MS));
     } catch {
-      await pause(AGAIN_MS);
+      await pause(RETRY_MS);
     }
   }
 }
@@ -86,45 +89,45 @@ export type SessionStart =
   | { readonly is: "out"; readonly why: string }
   | { readonly is: "door"; readonly door: Extract<LoginMethods, { by: "team" }> };
 
-/** The address is a link that skein console printed. */
+/** Reports whether the URL is a one-time link printed by `skein console`. */
 export const hasLink = (): boolean => /^#[\w-]{43}$/.test(location.hash);
 
-/** Finds a session, or says how to get one. */
+/** Establishes a session, or returns what the user must do to get one. */
 export async function beginSession(): Promise<SessionStart> {
   const key = location.hash.slice(1);
   if (hasLink()) {
     history.replaceState(null, "", location.pathname + location.search);
-    // Where the answer is lost, the key is used: by this page, which can show that.
-    const answer = await postAgain("/session", { key, by: crypto.randomUUID() });
-    if (answer.session) {
-      take(answer.session);
+    // `by` is an idempotency key, which lets this page retry with the used key if the response is lost.
+    const reply = await postWithRetry("/session", { key, by: crypto.randomUUID() });
+    if (reply.session) {
+      setSession(reply.session);
       channel.postMessage({ session });
       return { is: "in" };
     }
-    if (!session) return { is: "out", why: answer.message ?? "" };
+    if (!session) return { is: "out", why: reply.message ?? "" };
   }
   if (session && session !== COOKIE) return { is: "in" };
-  door = (await answerOf<LoginMethods>("/session")) ?? { by: "link" };
-  if (door.by === "team") {
-    if (!door.isIn) {
+  loginMethods = (await answerOf<LoginMethods>("/session")) ?? { by: "link" };
+  if (loginMethods.by === "team") {
+    if (!loginMethods.isIn) {
       dropSession();
-      return { is: "door", door };
+      return { is: "door", door: loginMethods };
     }
     signedIn();
     return { is: "in" };
   }
   channel.postMessage({ ask: true });
-  await pause(ANSWER_MS);
+  await pause(TAB_REPLY_TIMEOUT_MS);
   return session ? { is: "in" } : { is: "out", why: "Open the link that skein console printed." };
 }
 
-/** Tabs that were signed out go on, too. */
+/** Records the sign-in and notifies other tabs, so that they reconnect too. */
 function signedIn(): void {
-  take(COOKIE, true);
+  setSession(COOKIE, true);
   channel.postMessage({ session: COOKIE });
 }
 
-/** With a local account; throws with the reason where that fails. */
+/** Signs in with a local account. Throws with the server's message on failure. */
 export async function signIn(name: string, password: string): Promise<void> {
   const { message } = await post("/session", { name, password });
   if (message) throw new Error(message);
@@ -132,6 +135,6 @@ export async function signIn(name: string, password: string): Promise<void> {
 }
 
 export async function signOut(): Promise<void> {
-  await postAgain("/sign-out", {});
+  await postWithRetry("/sign-out", {});
   dropSession();
 }

@@ -1,4 +1,7 @@
-/** Tables of the engine as they are now, over one WebSocket. What is on no page is not asked for, nor while the tab is hidden. */
+/**
+ * Live tables of the engine, received over one WebSocket. A topic is subscribed only while it is displayed in a visible
+ * tab.
+ */
 import { useLayoutEffect, useReducer } from "preact/hooks";
 import type { WatchRows, WatchLine } from "../src/engine/watch/types.ts";
 import { answerOf, pause } from "./retry.ts";
@@ -14,13 +17,13 @@ type RowOf<L extends string> = L extends keyof WatchRows
 
 export interface LiveTable<Row> {
   readonly rows: ReadonlyMap<string, Row>;
-  /** The whole table has come. */
+  /** True once the initial snapshot has arrived. */
   readonly ready: boolean;
-  /** The engine's words where there is no such thing to look at. */
+  /** The engine's error message if it rejected the topic. */
   readonly refused: string;
 }
 
-interface Kept {
+interface TableState {
   rows: Map<string, { readonly id: string }>;
   ready: boolean;
   refused: string;
@@ -28,50 +31,50 @@ interface Kept {
   readonly redraw: Set<() => void>;
 }
 
-/** A hidden tab is left alone after this. */
+/** A tab unsubscribes after it has been hidden for this long. */
 const HIDDEN_MS = 10_000;
 const RETRY_MS = 200;
-/** The console says something every two seconds; a connection that is silent for so long is dead. */
-const SILENT_MS = 6_000;
-const LISTEN_MS = 600;
+/** The server sends a heartbeat every two seconds. A connection without messages for this long is considered dead. */
+const HEARTBEAT_TIMEOUT_MS = 6_000;
+const HEARTBEAT_CHECK_MS = 600;
 const SESSION_ENDED = 4401;
 
-const tables = new Map<string, Kept>();
+const tables = new Map<string, TableState>();
 let socket: WebSocket | undefined;
-/** It has heard who we are. */
+/** True once the session token has been sent. */
 let isGreeted = false;
 let hidden = false;
-let heardAt = 0;
-/** Anything came by this connection. */
-let isHeard = false;
-/** The console is one that says so while all is quiet. */
-let beats = false;
+let lastMessageAt = 0;
+/** True once any message has arrived on this connection. */
+let hasReceived = false;
+/** True if the server is known to send heartbeats. */
+let hasHeartbeat = false;
 
 const opened = new Set<() => void>();
-/** Called each time the connection is there anew, until what it returns is called. */
+/** Calls the listener on every reconnect. Returns a function that unregisters it. */
 export function onOpen(listener: () => void): () => void {
   opened.add(listener);
   return () => void opened.delete(listener);
 }
 
-/** Who looks, and what they may do; told by the console at each greeting. */
+/** The current user and role, which the server sends on each connection. */
 export interface About {
-  /** Who is signed in, and as what. */
+  /** The user's name. */
   readonly name: string;
   readonly role: "look" | "logs" | "operate" | "own";
-  /** Where the browser reaches published ports; "": at the node's own address. */
+  /** The address for links to published ports; "" selects the node's address. */
   readonly nodeAddress: string;
 }
 
-const introduced = new Set<(about: About | undefined) => void>();
-/** undefined: nobody any more. */
-export const onAbout = (listener: (about: About | undefined) => void): void => void introduced.add(listener);
+const aboutListeners = new Set<(about: About | undefined) => void>();
+/** The listener receives undefined on sign-out. */
+export const onAbout = (listener: (about: About | undefined) => void): void => void aboutListeners.add(listener);
 
-const silenced = new Set<() => void>();
-/** Called when nothing comes any more, and nobody has said why: what waits for an answer waits for ever. */
-export const onDisconnect = (listener: () => void): void => void silenced.add(listener);
+const disconnectListeners = new Set<() => void>();
+/** Calls the listener when the heartbeat times out. Pending requests would otherwise hang indefinitely. */
+export const onDisconnect = (listener: () => void): void => void disconnectListeners.add(listener);
 
-/** How the connection is, for the bar on top. `since`: milliseconds since the epoch. */
+/** The connection status for the banner. `since` is in milliseconds since the epoch. */
 export const connection = {
   state: "new" as "new" | "open" | "lost" | "ended",
   since: Date.now(),
@@ -79,34 +82,37 @@ export const connection = {
   redraw: new Set<() => void>(),
 };
 
-function become(state: (typeof connection)["state"], why = ""): void {
+function setStatus(state: (typeof connection)["state"], why = ""): void {
   if (connection.state === state && connection.why === why) return;
   if (connection.state !== state) connection.since = Date.now();
   Object.assign(connection, { state, why });
   for (const draw of connection.redraw) draw();
 }
 
-/** Before the greeting nothing can be said, and what is open then is said with it. */
-function say(message: Readonly<Record<string, unknown>>): void {
+/** Sends a message. Before authentication it is dropped, because `greet` resends all subscriptions and channels. */
+function send(message: Readonly<Record<string, unknown>>): void {
   if (isGreeted && socket?.readyState === WebSocket.OPEN) socket.send(JSON.stringify(message));
 }
 
-/** What the page is about, and then what stands around it: where there is much, the engine takes a while for each. */
-const tell = () =>
-  say({ looks: hidden ? [] : [...tables].flatMap(([look, { users }]) => (users > 0 ? [look] : [])).reverse() });
+/**
+ * Sends the topics in reverse order, so that the page's content precedes the layout's. Each snapshot takes time in a
+ * large swarm.
+ */
+const sendTopics = () =>
+  send({ looks: hidden ? [] : [...tables].flatMap(([topic, { users }]) => (users > 0 ? [topic] : [])).reverse() });
 
-let telling = false;
-function tellSoon(): void {
-  if (telling) return;
-  telling = true;
+let isSendScheduled = false;
+function scheduleSendTopics(): void {
+  if (isSendScheduled) return;
+  isSendScheduled = true;
   queueMicrotask(() => {
-    telling = false;
-    tell();
+    isSendScheduled = false;
+    sendTopics();
   });
 }
 
-const changed = new Set<Kept>();
-function drawSoon(table: Kept): void {
+const changed = new Set<TableState>();
+function drawSoon(table: TableState): void {
   if (changed.size === 0) {
     requestAnimationFrame(() => {
       const now = [...changed];
@@ -120,51 +126,51 @@ function drawSoon(table: Kept): void {
 export interface ChannelMessage {
   readonly channel: string;
   readonly lines?: readonly unknown[];
-  /** Base64. */
+  /** Terminal output, base64-encoded. */
   readonly output?: string;
-  /** Over; with a reason where that is not its own end. */
+  /** Set when the channel has closed: the reason, or "" for a normal end. */
   readonly end?: string;
 }
 
 interface OpenChannel {
-  /** What opens it, also anew after the connection was lost. */
+  /** Returns the message that opens the channel. It is called again after a reconnect. */
   readonly open: () => Readonly<Record<string, unknown>>;
   readonly hear: (message: ChannelMessage) => void;
 }
 
 const channels = new Map<string, OpenChannel>();
 
-/** Logs or a terminal, beside the tables and on the same connection. */
-export function openChannel(channel: string, open: OpenChannel["open"], hear: OpenChannel["hear"]) {
-  const mine = { open, hear };
+/** Opens a log or terminal channel on the shared WebSocket. */
+export function openChannel(channel: string, open: OpenChannel["open"], onMessage: OpenChannel["hear"]) {
+  const mine = { open, hear: onMessage };
   channels.set(channel, mine);
-  say({ channel, ...open() });
+  send({ channel, ...open() });
   return {
-    say: (message: Readonly<Record<string, unknown>>) => say({ channel, ...message }),
+    say: (message: Readonly<Record<string, unknown>>) => send({ channel, ...message }),
     close: () => {
       if (channels.get(channel) !== mine) return;
       channels.delete(channel);
-      say({ channel, close: true });
+      send({ channel, close: true });
     },
   };
 }
 
 const complete = Promise.withResolvers<void>();
-/** All tables that the page showed first have come. */
+/** Resolves when all tables of the initial page have arrived. */
 export const whenComplete = complete.promise;
 
-function hear(line: WatchLine & { readonly lost?: string; readonly refused?: string }): void {
+function onMessage(line: WatchLine & { readonly lost?: string; readonly refused?: string }): void {
   const table = tables.get(line.look);
   if (!table) return;
   if (line.lost !== undefined) {
-    become("lost", line.lost);
+    setStatus("lost", line.lost);
     return;
   }
-  become("open");
+  setStatus("open");
   if (line.refused !== undefined) Object.assign(table, { refused: line.refused, ready: true });
   if (line.all) {
     const known = table.rows;
-    // Rows that are as they were stay the same objects: nothing of them is drawn anew.
+    // Reuse unchanged row objects, so that they are not re-rendered.
     table.rows = new Map(line.all.map((row) => [row.id, same(known.get(row.id), row)]));
     Object.assign(table, { refused: "", ready: true });
   }
@@ -179,32 +185,37 @@ const same = <T>(old: T | undefined, now: T): T =>
   old !== undefined && JSON.stringify(old) === JSON.stringify(now) ? old : now;
 
 let isTrying = false;
-/** By plain requests first: browsers make whoever fails to open WebSockets wait longer and longer, also when all is well again. */
-async function tryAgain(): Promise<void> {
+/**
+ * Reconnects. It probes with HTTP requests first, because browsers apply their own backoff to failed WebSocket
+ * connections.
+ */
+async function reconnect(): Promise<void> {
   if (isTrying) return;
   isTrying = true;
-  const isWanted = () => !socket && currentSession() !== "";
-  while (isWanted()) {
+  const isNeeded = () => !socket && currentSession() !== "";
+  while (isNeeded()) {
     await pause(RETRY_MS);
-    await answerOf("/session", isWanted);
-    if (isWanted()) connect();
+    await answerOf("/session", isNeeded);
+    if (isNeeded()) connect();
   }
   isTrying = false;
 }
 
-/** Says who we are, and what is shown. */
+/** Authenticates, and sends all subscriptions and open channels. */
 function greet(): void {
   const session = currentSession();
   if (isGreeted || !session || socket?.readyState !== WebSocket.OPEN) return;
   isGreeted = true;
-  say({ session, many: true, about: true });
-  become("open");
-  tell();
+  send({ session, many: true, about: true });
+  setStatus("open");
+  sendTopics();
   for (const listener of opened) listener();
-  for (const [channel, { open }] of channels) say({ channel, ...open() });
+  for (const [channel, { open }] of channels) send({ channel, ...open() });
 }
 
-/** Also before there is a session, where one is on its way: the two are waited for together. */
+/**
+ * Opens the WebSocket. It may be called while the session is still being requested, so that both proceed in parallel.
+ */
 export function connect(): void {
   if (socket) {
     greet();
@@ -213,61 +224,61 @@ export function connect(): void {
   const mine = new WebSocket(`${location.origin.replace("http", "ws")}/live`);
   socket = mine;
   isGreeted = false;
-  heardAt = performance.now();
-  isHeard = false;
+  lastMessageAt = performance.now();
+  hasReceived = false;
   mine.addEventListener("open", greet);
   mine.addEventListener("message", ({ data }) => {
-    heardAt = performance.now();
-    isHeard = true;
+    lastMessageAt = performance.now();
+    hasReceived = true;
     const message = JSON.parse(String(data));
     if (message.alive) {
-      beats = true;
+      hasHeartbeat = true;
       return;
     }
     if (message.about) {
-      // It will, within seconds, and the connection may be dead by then.
-      beats = true;
-      for (const listener of introduced) listener(message.about);
+      // This server sends heartbeats. Assume so now, since the connection may die before the first one.
+      hasHeartbeat = true;
+      for (const listener of aboutListeners) listener(message.about);
       return;
     }
-    if (message.channel === undefined) for (const line of message.lines ?? [message]) hear(line);
+    if (message.channel === undefined) for (const line of message.lines ?? [message]) onMessage(line);
     else channels.get(message.channel)?.hear(message);
   });
   mine.addEventListener("close", ({ code }) => {
     if (socket !== mine) return;
     socket = undefined;
-    // Nobody came in.
+    // Without a session there is no reason to reconnect.
     if (!currentSession()) return;
     if (isGreeted && code === SESSION_ENDED) {
       dropSession();
-      become("ended");
+      setStatus("ended");
       return;
     }
-    become("lost", "the console's process does not answer");
-    void tryAgain();
+    setStatus("lost", "the console is not responding");
+    void reconnect();
   });
 }
 
-/** Whoever comes next finds nothing of what was shown. */
+/** Closes the connection and clears all data, so that the next user sees none of it. */
 export function disconnect(): void {
   const old = socket;
   socket = undefined;
   old?.close();
   tables.clear();
-  for (const listener of introduced) listener(undefined);
+  for (const listener of aboutListeners) listener(undefined);
 }
 
-/** Nobody tells the browser that a cable was pulled, or that the machine has slept. */
+/** Detects dead connections by heartbeat timeout, since browsers do not report a network outage or a suspend. */
 setInterval(() => {
-  if (!socket || hidden || document.hidden || performance.now() - heardAt < SILENT_MS) return;
-  if (!beats && isHeard) return;
+  if (!socket || hidden || document.hidden || performance.now() - lastMessageAt < HEARTBEAT_TIMEOUT_MS) return;
+  if (!hasHeartbeat && hasReceived) return;
   const dead = socket;
   socket = undefined;
   dead.close();
-  for (const listener of silenced) listener();
-  become("lost", "nothing comes from the console");
-  void tryAgain();
-}, LISTEN_MS);
+  for (const listener of disconnectListeners) listener();
+  setStatus("lost", "the connection timed out");
+  void reconnect();
+}, HEARTBEAT_CHECK_MS);
 
 onSession(() => {
   if (isGreeted) {
@@ -281,57 +292,57 @@ onSession(() => {
 let hiding: ReturnType<typeof setTimeout> | undefined;
 document.addEventListener("visibilitychange", () => {
   clearTimeout(hiding);
-  // A hidden page is told nothing.
-  heardAt = performance.now();
+  // Restart the heartbeat timeout, because a hidden tab receives no messages.
+  lastMessageAt = performance.now();
   if (document.hidden) {
     hiding = setTimeout(() => {
       hidden = true;
-      tell();
+      sendTopics();
     }, HIDDEN_MS);
   } else if (hidden) {
     hidden = false;
-    tell();
+    sendTopics();
   }
 });
 
 const tick = (n: number) => n + 1;
 
-function tableOf(look: string): Kept {
-  const known = tables.get(look) ?? { rows: new Map(), ready: false, refused: "", users: 0, redraw: new Set() };
-  if (look !== "") tables.set(look, known);
+function tableOf(topic: string): TableState {
+  const known = tables.get(topic) ?? { rows: new Map(), ready: false, refused: "", users: 0, redraw: new Set() };
+  if (topic !== "") tables.set(topic, known);
   return known;
 }
 
-/** Tables of several looks, each followed as long as somebody shows it. */
-export function useTopics<const L extends string>(looks: readonly L[]): readonly LiveTable<RowOf<L>>[] {
+/** Subscribes to several topics while the component is mounted. */
+export function useTopics<const L extends string>(topics: readonly L[]): readonly LiveTable<RowOf<L>>[] {
   const [, draw] = useReducer<number, void>(tick, 0);
-  const known = looks.map(tableOf);
-  // With the drawing: what is asked for later comes later.
+  const known = topics.map(tableOf);
+  // Subscribe in a layout effect, so that the data is requested as early as possible.
   useLayoutEffect(() => {
     const redraw = () => draw();
-    const used = looks.flatMap((look) => (look === "" ? [] : [tableOf(look)]));
+    const used = topics.flatMap((topic) => (topic === "" ? [] : [tableOf(topic)]));
     for (const table of used) {
       table.users++;
       table.redraw.add(redraw);
     }
-    if (used.length > 0) tellSoon();
+    if (used.length > 0) scheduleSendTopics();
     return () => {
       for (const table of used) {
         table.users--;
         table.redraw.delete(redraw);
       }
-      if (used.length > 0) tellSoon();
+      if (used.length > 0) scheduleSendTopics();
     };
-  }, [looks.join()]);
-  // The engine sends the rows that its types say.
+  }, [topics.join()]);
+  // The rows are not validated, because the engine and the page share their types.
   return known as unknown as readonly LiveTable<RowOf<L>>[];
 }
 
-const nothing: Kept = { rows: new Map(), ready: false, refused: "", users: 0, redraw: new Set() };
+const nothing: TableState = { rows: new Map(), ready: false, refused: "", users: 0, redraw: new Set() };
 
-/** A look's table; "" for none. */
-export function useTopic<const L extends string>(look: L): LiveTable<RowOf<L>> {
-  return useTopics([look])[0] ?? (nothing as unknown as LiveTable<RowOf<L>>);
+/** Subscribes to one topic; "" subscribes to none. */
+export function useTopic<const L extends string>(topic: L): LiveTable<RowOf<L>> {
+  return useTopics([topic])[0] ?? (nothing as unknown as LiveTable<RowOf<L>>);
 }
 
 export function useConnection(): typeof connection {

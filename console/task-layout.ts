@@ -1,7 +1,7 @@
-/** Many tasks on few pixels, or in few words. Pure. */
+/** Lays out and summarizes large numbers of tasks. Pure. */
 import { count, list } from "./format.ts";
 
-/** Where things of one size are: from one to the next, and how much of that is free. Pixels. */
+/** A grid of equal cells, in pixels. `width` and `height` include the `gap`. */
 export interface Grid {
   readonly columns: number;
   readonly width: number;
@@ -10,12 +10,12 @@ export interface Grid {
 }
 
 export interface Layout extends Grid {
-  /** From one dot to the next. */
+  /** The distance between dots. */
   readonly dot: number;
   readonly perRow: number;
-  /** Free on each side. */
+  /** The padding on each side. */
   readonly pad: number;
-  /** What the name takes; 0 where there is no room for it. */
+  /** The height of the name; 0 if it does not fit. */
   readonly head: number;
 }
 
@@ -28,31 +28,34 @@ const sizes = [
   { dot: 3, head: 0, least: 0, pad: 2, gap: 2 },
 ];
 const MAX_HEIGHT = 440;
-/** Dots of one tile; more are only said. */
+/** The maximum number of dots in a tile. Further tasks appear only in its description. */
 export const MAX_DOTS = 256;
-/** Services that are named in one line. */
-const FEW = 5;
+/** The maximum number of services named on one line. */
+const MAX_NAMED_SERVICES = 5;
 
-/** Grows by steps: not each new task moves all tiles. */
-const roomFor = (most: number) => Math.min(MAX_DOTS, Math.ceil(2 ** (Math.ceil(2 * Math.log2(Math.max(4, most))) / 2)));
+/** Rounds a tile's capacity up in steps, so that not every new task changes the layout. */
+const capacityFor = (most: number) =>
+  Math.min(MAX_DOTS, Math.ceil(2 ** (Math.ceil(2 * Math.log2(Math.max(4, most))) / 2)));
 
 export function layoutFor(width: number, places: number, most: number): Layout {
-  const room = roomFor(most);
+  const capacity = capacityFor(most);
   const layouts = sizes.map(({ dot, gap, head, least, pad }): Layout => {
-    const perRow = Math.max(Math.floor((least - 2 * pad) / dot), Math.ceil(Math.sqrt(room)));
+    const perRow = Math.max(Math.floor((least - 2 * pad) / dot), Math.ceil(Math.sqrt(capacity)));
     const tile = Math.max(least, perRow * dot + 2 * pad) + gap;
     const columns = Math.max(1, Math.floor((width + gap) / tile));
-    const height = head + Math.ceil(room / perRow) * dot + 2 * pad + gap;
+    const height = head + Math.ceil(capacity / perRow) * dot + 2 * pad + gap;
     return { columns, width: tile, height, gap, dot, perRow, head, pad };
   });
   const fits = ({ columns, height }: Layout) => Math.ceil(places / columns) * height <= MAX_HEIGHT;
   return layouts.find(fits) ?? (layouts.at(-1) as Layout);
 }
 
-/** The numbers of services, each with how often it is there: "4 web, api and 3 others". */
+/** Summarizes tasks, given as service numbers, by service: "4 web, api and 3 others". */
 export function describeTasks(services: readonly number[], nameOf: (service: number) => string): string {
   const groups = [...Map.groupBy(services, (service) => service)].sort(([, a], [, b]) => b.length - a.length);
-  const rest = groups.slice(FEW).reduce((sum, [, all]) => sum + all.length, 0);
-  const few = groups.slice(0, FEW).map(([service, all]) => (all.length > 1 ? `${all.length} ` : "") + nameOf(service));
+  const rest = groups.slice(MAX_NAMED_SERVICES).reduce((sum, [, all]) => sum + all.length, 0);
+  const few = groups
+    .slice(0, MAX_NAMED_SERVICES)
+    .map(([service, all]) => (all.length > 1 ? `${all.length} ` : "") + nameOf(service));
   return list([...few, ...(rest > 0 ? [count(rest, "other")] : [])]);
 }

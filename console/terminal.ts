@@ -1,6 +1,6 @@
 /**
- * A terminal in a document of its own: xterm.js writes styles into the page, which the console's policy refuses everywhere
- * else. It knows no session and no engine; what is typed and shown goes through the page around it.
+ * The terminal, which runs in an iframe because xterm.js injects inline styles that the page's CSP forbids. It has no
+ * session; input and output pass through the parent page by postMessage.
  */
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
@@ -16,15 +16,15 @@ const fit = new FitAddon();
 terminal.loadAddon(fit);
 terminal.open(document.body);
 
-const tell = (message: unknown) => parent.postMessage(message, location.origin);
+const postToParent = (message: unknown) => parent.postMessage(message, location.origin);
 const measure = () => {
-  // Hidden: what it had stays.
+  // Keep the previous size while the frame is hidden.
   if (document.body.clientHeight < 40) return;
   fit.fit();
-  tell({ width: terminal.cols, height: terminal.rows });
+  postToParent({ width: terminal.cols, height: terminal.rows });
 };
 
-terminal.onData((input) => tell({ input }));
+terminal.onData((input) => postToParent({ input }));
 addEventListener("message", ({ data, origin, source }) => {
   if (origin !== location.origin || source !== parent) return;
   if (data.reset) terminal.reset();

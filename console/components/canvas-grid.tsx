@@ -1,6 +1,7 @@
 /**
- * Many like things as one picture: a thousand elements would cost more than all the rest of the page. Only what changed is drawn
- * anew. It is a list for who hears the page, and the arrow keys go through it; what is pointed at is said above.
+ * Draws a grid of many items on one canvas, since a thousand DOM elements would cost more than the rest of the page.
+ * Only changed cells are repainted. The grid is an ARIA listbox with arrow key navigation, and the selected item is
+ * described above it.
  */
 import { useEffect, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Grid } from "../task-layout.ts";
@@ -10,11 +11,11 @@ export type Colours = Readonly<Record<"well" | "warn" | "bad" | "link" | "ink" |
 export interface CanvasGridContent<G extends Grid> {
   readonly label: string;
   readonly count: number;
-  /** For a picture of that width. */
+  /** Computes the layout for a canvas width. */
   readonly gridFor: (width: number) => G;
-  /** All that one thing's look depends on: it is drawn anew when one of these is another. */
+  /** Returns the values that an item's appearance depends on. The item is repainted when one of them changes. */
   readonly about: (at: number) => readonly unknown[];
-  /** Draws one, from 0, 0 on. */
+  /** Paints one item at the origin. */
   readonly paint: (pen: CanvasRenderingContext2D, at: number, grid: G, colours: Colours) => void;
   readonly say: (at: number) => string;
   readonly open: (at: number) => void;
@@ -28,7 +29,7 @@ const names = {
 const isSame = (a: readonly unknown[] | undefined, b: readonly unknown[]) =>
   a?.length === b.length && b.every((value, at) => value === a[at]);
 
-/** Draws what is other than it was; `anew` forgets what was drawn. */
+/** Creates a painter that repaints only changed cells. `invalidate` forces a full repaint. */
 function painter<G extends Grid>(canvas: HTMLCanvasElement, pen: CanvasRenderingContext2D) {
   let drawn: (readonly unknown[])[] = [];
   let grid: G | undefined;
@@ -41,7 +42,7 @@ function painter<G extends Grid>(canvas: HTMLCanvasElement, pen: CanvasRendering
       Object.entries(names).map(([name, property]) => [name, style.getPropertyValue(property).trim()]),
     ) as Colours;
     canvas.style.height = `${height}px`;
-    // As sharp as the screen.
+    // Match the device pixel ratio.
     canvas.width = Math.round(canvas.clientWidth * devicePixelRatio);
     canvas.height = Math.round(height * devicePixelRatio);
     pen.scale(devicePixelRatio, devicePixelRatio);
@@ -49,7 +50,7 @@ function painter<G extends Grid>(canvas: HTMLCanvasElement, pen: CanvasRendering
     pen.textBaseline = "top";
   };
   return {
-    anew: () => {
+    invalidate: () => {
       grid = undefined;
     },
     draw: ({ about, count, gridFor, paint }: CanvasGridContent<G>) => {
@@ -91,7 +92,7 @@ export function CanvasGrid<G extends Grid>(props: CanvasGridContent<G>) {
   const draw = useRef(() => {});
   const [width, setWidth] = useState(0);
   const [chosen, choose] = useState(0);
-  /** Pointed at, or gone to by keyboard: only then it is framed and said. */
+  /** True while an item is hovered or focused, which is when it is outlined and described. */
   const [isShown, show] = useState(false);
   const at = Math.min(chosen, count - 1);
   const frame = useRef<HTMLSpanElement>(null);
@@ -106,18 +107,18 @@ export function CanvasGrid<G extends Grid>(props: CanvasGridContent<G>) {
     if (!picture || !pen) return;
     const own = painter<G>(picture, pen);
     draw.current = () => own.draw(current.current);
-    const anew = () => {
-      own.anew();
+    const repaint = () => {
+      own.invalidate();
       draw.current();
     };
     const resized = new ResizeObserver(() => setWidth(picture.clientWidth));
     resized.observe(picture);
     setWidth(picture.clientWidth);
     const scheme = matchMedia("(prefers-color-scheme: dark)");
-    scheme.addEventListener("change", anew);
+    scheme.addEventListener("change", repaint);
     return () => {
       resized.disconnect();
-      scheme.removeEventListener("change", anew);
+      scheme.removeEventListener("change", repaint);
     };
   }, []);
   useEffect(() => draw.current());
@@ -131,7 +132,7 @@ export function CanvasGrid<G extends Grid>(props: CanvasGridContent<G>) {
   return (
     <>
       <p class="said soft" aria-hidden="true">
-        {isShown ? say(at) : "Point at a node, or go through them with the arrow keys."}
+        {isShown ? say(at) : "Hover over a node, or select one with the arrow keys."}
       </p>
       <div
         class="picture"
@@ -157,7 +158,7 @@ export function CanvasGrid<G extends Grid>(props: CanvasGridContent<G>) {
           if (!step) return;
           event.preventDefault();
           const next = at + step(grid.columns, count);
-          // Up from the first row stays there; the ends are reached all the same.
+          // Arrow keys stop at the edges, whereas Home and End are clamped to the first and last item.
           const isEnd = event.key === "Home" || event.key === "End";
           if (isEnd || (next >= 0 && next < count)) choose(Math.max(0, Math.min(count - 1, next)));
           isByKey.current = true;

@@ -1,4 +1,4 @@
-/** A change on its way: what it will do by the engine's own planner, then the button that does it. */
+/** The confirmation dialog for a change. It shows the engine's dry-run plan before the user applies it. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PlanView } from "../../src/engine/inspect/types.ts";
 import { ask } from "../api.ts";
@@ -13,20 +13,20 @@ export interface RequestedChange {
   readonly title: string;
   readonly act: "edit" | "force" | "rollback" | "remove";
   readonly edits?: readonly FieldChange[];
-  /** The same on a command line; "" where that is not one line. */
+  /** The equivalent CLI command; "" if there is no single command. */
   readonly command: string;
-  /** What removing loses, in words. */
+  /** Descriptions of what a removal destroys. */
   readonly loses?: readonly string[];
-  /** To be typed before it is removed. */
+  /** Text that the user must type to confirm a removal. */
   readonly confirm?: string;
-  /** Where to go afterwards. */
+  /** Called after the change was applied. */
   readonly done?: () => void;
 }
 
 const shown = (value: unknown): string =>
   value === undefined || value === null ? "nothing" : typeof value === "object" ? JSON.stringify(value) : String(value);
 
-/** What changes, place by place. */
+/** Lists the changed fields with their old and new values. */
 export function Edits({ edits }: { readonly edits: readonly FieldChange[] }) {
   if (edits.length === 0) return null;
   return (
@@ -66,7 +66,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
     };
   }, []);
   const button = useRef<HTMLButtonElement>(null);
-  // Read, then Enter: at once, for who is quick. What removes is to be gone to.
+  // Focus the button once the plan is shown, so that Enter applies it. A removal has no plan and is never focused.
   useLayoutEffect(() => {
     if (plan) button.current?.focus();
   }, [plan]);
@@ -93,7 +93,7 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
       >
         <h2>{title}</h2>
         <Edits edits={edits} />
-        {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Asking the engine what it will do …</p>}
+        {plan ? <Plan plan={plan} /> : !isRemoval && !error && <p class="soft">Planning the change …</p>}
         {loses.map((text) => (
           <p key={text}>{text}</p>
         ))}
@@ -120,11 +120,11 @@ export function Change({ wish, close }: { readonly wish: RequestedChange; readon
   );
 }
 
-const FEW = 8;
+const MAX_COLLAPSED_STEPS = 8;
 
 function Plan({ plan }: { readonly plan: PlanView }) {
   const [all, setAll] = useState(false);
-  const steps = all ? plan.steps : plan.steps.slice(0, FEW);
+  const steps = all ? plan.steps : plan.steps.slice(0, MAX_COLLAPSED_STEPS);
   const { managers } = plan;
   return (
     <>
@@ -134,7 +134,7 @@ function Plan({ plan }: { readonly plan: PlanView }) {
       {managers && (
         <p class={managers.after.mayFail === 0 && managers.after.total > 1 ? "warn" : ""}>
           {count(managers.after.total, "manager")} instead of {managers.before.total}:{" "}
-          {managers.after.mayFail === 0 ? "none may fail" : `${managers.after.mayFail} may fail`}, before it was{" "}
+          {managers.after.mayFail === 0 ? "none may fail" : `${managers.after.mayFail} may fail`}, previously{" "}
           {managers.before.mayFail === 0 ? "none" : managers.before.mayFail}.
         </p>
       )}
@@ -143,15 +143,19 @@ function Plan({ plan }: { readonly plan: PlanView }) {
           {steps.map((step) => (
             <li key={`${step.service}${step.slot}${step.from}${step.what}`}>
               <b>{step.slot > 0 ? `${step.service}.${step.slot}` : step.service}</b> {step.what}{" "}
-              {step.why ? <span class="bad">nowhere: {step.why}</span> : <span class="soft">{whereOf(step)}</span>}
+              {step.why ? (
+                <span class="bad">unschedulable: {step.why}</span>
+              ) : (
+                <span class="soft">{whereOf(step)}</span>
+              )}
               {step.warning && <span class="why warn">{step.warning}</span>}
             </li>
           ))}
         </ul>
       )}
-      {!all && plan.steps.length > FEW && (
+      {!all && plan.steps.length > MAX_COLLAPSED_STEPS && (
         <button type="button" class="plain" onClick={() => setAll(true)}>
-          {plan.steps.length - FEW} more
+          {plan.steps.length - MAX_COLLAPSED_STEPS} more
         </button>
       )}
     </>
@@ -164,7 +168,7 @@ function whereOf({ from, to }: PlanView["steps"][number]): string {
   return `from ${from} to ${to}`;
 }
 
-/** How many tasks a service is to have. */
+/** The control that changes a service's replica count. */
 export function Scale({
   name,
   id,
@@ -194,19 +198,19 @@ export function Scale({
         });
       }}
     >
-      <button type="button" aria-label={`One task less of ${name}`} onClick={() => set(value - 1)}>
+      <button type="button" aria-label={`Remove a replica of ${name}`} onClick={() => set(value - 1)}>
         −
       </button>
       <input
         inputMode="numeric"
-        aria-label={`Tasks of ${name}`}
+        aria-label={`Replicas of ${name}`}
         value={value}
         onInput={(event) => {
           const next = Number(event.currentTarget.value);
           if (Number.isInteger(next)) set(next);
         }}
       />
-      <button type="button" aria-label={`One task more of ${name}`} onClick={() => set(value + 1)}>
+      <button type="button" aria-label={`Add a replica of ${name}`} onClick={() => set(value + 1)}>
         +
       </button>
       {value !== wanted && (

@@ -1,11 +1,11 @@
-/** Small things that several pages show. */
+/** Small components shared by several pages. */
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { PortRow, ServiceRow } from "../../src/engine/watch/types.ts";
 import { choose } from "../router.ts";
 import { ago, number } from "../format.ts";
 
-/** How long ago, with the time itself for who points at it. */
+/** Shows a relative time, with the absolute time as a tooltip. */
 export function Ago({ at }: { readonly at: number }) {
   const [, tick] = useState(0);
   const age = Date.now() - at;
@@ -26,7 +26,7 @@ export function Ago({ at }: { readonly at: number }) {
   );
 }
 
-/** A state and since when, on one line. `tone`: "bad", "warn" or none. */
+/** Shows a state and its age on one line. `tone` is "bad", "warn" or "". */
 export function State({ text, tone, at }: { readonly text: string; readonly tone: string; readonly at: number }) {
   return (
     <span class="tight">
@@ -38,23 +38,23 @@ export function State({ text, tone, at }: { readonly text: string; readonly tone
   );
 }
 
-/** More tasks than this are a line of which a part is drawn. */
-const STITCHES = 12;
+/** Above this number of replicas, a continuous bar replaces the individual segments. */
+const MAX_SEGMENTS = 12;
 
-/** How many of a service's tasks run, as a thread that has gaps. A job that is done lacks none. */
+/** Shows running and desired replicas as a segmented bar. For a job it shows the counts only. */
 export function ReplicaBar({ service }: { readonly service: ServiceRow }) {
   const { completed, failures, mode, running, wanted } = service;
   if (mode.endsWith("job")) {
     return (
       <span class="tight">
         {running > 0 && `${running} running, `}
-        {completed} done
+        {completed} completed
       </span>
     );
   }
   const failing = running < wanted && failures > 0;
   const words = `${running} of ${wanted}`;
-  if (wanted > STITCHES) {
+  if (wanted > MAX_SEGMENTS) {
     return (
       <span class="tight">
         <span class={`thread${running < wanted ? " short" : ""}`} aria-hidden="true">
@@ -76,7 +76,7 @@ export function ReplicaBar({ service }: { readonly service: ServiceRow }) {
   );
 }
 
-/** Its width is set by script: the page's policy lets no markup bring styles of its own. */
+/** Sets the width through the CSSOM, because the CSP forbids inline style attributes. */
 function Part({ share }: { readonly share: number }) {
   return <i style={{ width: `${Math.round(100 * Math.min(1, share))}%` }} />;
 }
@@ -85,9 +85,9 @@ export const isDegraded = ({ mode, running, wanted }: ServiceRow): boolean => !m
 
 const secure = new Set([443, 8443, 9443]);
 
-/** A published port: a link where a browser can speak to it. `host`: an address of the swarm that the browser reaches. */
+/** Shows a published port, as a link if it is TCP. `host` is an address of the swarm that the browser can reach. */
 export function Port({ port, host }: { readonly port: PortRow; readonly host: string }) {
-  if (port.published === 0) return <span class="soft">:{port.target} gets a port</span>;
+  if (port.published === 0) return <span class="soft">:{port.target} (port pending)</span>;
   if (port.protocol !== "tcp" || host === "") {
     return (
       <span>
@@ -107,7 +107,7 @@ export function Port({ port, host }: { readonly port: PortRow; readonly host: st
   );
 }
 
-/** The list's filter; it is part of the address. */
+/** The filter input of a list. Its value is stored in the URL. */
 export function Filter({ value, example }: { readonly value: string; readonly example: string }) {
   return (
     <input
@@ -115,14 +115,14 @@ export function Filter({ value, example }: { readonly value: string; readonly ex
       type="search"
       aria-label="Filter"
       placeholder={`Filter: ${example}`}
-      title="Words, column:value, -not. Key: /"
+      title="Text, column:value or -exclude. Shortcut: /"
       value={value}
       onInput={(event) => choose({ q: event.currentTarget.value })}
     />
   );
 }
 
-/** What to type for the same. */
+/** Shows the equivalent CLI command, with a copy button. */
 export function Command({ text }: { readonly text: string }) {
   const [copied, set] = useState(false);
   return (
@@ -142,7 +142,10 @@ export function Command({ text }: { readonly text: string }) {
   );
 }
 
-/** Lists draw so many rows: a filter finds the others sooner than a scroll bar. Those that a window has room for come first. */
+/**
+ * A list initially shows `ROWS` rows, since filtering is faster than scrolling. The first render has only `FIRST`,
+ * which fill a window.
+ */
 const ROWS = 100;
 const FIRST = 60;
 
@@ -166,7 +169,7 @@ function Rows<T>({ rows, row }: { readonly rows: readonly T[]; readonly row: (on
   );
 }
 
-/** A native dialog, open as long as it is there. */
+/** A native modal dialog that is open while it is mounted. */
 export function Dialog({
   label,
   className = "",
@@ -179,7 +182,7 @@ export function Dialog({
   readonly children: ComponentChildren;
 }) {
   const ref = useRef<HTMLDialogElement>(null);
-  // With the drawing, not after it: the next key is meant for it.
+  // Open it synchronously with the render, so that it receives the next key press.
   useLayoutEffect(() => {
     const dialog = ref.current;
     dialog?.showModal();
@@ -199,7 +202,7 @@ export function Dialog({
   );
 }
 
-/** A list with its heads. `last`: the name of a last column that only shows buttons, for who hears the page. */
+/** A table with column headers. `last` is the screen reader label of a final column that contains only buttons. */
 export function Table<T>({
   heads,
   last,
@@ -231,7 +234,7 @@ export function Table<T>({
   );
 }
 
-/** What went wrong, said at once to who hears the page. */
+/** Shows an error, which screen readers announce immediately. */
 export function Failure({ text }: { readonly text: string | undefined }) {
   if (!text) return null;
   return (

@@ -1,4 +1,4 @@
-/** The containers of the engine that is asked: all there is to see on a worker, and on a host without a swarm. */
+/** Lists the connected engine's containers. This is the main view on a worker and on a host outside a swarm. */
 import type { ContainerRow, UsageRow } from "../../src/engine/watch/types.ts";
 import { useTopic } from "../subscriptions.ts";
 import { usePermission } from "../capabilities.ts";
@@ -25,7 +25,7 @@ export function ContainerTable({
   usage,
 }: {
   readonly containers: readonly ContainerRow[];
-  /** `id`: "" for the engine that is asked. */
+  /** `id` is "" for the connected engine. */
   readonly node: { readonly id: string; readonly name: string };
   readonly usage: ReadonlyMap<string, UsageRow>;
 }) {
@@ -35,8 +35,8 @@ export function ContainerTable({
   );
   return (
     <Table
-      heads={["Name", "State", "Uses", "Image", "Networks"]}
-      last="What can be done"
+      heads={["Name", "State", "Usage", "Image", "Networks"]}
+      last="Actions"
       rows={rows}
       row={({ exitCode, health, id, image, name, networks, since, state }) => (
         <tr key={id}>
@@ -75,7 +75,7 @@ export function ContainerTable({
   );
 }
 
-/** Why a list of the swarm's things is empty. `otherwise`: for a manager, who would know. */
+/** Explains why a list of swarm objects is empty. `otherwise` is the message on a manager. */
 export function EmptyState({ otherwise }: { readonly otherwise: string }) {
   const summary = useTopic("now").rows.get("summary");
   const role = summary && "role" in summary ? summary.role : "none";
@@ -83,9 +83,9 @@ export function EmptyState({ otherwise }: { readonly otherwise: string }) {
   return (
     <p class="none">
       {role === "worker"
-        ? `This node is a worker: its managers know, ${managers.join(", ")}. Start the console there, or with --host.`
+        ? `This node is a worker: run the console on a manager (${managers.join(", ")}), or connect to one with --host.`
         : role === "none"
-          ? "This host is in no swarm. docker swarm init makes one."
+          ? "This host is not in a swarm. Create one with docker swarm init."
           : otherwise}
     </p>
   );

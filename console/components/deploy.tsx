@@ -1,4 +1,4 @@
-/** A Compose file beside what runs: first the difference, then the button. */
+/** The dialog that deploys a Compose file. It shows the differences from the running stack before applying them. */
 import { useState } from "preact/hooks";
 import type { PlanView } from "../../src/engine/inspect/types.ts";
 import { ask } from "../api.ts";
@@ -17,11 +17,11 @@ interface Compared {
     readonly plan?: PlanView;
   }[];
   readonly networks: readonly string[];
-  /** Of the stack, and not in the file. */
+  /** Services of the stack that are not in the file. */
   readonly others: readonly string[];
 }
 
-/** `stack`: "" for a new one. */
+/** `stack` is "" for a new stack. */
 export function Deploy({ stack }: { readonly stack: string }) {
   const [file, setFile] = useState<string>();
   const open = async () => {
@@ -56,8 +56,8 @@ function Sheet({
     setBusy(true);
     setError("");
     try {
-      const answer = await ask<Compared>(`/api/stacks/${encodeURIComponent(name)}/${what}`, { file });
-      if (what === "compare") setFound(answer);
+      const response = await ask<Compared>(`/api/stacks/${encodeURIComponent(name)}/${what}`, { file });
+      if (what === "compare") setFound(response);
       else {
         close();
         navigate(stackAt(name));
@@ -79,7 +79,7 @@ function Sheet({
         <h2>{stack === "" ? "Deploy a Compose file" : `${stack} as a Compose file`}</h2>
         {stack === "" && (
           <div class="field">
-            <label for="stack-name">Name of the stack</label>
+            <label for="stack-name">Stack name</label>
             <input id="stack-name" value={name} required onInput={(event) => setName(event.currentTarget.value)} />
           </div>
         )}
@@ -101,7 +101,7 @@ function Sheet({
               }}
             />
             <p class="soft">
-              Or choose one:{" "}
+              Or upload a file:{" "}
               <input type="file" aria-label="File" onChange={(event) => read(event.currentTarget.files)} />
             </p>
           </>
@@ -117,7 +117,7 @@ function Sheet({
             Cancel
           </button>
           <button type="submit" class="main" disabled={busy || name === ""}>
-            {found ? "Apply" : "Compare with what runs"}
+            {found ? "Apply" : "Preview changes"}
           </button>
         </div>
       </form>
@@ -129,7 +129,7 @@ function Difference({ found: { networks, others, services } }: { readonly found:
   const changed = services.filter(({ after, before }) => editsBetween(before, after).length > 0);
   return (
     <div class="difference">
-      {changed.length === 0 && networks.length === 0 && <p class="verdict">What runs is what the file says.</p>}
+      {changed.length === 0 && networks.length === 0 && <p class="verdict">The running stack matches the file.</p>}
       {networks.length > 0 && (
         <p>
           New: {networks.length === 1 ? "network" : "networks"} {list(networks)}.
@@ -142,7 +142,7 @@ function Difference({ found: { networks, others, services } }: { readonly found:
           {plan && <p>{planSentence(plan)}</p>}
         </section>
       ))}
-      {others.length > 0 && <p class="soft">Not in the file, and left as it is: {list(others)}.</p>}
+      {others.length > 0 && <p class="soft">Not in the file and left unchanged: {list(others)}.</p>}
     </div>
   );
 }

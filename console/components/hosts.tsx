@@ -1,6 +1,6 @@
 /**
- * All that runs, where it runs: a tile a node, a dot a task. Grey is well and colour is news; one chosen service is lit. What is
- * not well also stands below in words.
+ * Shows task placement, with a tile per node and a dot per task. Grey means healthy, colours mark problems, and the
+ * selected service is highlighted. Problems are also listed as text below the grid.
  */
 import type { NodeRow, PlacementRow } from "../../src/engine/watch/types.ts";
 import { describeTasks, type Layout, layoutFor, MAX_DOTS } from "../task-layout.ts";
@@ -18,15 +18,15 @@ type OfService = Extract<PlacementRow, { service: unknown }>;
 
 interface Place {
   readonly name: string;
-  /** Undefined for the tasks that no node was found for. */
+  /** Undefined for the tile of unscheduled tasks. */
   readonly node: NodeRow | undefined;
   readonly tasks: OfNode;
 }
 
-/** Lines of news below the picture. */
-const MAX_NEWS = 12;
-/** Services that are named in one line. */
-const FEW = 5;
+/** The maximum number of problems listed below the grid. */
+const MAX_PROBLEMS = 12;
+/** The maximum number of services named on one line. */
+const MAX_NAMED_SERVICES = 5;
 
 export function HostsLayer() {
   const { rows, ready } = useTopic("nodes");
@@ -44,7 +44,7 @@ export function HostsLayer() {
       if (!("running" in tasks)) return [];
       const node = rows.get(tasks.id);
       if (node) return [{ name: node.name, node, tasks }];
-      return tasks.id === "unplaced" && tasks.waiting.length > 0 ? [{ name: "on no node", node, tasks }] : [];
+      return tasks.id === "unplaced" && tasks.waiting.length > 0 ? [{ name: "unscheduled", node, tasks }] : [];
     })
     .sort((a, b) => Number(!a.node) - Number(!b.node) || byName(a, b));
   const places = all.filter(({ name, node, tasks: { running, waiting } }) => {
@@ -70,10 +70,10 @@ export function HostsLayer() {
         </span>
       </div>
       {ready && rows.size === 0 && <EmptyState otherwise="No nodes." />}
-      {all.length > 0 && places.length === 0 && <p class="none">No node fits the filter.</p>}
+      {all.length > 0 && places.length === 0 && <p class="none">No node matches the filter.</p>}
       {places.length > 0 && (
         <>
-          <Lit services={services} chosen={chosen} places={places} lit={lit} />
+          <ServiceSelector services={services} chosen={chosen} places={places} lit={lit} />
           <CanvasGrid
             label="Tasks on their nodes"
             count={places.length}
@@ -96,12 +96,12 @@ export function HostsLayer() {
           />
         </>
       )}
-      <News places={places} ofService={ofService} />
+      <Problems places={places} ofService={ofService} />
     </>
   );
 }
 
-/** The two pictures of the same services. */
+/** Switches between the network view and the node view. */
 export function Layers({ on }: { readonly on: "networks" | "nodes" }) {
   const service = useLocation().query.get("service") ?? "";
   return (
@@ -142,28 +142,28 @@ function paintTile(
   pen.fillStyle = colours.raised;
   pen.fill();
   pen.strokeStyle = tone === "well" ? colours.line : colours[tone];
-  // Where there are many, lines around all of them would be all that is seen.
+  // Small tiles get an outline only if unhealthy, because outlines would dominate the picture.
   if (head > 0 || tone !== "well") pen.stroke();
   if (head > 0) {
     pen.fillStyle = colours.ink;
     pen.fillText(shortened(pen, name, right - 2 * pad), pad, pad);
   }
-  // What is news has a place, however many there are.
-  const news = tasks.waiting.slice(0, MAX_DOTS).map((service) => ({ service, runs: false }));
-  const well = tasks.running.slice(0, MAX_DOTS - news.length).map((service) => ({ service, runs: true }));
-  const dots = [...well, ...news].sort((a, b) => a.service - b.service);
-  const room = dot > 6 ? 3 : 1;
+  // Tasks that are not running take priority within the limit on dots.
+  const unhealthy = tasks.waiting.slice(0, MAX_DOTS).map((service) => ({ service, runs: false }));
+  const healthy = tasks.running.slice(0, MAX_DOTS - unhealthy.length).map((service) => ({ service, runs: true }));
+  const dots = [...healthy, ...unhealthy].sort((a, b) => a.service - b.service);
+  const spacing = dot > 6 ? 3 : 1;
   for (const [at, { service, runs }] of dots.entries()) {
     const isLit = service === lit;
     pen.fillStyle = runs ? (isLit ? colours.link : colours.well) : isFailing(service) ? colours.bad : colours.warn;
     pen.globalAlpha = runs && lit !== undefined && !isLit ? 0.35 : 1;
     const [x, y] = [pad + (at % perRow) * dot, pad + head + Math.floor(at / perRow) * dot];
-    // The smallest would not be seen among the others.
-    const size = dot < 5 && (isLit || !runs) ? dot : dot - room;
+    // Enlarge tiny dots that are highlighted or not running, so that they remain visible.
+    const size = dot < 5 && (isLit || !runs) ? dot : dot - spacing;
     if (size < 5) pen.fillRect(x, y, size, size);
     else {
       pen.beginPath();
-      // Another form, too: not everybody tells the colours apart.
+      // Use a different shape as well, for colour-blind users.
       pen.roundRect(x, y, size, size, runs ? size / 2 : 1);
       pen.fill();
     }
@@ -184,14 +184,14 @@ interface Choice {
   readonly lit: number | undefined;
 }
 
-function Lit({ services, chosen, places, lit }: Choice) {
+function ServiceSelector({ services, chosen, places, lit }: Choice) {
   const counts = places.map(({ tasks: { running } }) => running.filter((service) => service === lit).length);
   const on = counts.filter((n) => n > 0).length;
   const nodes = places.filter(({ node }) => node).length;
   return (
     <p class="lit">
       <label>
-        Show one service{" "}
+        Highlight a service{" "}
         <select value={chosen} onChange={({ currentTarget }) => choose({ service: currentTarget.value })}>
           <option value="">none</option>
           {[...services].sort(byName).map(({ id, name }) => (
@@ -205,7 +205,7 @@ function Lit({ services, chosen, places, lit }: Choice) {
         <span role="status">
           <a href={serviceAt(chosen)}>{chosen}</a> runs{" "}
           {on === 0
-            ? "nowhere here"
+            ? "on none of these nodes"
             : `${count(
                 counts.reduce((sum, n) => sum + n, 0),
                 "task",
@@ -216,49 +216,49 @@ function Lit({ services, chosen, places, lit }: Choice) {
   );
 }
 
-interface NewsOf {
+interface ProblemsProps {
   readonly places: readonly Place[];
   readonly ofService: ReadonlyMap<number, OfService>;
 }
 
-/** All that has a colour, in words, with the engine's reason. */
-function News({ places, ofService }: NewsOf) {
-  const news = places.filter(({ node, tasks }) => !node || toneOf(node) !== "well" || tasks.waiting.length > 0);
+/** Lists every problem in the grid as text, with the engine's reason. */
+function Problems({ places, ofService }: ProblemsProps) {
+  const unhealthy = places.filter(({ node, tasks }) => !node || toneOf(node) !== "well" || tasks.waiting.length > 0);
   if (places.length === 0) return null;
-  if (news.length === 0) return <p class="soft">Every node is well, and all its tasks run.</p>;
+  if (unhealthy.length === 0) return <p class="soft">All nodes are healthy and all tasks are running.</p>;
   return (
     <ul class="marks">
-      {news.slice(0, MAX_NEWS).map(({ name, node, tasks: { id, waiting } }) => {
+      {unhealthy.slice(0, MAX_PROBLEMS).map(({ name, node, tasks: { id, waiting } }) => {
         const isBad = node && toneOf(node) === "bad";
-        const lacking = [...new Set(waiting)].flatMap((service) => ofService.get(service) ?? []);
+        const degraded = [...new Set(waiting)].flatMap((service) => ofService.get(service) ?? []);
         return (
-          <li key={id} class={isBad || lacking.some(({ fails }) => fails) ? "is-bad" : ""}>
+          <li key={id} class={isBad || degraded.some(({ fails }) => fails) ? "is-bad" : ""}>
             <span>
               <b>{name}</b>
               {node && toneOf(node) !== "well" && ` is ${stateOf(node)}`}
-              {waiting.length > 0 && ` ${count(waiting.length, "task does not run", "tasks do not run")}`}
+              {waiting.length > 0 && ` ${count(waiting.length, "task is not running", "tasks are not running")}`}
             </span>
-            {lacking.length > 0 && (
+            {degraded.length > 0 && (
               <span class="why">
-                {lacking.slice(0, FEW).map(({ name: service, why }, at) => (
+                {degraded.slice(0, MAX_NAMED_SERVICES).map(({ name: service, why }, at) => (
                   <span key={service}>
                     {at > 0 && "; "}
                     <a href={serviceAt(service)}>{service}</a>
                     {why && `: ${why}`}
                   </span>
                 ))}
-                {lacking.length > FEW && ` and ${count(lacking.length - FEW, "other")}`}
+                {degraded.length > MAX_NAMED_SERVICES && ` and ${count(degraded.length - MAX_NAMED_SERVICES, "other")}`}
               </span>
             )}
             {node && (
               <a class="next" href={nodeAt(name)}>
-                See the node<span class="unseen"> {name}</span>
+                View node<span class="unseen"> {name}</span>
               </a>
             )}
           </li>
         );
       })}
-      {news.length > MAX_NEWS && <li>{count(news.length - MAX_NEWS, "more node")}</li>}
+      {unhealthy.length > MAX_PROBLEMS && <li>{count(unhealthy.length - MAX_PROBLEMS, "more node")}</li>}
     </ul>
   );
 }

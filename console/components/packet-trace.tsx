@@ -1,4 +1,4 @@
-/** The way of a packet between two tasks, there and back, each as the host has it on which it begins. */
+/** Traces a packet between two tasks in both directions. Each direction is traced on its source node. */
 import { useState } from "preact/hooks";
 import type { Views } from "../../src/engine/inspect/types.ts";
 import type { ServiceRow, TaskRow } from "../../src/engine/watch/types.ts";
@@ -19,7 +19,7 @@ interface Both {
   readonly back: Direction;
 }
 
-/** Containers of tasks end with the task's id, which tells nobody anything. */
+/** Strips the task ID from container names. */
 const short = (text: string) => text.replace(/\.[a-z0-9]{25}\b/g, "");
 
 const nameOf = (task: TaskRow) => `${task.serviceName}${task.slot > 0 ? `.${task.slot}` : ""} on ${task.nodeName}`;
@@ -31,7 +31,7 @@ export function Way({ services, first }: { readonly services: readonly ServiceRo
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   if (services.length === 0) return null;
-  const look = async () => {
+  const runTrace = async () => {
     if (!from || !to) return;
     setBusy(true);
     setError("");
@@ -45,32 +45,32 @@ export function Way({ services, first }: { readonly services: readonly ServiceRo
   };
   return (
     <section>
-      <h2>The way between two tasks</h2>
+      <h2>Packet path between two tasks</h2>
       <form
         class="way"
         onSubmit={(event) => {
           event.preventDefault();
-          void look();
+          void runTrace();
         }}
       >
         <Choice label="From" services={services} first={first} choose={setFrom} />
         <Choice label="To" services={services} first="" choose={setTo} />
         <button type="submit" class="main" disabled={!from || !to || busy}>
-          Trace both ways
+          Trace both directions
         </button>
       </form>
       <Failure text={error} />
       {found && from && to && (
         <div class="columns" role="status">
-          <Steps title={`There: from ${nameOf(from)}`} direction={found.there} />
-          <Steps title={`Back: from ${nameOf(to)}`} direction={found.back} />
+          <Steps title={`Forward: from ${nameOf(from)}`} direction={found.there} />
+          <Steps title={`Return: from ${nameOf(to)}`} direction={found.back} />
         </div>
       )}
     </section>
   );
 }
 
-/** A service, then one of its tasks: a list of thirty thousand helps nobody. */
+/** Selects a service and then one of its tasks, since a flat list could have 30,000 entries. */
 function Choice({
   label,
   services,
@@ -117,7 +117,7 @@ function Choice({
         disabled={!service}
         onChange={(event) => pick(event.currentTarget.value)}
       >
-        <option value="">{service && tasks.length === 0 ? "none runs" : "a task …"}</option>
+        <option value="">{service && tasks.length === 0 ? "no running tasks" : "a task …"}</option>
         {tasks.slice(0, 500).map((task) => (
           <option key={task.id} value={task.id}>
             {nameOf(task)}
@@ -130,12 +130,16 @@ function Choice({
 
 function Steps({ title, direction: { error, trace } }: { readonly title: string; readonly direction: Direction }) {
   const steps = trace ? [...trace.steps, ...(trace.ways[0]?.steps ?? [])] : [];
-  const isWell = trace !== undefined && trace.ways.length > 0 && trace.ways.every(({ reaches }) => reaches);
+  const isReachable = trace !== undefined && trace.ways.length > 0 && trace.ways.every(({ reaches }) => reaches);
   return (
     <section>
       <h3>{title}</h3>
       {error && <p class="bad">{error}</p>}
-      {trace && <p class={isWell ? "soft" : "bad"}>{isWell ? "Nothing on it is amiss." : "It does not arrive:"}</p>}
+      {trace && (
+        <p class={isReachable ? "soft" : "bad"}>
+          {isReachable ? "No faults found." : "The destination is unreachable:"}
+        </p>
+      )}
       <ol class="hops">
         {steps.map((step, index) => (
           <li key={index} class={step.ok ? "" : "is-bad"}>

@@ -1,4 +1,4 @@
-/** What can be done with a service. Nothing is done before the engine has said what it will do. */
+/** The actions on a service. Each asks for confirmation before it is applied. */
 import { useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { ask } from "../api.ts";
@@ -12,14 +12,14 @@ import { Dialog, Failure } from "./common.tsx";
 
 export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
   const [reads, operates, owns] = [usePermission("logs"), usePermission("operate"), usePermission("own")];
-  const [wish, setWish] = useState<RequestedChange>();
+  const [request, setRequest] = useState<RequestedChange>();
   const [spec, setSpec] = useState<unknown>();
   const { id, name, ports, wanted } = service;
   const base = { kind: "services", id } as const;
   const published = ports.filter((port) => port.published > 0).map((port) => port.published);
   return (
     <span class="buttons push">
-      {operates && service.mode === "replicated" && <Scale name={name} id={id} wanted={wanted} change={setWish} />}
+      {operates && service.mode === "replicated" && <Scale name={name} id={id} wanted={wanted} change={setRequest} />}
       {reads && (
         <a class="button" href={`/logs?${new URLSearchParams({ service: name })}`}>
           Logs
@@ -39,8 +39,8 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
             <button
               type="button"
               onClick={() =>
-                setWish({
-                  ...{ ...base, act: "rollback", title: `Roll ${name} back to what it was before` },
+                setRequest({
+                  ...{ ...base, act: "rollback", title: `Roll ${name} back to its previous version` },
                   command: `docker service rollback ${name}`,
                 })
               }
@@ -51,7 +51,7 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
           <button
             type="button"
             onClick={() =>
-              setWish({
+              setRequest({
                 ...{ ...base, act: "force", title: `Replace every task of ${name}` },
                 command: `docker service update --force ${name}`,
               })
@@ -66,11 +66,11 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
           type="button"
           class="danger"
           onClick={() =>
-            setWish({
+            setRequest({
               ...{ ...base, act: "remove", title: `Remove ${name}`, command: `docker service rm ${name}` },
               loses: [
-                wanted === 0 ? "It runs no task." : `Its ${wanted === 1 ? "task stops" : `${wanted} tasks stop`}.`,
-                ...(published.length > 0 ? [`Nobody answers on port ${published.join(", ")} any more.`] : []),
+                wanted === 0 ? "It has no tasks." : `Its ${wanted === 1 ? "task" : `${wanted} tasks`} will be stopped.`,
+                ...(published.length > 0 ? [`Port ${published.join(", ")} will no longer be published.`] : []),
               ],
               ...(published.length > 0 && { confirm: name }),
               done: () => navigate("/services"),
@@ -87,19 +87,19 @@ export function ServiceButtons({ service }: { readonly service: ServiceRow }) {
           close={() => setSpec(undefined)}
           next={(after) => {
             setSpec(undefined);
-            setWish({
+            setRequest({
               ...{ ...base, act: "edit", title: `Change ${name}`, command: "" },
               edits: editsBetween(spec, after),
             });
           }}
         />
       )}
-      {wish && <Change key={wish.title} wish={wish} close={() => setWish(undefined)} />}
+      {request && <Change key={request.title} wish={request} close={() => setRequest(undefined)} />}
     </span>
   );
 }
 
-/** The usual fields, or all of it as text; only what was touched is sent. */
+/** Edits a service through a form or as JSON. Only changed fields are sent. */
 function Edit({
   name,
   spec,
@@ -122,7 +122,7 @@ function Edit({
           event.preventDefault();
           try {
             const after = result();
-            if (editsBetween(spec, after).length === 0) setError("Nothing is changed yet.");
+            if (editsBetween(spec, after).length === 0) setError("No changes to apply.");
             else next(after);
           } catch (reason) {
             setError(reasonIn(reason));
@@ -185,14 +185,14 @@ function Edit({
                 }
               }}
             >
-              All of it as text
+              Edit as JSON
             </button>
           )}
           <button type="button" onClick={close}>
             Cancel
           </button>
           <button type="submit" class="main">
-            See what it will do
+            Preview changes
           </button>
         </div>
       </form>

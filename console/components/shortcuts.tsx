@@ -1,4 +1,4 @@
-/** Everything can be done by keyboard: one key for each thing, `?` shows them, `:` jumps to anything by a few letters. */
+/** Keyboard shortcuts. `?` lists them, and `:` opens a fuzzy search for services and nodes. */
 import { useEffect, useState } from "preact/hooks";
 import { useTopic } from "../subscriptions.ts";
 import { navigate, nodeAt, serviceAt } from "../router.ts";
@@ -14,15 +14,15 @@ const keys: readonly (readonly [string, string])[] = [
   [": or Ctrl K", "jump to a service or node"],
   ["j, k", "down and up in a list"],
   ["Enter", "open"],
-  ["g, then n s w o k l e", "Now, Services, netWorks, nOdes, stacKs, Logs, Events"],
+  ["g, then n s w o k l e", "overview (Now), Services, netWorks, nOdes, stacKs, Logs, Events"],
   ["Esc", "leave the filter, close"],
-  ["?", "this"],
+  ["?", "show this help"],
 ];
 
 const isTyping = (target: EventTarget | null) =>
   target instanceof HTMLElement && target.matches("input, textarea, select, [contenteditable]");
 
-/** The next link of a list from the one that has the focus. */
+/** Moves the focus to the next or previous row of a list. */
 function step(by: 1 | -1): void {
   const links = [...document.querySelectorAll<HTMLElement>("main [data-row]")];
   const at = links.indexOf(document.activeElement as HTMLElement);
@@ -75,8 +75,8 @@ export function Help({ open, show }: Shown) {
   }, []);
   if (!open) return null;
   return (
-    <Dialog label="Keys" close={() => show("")}>
-      <h2>Keys</h2>
+    <Dialog label="Shortcuts" close={() => show("")}>
+      <h2>Shortcuts</h2>
       <dl class="facts">
         {keys.map(([key, what]) => (
           <>
@@ -91,8 +91,8 @@ export function Help({ open, show }: Shown) {
   );
 }
 
-/** The letters in their order, not necessarily side by side; the shorter the name, the better it fits. */
-function fits(name: string, letters: string): boolean {
+/** Fuzzy match: reports whether `letters` is a subsequence of `name`. */
+function fuzzyMatches(name: string, letters: string): boolean {
   let at = 0;
   for (const letter of letters.toLowerCase()) {
     at = name.toLowerCase().indexOf(letter, at) + 1;
@@ -101,7 +101,7 @@ function fits(name: string, letters: string): boolean {
   return true;
 }
 
-const MOST = 12;
+const MAX_RESULTS = 12;
 
 export function Jump({ open, show }: Shown) {
   return open ? <Finder close={() => show("")} /> : null;
@@ -116,9 +116,9 @@ function Finder({ close }: { readonly close: () => void }) {
   }));
   const nodes = [...useTopic("nodes").rows.values()].map(({ name }) => ({ name, kind: "node", at: nodeAt(name) }));
   const found = [...services, ...nodes]
-    .filter(({ name }) => fits(name, text))
+    .filter(({ name }) => fuzzyMatches(name, text))
     .sort((a, b) => a.name.length - b.name.length || (a.name < b.name ? -1 : 1))
-    .slice(0, MOST);
+    .slice(0, MAX_RESULTS);
   const open = (at: string | undefined) => {
     if (at === undefined) return;
     close();
@@ -128,7 +128,7 @@ function Finder({ close }: { readonly close: () => void }) {
     <Dialog label="Jump" className="jump" close={close}>
       <input
         aria-label="Name of a service or node"
-        placeholder="A service or node, by a few letters"
+        placeholder="Search services and nodes"
         value={text}
         onInput={(event) => set(event.currentTarget.value)}
         onKeyDown={(event) => {

@@ -1,4 +1,4 @@
-/** The door of a team's console. */
+/** The sign-in page of the team console. */
 import { useState } from "preact/hooks";
 import { type LoginMethods, signIn } from "../session.ts";
 import { reasonIn } from "../format.ts";
@@ -20,10 +20,10 @@ export function SignIn({
       <Failure text={error} />
       {door.provider && (
         <a class="button main" href="/sign-in" target="_self">
-          Go on with {door.provider}
+          Continue with {door.provider}
         </a>
       )}
-      {door.provider && door.hasPasswords && <p class="soft or">or with an account of this console</p>}
+      {door.provider && door.hasPasswords && <p class="soft or">or with a local account</p>}
       {door.hasPasswords && (
         <form
           onSubmit={(event) => {

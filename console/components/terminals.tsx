@@ -1,27 +1,30 @@
-/** Open terminals, in a drawer that stays when the page changes. Each is a document of its own: see `console/terminal.ts`. */
+/**
+ * The drawer of open terminals, which persists across navigation. Each terminal is an iframe: see
+ * `console/terminal.ts`.
+ */
 import { useEffect, useLayoutEffect, useReducer, useRef, useState } from "preact/hooks";
 import { openChannel } from "../subscriptions.ts";
 
 export interface OpenTerminal {
   readonly title: string;
-  /** "" for the engine that is asked. */
+  /** "" for the connected engine. */
   readonly node: string;
   readonly container: string;
 }
 
-interface Kept extends OpenTerminal {
+interface SavedTerminal extends OpenTerminal {
   readonly id: string;
 }
 
-/** The shells are the console's, not the tab's: after a reload they go on. */
+/** The open terminals are saved in sessionStorage. Their shells belong to the server and survive a reload. */
 const KEY = "skein-terminals";
-let open: readonly Kept[] = JSON.parse(sessionStorage.getItem(KEY) ?? "[]");
+let open: readonly SavedTerminal[] = JSON.parse(sessionStorage.getItem(KEY) ?? "[]");
 let shown = open[0]?.id ?? "";
-/** It was asked for just now: what is typed next is meant for it, and not for one that is there again after a reload. */
-let wanted = "";
+/** The terminal that the user just opened, which gets the focus. Terminals restored after a reload do not. */
+let pendingFocus = "";
 let redraw = () => {};
 
-function become(next: readonly Kept[], show: string): void {
+function setTerminals(next: readonly SavedTerminal[], show: string): void {
   open = next;
   shown = show;
   sessionStorage.setItem(KEY, JSON.stringify(open));
@@ -30,13 +33,13 @@ function become(next: readonly Kept[], show: string): void {
 
 export function openTerminal(terminal: OpenTerminal): void {
   const id = crypto.randomUUID();
-  wanted = id;
-  become([...open, { ...terminal, id }], id);
+  pendingFocus = id;
+  setTerminals([...open, { ...terminal, id }], id);
 }
 
 function leave(id: string): void {
   const rest = open.filter((one) => one.id !== id);
-  become(rest, shown === id ? (rest.at(-1)?.id ?? "") : shown);
+  setTerminals(rest, shown === id ? (rest.at(-1)?.id ?? "") : shown);
 }
 
 export function Drawer() {
@@ -50,7 +53,12 @@ export function Drawer() {
       <div class="tabs">
         {open.map((one) => (
           <span key={one.id} class={one.id === shown ? "tab on" : "tab"}>
-            <button type="button" class="plain" aria-pressed={one.id === shown} onClick={() => become(open, one.id)}>
+            <button
+              type="button"
+              class="plain"
+              aria-pressed={one.id === shown}
+              onClick={() => setTerminals(open, one.id)}
+            >
               {one.title}
             </button>
             <button type="button" class="plain" aria-label={`Close ${one.title}`} onClick={() => leave(one.id)}>
@@ -66,43 +74,43 @@ export function Drawer() {
   );
 }
 
-function Screen({ terminal, hidden }: { readonly terminal: Kept; readonly hidden: boolean }) {
+function Screen({ terminal, hidden }: { readonly terminal: SavedTerminal; readonly hidden: boolean }) {
   const frame = useRef<HTMLIFrameElement>(null);
   const [end, setEnd] = useState<string>();
-  // Before the frame says how large it is.
+  // Register the listener before the frame reports its size.
   useLayoutEffect(() => {
     let size = { width: 80, height: 24 };
     let channel: ReturnType<typeof openChannel> | undefined;
-    const tell = (message: unknown) => frame.current?.contentWindow?.postMessage(message, location.origin);
+    const postToFrame = (message: unknown) => frame.current?.contentWindow?.postMessage(message, location.origin);
     const begin = () => {
       const { container, id, node, title } = terminal;
       channel = openChannel(
         id,
         () => {
-          // What was written comes again.
-          tell({ reset: true });
+          // The server replays the recent output, so clear the screen first.
+          postToFrame({ reset: true });
           return { open: "terminal", container, node, title, ...size };
         },
         (message) => {
-          if (message.output !== undefined) tell({ output: message.output });
-          if (message.end !== undefined) setEnd(message.end || "The shell has ended.");
+          if (message.output !== undefined) postToFrame({ output: message.output });
+          if (message.end !== undefined) setEnd(message.end || "The shell has exited.");
         },
       );
     };
-    const hear = ({ data, origin, source }: MessageEvent) => {
+    const onMessage = ({ data, origin, source }: MessageEvent) => {
       if (origin !== location.origin || source !== frame.current?.contentWindow) return;
       if (typeof data.input === "string") channel?.say({ input: data.input });
       if (typeof data.width !== "number") return;
       size = { width: data.width, height: data.height };
       if (channel) channel.say(size);
       else begin();
-      if (wanted !== terminal.id) return;
-      wanted = "";
-      tell({ focus: true });
+      if (pendingFocus !== terminal.id) return;
+      pendingFocus = "";
+      postToFrame({ focus: true });
     };
-    addEventListener("message", hear);
+    addEventListener("message", onMessage);
     return () => {
-      removeEventListener("message", hear);
+      removeEventListener("message", onMessage);
       channel?.close();
     };
   }, []);

@@ -1,11 +1,14 @@
-/** A tile a node: grey is well, the fuller the darker; colour is news. The table below it says the same. */
+/**
+ * Shows a tile per node. Healthy nodes are grey, and darker with more tasks; colours mark problems. The table has the
+ * same data.
+ */
 import type { NodeRow } from "../../src/engine/watch/types.ts";
 import type { Grid } from "../task-layout.ts";
 import { navigate, nodeAt } from "../router.ts";
 import { count } from "../format.ts";
 import { CanvasGrid } from "./canvas-grid.tsx";
 
-/** Smaller where they would fill a small window. */
+/** The small size is used when large tiles would fill a small window. */
 const sizes = { large: { width: 16, height: 16, gap: 3 }, small: { width: 8, height: 8, gap: 2 } };
 const MAX_HEIGHT = 320;
 
@@ -21,17 +24,17 @@ function gridFor(width: number, nodes: number): Grid {
 export const isHealthy = ({ availability, reachable, state }: NodeRow) =>
   state === "ready" && availability === "active" && reachable !== false;
 
-/** How a node is, in a word. */
+/** Returns a short label for a node's state. */
 export const stateOf = ({ availability, reachable, state }: NodeRow) =>
   state !== "ready"
     ? state
     : reachable === false
-      ? "manager not reachable"
+      ? "manager unreachable"
       : availability === "active"
         ? "ready"
         : availability;
 
-/** Of the picture's colours. */
+/** Returns the colour of a node's tile. */
 export const toneOf = (node: NodeRow) => (isHealthy(node) ? "well" : node.state === "ready" ? "warn" : "bad");
 
 export function Tiles({ nodes }: { readonly nodes: readonly NodeRow[] }) {

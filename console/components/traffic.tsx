@@ -1,4 +1,7 @@
-/** With whom a service talks at the moment. Its nodes count while this is on the screen, in its own containers. */
+/**
+ * Shows a service's current traffic by peer. Its nodes count connections in its containers only while this is
+ * displayed.
+ */
 import { useEffect, useState } from "preact/hooks";
 import type { TrafficRow } from "../../src/engine/watch/types.ts";
 import { useTopic, useTopics } from "../subscriptions.ts";
@@ -8,23 +11,23 @@ import { MAX_USAGE_TOPICS, traffic } from "./load.tsx";
 
 export interface TrafficPeer {
   readonly rows: readonly TrafficRow[];
-  /** Nodes that the service runs on, and those that do not tell. */
+  /** The number of nodes that run the service; `silent` lists those that do not report traffic. */
   readonly nodes: number;
   readonly silent: readonly string[];
 }
 
-/** Of all its nodes together; `service`: a name, "" for none. */
+/** Sums a service's traffic over its nodes. `service` is a name, or "" for none. */
 export function useTraffic(service: string): TrafficPeer {
   const tasks = [...useTopic(service && `tasks:${service}`).rows.values()].filter(({ state }) => state === "running");
   const nodes = new Map(tasks.map(({ node, nodeName }) => [node, nodeName]));
-  const asked = [...nodes.keys()].sort().slice(0, MAX_USAGE_TOPICS);
-  const tables = useTopics(asked.map((node) => `traffic:${service}@${node}` as const));
+  const queried = [...nodes.keys()].sort().slice(0, MAX_USAGE_TOPICS);
+  const tables = useTopics(queried.map((node) => `traffic:${service}@${node}` as const));
   const rows = new Map<string, TrafficRow>();
   for (const row of tables.flatMap((table) => [...table.rows.values()])) {
     const known = rows.get(row.id);
     rows.set(row.id, known ? sum(known, row) : row);
   }
-  const silent = asked.filter((_, at) => tables[at]?.refused).map((node) => nodes.get(node) ?? node);
+  const silent = queried.filter((_, at) => tables[at]?.refused).map((node) => nodes.get(node) ?? node);
   return { rows: [...rows.values()].sort((a, b) => weight(b) - weight(a)), nodes: nodes.size, silent };
 }
 
@@ -38,27 +41,27 @@ const sum = (a: TrafficRow, b: TrafficRow): TrafficRow => ({
   received: a.received + b.received,
 });
 
-/** A silence is one after so long: a rate takes two readings. */
-const PATIENCE_MS = 4_000;
+/** How long to wait before reporting no traffic, since a rate needs two samples. */
+const SAMPLE_TIMEOUT_MS = 4_000;
 
 export function TrafficOf({ service, talk }: { readonly service: string; readonly talk: TrafficPeer }) {
   const [isLate, setLate] = useState(false);
   useEffect(() => {
     setLate(false);
-    const timer = setTimeout(() => setLate(true), PATIENCE_MS);
+    const timer = setTimeout(() => setLate(true), SAMPLE_TIMEOUT_MS);
     return () => clearTimeout(timer);
   }, [service]);
   const { rows, nodes, silent } = talk;
   if (nodes === 0) return null;
   return (
     <section class="traffic">
-      {rows.length === 0 && <p class="soft">{isLate ? `Nobody talks with ${service} now.` : "Counting …"}</p>}
+      {rows.length === 0 && <p class="soft">{isLate ? `${service} has no traffic.` : "Measuring …"}</p>}
       {rows.length > 0 && (
         <table class="fold">
-          <caption class="unseen">With whom {service} talks now</caption>
+          <caption class="unseen">Current traffic of {service}</caption>
           <thead>
             <tr>
-              <th>{service} now</th>
+              <th>Peers of {service}</th>
               <th>Connections</th>
               <th>Traffic</th>
             </tr>
@@ -80,17 +83,17 @@ export function TrafficOf({ service, talk }: { readonly service: string; readonl
       )}
       {nodes > MAX_USAGE_TOPICS && (
         <p class="soft">
-          Counted on {MAX_USAGE_TOPICS} of its {count(nodes, "node")}.
+          Measured on {MAX_USAGE_TOPICS} of its {count(nodes, "node")}.
         </p>
       )}
-      {silent.length > 0 && <p class="soft">Not counted on {silent.join(", ")}.</p>}
+      {silent.length > 0 && <p class="soft">Not measured on {silent.join(", ")}.</p>}
     </section>
   );
 }
 
 function With({ row: { way, service, network } }: { readonly row: TrafficRow }) {
   if (service === "") {
-    const where = network === "" ? "beyond its networks" : `others on ${network}`;
+    const where = network === "" ? "external addresses" : `others on ${network}`;
     return way === "calls" ? <>calls {where}</> : <>called from {network === "" ? "outside" : where}</>;
   }
   return (

@@ -1,4 +1,4 @@
-/** What happened, newest first, for as long as it is kept. */
+/** The Events page: the stored events, newest first. */
 import { useEffect, useState } from "preact/hooks";
 import type { StoredEvent } from "../../src/engine/inspect/types.ts";
 import { ask } from "../api.ts";
@@ -10,7 +10,7 @@ import { count } from "../format.ts";
 const PAGE = 200;
 const WAIT_MS = 250;
 
-/** What changed, from attributes that come in pairs. */
+/** Describes a change from the pairs of `.old` and `.new` attributes. */
 export function changeOf({ attributes }: StoredEvent): string {
   return Object.entries(attributes)
     .flatMap(([key, value]) => {
@@ -39,7 +39,7 @@ export function EventsPage() {
   const about = useLocation().query.get("q") ?? "";
   const [events, setEvents] = useState<readonly StoredEvent[]>();
   const [error, setError] = useState("");
-  // Something happened: what is newest is asked for anew.
+  // Reload the newest events whenever a service or node changes.
   const services = useTopic("services").rows;
   const nodes = useTopic("nodes").rows;
   const load = async (before: number) => {
@@ -57,22 +57,20 @@ export function EventsPage() {
     <>
       <div class="head">
         <h1>Events</h1>
-        <span class="soft">of the last seven days</span>
+        <span class="soft">last seven days</span>
         <span class="push">
           <input
             class="filter"
             type="search"
             aria-label="Filter"
-            placeholder="A name, an id, failed …"
+            placeholder="Name, ID or state"
             value={about}
             onInput={(event) => choose({ q: event.currentTarget.value })}
           />
         </span>
       </div>
       {error && <p class="bad">{error}</p>}
-      {events?.length === 0 && (
-        <p class="none">{about ? "Nothing like that happened." : "Nothing has happened yet."}</p>
-      )}
+      {events?.length === 0 && <p class="none">{about ? "No event matches the filter." : "No events yet."}</p>}
       <ol class="events">
         {folded(events ?? []).map(
           ([event, ...more]) => event && <Line key={event.at + event.id} event={event} more={more} />,
@@ -80,7 +78,7 @@ export function EventsPage() {
       </ol>
       {last && (events?.length ?? 0) % PAGE === 0 && (
         <button type="button" onClick={() => void load(last.at).catch((reason: Error) => setError(reason.message))}>
-          What was before
+          Load older events
         </button>
       )}
     </>
@@ -111,7 +109,7 @@ function Line({ event, more }: { readonly event: StoredEvent; readonly more: rea
         {first && (
           <details>
             <summary class="soft">
-              and {count(more.length, "change")} before, since {new Date(first.at).toLocaleTimeString()}
+              and {count(more.length, "earlier change")} since {new Date(first.at).toLocaleTimeString()}
             </summary>
             {more.map((one) => (
               <span key={one.at + one.id} class="why">

@@ -1,4 +1,6 @@
-/** Logs of any set of services and nodes, in one order. The search runs where the logs are. */
+/**
+ * The Logs page: merges the logs of selected services and nodes by time. Searches run on the nodes that store the logs.
+ */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { LogRow } from "../../src/engine/inspect/types.ts";
 import { openChannel, useTopic } from "../subscriptions.ts";
@@ -7,8 +9,8 @@ import { add } from "../log-buffer.ts";
 import { count } from "../format.ts";
 
 const LINE = 18;
-/** Lines that are drawn above and below what is seen. */
-const BEYOND = 20;
+/** The number of lines rendered above and below the viewport. */
+const OVERSCAN = 20;
 const TAIL = "200";
 
 export function LogsPage() {
@@ -18,7 +20,7 @@ export function LogsPage() {
   const search = query.get("search") ?? "";
   const names = [...useTopic("services").rows.values()].map(({ name }) => name).sort();
   const [typed, setTyped] = useState(search);
-  /** One that is no service's: it is looked at alone. */
+  /** A standalone container, whose logs are shown on their own. */
   const container = {
     container: query.get("container") ?? "",
     name: query.get("name") ?? "",
@@ -44,7 +46,7 @@ export function LogsPage() {
               <button
                 type="button"
                 class="plain"
-                aria-label={`Without ${name}`}
+                aria-label={`Remove ${name}`}
                 onClick={() => set(services.filter((one) => one !== name))}
               >
                 ×
@@ -55,7 +57,7 @@ export function LogsPage() {
         {container.container && (
           <span class="chip">
             {container.name} <span class="soft">on {container.host}</span>
-            <button type="button" class="plain" aria-label={`Without ${container.name}`} onClick={() => set([])}>
+            <button type="button" class="plain" aria-label={`Remove ${container.name}`} onClick={() => set([])}>
               ×
             </button>
           </span>
@@ -85,7 +87,7 @@ export function LogsPage() {
             class="filter"
             type="search"
             aria-label="Search"
-            placeholder="Search all of it: Enter"
+            placeholder="Search all logs (Enter)"
             value={typed}
             onInput={(event) => setTyped(event.currentTarget.value)}
           />
@@ -100,7 +102,7 @@ export function LogsPage() {
           search={search}
         />
       ) : (
-        <p class="none">Whose logs? Choose one service or several.</p>
+        <p class="none">Select one or more services to view their logs.</p>
       )}
     </div>
   );
@@ -120,14 +122,14 @@ function Lines({
   readonly search: string;
 }) {
   const box = useRef<HTMLDivElement>(null);
-  /** `shown` stands still while somebody reads further up; `all` goes on. */
+  /** `shown` is frozen while the user has scrolled up; `all` keeps receiving lines. */
   const lines = useRef({ all: [] as LogRow[], shown: [] as readonly LogRow[], fresh: 0 });
   const [, draw] = useState(0);
   const [top, setTop] = useState(0);
   const [picked, setPicked] = useState<LogRow>();
   const [notes, setNotes] = useState<readonly string[]>([]);
   const follows = useRef(true);
-  /** Where the end was when it was last seen. */
+  /** The scroll position at which the view was last at the bottom. */
   const end = useRef(0);
   const catchUp = () => {
     lines.current.shown = [...lines.current.all];
@@ -139,7 +141,7 @@ function Lines({
     const channel = openChannel(
       `logs-${++opened}`,
       () => {
-        // After a lost connection they come again whole.
+        // After a reconnect the server sends all lines again.
         lines.current.all = [];
         return { open: "logs", service: services, node: nodes, ...container, search, tail: search ? "all" : TAIL };
       },
@@ -165,15 +167,15 @@ function Lines({
   useLayoutEffect(() => {
     const { current } = box;
     if (!follows.current || !current) return;
-    // Somebody has just gone further up, and the event that tells it is still to come.
+    // The user has just scrolled up, and the scroll event has not fired yet.
     if (current.scrollTop < Math.min(end.current, current.scrollHeight - current.clientHeight) - 1) return;
     current.scrollTop = current.scrollHeight;
     end.current = current.scrollTop;
   });
   const { shown, fresh } = lines.current;
   const height = box.current?.clientHeight ?? 600;
-  const first = Math.max(0, Math.floor(top / LINE) - BEYOND);
-  const visible = shown.slice(first, first + Math.ceil(height / LINE) + 2 * BEYOND);
+  const first = Math.max(0, Math.floor(top / LINE) - OVERSCAN);
+  const visible = shown.slice(first, first + Math.ceil(height / LINE) + 2 * OVERSCAN);
   return (
     <>
       {notes.map((text) => (
@@ -187,7 +189,7 @@ function Lines({
         role="log"
         aria-live="off"
         aria-label="Log lines"
-        // biome-ignore lint/a11y/noNoninteractiveTabindex: what scrolls must be reached by keyboard
+        // biome-ignore lint/a11y/noNoninteractiveTabindex: a scrollable region must be focusable
         tabIndex={0}
         onScroll={(event) => {
           const { clientHeight, scrollHeight, scrollTop } = event.currentTarget;
@@ -208,11 +210,7 @@ function Lines({
       </div>
       <p class="log-foot soft">
         <span>
-          {shown.length === 0
-            ? search
-              ? "Nothing found so far."
-              : "Nothing was written so far."
-            : count(shown.length, "line")}
+          {shown.length === 0 ? (search ? "No matches yet." : "No log lines yet.") : count(shown.length, "line")}
         </span>
         {!follows.current && (
           <button
@@ -247,11 +245,11 @@ function Lines({
   );
 }
 
-/** "14:05:09", here. */
+/** Formats the local time as "14:05:09". */
 const clock = (time: number) => new Date(time).toTimeString().slice(0, 8);
 
-/** Escape sequences colour terminals, and are noise here. */
-// biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for
+/** Strips ANSI escape sequences. */
+// biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern must match ESC
 const plain = (line: string) => line.replace(/\u001b\[[\d;?]*[A-Za-z]/g, "");
 
 function Line({
@@ -266,7 +264,7 @@ function Line({
   const text = plain(row.line);
   const at = search === "" ? -1 : text.toLowerCase().indexOf(search.toLowerCase());
   return (
-    // biome-ignore lint/a11y/useKeyWithClickEvents: all of a line can be read where it is; a click shows it wrapped
+    // biome-ignore lint/a11y/useKeyWithClickEvents: the whole line is readable in place; a click only shows it wrapped
     // biome-ignore lint/a11y/noStaticElementInteractions: see above
     <div class={row.stream === "stderr" ? "line err" : "line"} onClick={() => pick(row)}>
       <time>{clock(row.time)}</time>
@@ -287,7 +285,7 @@ function Line({
   );
 }
 
-/** Few colours, so that neighbours differ; which one it is says nothing. */
+/** The number of colours that distinguish log sources. The colours have no other meaning. */
 const HUES = 6;
 const hueOf = (who: string) => [...who].reduce((sum, letter) => sum + letter.charCodeAt(0), 0) % HUES;
 

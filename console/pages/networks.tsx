@@ -1,7 +1,6 @@
 /**
- * The map: a rail for each network, a column for each service, a dot where one is on the other. Its other side are all tasks on
- * their nodes (components/hosts.tsx). Places never move by
- * themselves. It is a table, so that it reads as one.
+ * The Networks page: a map with a row per network, a column per service and a dot for each attachment. The layout is
+ * stable, and it is an HTML table for accessibility. The alternative view by node is in components/hosts.tsx.
  */
 import type { ShownNetwork as HostNetwork } from "../../src/engine/inspect/types.ts";
 import type { NetworkRow, ServiceRow, TrafficRow } from "../../src/engine/watch/types.ts";
@@ -17,7 +16,7 @@ import { choose, nodeAt, serviceAt, useLocation } from "../router.ts";
 import { usePortHost } from "../capabilities.ts";
 import { byName, count, list, rate } from "../format.ts";
 
-/** More services than these are shown a network or a stack at a time. */
+/** The maximum number of service columns. The user filters by network or stack to see the others. */
 const MAX_COLUMNS = 60;
 
 interface Hosts {
@@ -42,7 +41,7 @@ function Rails() {
   const terms = parseFilter(query, ["name", "stack", "network"]);
   const reach = usePortHost();
   const { value: state } = useApi<Hosts>(ready && rows.size > 0 ? "/api/networks/state" : "", [...rows.keys()].join());
-  const fitting = [...all.values()]
+  const matching = [...all.values()]
     .filter((service) =>
       matches(
         { name: service.name, stack: service.stack, network: service.networks.map(({ name }) => name).join(" ") },
@@ -51,7 +50,7 @@ function Rails() {
     )
     .sort(byName);
   const chosen = place.query.get("service") ?? "";
-  const services = columnsFor(fitting, chosen);
+  const services = columnsFor(matching, chosen);
   const ids = new Set(services.map(({ id }) => id));
   const networks = [...rows.values()]
     .filter((network) => query === "" || network.services.some((id) => ids.has(id)))
@@ -67,8 +66,8 @@ function Rails() {
           <Filter value={query} example="network:backend stack:shop" />
         </span>
       </div>
-      {ready && rows.size === 0 && <EmptyState otherwise="No overlay network." />}
-      {rows.size > 0 && networks.length === 0 && <p class="none">No network fits the filter.</p>}
+      {ready && rows.size === 0 && <EmptyState otherwise="No overlay networks." />}
+      {rows.size > 0 && networks.length === 0 && <p class="none">No network matches the filter.</p>}
       {networks.length > 0 && (
         <div class="scroll">
           <table class="map">
@@ -110,9 +109,9 @@ function Rails() {
           </table>
         </div>
       )}
-      {fitting.length > services.length && (
+      {matching.length > services.length && (
         <p class="soft">
-          {services.length} of {fitting.length} services: filter by network or stack for the others, or see{" "}
+          {services.length} of {matching.length} services: filter by network or stack for the others, or see{" "}
           <a href="/networks?on=nodes">all of them on their nodes</a>.
         </p>
       )}
@@ -124,22 +123,28 @@ function Rails() {
   );
 }
 
-/** A column may be far to the right; one that is seen stays where it is. */
+/** Scrolls a column into view, unless it is already visible. */
 const intoView = (column: HTMLElement | null) => column?.scrollIntoView({ block: "nearest", inline: "nearest" });
 
-/** Too many: the chosen one and those that it can talk with come before the others. */
-function columnsFor(fitting: readonly ServiceRow[], chosen: string): readonly ServiceRow[] {
-  if (fitting.length <= MAX_COLUMNS) return fitting;
-  const own = new Set(fitting.find(({ name }) => name === chosen)?.networks.map(({ id }) => id));
+/**
+ * Selects the columns. If there are too many, the selected service and those that share a network with it take
+ * priority.
+ */
+function columnsFor(matching: readonly ServiceRow[], chosen: string): readonly ServiceRow[] {
+  if (matching.length <= MAX_COLUMNS) return matching;
+  const own = new Set(matching.find(({ name }) => name === chosen)?.networks.map(({ id }) => id));
   const distance = ({ name, networks }: ServiceRow) =>
     name === chosen ? 0 : networks.some(({ id }) => own.has(id)) ? 1 : 2;
-  return [...fitting]
+  return [...matching]
     .sort((a, b) => distance(a) - distance(b))
     .slice(0, MAX_COLUMNS)
     .sort(byName);
 }
 
-/** New connections a second between the chosen service and each other one on a network, by name; from outside as its own. */
+/**
+ * Returns new connections per second between the selected service and each peer on a network. Ingress traffic is listed
+ * under the service itself.
+ */
 function ratesOn(
   { name, ingress }: NetworkRow,
   chosen: string,
@@ -169,9 +174,9 @@ function Rail({
 }) {
   const on = services.map(({ id }) => network.services.includes(id));
   const [first, last] = [on.indexOf(true), on.lastIndexOf(true)];
-  // What is busy is the rail from the chosen service to the farthest that it talks with, on either side.
-  const talking = services.flatMap(({ name }, at) => (name === chosen || rates.has(name) ? [at] : []));
-  const [from = 0, to = 0] = rates.size > 0 ? [talking[0], talking.at(-1)] : [];
+  // Highlight the row from the selected service to its farthest active peer on each side.
+  const active = services.flatMap(({ name }, at) => (name === chosen || rates.has(name) ? [at] : []));
+  const [from = 0, to = 0] = rates.size > 0 ? [active[0], active.at(-1)] : [];
   return (
     <tr>
       <th scope="row" title={network.name}>
@@ -181,7 +186,7 @@ function Rail({
       {services.map((service, at) => {
         const isBetween = at >= first && at <= last && first >= 0;
         const ends = `${at === first ? " begins" : ""}${at === last ? " ends" : ""}`;
-        const lacking = isDegraded(service);
+        const degraded = isDegraded(service);
         const perSecond = rates.get(service.name);
         const busy = from < to && at >= from && at <= to;
         const busyEnds = busy ? ` busy${at === from ? " busy-begins" : ""}${at === to ? " busy-ends" : ""}` : "";
@@ -193,14 +198,14 @@ function Rail({
             {on[at] && (
               <>
                 <i
-                  class={`dot${service.running === 0 ? " empty" : ""}${lacking ? " short" : ""}`}
+                  class={`dot${service.running === 0 ? " empty" : ""}${degraded ? " short" : ""}`}
                   title={`${service.name} on ${network.name}: ${service.running} of ${service.wanted} tasks`}
                 />
                 <span class="unseen">
                   {service.running} of {service.wanted} tasks
                 </span>
                 {perSecond !== undefined && (
-                  <span class="rate" title="New connections a second">
+                  <span class="rate" title="New connections per second">
                     {rate(perSecond)}
                   </span>
                 )}
@@ -220,9 +225,9 @@ function Chosen({ service, host }: { readonly service: ServiceRow | undefined; r
     <p class="chosen-line">
       <a href={serviceAt(service.name)}>{service.name}</a>{" "}
       {service.networks.length === 0
-        ? "is on no network of its own"
+        ? "is not attached to a network"
         : `is on ${list(service.networks.map(({ name, vip }) => (vip ? `${name} as ${vip}` : name)))}`}
-      {service.ports.length > 0 && ", from outside at "}
+      {service.ports.length > 0 && ", published at "}
       <span class="ports">
         {service.ports.map((port) => (
           <Port key={`${port.protocol}${port.published}`} port={port} host={host} />
@@ -232,7 +237,7 @@ function Chosen({ service, host }: { readonly service: ServiceRow | undefined; r
   );
 }
 
-/** What nodes report as not as planned, each with its reason; nothing where all is. */
+/** Lists the nodes that report network drift or cannot be queried. */
 function Broken({ state }: { readonly state: Hosts | undefined }) {
   if (!state) return null;
   const broken = state.hosts.flatMap(({ error, name, networks = [] }) => [
@@ -241,11 +246,11 @@ function Broken({ state }: { readonly state: Hosts | undefined }) {
       .filter(({ differences }) => differences > 0)
       .map(({ differences, name: network }) => ({
         host: name,
-        what: `${network} is not as planned there: ${count(differences, "difference")}, being repaired`,
+        what: `${network} is out of sync: ${count(differences, "difference")}, being repaired`,
         bad: true,
       })),
   ]);
-  const well = state.hosts.filter(({ error }) => !error).length;
+  const responding = state.hosts.filter(({ error }) => !error).length;
   return (
     <>
       {broken.length > 0 && (
@@ -256,16 +261,16 @@ function Broken({ state }: { readonly state: Hosts | undefined }) {
                 <b>{host}</b> {what}
               </span>
               <a class="next" href={nodeAt(host)}>
-                See the node<span class="unseen"> {host}</span>
+                View node<span class="unseen"> {host}</span>
               </a>
             </li>
           ))}
         </ul>
       )}
-      {broken.length === 0 && well > 0 && (
-        <p class="soft">{well === 1 ? "The one node has" : `All ${well} nodes have`} these networks as planned.</p>
+      {broken.length === 0 && responding > 0 && (
+        <p class="soft">These networks are in sync on {responding === 1 ? "1 node" : `all ${responding} nodes`}.</p>
       )}
-      {state.left > 0 && <p class="soft">{count(state.left, "more node was", "more nodes were")} not asked.</p>}
+      {state.left > 0 && <p class="soft">{count(state.left, "more node was", "more nodes were")} not queried.</p>}
     </>
   );
 }

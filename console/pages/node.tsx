@@ -1,4 +1,4 @@
-/** One node: its tasks, what its own engine says of itself, and its part in the swarm. */
+/** The page of one node: its role, tasks, containers and engine status. */
 import { useState } from "preact/hooks";
 import type { StatusView } from "../../src/engine/inspect/types.ts";
 import type { NodeRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
@@ -22,7 +22,7 @@ export function NodePage({ name }: { readonly name: string }) {
       <h1>{name}</h1>
       {ready && (
         <p class="none">
-          There is no such node. <a href="/nodes">All nodes</a>
+          Node not found. <a href="/nodes">All nodes</a>
         </p>
       )}
     </>
@@ -63,7 +63,7 @@ function Known({ node }: { readonly node: NodeRow }) {
         )}
         <dt>Reserved</dt>
         <dd>
-          {(node.cpus.reserved / 1e9).toFixed(1)} of {(node.cpus.total / 1e9).toFixed(0)} processors,{" "}
+          {(node.cpus.reserved / 1e9).toFixed(1)} of {(node.cpus.total / 1e9).toFixed(0)} CPUs,{" "}
           {bytes(node.memory.reserved)} of {bytes(node.memory.total)}
         </dd>
         {Object.keys(node.labels).length > 0 && (
@@ -77,13 +77,13 @@ function Known({ node }: { readonly node: NodeRow }) {
           </>
         )}
       </dl>
-      <Inside node={node} />
+      <NodeStatus node={node} />
       <h2>Tasks</h2>
       {tasks.length === 0 ? (
-        <p class="none">No task of a service is to run here.</p>
+        <p class="none">No tasks are assigned to this node.</p>
       ) : (
         <Table
-          heads={["Task", "State", "Uses", "Image", "Addresses"]}
+          heads={["Task", "State", "Usage", "Image", "Addresses"]}
           rows={tasks}
           row={(task) => <Line key={task.id} task={task} usage={usage.get(task.container)} />}
         />
@@ -115,11 +115,11 @@ function Line({ task, usage }: { readonly task: TaskRow; readonly usage: UsageRo
   );
 }
 
-/** What only this host knows: its kernel beside its plans, and the paths to the others. */
-function Inside({ node }: { readonly node: NodeRow }) {
+/** Shows the status that only the node itself knows: its warnings and its network drift. */
+function NodeStatus({ node }: { readonly node: NodeRow }) {
   const { value, error } = useApi<StatusView>(node.skein ? `/api/nodes/${node.id}/status` : "");
   if (!node.skein) {
-    return <p class="soft">It runs Docker's own engine, which tells others nothing of its inside.</p>;
+    return <p class="soft">This node runs Docker Engine, which does not report its internal state.</p>;
   }
   if (error) return <p class="warn">{error}</p>;
   if (!value) return null;
@@ -133,41 +133,42 @@ function Inside({ node }: { readonly node: NodeRow }) {
       ))}
       <p class="soft">
         {differences.length === 0
-          ? "Its networks are as planned"
-          : `${count(differences.length, "network namespace is", "network namespaces are")} not as planned`}
+          ? "Its networks are in sync"
+          : `${count(differences.length, "network namespace is", "network namespaces are")} out of sync`}
         {repairs.total > 0 && `; ${count(repairs.total, "difference was", "differences were")} repaired`}. Linux{" "}
-        {value.host.kernel}, {value.host.containers.running} of {count(value.host.containers.total, "container")} run.
+        {value.host.kernel}, {value.host.containers.running} of {count(value.host.containers.total, "container")}{" "}
+        running.
       </p>
     </>
   );
 }
 
-/** Those that nobody sees who asks the managers. */
+/** Lists the node's standalone containers, which the managers do not know about. */
 function Containers({ node, usage }: { readonly node: NodeRow; readonly usage: ReadonlyMap<string, UsageRow> }) {
   const { rows } = useTopic(node.skein && node.state === "ready" ? `containers@${node.id}` : "");
   const own = [...rows.values()].filter(({ task }) => task === "");
   if (own.length === 0) return null;
   return (
     <>
-      <h2>Containers outside of services</h2>
+      <h2>Standalone containers</h2>
       <ContainerTable containers={own} node={node} usage={usage} />
     </>
   );
 }
 
 function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolean }) {
-  const [wish, setWish] = useState<RequestedChange>();
+  const [request, setRequest] = useState<RequestedChange>();
   const { availability, id, name, role } = node;
   const base = { kind: "nodes", id, act: "edit" } as const;
   const available = (to: "active" | "drain" | "pause", title: string) =>
-    setWish({
+    setRequest({
       ...base,
       title: `${title} ${name}`,
       edits: [{ path: ["Availability"], from: availability, to }],
       command: `docker node update --availability ${to} ${name}`,
     });
-  const become = (to: "manager" | "worker") =>
-    setWish({
+  const setRole = (to: "manager" | "worker") =>
+    setRequest({
       ...base,
       title: to === "manager" ? `Promote ${name} to manager` : `Demote ${name} to worker`,
       edits: [{ path: ["Role"], from: to === "manager" ? "worker" : "manager", to }],
@@ -191,7 +192,7 @@ function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolea
         </button>
       )}
       {owns && (
-        <button type="button" onClick={() => become(role === "worker" ? "manager" : "worker")}>
+        <button type="button" onClick={() => setRole(role === "worker" ? "manager" : "worker")}>
           {role === "worker" ? "Promote …" : "Demote …"}
         </button>
       )}
@@ -200,10 +201,10 @@ function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolea
           type="button"
           class="danger"
           onClick={() =>
-            setWish({
+            setRequest({
               ...{ kind: "nodes", id, act: "remove", title: `Remove ${name} from the swarm` },
               command: `docker node rm ${name}`,
-              loses: ["It has to join again to come back."],
+              loses: ["The node must join again to return to the swarm."],
               done: () => history.back(),
             })
           }
@@ -211,7 +212,7 @@ function Buttons({ node, owns }: { readonly node: NodeRow; readonly owns: boolea
           Remove …
         </button>
       )}
-      {wish && <Change wish={wish} close={() => setWish(undefined)} />}
+      {request && <Change wish={request} close={() => setRequest(undefined)} />}
     </span>
   );
 }

@@ -1,4 +1,4 @@
-/** All nodes: how they are, and how full. */
+/** The Nodes page: the state and resource usage of all nodes. */
 import type { NodeRow, UsageRow } from "../../src/engine/watch/types.ts";
 import { matches, parseFilter } from "../filter.ts";
 import { useTopic } from "../subscriptions.ts";
@@ -22,7 +22,7 @@ const columnsOf = (node: NodeRow) => ({
     .join(" "),
 });
 
-/** More than these are a picture first. */
+/** With more nodes than this, a tile grid is shown above the table. */
 const MANY = 60;
 
 export function NodesPage() {
@@ -49,7 +49,7 @@ export function NodesPage() {
         </span>
       </div>
       {ready && rows.size === 0 && <EmptyState otherwise="No nodes." />}
-      {rows.size > 0 && nodes.length === 0 && <p class="none">No node fits the filter.</p>}
+      {rows.size > 0 && nodes.length === 0 && <p class="none">No node matches the filter.</p>}
       {nodes.length > MANY && <Tiles nodes={nodes} />}
       {nodes.length > 0 && (
         <Table
@@ -62,10 +62,10 @@ export function NodesPage() {
   );
 }
 
-/** How a node is, in words. */
+/** Shows a node's state as a coloured label. */
 export function NodeState({ node }: { readonly node: NodeRow }) {
   if (node.state !== "ready") return <span class="bad">{node.state}</span>;
-  if (node.reachable === false) return <span class="bad">manager not reachable</span>;
+  if (node.reachable === false) return <span class="bad">manager unreachable</span>;
   return node.availability === "active" ? <span>ready</span> : <span class="warn">{node.availability}</span>;
 }
 
@@ -105,7 +105,7 @@ const Line = memo(({ node, usage }: { readonly node: NodeRow; readonly usage: Us
   );
 });
 
-/** From here on it is news. */
+/** Usage above this fraction is shown as a warning. */
 const FULL = 0.9;
 
 export function InUse({ node, usage }: { readonly node: NodeRow; readonly usage: UsageRow }) {

@@ -1,4 +1,4 @@
-/** The first page: one sentence, then what wants attention and why. Empty is good. */
+/** The Overview page: a one-sentence status, followed by the problems and their causes. */
 import type { Finding, ServiceRow, Summary } from "../../src/engine/watch/types.ts";
 import { useTopic } from "../subscriptions.ts";
 import { StandaloneContainers } from "../components/containers.tsx";
@@ -6,29 +6,29 @@ import { ReplicaBar } from "../components/common.tsx";
 import { nodeAt, serviceAt } from "../router.ts";
 import { byName, count } from "../format.ts";
 
-/** How the whole is, in words. */
-export function summaryOf(summary: Summary, marks: readonly Finding[]): string {
+/** Summarizes the state of the swarm or host in one sentence. */
+export function summaryOf(summary: Summary, findings: readonly Finding[]): string {
   const { services } = summary;
   if (!services) {
-    if (summary.role === "worker") return "This node is a worker of its swarm.";
-    if (summary.role === "manager") return "This manager knows no leader: nothing can be changed.";
+    if (summary.role === "worker") return "This node is a swarm worker.";
+    if (summary.role === "manager") return "This manager has no leader, so the swarm cannot be changed.";
     return summary.containers.running === 0
-      ? "No container runs on this host."
-      : `${count(summary.containers.running, "container runs", "containers run")} on this host.`;
+      ? "No containers are running on this host."
+      : `${count(summary.containers.running, "container is running", "containers are running")} on this host.`;
   }
-  const lacking = services.total - services.well;
+  const degraded = services.total - services.well;
   if (services.total === 0) return "The swarm has no services yet.";
-  if (lacking > 0) {
-    if (services.total === 1) return "The one service is not as wanted.";
-    return `${lacking} of ${services.total} services ${lacking === 1 ? "is" : "are"} not as wanted.`;
+  if (degraded > 0) {
+    if (services.total === 1) return "The service is degraded.";
+    return `${degraded} of ${services.total} services ${degraded === 1 ? "is" : "are"} degraded.`;
   }
-  const all = services.total === 1 ? "The one service runs" : `All ${services.total} services run`;
-  return marks.some(({ level }) => level === "bad") ? `${all}, but something is broken.` : `${all} as wanted.`;
+  const all = services.total === 1 ? "The service is running" : `All ${services.total} services are running`;
+  return findings.some(({ level }) => level === "bad") ? `${all}, but there are errors.` : `${all}.`;
 }
 
 const placeOf = ({ kind, name }: Finding): { href: string; text: string } | undefined => {
-  if (kind === "service") return { href: serviceAt(name), text: "See its tasks" };
-  if (kind === "node") return { href: nodeAt(name), text: "See the node" };
+  if (kind === "service") return { href: serviceAt(name), text: "View tasks" };
+  if (kind === "node") return { href: nodeAt(name), text: "View node" };
   return undefined;
 };
 
@@ -38,19 +38,19 @@ export function OverviewPage() {
   const nodes = [...useTopic("nodes").rows.values()].sort(byName);
   const all = [...rows.values()];
   const summary = all.find((row): row is Summary => row.id === "summary");
-  const marks = all
+  const findings = all
     .filter((row): row is Finding => "level" in row)
     .sort((a, b) => (a.level === b.level ? byName(a, b) : a.level === "bad" ? -1 : 1));
-  if (!ready || !summary) return <h1 class="unseen">Now</h1>;
+  if (!ready || !summary) return <h1 class="unseen">Overview</h1>;
   return (
     <>
-      <h1 class="sentence">{summaryOf(summary, marks)}</h1>
+      <h1 class="sentence">{summaryOf(summary, findings)}</h1>
       <p class="under">{under(summary)}</p>
-      {marks.length > 0 && (
+      {findings.length > 0 && (
         <>
-          <h2>Wants attention</h2>
+          <h2>Needs attention</h2>
           <ul class="marks">
-            {marks.map((mark) => (
+            {findings.map((mark) => (
               <MarkLine key={mark.id} mark={mark} />
             ))}
           </ul>
@@ -93,10 +93,10 @@ export function OverviewPage() {
 
 function under({ tasks, nodes, managers, role }: Summary): string {
   if (tasks && nodes) {
-    return `${tasks.running} of ${count(tasks.wanted, "task")} run on ${count(nodes.ready, "node")}${nodes.ready < nodes.total ? ` of ${nodes.total}` : ""}.`;
+    return `${tasks.running} of ${count(tasks.wanted, "task")} running on ${count(nodes.ready, "node")}${nodes.ready < nodes.total ? ` of ${nodes.total}` : ""}.`;
   }
-  if (role === "worker") return `Its managers know the whole: ${managers.join(", ")}.`;
-  return "docker swarm init makes a swarm of it.";
+  if (role === "worker") return `Connect to a manager to see the whole swarm: ${managers.join(", ")}.`;
+  return "Run docker swarm init to create a swarm.";
 }
 
 function MarkLine({ mark }: { readonly mark: Finding }) {

@@ -1,4 +1,4 @@
-/** One service: a line per place it fills, with the past of that place folded behind it. */
+/** The page of one service: a row per slot, with the slot's task history collapsed. */
 
 import type { ServiceView } from "../../src/engine/inspect/types.ts";
 import type { ServiceRow, TaskRow, UsageRow } from "../../src/engine/watch/types.ts";
@@ -15,27 +15,28 @@ import { count } from "../format.ts";
 
 export interface Slot {
   readonly key: string;
-  /** The one that is wanted, else the last one. */
+  /** The slot's current task, or else its most recent one. */
   readonly task: TaskRow;
   readonly past: readonly TaskRow[];
 }
 
-const isWanted = ({ desired }: TaskRow) => desired === "running" || desired === "ready" || desired === "complete";
+const isDesired = ({ desired }: TaskRow) => desired === "running" || desired === "ready" || desired === "complete";
 
-/** Tasks by the place they fill: a number, or a node in global mode. The newest wanted one stands for it. */
+/** Groups tasks by slot, or by node in global mode. The newest task that should be running represents the slot. */
 export function slotsOf(tasks: readonly TaskRow[]): Slot[] {
   const places = Map.groupBy(tasks, ({ slot, node }) => (slot > 0 ? String(slot) : node));
   return [...places]
     .flatMap(([key, all]): Slot[] => {
       const sorted = [...all].sort((a, b) => b.created - a.created);
-      const task = sorted.find((one) => isWanted(one) && one.state === "running") ?? sorted.find(isWanted) ?? sorted[0];
+      const task =
+        sorted.find((one) => isDesired(one) && one.state === "running") ?? sorted.find(isDesired) ?? sorted[0];
       return task ? [{ key, task, past: sorted.filter((one) => one !== task) }] : [];
     })
     .sort((a, b) => a.task.slot - b.task.slot || (a.task.nodeName < b.task.nodeName ? -1 : 1));
 }
 
-/** Ended well, or on somebody's wish. */
-const isCalm = ({ state }: TaskRow) => ["running", "complete", "shutdown"].includes(state);
+/** Reports whether a task is running, has completed or was shut down on request. */
+const isNormal = ({ state }: TaskRow) => ["running", "complete", "shutdown"].includes(state);
 
 export function ServicePage({ name }: { readonly name: string }) {
   const { rows, ready } = useTopic("services");
@@ -49,7 +50,7 @@ function Missing({ name }: { readonly name: string }) {
     <>
       <h1>{name}</h1>
       <p class="none">
-        There is no such service. <a href="/services">All services</a>
+        Service not found. <a href="/services">All services</a>
       </p>
     </>
   );
@@ -101,7 +102,7 @@ function Known({ service }: { readonly service: ServiceRow }) {
         <dt>Networks</dt>
         <dd>
           {service.networks.length === 0
-            ? "none of its own"
+            ? "none"
             : service.networks.map(({ name, vip }) => (vip ? `${name} (${vip})` : name)).join(", ")}
         </dd>
         {service.update.state && (
@@ -121,13 +122,13 @@ function Known({ service }: { readonly service: ServiceRow }) {
       </div>
       <Table
         heads={[
-          service.mode.startsWith("global") ? "Node" : "Place",
+          service.mode.startsWith("global") ? "Node" : "Slot",
           "State",
           "Node",
-          "Uses",
+          "Usage",
           "Container",
           "Addresses",
-          "Past",
+          "History",
         ]}
         rows={shown}
         row={(slot) => <SlotLine key={slot.key} slot={slot} change={owns} usage={usage.get(slot.task.container)} />}
@@ -147,14 +148,14 @@ function SlotLine({
   readonly change: boolean;
   readonly usage: UsageRow | undefined;
 }) {
-  const failures = past.filter((one) => !isCalm(one));
+  const failures = past.filter((one) => !isNormal(one));
   const last = failures[0];
   return (
     <tr>
       <td class="tight">{task.slot > 0 ? task.slot : task.nodeName}</td>
       <td>
-        <State text={task.state} tone={isCalm(task) ? "" : task.error ? "bad" : "warn"} at={task.since} />
-        {!task.current && task.state === "running" && <span class="soft">, former version</span>}
+        <State text={task.state} tone={isNormal(task) ? "" : task.error ? "bad" : "warn"} at={task.since} />
+        {!task.current && task.state === "running" && <span class="soft">, previous version</span>}
         {task.error && <span class="why bad">{task.error}</span>}
       </td>
       <td class="tight">{task.node && <a href={nodeAt(task.nodeName)}>{task.nodeName}</a>}</td>
@@ -189,7 +190,7 @@ function SlotLine({
       <td>
         {past.length > 0 && (
           <details>
-            <summary>{last ? `failed ${count(failures.length, "time")}` : `${past.length} before`}</summary>
+            <summary>{last ? `failed ${count(failures.length, "time")}` : `${past.length} earlier`}</summary>
             {past.map((one) => (
               <span key={one.id} class="why">
                 <Ago at={one.since} /> {one.state} on {one.nodeName || "no node"}
@@ -204,18 +205,18 @@ function SlotLine({
   );
 }
 
-/** Who gets connections through the VIP or the mesh, as the node that is asked has it, and who does not. */
+/** Shows the load balancer backends on the connected node, and the tasks that receive no connections. */
 function Balance({ service }: { readonly service: ServiceRow }) {
   const when = `${service.running}/${service.version}/${service.updatedAt}`;
   const { value, error } = useApi<ServiceView>(`/api/services/${service.id}/backends`, when);
   const backends =
     value?.networks.flatMap(({ network, backends }) => backends.map((one) => ({ ...one, network }))) ?? [];
-  const silent = value?.tasks?.filter(({ announced }) => !announced) ?? [];
+  const unannounced = value?.tasks?.filter(({ announced }) => !announced) ?? [];
   if (backends.length === 0 && !error) return null;
   return (
     <details>
       <summary>
-        <h2 class="inline">Who gets connections</h2> as this node balances them
+        <h2 class="inline">Backends</h2> of this node's load balancer
       </summary>
       {error && <p class="bad">{error}</p>}
       <table>
@@ -238,11 +239,11 @@ function Balance({ service }: { readonly service: ServiceRow }) {
               <td>{one.state === "serving" ? `${Math.round(one.share * 100)} %` : one.state}</td>
             </tr>
           ))}
-          {silent.map((one) => (
+          {unannounced.map((one) => (
             <tr key={one.id}>
               <td class="mono">{one.name.split(".").slice(0, 2).join(".")}</td>
               <td colSpan={4} class="warn">
-                gets none: {one.message || one.state}
+                receives no connections: {one.message || one.state}
               </td>
             </tr>
           ))}
@@ -257,9 +258,9 @@ function Spec({ service }: { readonly service: ServiceRow }) {
   return (
     <details>
       <summary>
-        <h2 class="inline">Specification</h2> as the engine has it
+        <h2 class="inline">Specification</h2> as JSON
       </summary>
-      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: what scrolls must be reached by keyboard */}
+      {/* biome-ignore lint/a11y/noNoninteractiveTabindex: a scrollable region must be focusable */}
       <pre tabIndex={0}>{JSON.stringify(value?.Spec ?? null, null, 2)}</pre>
     </details>
   );

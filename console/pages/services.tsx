@@ -1,4 +1,4 @@
-/** All services: what runs of each, and where its ports are. */
+/** The Services page: the replicas, ports, images and networks of all services. */
 import { useState } from "preact/hooks";
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { matches, parseFilter } from "../filter.ts";
@@ -18,7 +18,8 @@ const columnsOf = (service: ServiceRow) => ({
   network: networksOf(service),
   port: service.ports.map(({ published }) => published).join(" "),
   mode: service.mode,
-  state: isDegraded(service) ? "lacking" : "well",
+  // Saved filter URLs may use the older names.
+  state: isDegraded(service) ? "degraded lacking" : "healthy well",
   why: service.why,
 });
 
@@ -29,7 +30,7 @@ export function ServicesPage() {
   const services = [...rows.values()].filter((service) => matches(columnsOf(service), terms)).sort(byName);
   const reach = usePortHost();
   const canChange = usePermission("operate");
-  const [wish, setWish] = useState<RequestedChange>();
+  const [request, setRequest] = useState<RequestedChange>();
   return (
     <>
       <div class="head">
@@ -39,25 +40,25 @@ export function ServicesPage() {
             (services.length === rows.size ? number(rows.size) : `${number(services.length)} of ${number(rows.size)}`)}
         </span>
         <span class="push">
-          <Filter value={query} example="web state:lacking -image:redis" />
+          <Filter value={query} example="web state:degraded -image:redis" />
         </span>
       </div>
       {ready && services.length === 0 ? (
         rows.size === 0 ? (
-          <EmptyState otherwise="No services. docker service create makes the first one." />
+          <EmptyState otherwise="No services. Create one with docker service create." />
         ) : (
-          <p class="none">No service fits the filter.</p>
+          <p class="none">No service matches the filter.</p>
         )
       ) : (
         <Table
           heads={["Name", "Tasks", "Ports", "Image", "Networks"]}
           rows={services}
           row={(service) => (
-            <Line key={service.id} service={service} host={reach} {...(canChange && { change: setWish })} />
+            <Line key={service.id} service={service} host={reach} {...(canChange && { change: setRequest })} />
           )}
         />
       )}
-      {wish && <Change wish={wish} close={() => setWish(undefined)} />}
+      {request && <Change wish={request} close={() => setRequest(undefined)} />}
     </>
   );
 }
@@ -67,16 +68,16 @@ const networksOf = ({ networks }: ServiceRow): string => networks.map(({ name })
 interface LineOf {
   readonly service: ServiceRow;
   readonly host: string;
-  readonly change?: (wish: RequestedChange) => void;
+  readonly change?: (request: RequestedChange) => void;
 }
 
-/** What is wrong, in a line below the name. */
+/** Describes a service's problem for the line below its name. */
 function troubleOf({ failures, why }: ServiceRow): string {
   if (failures === 0) return why;
-  return `${count(failures, "failure")} within the hour${why && `: ${why}`}`;
+  return `${count(failures, "failure")} in the last hour${why && `: ${why}`}`;
 }
 
-/** Without the registry and what else all images of a house have in common; the whole is in its title. */
+/** Strips the registry and repository path. The full reference is in the tooltip. */
 const shortImage = (image: string): string => image.slice(image.lastIndexOf("/") + 1);
 
 const Line = memo(({ service, host, change }: LineOf) => (

@@ -1,4 +1,4 @@
-/** A stack is a label: whoever made it, with whatever tool, it is here. */
+/** The Stacks pages. A stack is identified by its label, regardless of the tool that deployed it. */
 
 import type { ServiceRow } from "../../src/engine/watch/types.ts";
 import { useTopic } from "../subscriptions.ts";
@@ -23,10 +23,12 @@ export function StacksPage() {
         <span class="soft">{ready && stacks.size}</span>
         <span class="push">{change && <Deploy stack="" />}</span>
       </div>
-      {ready && stacks.size === 0 && <EmptyState otherwise="No stacks. docker stack deploy -c FILE NAME makes one." />}
+      {ready && stacks.size === 0 && (
+        <EmptyState otherwise="No stacks. Create one with docker stack deploy -c FILE NAME." />
+      )}
       <ul class="lines">
         {[...stacks].sort().map(([name, services]) => {
-          const lacking = services.filter(isDegraded).length;
+          const degraded = services.filter(isDegraded).length;
           return (
             <li key={name}>
               <a href={stackAt(name)} data-row>
@@ -34,7 +36,7 @@ export function StacksPage() {
               </a>
               <span class="soft">
                 {count(services.length, "service")}
-                {lacking > 0 && <span class="bad">, {lacking} not as wanted</span>}
+                {degraded > 0 && <span class="bad">, {degraded} degraded</span>}
               </span>
             </li>
           );
@@ -68,7 +70,7 @@ export function StackPage({ name }: { readonly name: string }) {
           </span>
         )}
       </div>
-      {ready && services.length === 0 && <p class="none">Nothing has this stack's label.</p>}
+      {ready && services.length === 0 && <p class="none">This stack has no services.</p>}
       <ul class="lines">
         {services.map((service) => (
           <Line key={service.id} service={service} host={reach} />

@@ -1,20 +1,20 @@
 import { type Command, InvalidArgumentError } from "commander";
 
-/** A positive whole number out of an argument. */
+/** Parses an argument as a positive integer. */
 export function parseCount(text: string): number {
   const value = Number(text);
-  if (!Number.isInteger(value) || value < 1) throw new InvalidArgumentError("expected a positive whole number");
+  if (!Number.isInteger(value) || value < 1) throw new InvalidArgumentError("expected a positive integer");
   return value;
 }
 
-/** Flags, meaning and default of the lab's mirror of Docker Hub. */
+/** The flags, help text and default of the option that sets the lab's Docker Hub mirror. */
 export const mirrorOption = [
   "--registry-mirror <url>",
-  "a registry that every engine asks before Docker Hub (SKEIN_LAB_MIRROR)",
+  "Docker Hub mirror for all engines of the lab (SKEIN_LAB_MIRROR)",
   process.env.SKEIN_LAB_MIRROR ?? "",
 ] as const;
 
-/** Errors in words that were typed begin as all others do, and say where the right ones are. */
+/** Gives usage errors of `command` and its subcommands the prefix "skein:" and a pointer to `--help`. */
 export function remindOfHelp(command: Command, path: string): void {
   command.configureOutput({ outputError: (text, write) => write(text.replace(/^error: /, "skein: ")) });
   command.showHelpAfterError(`skein: see ${path} --help`);

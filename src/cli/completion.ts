@@ -1,22 +1,22 @@
-/** `skein completion`: the script that teaches a shell to complete skein's commands, options and lab hosts. */
+/** `skein completion`: generates the shell script that completes commands, options and lab hosts. */
 import { Argument, Command } from "commander";
 import { type CommandDescription, describe } from "./describe.ts";
 
-/** The words that may follow a command. */
+/** Returns the subcommands, argument choices and options that may follow a command. */
 function wordsAfter(command: CommandDescription): string {
   return [...command.children, ...command.choices, ...command.options.map((option) => option.long), "--help"].join(" ");
 }
 
 const key = (command: CommandDescription) => ["skein", ...command.path].join(" ");
 
-/** Commands whose argument is in the first column of what another one shows. */
+/** Maps a command to the listing command whose first column contains its possible arguments. */
 const listedBy: Readonly<Record<string, string>> = {
   "skein show network": "show networks",
   "skein show service": "show services",
   "skein show port": "show ports",
 };
 
-/** What an argument may be, out of the lab or the engine. */
+/** Returns the shell expression that fetches a command's possible arguments from the lab or the engine. */
 function argumentsOf(command: CommandDescription): string {
   if (command.args.includes("<host>")) return " $(_skein_first lab ls)";
   const list = listedBy[key(command)];
@@ -24,7 +24,10 @@ function argumentsOf(command: CommandDescription): string {
   return key(command) === "skein trace" ? " $(docker ps --format '{{.Names}}' 2>/dev/null)" : "";
 }
 
-/** A bash script; zsh runs it too, through bashcompinit: no variable of it may be one that zsh gives a meaning, like `path`. */
+/**
+ * Generates the bash script. zsh runs it through bashcompinit, so it must avoid zsh's special variables, such as
+ * `path`.
+ */
 function bashCompletion(commands: readonly CommandDescription[]): string {
   const cases = commands.map((command) => {
     return `    "${key(command)}") words="${wordsAfter(command)}${argumentsOf(command)}" ;;`;
@@ -64,8 +67,8 @@ function zshCompletion(commands: readonly CommandDescription[]): string {
 
 export function completionCommand(): Command {
   return new Command("completion")
-    .description('print completion for bash or zsh: eval "$(skein completion bash)"')
-    .addArgument(new Argument("<shell>", "the shell").choices(["bash", "zsh"]))
+    .description("print the completion script for bash or zsh")
+    .addArgument(new Argument("<shell>", "shell to generate the script for").choices(["bash", "zsh"]))
     .action((shell: string, _options: object, command: Command) => {
       const commands = describe(command.parent ?? command);
       process.stdout.write(shell === "zsh" ? zshCompletion(commands) : bashCompletion(commands));

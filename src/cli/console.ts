@@ -1,6 +1,6 @@
 /**
- * `skein console`: a page in the browser, served by this process for as long as it runs; to this machine alone by a link, or
- * with `--listen` to a team that signs in.
+ * `skein console`: serves the web console from this process. By default it listens on loopback and grants access
+ * through a one-time link; with `--listen` it serves a team whose members sign in.
  */
 import { isIP } from "node:net";
 import { existsSync } from "node:fs";
@@ -13,7 +13,7 @@ import { startConsole } from "../console/single-user.ts";
 import { call, type EngineAddress, targetOf } from "../console/client.ts";
 import { hashPassword } from "../console/team/passwords.ts";
 
-interface ConsoleChoice {
+interface ConsoleFlags {
   readonly host?: string;
   readonly port?: number;
   readonly change?: boolean;
@@ -33,13 +33,13 @@ interface ListenAddress {
 
 const PORT = 7373;
 const built = join(import.meta.dirname, "../../dist/console");
-/** In an image all of it is in one directory. */
+/** In the container image, the page's files are in the same directory as the server. */
 const files = existsSync(join(import.meta.dirname, "index.html")) ? import.meta.dirname : built;
-const say = (text: string) => void process.stdout.write(`${text}\n`);
+const print = (text: string) => void process.stdout.write(`${text}\n`);
 
 function parsePort(text: string): number {
   const port = Number(text);
-  if (!/^\d+$/.test(text) || port > 65535) throw new InvalidArgumentError("expected a port, or 0 for any free one");
+  if (!/^\d+$/.test(text) || port > 65535) throw new InvalidArgumentError("expected a port, or 0 for any free port");
   return port;
 }
 
@@ -58,76 +58,83 @@ function parseHours(text: string): number {
 
 export function consoleCommand(): Command {
   return new Command("console")
-    .description("a page in the browser: services, networks, nodes, and what is wrong with them")
-    .option("--change", "allow changes from the page; without it the page only looks")
+    .description("serve the web console for services, networks, nodes, logs and events")
+    .option("--change", "allow changes and terminals; otherwise the console is read-only")
     .option("--port <port>", `port on 127.0.0.1, default ${PORT}`, parsePort)
-    .option("--node-address <address>", "where your browser reaches published ports; default the node's own address")
-    .option("-H, --host <socket>", "the engine to ask; default DOCKER_HOST, else this machine's own")
-    .option("--listen <address:port>", "serve a team: people sign in, and --users says who may do what", parseListen)
-    .option("--users <file>", "with --listen: who may come in, and as what")
-    .option("--tls-cert <file>", "with --listen: certificate of the console (PEM)")
-    .option("--tls-key <file>", "with --listen: its key (PEM)")
-    .option("--address <url>", "with --listen: how browsers name it, such as https://console.example.org")
-    .option("--session-hours <hours>", "with --listen: signed out after so long without use, default 12", parseHours)
+    .option("--node-address <address>", "address for links to published ports (default: the node's address)")
+    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .option(
+      "--listen <address:port>",
+      "serve a team on this address; users must sign in (requires --users)",
+      parseListen,
+    )
+    .option("--users <file>", "with --listen: YAML file of users and their roles")
+    .option("--tls-cert <file>", "with --listen: TLS certificate (PEM)")
+    .option("--tls-key <file>", "with --listen: TLS private key (PEM)")
+    .option("--address <url>", "with --listen: public URL of the console, such as https://console.example.org")
+    .option("--session-hours <hours>", "with --listen: idle timeout of a session, default 12", parseHours)
     .addCommand(
       new Command("password")
-        .description("read a password from standard input and print its line for the users' file")
-        .action(async () => say(await hashPassword(await readPassword()))),
+        .description("read a password from standard input and print its hash for the users file")
+        .action(async () => print(await hashPassword(await readPassword()))),
     )
-    .action(async (options: ConsoleChoice) => {
+    .action(async (options: ConsoleFlags) => {
       const target = targetOf(options.host, process.env);
       const { listen } = options;
-      refuseIdle(options);
+      rejectUnusedOptions(options);
       await call(target, { path: "/version" });
-      await (listen ? serveTeam(target, listen, options) : serveOne(target, options));
+      await (listen ? serveTeam(target, listen, options) : serveSingleUser(target, options));
     });
 }
 
-/** An option that would mean nothing is a mistake of whoever gave it. */
-function refuseIdle({ listen, ...options }: ConsoleChoice): void {
-  const [ofTeam, ofOne] = [
+/** Rejects options that would have no effect in the selected mode. */
+function rejectUnusedOptions({ listen, ...options }: ConsoleFlags): void {
+  const [teamOptions, singleUserOptions] = [
     ["users", "tlsCert", "tlsKey", "address", "sessionHours"],
     ["change", "port"],
   ] as const;
   const flag = (name: string) => `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
-  const idle = (listen ? ofOne : ofTeam).find((name) => options[name] !== undefined);
-  if (idle) throw invalid(listen ? `${flag(idle)} does not go with --listen` : `${flag(idle)} needs --listen`);
-  if (listen && !options.users) throw invalid("--listen needs --users: nobody comes in without signing in");
-  if (Boolean(options.tlsCert) !== Boolean(options.tlsKey)) throw invalid("--tls-cert and --tls-key go together");
+  const unused = (listen ? singleUserOptions : teamOptions).find((name) => options[name] !== undefined);
+  if (unused) throw invalid(listen ? `${flag(unused)} cannot be used with --listen` : `${flag(unused)} needs --listen`);
+  if (listen && !options.users) throw invalid("--listen needs --users: all users must sign in");
+  if (Boolean(options.tlsCert) !== Boolean(options.tlsKey))
+    throw invalid("--tls-cert and --tls-key must be used together");
 }
 
-const ended = () =>
+const untilSignal = () =>
   new Promise<void>((resolve) => {
     for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.once(signal, () => resolve());
   });
 
-async function serveOne(target: EngineAddress, options: ConsoleChoice): Promise<void> {
+async function serveSingleUser(target: EngineAddress, options: ConsoleFlags): Promise<void> {
   const { change = false, nodeAddress, port = PORT } = options;
   await using console = await startConsole({ target, files, port, change, nodeAddress });
-  say(console.link());
-  say(`${change ? "The page can change the swarm." : "The page only looks."} The link works once, for five minutes.`);
-  say(`Enter: another link. Ctrl-C: end. From another machine: ssh -L ${console.port}:127.0.0.1:${console.port} …`);
+  print(console.link());
+  print(`${change ? "Changes are enabled." : "The console is read-only."} The link works once, for five minutes.`);
+  print(
+    `Press Enter for a new link, Ctrl-C to exit. From another machine: ssh -L ${console.port}:127.0.0.1:${console.port} …`,
+  );
   const input = createInterface({ input: process.stdin });
-  input.on("line", () => say(console.link()));
-  await ended();
+  input.on("line", () => print(console.link()));
+  await untilSignal();
   input.close();
 }
 
-async function serveTeam(target: EngineAddress, listen: ListenAddress, options: ConsoleChoice): Promise<void> {
+async function serveTeam(target: EngineAddress, listen: ListenAddress, options: ConsoleFlags): Promise<void> {
   const { address, nodeAddress, sessionHours, tlsCert, tlsKey, users = "" } = options;
-  // Loaded for teams only: one person's link is there sooner.
+  // Imported lazily, so that the single-user console starts faster.
   const { startTeamConsole } = await import("../console/team/team.ts");
   await using console = await startTeamConsole({
     ...{ target, files, address, nodeAddress, users, ...listen },
     ...(tlsCert && tlsKey && { tls: { cert: tlsCert, key: tlsKey } }),
     ...(sessionHours !== undefined && { idleHours: sessionHours }),
-    log: say,
+    log: print,
   });
-  say(`The console is at ${console.origin}/`);
-  await ended();
+  print(`The console is at ${console.origin}/`);
+  await untilSignal();
 }
 
-/** Typed where there is a terminal, without being shown. */
+/** Reads a password from standard input, with echo disabled on a terminal. */
 async function readPassword(): Promise<string> {
   const { stdin } = process;
   if (stdin.isTTY) process.stderr.write("Password: ");
@@ -137,7 +144,7 @@ async function readPassword(): Promise<string> {
     for await (const part of stdin.setEncoding("utf8")) {
       for (const letter of String(part)) {
         if (letter === "\r" || letter === "\n") return typed;
-        if (letter === "\u0003") throw invalid("given up");
+        if (letter === "\u0003") throw invalid("cancelled");
         typed = letter === "\u007f" ? typed.slice(0, -1) : typed + letter;
       }
     }

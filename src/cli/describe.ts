@@ -1,29 +1,32 @@
-/** The command tree as data, from which completion and the manual page are written. */
+/**
+ * Describes the command tree as data, from which shell completion, the manual page and the command reference are
+ * generated.
+ */
 import type { Command, Option } from "commander";
 
 interface OptionDescription {
   readonly flags: string;
   readonly long: string;
   readonly description: string;
-  /** All that its value may be, where that is a few words. */
+  /** The allowed values, if the option has a fixed set. */
   readonly choices: readonly string[];
 }
 
 export interface CommandDescription {
-  /** Words that call it: ["lab", "up"]. */
+  /** The command's path below `skein`, such as ["lab", "up"]. */
   readonly path: readonly string[];
   readonly summary: string;
-  /** "<host>", "[name]". */
+  /** Arguments in usage notation, such as "<host>" or "[name]". */
   readonly args: readonly string[];
-  /** All that its first argument may be, where that is a few words. */
+  /** The allowed values of the first argument, if it has a fixed set. */
   readonly choices: readonly string[];
   readonly options: readonly OptionDescription[];
   readonly children: readonly string[];
-  /** It does something by itself, with or without those below it. */
+  /** True if the command has an action of its own; false if it only groups subcommands. */
   readonly runs: boolean;
 }
 
-/** As --help has it. */
+/** Returns an option's description with its choices and default, like `--help`. */
 function described({ description, defaultValue, argChoices }: Option): string {
   const more = [
     argChoices && `choices: ${argChoices.join(", ")}`,
@@ -32,7 +35,7 @@ function described({ description, defaultValue, argChoices }: Option): string {
   return more.length > 0 ? `${description} (${more.join("; ")})` : description;
 }
 
-/** A command and all below it, itself first. */
+/** Describes a command, followed by all of its descendants. */
 export function describe(command: Command, path: readonly string[] = []): CommandDescription[] {
   const children = command.commands.filter((child) => child.name() !== "help");
   const self: CommandDescription = {

@@ -4,6 +4,7 @@ import { invalid, SkeinError } from "../base/errors.ts";
 import { terminate, signal } from "../base/process/process.ts";
 import { hasOwnClock, setClock } from "../lab/clock.ts";
 import { inside, startDaemon } from "../lab/host.ts";
+import { checkMachine } from "../lab/preflight.ts";
 import { borrowedNames, findRegistry, pullImages } from "../lab/registry-images.ts";
 import { collections } from "../lab/image/library.ts";
 import { down, type HostReport, hostOf, type Lab, report, requireLab, up } from "../lab/lab.ts";
@@ -15,10 +16,10 @@ import { provisionImages } from "../lab/demo.ts";
 import { mirrorOption, parseCount } from "./args.ts";
 import { table } from "./show/table.ts";
 
-const say = (line: string) => process.stdout.write(`${line}\n`);
+const print = (line: string) => process.stdout.write(`${line}\n`);
 
-/** Hands the terminal to a command and exits as it does. */
-function handOver(command: readonly string[], env: NodeJS.ProcessEnv = process.env): Promise<void> {
+/** Runs a command on this terminal and adopts its exit code. */
+function runInteractive(command: readonly string[], env: NodeJS.ProcessEnv = process.env): Promise<void> {
   const [file, ...args] = command;
   if (!file) throw new Error("no command");
   return new Promise((resolve, reject) => {
@@ -31,7 +32,9 @@ function handOver(command: readonly string[], env: NodeJS.ProcessEnv = process.e
   });
 }
 
-/** What a shell or command in a host finds: docker pointed at its engine, and, behind all else, `skein`. */
+/**
+ * Returns the environment for a command in a lab host: DOCKER_HOST points to its engine, and `skein` is last in PATH.
+ */
 const environment = (socket: string): NodeJS.ProcessEnv => ({
   ...process.env,
   DOCKER_HOST: `unix://${socket}`,
@@ -49,38 +52,41 @@ interface UpCommand {
 
 const collect = (value: string, before: string[]) => [...before, value];
 
-/** Which of the hosts run dockerd, out of the values of --engine. */
+/** Returns the hosts that the `--engine` values select for dockerd. */
 function parseEngines(values: readonly string[], hosts: readonly string[]): string[] {
   return values.flatMap((value) => {
     const [host, engine] = value.includes("=") ? value.split("=", 2) : [undefined, value];
     if (engine !== "dockerd" && engine !== "skeind") {
-      throw new SkeinError("invalid", `--engine ${value}: the engines are skeind and dockerd`);
+      throw new SkeinError("invalid", `--engine ${value}: expected skeind or dockerd`);
     }
     if (engine === "skeind") return [];
     return host === undefined ? hosts : [host];
   });
 }
 
-const columns = ["HOST", "ADDRESS", "ENGINE", "STATE", "CABLE", "SOCKET"];
+const columns = ["HOST", "ADDRESS", "ENGINE", "STATE", "LINK", "SOCKET"];
 const cellsOf = (row: HostReport) => [row.name, row.address, row.engine, row.state, row.cable, row.socket];
 
-/** `skein lab …`: several hosts on this machine. */
+/** `skein lab`: creates and controls simulated hosts on this machine. */
 export function labCommand(): Command {
   const lab = new Command("lab")
     .enablePositionalOptions()
-    .description("several hosts on this machine, each with an engine of its own");
+    .description("manage a lab: several hosts on this machine, each with its own engine");
+  lab.hook("preAction", (_lab, command) => {
+    if (!["ls", "env"].includes(command.name())) checkMachine();
+  });
   const nameOption = ["--name <name>", "name of the lab", "lab"] as const;
 
   lab
     .command("up")
-    .description("bring the hosts up")
+    .description("create and start the hosts")
     .option(...nameOption)
     .option("--hosts <n>", "number of hosts", parseCount, 3)
-    .option("--managers <n>", "how many of them are meant as managers", parseCount, 1)
-    .option("--subnet <cidr>", "subnet of the switch")
+    .option("--managers <n>", "number of hosts that are named as managers", parseCount, 1)
+    .option("--subnet <cidr>", "subnet of the lab's bridge")
     .option(
       "--engine <which>",
-      "dockerd: the real Docker Engine on every host; HOST=dockerd: on one; repeatable",
+      "run Docker Engine on all hosts (dockerd) or on one (HOST=dockerd); may be repeated",
       collect,
       [],
     )
@@ -88,41 +94,41 @@ export function labCommand(): Command {
     .action(async (options: UpCommand) => {
       const { engine, registryMirror: mirror = "", ...rest } = options;
       const dockerd = parseEngines(engine, hostNames(options.hosts, options.managers));
-      const { spec } = await up({ ...rest, dockerd, mirror, onStep: say });
-      for (const host of spec.hosts) say(`${host.name}  ${host.address}  unix://${host.socket}`);
+      const { spec } = await up({ ...rest, dockerd, mirror, onStep: print });
+      for (const host of spec.hosts) print(`${host.name}  ${host.address}  unix://${host.socket}`);
     });
   lab
     .command("down")
-    .description("end all of it")
+    .description("stop the lab and delete its data")
     .option(...nameOption)
     .action(async (options: { name: string }) => {
-      say((await down(options.name)) ? `lab ${options.name} is gone` : `there was no lab ${options.name}`);
+      print((await down(options.name)) ? `lab ${options.name} is gone` : `there was no lab ${options.name}`);
     });
   lab
     .command("ls")
     .description("list the hosts")
     .option(...nameOption)
-    .option("--json", "as JSON")
+    .option("--json", "print JSON")
     .action((options: { name: string; json?: boolean }) => {
       const rows = report(requireLab(options.name));
-      if (options.json) say(JSON.stringify(rows, null, 2));
+      if (options.json) print(JSON.stringify(rows, null, 2));
       else process.stdout.write(table(columns, rows.map(cellsOf)));
     });
   lab
     .command("env <host>")
-    .description("print what points docker at a host: eval $(skein lab env worker-1)")
+    .description("print the shell command that points docker at a host")
     .option(...nameOption)
     .action((host: string, options: { name: string }) => {
-      say(`export DOCKER_HOST=unix://${hostOf(requireLab(options.name), host).host.socket}`);
+      print(`export DOCKER_HOST=unix://${hostOf(requireLab(options.name), host).host.socket}`);
     });
   lab
     .command("ssh <host>")
-    .description("a shell in a host, with docker pointed at its engine")
+    .description("open a shell in a host, with docker pointed at its engine")
     .option(...nameOption)
     .action(async (name: string, options: { name: string }) => {
       const { host, state } = hostOf(requireLab(options.name), name);
       const env = { ...environment(host.socket), PS1: `root@${host.name}:\\w# ` };
-      await handOver(inside(state, ["bash", "--norc"]), env);
+      await runInteractive(inside(state, ["bash", "--norc"]), env);
     });
   lab
     .command("exec <host> <command...>")
@@ -131,8 +137,8 @@ export function labCommand(): Command {
     .passThroughOptions()
     .action(async (name: string, command: string[], options: { name: string }) => {
       const { host, state } = hostOf(requireLab(options.name), name);
-      const words = command[0] === "--" ? command.slice(1) : command;
-      await handOver(inside(state, words), environment(host.socket));
+      const argv = command[0] === "--" ? command.slice(1) : command;
+      await runInteractive(inside(state, argv), environment(host.socket));
     });
   for (const [verb, plugged] of [
     ["unplug", false],
@@ -140,16 +146,16 @@ export function labCommand(): Command {
   ] as const) {
     lab
       .command(`${verb} <host>`)
-      .description(plugged ? "plug a host's cable in again" : "pull a host's cable")
+      .description(plugged ? "reconnect a host's network link" : "disconnect a host's network link")
       .option(...nameOption)
       .action((name: string, options: { name: string }) =>
         setLink(hostOf(requireLab(options.name), name).host, plugged),
       );
   }
   for (const [verb, name, description] of [
-    ["kill", "SIGKILL", "kill -9 a host's skeind"],
-    ["pause", "SIGSTOP", "freeze a host's skeind"],
-    ["resume", "SIGCONT", "let a frozen skeind go on"],
+    ["kill", "SIGKILL", "kill a host's skeind with SIGKILL"],
+    ["pause", "SIGSTOP", "freeze a host's skeind with SIGSTOP"],
+    ["resume", "SIGCONT", "resume a frozen skeind"],
   ] as const) {
     lab
       .command(`${verb} <host>`)
@@ -157,49 +163,49 @@ export function labCommand(): Command {
       .option(...nameOption)
       .action((hostName: string, options: { name: string }) => {
         const { state } = hostOf(requireLab(options.name), hostName);
-        if (!state.daemon) throw new SkeinError("conflict", `no skeind runs on ${hostName}`);
+        if (!state.daemon) throw new SkeinError("conflict", `skeind is not running on ${hostName}`);
         signal(state.daemon, name);
       });
   }
   lab
     .command("slow <host>")
-    .description("make a host's cable slow; without options it is as it was")
+    .description("add delay, packet loss or a rate limit to a host's link; without options, remove them")
     .option(...nameOption)
     .option("--delay <ms>", "delay of each packet towards the host, in milliseconds", parseCount)
-    .option("--loss <percent>", "share of packets lost", parseCount)
-    .option("--rate <mbit>", "megabits per second", parseCount)
+    .option("--loss <percent>", "percentage of packets to drop", parseCount)
+    .option("--rate <mbit>", "rate limit in Mbit/s", parseCount)
     .action((name: string, options: Shaping & { name: string }) =>
       slowDown(hostOf(requireLab(options.name), name).host, options),
     );
   lab
     .command("images")
-    .description("the images that the tutorials name, on every host: pulled where a registry answers, else built")
+    .description("load the tutorials' images on every host, from a registry or built from Debian packages")
     .option(...nameOption)
     .addOption(
-      new Option("--from <where>", "auto: what a registry has is pulled").choices(["auto", "packages"]).default("auto"),
+      new Option("--from <where>", "image source; auto pulls the images that a registry has")
+        .choices(["auto", "packages"])
+        .default("auto"),
     )
     .action(async (options: { name: string; from: "auto" | "packages" }) => {
       const found = requireLab(options.name);
       const registry = options.from === "auto" ? await findRegistry(found.spec.mirror) : undefined;
       if (registry === undefined && options.from === "auto")
-        say("no registry answers: images are built from Debian packages");
-      for (const collection of collections) say(await provisionImages(found, collection));
+        print("no registry is reachable; building images from Debian packages");
+      for (const collection of collections) print(await provisionImages(found, collection));
       if (registry === undefined) return;
-      say(`pulling from ${registry.base}`);
+      print(`pulling from ${registry.base}`);
       const { pulled, missing } = await pullImages(found, collections.flatMap(borrowedNames), registry);
-      say(`images ${pulled.join(", ")} pulled onto every host`);
-      for (const { name, why } of missing) say(`image ${name} stays the one that was built: ${why}`);
+      print(`images ${pulled.join(", ")} pulled onto every host`);
+      for (const { name, why } of missing) print(`failed to pull image ${name}; using the locally built one: ${why}`);
     });
   lab
     .command("restart <host>")
-    .description("stop a host's engine and start it again")
+    .description("restart a host's engine")
     .option(...nameOption)
     .action((name: string, options: { name: string }) => restart(requireLab(options.name), name));
   lab
     .command("clock <host> <offset>")
-    .description(
-      "set the clock of a host's skeind by an offset, +1h or (after --) -90s; the first time starts it again",
-    )
+    .description("shift the clock of a host's skeind, such as +1h or -- -90s; the first use restarts the daemon")
     .option(...nameOption)
     .action(async (name: string, offset: string, options: { name: string }) => {
       const found = requireLab(options.name);
@@ -212,7 +218,7 @@ export function labCommand(): Command {
   return lab;
 }
 
-/** Stops a host's engine and starts it again. */
+/** Restarts a host's engine. */
 async function restart(lab: Lab, name: string): Promise<void> {
   const { host, state } = hostOf(lab, name);
   if (state.daemon && !(await terminate(state.daemon, "SIGTERM", 15_000)))

@@ -1,4 +1,4 @@
-/** `skein man`: the manual page, out of the same tree as --help. */
+/** `skein man`: generates the manual page from the same command tree as `--help`. */
 import { Command } from "commander";
 import { type CommandDescription, describe } from "./describe.ts";
 
@@ -8,7 +8,7 @@ const roff = (text: string) =>
     .replaceAll("-", "\\-")
     .replace(/^([.'])/gm, "\\&$1");
 
-/** The page in roff, section 1. */
+/** Renders the manual page (section 1) as roff. */
 function manPage(commands: readonly CommandDescription[]): string {
   const lines = [
     '.TH SKEIN 1 "" "Skein" "User Commands"',
@@ -33,11 +33,11 @@ function manPage(commands: readonly CommandDescription[]): string {
     "the engine of a lab host, for docker \\-H",
     ".TP",
     ".I /run/skein/LAB/HOST/skeind.log",
-    "its log",
+    "the log of that engine",
     ".SH ENVIRONMENT",
     ".TP",
     ".B DOCKER_HOST, DOCKER_TLS_VERIFY, DOCKER_CERT_PATH",
-    "the engine that show and trace ask, as with docker(1)",
+    "the engine to connect to, as with docker(1)",
     ".TP",
     ".B SKEIN_LAB_MIRROR",
     "the default of \\-\\-registry\\-mirror",
@@ -48,7 +48,7 @@ function manPage(commands: readonly CommandDescription[]): string {
 }
 
 export function manCommand(): Command {
-  return new Command("man").description("print the manual page: skein man | man -l -").action((_options, command) => {
+  return new Command("man").description("print the manual page").action((_options, command) => {
     process.stdout.write(manPage(describe(command.parent ?? command)));
   });
 }

@@ -1,14 +1,12 @@
-/** `skein console` alone, as the image of `console/Dockerfile` runs it: one file, without the rest of the command line. */
+/**
+ * Entry point of the image built by `console/Dockerfile`: `skein console` without the other commands, bundled as one
+ * file.
+ */
 import { Command } from "commander";
-import { messageOf, SkeinError } from "../base/errors.ts";
 import { consoleCommand } from "./console.ts";
+import { reportError } from "./errors.ts";
+import { addExamples } from "./examples.ts";
 
-try {
-  await new Command("skein")
-    .addCommand(consoleCommand())
-    .parseAsync(["console", ...process.argv.slice(2)], { from: "user" });
-} catch (error) {
-  process.stderr.write(`skein: ${messageOf(error)}\n`);
-  if (error instanceof SkeinError && error.hint) process.stderr.write(`skein: ${error.hint}\n`);
-  process.exitCode = 1;
-}
+const program = new Command("skein").addCommand(consoleCommand());
+addExamples(program, "skein");
+await program.parseAsync(["console", ...process.argv.slice(2)], { from: "user" }).catch(reportError);

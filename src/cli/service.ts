@@ -1,4 +1,4 @@
-/** `skein service …`: what the `docker` command line has no command for. */
+/** `skein service`: service operations that the Docker CLI has no command for. */
 import { Command } from "commander";
 import { invalid } from "../base/errors.ts";
 import { call, targetOf } from "../console/client.ts";
@@ -6,11 +6,11 @@ import type { ReleaseView } from "../engine/inspect/types.ts";
 import { storageName } from "../swarm/storage.ts";
 
 export function serviceCommand(): Command {
-  const command = new Command("service").description("manage services that stay with their volumes");
+  const command = new Command("service").description("manage services that are pinned to the nodes of their volumes");
   command
     .command("release <task>")
     .description("let SERVICE.SLOT start on another node, without the data in its volumes (label skein.placement.stay)")
-    .option("-H, --host <socket>", "a manager's engine; default DOCKER_HOST, else this machine's own")
+    .option("-H, --host <socket>", "manager to connect to (default: DOCKER_HOST, or the local engine)")
     .action(async (task: string, options: { host?: string }) => {
       const [, service, slot] = /^([^.]+)\.(\d+)(?:\.[a-z0-9]+)?$/.exec(task) ?? [];
       if (service === undefined) throw invalid(`expected SERVICE.SLOT as docker service ps shows it, not '${task}'`);

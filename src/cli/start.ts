@@ -4,12 +4,12 @@ import { startLabConsole } from "../lab/console.ts";
 import { runDemo, whatNext } from "../lab/demo.ts";
 import { mirrorOption, parseCount } from "./args.ts";
 
-/** `skein start`: what `npm start` does once the machine is set up. */
+/** `skein start`: the demo that `npm start` runs after setting up the machine. */
 export function startCommand(): Command {
   return new Command("start")
-    .description("bring a lab up and show a service on an overlay network, step by step")
+    .description("start a lab and demonstrate a service on an overlay network")
     .option("--name <name>", "name of the lab", "lab")
-    .option("--subnet <cidr>", "subnet of its switch")
+    .option("--subnet <cidr>", "subnet of the lab's bridge")
     .option("--hosts <n>", "number of hosts", parseCount, 3)
     .option(...mirrorOption)
     .action(async (options: { name: string; subnet?: string; hosts: number; registryMirror?: string }) => {
@@ -22,8 +22,8 @@ export function startCommand(): Command {
       const link = await startLabConsole(lab);
       say(
         link
-          ? `All of it in your browser, for the next five minutes:\n\n  ${link}\n`
-          : `Its page in the browser does not start: try ${skeinCommand()} console --host …`,
+          ? `Open the web console (the link is valid for five minutes):\n\n  ${link}\n`
+          : `Failed to start the web console; try ${skeinCommand()} console --host unix://${lab.spec.hosts[0]?.socket}`,
       );
     });
 }

@@ -1,14 +1,26 @@
 /**
- * A manager's state kept and put back. Both work on the files of a host whose `skeind` is stopped; its containers run on.
- * The archive is a plain tar of `DATA-ROOT/swarm`: the store, certificates, keys. Whoever has it is a manager, so it is
- * made for root only; of a swarm with autolock the keys in it stay locked.
+ * `skein swarm`: backs up and restores a manager's state. Both commands require `skeind` to be stopped; containers keep
+ * running.
+ *
+ * The archive is a plain tar of `DATA-ROOT/swarm`, with the store, certificates and keys. It grants manager access, so
+ * only root can read it. With autolock, the keys in it remain encrypted.
  */
 import { spawnSync } from "node:child_process";
-import { chmodSync, closeSync, existsSync, mkdirSync, openSync, readdirSync, renameSync, rmSync } from "node:fs";
+import {
+  chmodSync,
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+} from "node:fs";
 import { connect } from "node:net";
 import { join, resolve } from "node:path";
 import { Command } from "commander";
-import { errnoOf, invalid, notFound, SkeinError } from "../base/errors.ts";
+import { errnoOf, invalid, SkeinError } from "../base/errors.ts";
 import { removeTree } from "../base/storage/remove-tree.ts";
 import { lockDataRoot } from "../engine/data-root.ts";
 import { AddressBook } from "../swarm/manager/leadership/address-book.ts";
@@ -16,30 +28,30 @@ import { parseHostPort } from "../swarm/node/addresses.ts";
 import { readState } from "../swarm/node/state-file.ts";
 
 const DATABASE = "swarm/etcd/data/member/snap/db";
-/** How long another manager is given to answer, ms. */
-const ANSWER_MS = 1_500;
+/** Timeout for connecting to another manager. */
+const CONNECT_TIMEOUT_MS = 1_500;
 
 export function swarmCommand(): Command {
-  const command = new Command("swarm").description("keep the state of a swarm's manager, and put it back");
-  const dataRoot = ["--data-root <dir>", "the state of the host's skeind", "/var/lib/skein"] as const;
+  const command = new Command("swarm").description("back up and restore the state of a swarm manager");
+  const dataRoot = ["--data-root <dir>", "data directory of skeind", "/var/lib/skein"] as const;
   command
     .command("backup <file>")
-    .description("write the state of this host's manager into a new file; skeind must be stopped")
+    .description("write this manager's state to a new file; skeind must be stopped")
     .option(...dataRoot)
     .action((file: string, options: { dataRoot: string }) => {
       backup(options.dataRoot, resolve(file));
-      process.stdout.write(`${file}: whoever has it has the swarm; keep it as you keep keys\n`);
+      process.stdout.write(`${file}: this backup grants full control of the swarm; protect it like a private key\n`);
     });
   command
     .command("restore <file>")
-    .description("put a manager's state where there is none; skeind must be stopped")
+    .description("restore a manager's state on a host that is not in a swarm; skeind must be stopped")
     .option(...dataRoot)
-    .option("--force", "also where a manager of that swarm answers")
+    .option("--force", "restore even if a manager of that swarm is reachable")
     .action(async (file: string, options: { dataRoot: string; force?: boolean }) => {
       const others = await restore(options.dataRoot, resolve(file), options.force ?? false);
       process.stdout.write(
         others
-          ? "restored. Start skeind, then begin the swarm anew with this manager: docker swarm init --force-new-cluster --advertise-addr ADDRESS\n"
+          ? "restored. Start skeind, then recreate the swarm from this manager: docker swarm init --force-new-cluster --advertise-addr ADDRESS\n"
           : "restored. Start skeind\n",
       );
     });
@@ -47,16 +59,18 @@ export function swarmCommand(): Command {
 }
 
 function backup(dataRoot: string, file: string): void {
-  if (!existsSync(join(dataRoot, DATABASE))) {
+  // Unlike existsSync, this throws if the user may not read the directory.
+  if (!statSync(join(dataRoot, DATABASE), { throwIfNoEntry: false })) {
     throw new SkeinError("notFound", `there is no manager's state in ${join(dataRoot, "swarm")}`, {
-      hint: "back up a manager; a worker has nothing that a new join would not give it",
+      hint: "run the backup on a manager; a worker needs none, because it can rejoin",
     });
   }
   using _lock = lockState(dataRoot);
   checkUnused(dataRoot);
   const part = `${file}.part`;
   try {
-    // Made before anything is in it: never readable by others, and never in the place of another backup.
+    // Create the file exclusively with mode 0600 first, so that it is never readable by others and never replaces a
+    // backup.
     closeSync(openSync(file, "wx", 0o600));
   } catch (error) {
     if (errnoOf(error) === "EEXIST")
@@ -73,20 +87,22 @@ function backup(dataRoot: string, file: string): void {
   }
 }
 
-/** Tells whether the swarm had other managers. */
+/** Restores a backup. Returns true if the swarm had other managers. */
 async function restore(dataRoot: string, file: string, force: boolean): Promise<boolean> {
-  if (!existsSync(file)) throw notFound(`there is no file ${file}`);
+  if (!statSync(file, { throwIfNoEntry: false })) {
+    throw new SkeinError("notFound", `${file}: no such file`, { hint: "specify a file written by skein swarm backup" });
+  }
   mkdirSync(dataRoot, { recursive: true, mode: 0o711 });
   using _lock = lockState(dataRoot);
-  const place = join(dataRoot, "swarm");
-  if (existsSync(place) && readdirSync(place).length > 0) {
-    throw new SkeinError("conflict", `${place} holds the state of a swarm already`, {
-      hint: "leave that swarm (docker swarm leave --force) or move it away first",
+  const swarmDir = join(dataRoot, "swarm");
+  if (existsSync(swarmDir) && readdirSync(swarmDir).length > 0) {
+    throw new SkeinError("conflict", `${swarmDir} holds the state of a swarm already`, {
+      hint: "leave that swarm (docker swarm leave --force) or move the directory first",
     });
   }
   const names = tar("--list", "--file", file).split("\n");
   if (!names.includes(DATABASE) || names.some((name) => name !== "" && !/^swarm\/(?!.*(^|\/)\.\.(\/|$))/.test(name))) {
-    throw invalid(`${file} is no backup of a manager`);
+    throw invalid(`${file} is not a backup of a manager`);
   }
   const part = join(dataRoot, ".swarm-restore");
   removeTree(part);
@@ -95,38 +111,42 @@ async function restore(dataRoot: string, file: string, force: boolean): Promise<
     tar("--extract", "--file", file, "--directory", part, "--same-permissions");
     chmodSync(join(part, "swarm"), 0o700);
     const managers = managersOf(join(part, "swarm"));
-    const answers = force ? [] : await Promise.all(managers.map(isServed));
-    const living = managers.find((_addr, index) => answers[index]);
-    if (living) {
-      throw new SkeinError("conflict", `the swarm of this backup lives: a manager answers on ${living}`, {
-        hint:
-          "an earlier state of one manager cannot go back into it: join it anew (docker swarm join-token manager tells how). " +
-          "Where that is another swarm: --force",
-      });
+    const reachable = force ? [] : await Promise.all(managers.map(isListening));
+    const running = managers.find((_addr, index) => reachable[index]);
+    if (running) {
+      throw new SkeinError(
+        "conflict",
+        `the swarm of this backup is still running: a manager is listening on ${running}`,
+        {
+          hint:
+            "a manager cannot return to a running swarm with old state; rejoin instead (see docker swarm join-token manager). " +
+            "If that manager belongs to a different swarm, use --force",
+        },
+      );
     }
-    removeTree(place);
-    renameSync(join(part, "swarm"), place);
+    removeTree(swarmDir);
+    renameSync(join(part, "swarm"), swarmDir);
     return managers.length > 1;
   } finally {
     removeTree(part);
   }
 }
 
-/** The addresses of all managers that a manager's state knows, its own among them. */
+/** Returns the addresses of all managers recorded in a manager's state, including its own. */
 function managersOf(stateDir: string): string[] {
   const book = new AddressBook(stateDir);
   const own = readState(stateDir)?.advertiseAddr;
   return [...new Set([...book.nodes.flatMap((node) => book.addrOf(node) ?? []), ...(own ? [own] : [])])];
 }
 
-/** Whether somebody listens there. */
-function isServed(address: string): Promise<boolean> {
+/** Reports whether the address accepts TCP connections. */
+function isListening(address: string): Promise<boolean> {
   return new Promise((done) => {
     const { host, port } = parseHostPort(address, 2377);
-    const socket = connect({ host, port, timeout: ANSWER_MS });
-    const end = (answer: boolean) => () => {
+    const socket = connect({ host, port, timeout: CONNECT_TIMEOUT_MS });
+    const end = (connected: boolean) => () => {
       socket.destroy();
-      done(answer);
+      done(connected);
     };
     socket.once("connect", end(true)).once("timeout", end(false)).once("error", end(false));
   });
@@ -134,17 +154,17 @@ function isServed(address: string): Promise<boolean> {
 
 const inUse = (dataRoot: string) =>
   new SkeinError("conflict", `the swarm's state in ${dataRoot} is in use`, {
-    hint: "stop skeind first (after a kill -9 its etcd is still there: start it, then stop it); containers run on",
+    hint: "stop skeind first (if it was killed, its etcd is still running: start skeind, then stop it); containers keep running",
   });
 
-/** Keeps skeind from starting meanwhile. Throws while it runs. */
+/** Locks the data root so that skeind cannot start. Throws if skeind is running. */
 function lockState(dataRoot: string): Disposable {
   const lock = lockDataRoot(dataRoot);
   if (!lock) throw inUse(dataRoot);
   return lock;
 }
 
-/** Throws while etcd has its database open: what is copied from under it would be torn. */
+/** Throws if etcd has its database open, because a copy would be inconsistent. */
 function checkUnused(dataRoot: string): void {
   const { status } = spawnSync("flock", ["--nonblock", join(dataRoot, DATABASE), "true"]);
   if (status !== 0) throw inUse(dataRoot);

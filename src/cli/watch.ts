@@ -1,21 +1,24 @@
-/** `skein watch`: what goes on, as it changes, one JSON document a line. */
+/** `skein watch`: streams state changes as newline-delimited JSON. */
 import { Command } from "commander";
 import { lines, targetOf } from "../console/client.ts";
 
+/** Older engines know only `look=` and call the topic `summary` "now". Newer ones accept both. */
+const legacyNames = (topics: readonly string[]): string[] =>
+  topics.length === 0 ? ["now"] : topics.map((topic) => (topic === "summary" ? "now" : topic));
+
 export function watchCommand(): Command {
   return new Command("watch")
-    .description("what goes on, as it changes: a JSON document a line")
+    .description("stream state changes, one JSON document per line")
     .argument(
-      "[looks...]",
-      "now, services, nodes, networks, placement, containers, load, usage, traffic:SERVICE, tasks:SERVICE, node:NODE",
-      ["now"],
+      "[topics...]",
+      "summary (default), services, nodes, networks, placement, containers, load, usage, traffic:SERVICE, tasks:SERVICE, node:NODE",
     )
-    .option("-H, --host <socket>", "the engine to ask; default DOCKER_HOST, else this machine's own")
-    .action(async (looks: string[], options: { readonly host?: string }) => {
+    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .action(async (topics: string[], options: { readonly host?: string }) => {
       const stop = new AbortController();
-      // Whoever reads has had enough, as `head` has.
+      // Stop when the reader closes the pipe (EPIPE), as `head` does.
       process.stdout.on("error", () => stop.abort());
-      const query = new URLSearchParams({ look: looks.join(",") });
+      const query = new URLSearchParams({ look: legacyNames(topics).join(",") });
       for await (const line of lines(targetOf(options.host, process.env), `/skein/v1/watch?${query}`, stop.signal)) {
         process.stdout.write(`${JSON.stringify(line)}\n`);
       }

@@ -1,26 +1,26 @@
-/** Who did what by this console: an event that the engine keeps, since only the console knows the person. */
+/** Records console actions as engine events. The console must do this, because the engine does not know the user. */
 import { messageOf } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
 import type { ConsoleUser } from "./roles.ts";
 
 export interface AuditEntry {
-  /** "service", "node", "container", "stack". */
+  /** "service", "node", "container" or "stack". */
   readonly type: string;
   readonly action: string;
   readonly id: string;
   readonly name: string;
-  /** What was changed, in words. */
+  /** A description of the change. */
   readonly change?: string;
 }
 
-/** After it was done. The engine may be away just then: the process's own output has it in any case. */
-export async function record(target: EngineAddress, { from, name: by }: ConsoleUser, deed: AuditEntry): Promise<void> {
-  const { action, change, id, name, type } = deed;
+/** Records a completed action. It is also written to stderr, in case the engine is unreachable. */
+export async function record(target: EngineAddress, { from, name: by }: ConsoleUser, entry: AuditEntry): Promise<void> {
+  const { action, change, id, name, type } = entry;
   const attributes = { name, by, from, ...(change && { change }) };
   process.stderr.write(`${JSON.stringify({ type, action, id, ...attributes })}\n`);
   try {
     await call(target, { method: "POST", path: "/skein/v1/events", body: { type, action, id, attributes } });
   } catch (error) {
-    process.stderr.write(`this change is not among the engine's events: ${messageOf(error)}\n`);
+    process.stderr.write(`failed to record the change in the engine's events: ${messageOf(error)}\n`);
   }
 }

@@ -1,4 +1,4 @@
-/** What a tab has open beside its tables: logs and terminals, each by a name that the page gave. */
+/** Multiplexes log streams and terminals over a tab's WebSocket. The page chooses each channel's name. */
 import type { Clock } from "../base/time/clock.ts";
 import { invalid, messageOf } from "../base/errors.ts";
 import { lines, type EngineAddress } from "./client.ts";
@@ -7,21 +7,21 @@ import type { ConsoleUser, Role } from "./roles.ts";
 import { record } from "./audit.ts";
 import type { Terminals } from "./terminals.ts";
 
-const MAX = 16;
-/** Lines that come together travel together. */
-const GATHER_MS = 50;
+const MAX_CHANNELS = 16;
+/** The interval at which log lines are sent in batches. */
+const BATCH_INTERVAL_MS = 50;
 const MAX_LINES = 1_000;
 
 export interface ChannelOptions {
   readonly target: EngineAddress;
   readonly clock: Clock;
   readonly person: ConsoleUser;
-  /** Throws where the person may not. */
+  /** Throws if the user lacks the role. */
   readonly check: (needed: Role) => void;
   readonly terminals: Terminals;
   readonly send: (value: unknown) => void;
   readonly isBehind: () => boolean;
-  /** Resolves when the tab takes more. */
+  /** Backpressure: resolves when the tab can accept more data. */
   readonly room: (signal: AbortSignal) => Promise<void>;
 }
 
@@ -33,26 +33,26 @@ const side = (value: unknown, otherwise: number) =>
 export class Channels {
   readonly #options: ChannelOptions;
   readonly #open = new Map<string, AbortController>();
-  /** Those of them that are terminals: input is for nothing else. */
+  /** The open channels that are terminals. Only these accept input. */
   readonly #shells = new Set<string>();
 
   constructor(options: ChannelOptions) {
     this.#options = options;
   }
 
-  hear(said: Record<string, unknown>): void {
-    const channel = text(said.channel);
+  hear(message: Record<string, unknown>): void {
+    const channel = text(message.channel);
     const { terminals } = this.#options;
-    const size = { width: side(said.width, 80), height: side(said.height, 24) };
-    if (said.open !== undefined) void this.#begin(channel, said, size);
-    else if (said.close === true) this.#open.get(channel)?.abort();
+    const size = { width: side(message.width, 80), height: side(message.height, 24) };
+    if (message.open !== undefined) void this.#openChannel(channel, message, size);
+    else if (message.close === true) this.#open.get(channel)?.abort();
     else if (!this.#shells.has(channel)) return;
-    else if (typeof said.input === "string") terminals.input(this.#mine(channel), said.input);
-    else if (said.width !== undefined) void terminals.resize(this.#mine(channel), size);
+    else if (typeof message.input === "string") terminals.input(this.#scopedName(channel), message.input);
+    else if (message.width !== undefined) void terminals.resize(this.#scopedName(channel), size);
   }
 
-  /** The page gives the names: nobody comes into another person's shell by knowing one. */
-  #mine(channel: string): string {
+  /** Scopes a channel name to the user, so that knowing a name does not give access to another user's shell. */
+  #scopedName(channel: string): string {
     return JSON.stringify([this.#options.person.name, channel]);
   }
 
@@ -60,20 +60,25 @@ export class Channels {
     for (const stop of this.#open.values()) stop.abort();
   }
 
-  async #begin(channel: string, said: Record<string, unknown>, size: { width: number; height: number }): Promise<void> {
+  async #openChannel(
+    channel: string,
+    message: Record<string, unknown>,
+    size: { width: number; height: number },
+  ): Promise<void> {
     const { check, send } = this.#options;
     this.#open.get(channel)?.abort();
     const stop = new AbortController();
     this.#open.set(channel, stop);
     try {
-      if (channel === "" || this.#open.size > MAX) throw invalid(`at most ${MAX} logs and terminals in a tab`);
-      if (said.open === "logs") {
+      if (channel === "" || this.#open.size > MAX_CHANNELS)
+        throw invalid(`at most ${MAX_CHANNELS} logs and terminals in a tab`);
+      if (message.open === "logs") {
         check("logs");
-        await this.#logs(channel, said, stop.signal);
-      } else if (said.open === "terminal") {
+        await this.#logs(channel, message, stop.signal);
+      } else if (message.open === "terminal") {
         check("own");
-        await this.#terminal(channel, said, size, stop.signal);
-      } else throw invalid("open: logs or terminal");
+        await this.#terminal(channel, message, size, stop.signal);
+      } else throw invalid("open: expected logs or terminal");
       if (!stop.signal.aborted) send({ channel, end: "" });
     } catch (error) {
       if (!stop.signal.aborted) send({ channel, end: messageOf(error) });
@@ -85,16 +90,16 @@ export class Channels {
     }
   }
 
-  async #logs(channel: string, said: Record<string, unknown>, signal: AbortSignal): Promise<void> {
+  async #logs(channel: string, message: Record<string, unknown>, signal: AbortSignal): Promise<void> {
     const { clock, isBehind, room, send } = this.#options;
     let waiting: unknown[] = [];
     const flush = () => {
       if (waiting.length > 0) send({ channel, lines: waiting });
       waiting = [];
     };
-    const stop = clock.every(GATHER_MS, flush);
+    const stop = clock.every(BATCH_INTERVAL_MS, flush);
     try {
-      for await (const line of this.#lines(said, signal)) {
+      for await (const line of this.#lines(message, signal)) {
         waiting.push(line);
         if (waiting.length >= MAX_LINES) flush();
         if (isBehind()) await room(signal);
@@ -105,31 +110,38 @@ export class Channels {
     }
   }
 
-  /** Of one container, or of services, nodes and tasks. */
-  #lines(said: Record<string, unknown>, signal: AbortSignal): AsyncIterable<unknown> {
+  /** Streams the log lines of one container, or of a set of services, nodes and tasks. */
+  #lines(message: Record<string, unknown>, signal: AbortSignal): AsyncIterable<unknown> {
     const { target } = this.#options;
-    const [search, tail, container] = [text(said.search), text(said.tail), text(said.container)];
-    const follow = said.follow !== false;
+    const [search, tail, container] = [text(message.search), text(message.tail), text(message.container)];
+    const follow = message.follow !== false;
     if (container !== "") {
-      const on = text(said.on);
-      const place: EngineAddress = on === "" ? target : { kind: "node", via: target, node: on };
-      const wanted = { container, name: text(said.name) || container, node: text(said.host), search, tail, follow };
-      return containerLines(place, wanted, signal);
+      const on = text(message.on);
+      const address: EngineAddress = on === "" ? target : { kind: "node", via: target, node: on };
+      const request = {
+        container,
+        name: text(message.name) || container,
+        node: text(message.host),
+        search,
+        tail,
+        follow,
+      };
+      return containerLines(address, request, signal);
     }
     const query = new URLSearchParams({ stdout: "1", stderr: "1", follow: follow ? "1" : "0" });
-    for (const name of ["service", "node", "task"]) for (const ref of texts(said[name])) query.append(name, ref);
-    for (const name of ["search", "tail", "since"]) if (text(said[name])) query.set(name, text(said[name]));
+    for (const name of ["service", "node", "task"]) for (const ref of texts(message[name])) query.append(name, ref);
+    for (const name of ["search", "tail", "since"]) if (text(message[name])) query.set(name, text(message[name]));
     return lines(target, `/skein/v1/logs?${query}`, signal);
   }
 
   async #terminal(
     channel: string,
-    said: Record<string, unknown>,
+    message: Record<string, unknown>,
     size: { width: number; height: number },
     signal: AbortSignal,
   ): Promise<void> {
     const { isBehind, person, room, send, target, terminals } = this.#options;
-    const [node, container, name] = [text(said.node), text(said.container), this.#mine(channel)];
+    const [node, container, name] = [text(message.node), text(message.container), this.#scopedName(channel)];
     const ended = Promise.withResolvers<string>();
     const viewer = {
       write: (data: Buffer) => send({ channel, output: data.toString("base64") }),
@@ -140,8 +152,8 @@ export class Channels {
     const isNew = !terminals.has(name);
     const leave = await terminals.join(name, node, container, size, viewer);
     this.#shells.add(channel);
-    const deed = { type: "container", action: "terminal", id: container, name: text(said.title) || container };
-    if (isNew) void record(target, person, deed);
+    const entry = { type: "container", action: "terminal", id: container, name: text(message.title) || container };
+    if (isNew) void record(target, person, entry);
     signal.addEventListener("abort", () => ended.resolve(""), { once: true });
     if (signal.aborted) ended.resolve("");
     const why = await ended.promise;

@@ -1,4 +1,4 @@
-/** Asks an engine over HTTP on its socket, found as the docker command line finds it: `--host`, else DOCKER_HOST. */
+/** An HTTP client for the Engine API. Like the Docker CLI, it selects the engine by `--host`, then DOCKER_HOST. */
 import { readFileSync } from "node:fs";
 import { type ClientRequest, type IncomingMessage, request as plainRequest } from "node:http";
 import { request as tlsRequest } from "node:https";
@@ -7,37 +7,37 @@ import type { Duplex } from "node:stream";
 import { type ErrorCode, errnoOf, errorCodes, invalid, messageOf, SkeinError } from "../base/errors.ts";
 import { splitHostPort } from "../base/net/host-port.ts";
 
-const OWN_SOCKET = "unix:///run/skein/docker.sock";
-/** An engine that is busy with a thousand containers may take a while. */
-const PATIENCE_MS = 30_000;
+const DEFAULT_SOCKET = "unix:///run/skein/docker.sock";
+/** Generous, because an engine with a thousand containers may respond slowly. */
+const RESPONSE_TIMEOUT_MS = 30_000;
 
 export type EngineAddress =
   | { readonly kind: "unix"; readonly path: string }
   | { readonly kind: "tcp"; readonly host: string; readonly port: number; readonly certs: string | undefined }
-  /** A node's engine by way of the managers, which answers what may be asked from elsewhere. */
+  /** Another node's engine, reached through a manager. It serves only the routes that are allowed remotely. */
   | { readonly kind: "node"; readonly via: EngineAddress; readonly node: string };
 
-/** `host`: what was given on the command line, if anything. */
+/** Resolves the engine's address. `host` is the value of `--host`, if given. */
 export function targetOf(host: string | undefined, env: Readonly<Record<string, string | undefined>>): EngineAddress {
-  const address = host || env.DOCKER_HOST || OWN_SOCKET;
+  const address = host || env.DOCKER_HOST || DEFAULT_SOCKET;
   const unix = /^unix:\/\/(\/.+)$/.exec(address);
   if (unix?.[1]) return { kind: "unix", path: unix[1] };
   const tcp = splitHostPort(/^(?:tcp|https?):\/\/([^/]+)\/?$/.exec(address)?.[1] ?? "");
   if (!tcp?.host) {
-    throw invalid(`cannot ask ${address}: expected unix:///path/of/docker.sock or tcp://host:port`);
+    throw invalid(`invalid engine address ${address}: expected unix:///path/of/docker.sock or tcp://host:port`);
   }
   const verify = Boolean(env.DOCKER_TLS_VERIFY) || address.startsWith("https:");
   const certs = verify ? env.DOCKER_CERT_PATH || join(env.HOME ?? "/root", ".docker") : undefined;
   return { kind: "tcp", host: tcp.host, port: tcp.port ?? (verify ? 2376 : 2375), certs };
 }
 
-function shown(target: EngineAddress): string {
+function formatAddress(target: EngineAddress): string {
   if (target.kind === "node") return `node ${target.node}`;
   return target.kind === "unix" ? `unix://${target.path}` : `tcp://${target.host}:${target.port}`;
 }
 
-/** How the connection is made. */
-function wayTo(target: EngineAddress) {
+/** Returns the request options that establish the connection. */
+function connectionOptions(target: EngineAddress) {
   if (target.kind === "unix") return { socketPath: target.path };
   if (target.kind === "tcp") return { host: target.host, port: target.port };
   const path = `/skein/v1/nodes/${encodeURIComponent(target.node)}/connect`;
@@ -52,41 +52,48 @@ function wayTo(target: EngineAddress) {
   };
 }
 
-interface Question {
+interface EngineRequest {
   readonly method?: "GET" | "POST" | "DELETE";
   readonly path: string;
   readonly body?: unknown;
   readonly signal?: AbortSignal;
 }
 
-/** The document at this path; the engine's own words where it refuses. */
+/** Fetches a JSON document of Skein's own API. Throws with the engine's message on an error status. */
 export async function engineRequest(target: EngineAddress, path: string): Promise<unknown> {
   const response = await send(target, { path });
   const body = await textOf(target, response);
   if (response.statusCode === 200) return JSON.parse(body);
   if (!String(response.headers.server ?? "").startsWith("Skein/")) {
-    throw new SkeinError("notImplemented", `the engine at ${shown(target)} is not Skein: it cannot be looked into`, {
-      hint: "docker network inspect --verbose is what Docker's own engine tells",
-    });
+    throw new SkeinError(
+      "notImplemented",
+      `the engine at ${formatAddress(target)} is not Skein and does not support this command`,
+      {
+        hint: "with Docker Engine, use docker network inspect --verbose",
+      },
+    );
   }
-  throw new SkeinError("notFound", wordsOf(body) ?? `the engine answered with status ${response.statusCode}`);
+  throw new SkeinError("notFound", errorMessageOf(body) ?? `the engine responded with status ${response.statusCode}`);
 }
 
-/** A call of the Engine API: its document, undefined where it has none, or its refusal with the status it came with. */
-export async function call(target: EngineAddress, question: Question): Promise<unknown> {
-  const response = await send(target, question);
+/** Calls the Engine API and returns the parsed body, if any. Throws an error whose code matches the HTTP status. */
+export async function call(target: EngineAddress, request: EngineRequest): Promise<unknown> {
+  const response = await send(target, request);
   const body = await textOf(target, response);
   const status = response.statusCode ?? 0;
   if (status >= 200 && status < 300) return body.trim() === "" ? undefined : JSON.parse(body);
-  throw new SkeinError(codeOf(status), wordsOf(body) ?? `the engine answered with status ${status}`);
+  throw new SkeinError(codeOf(status), errorMessageOf(body) ?? `the engine responded with status ${status}`);
 }
 
-/** The documents of a stream, one a line, until it ends or the signal says so. */
+/** Streams newline-delimited JSON until the response ends or the signal aborts. */
 export async function* lines(target: EngineAddress, path: string, signal: AbortSignal): AsyncGenerator<unknown> {
   const response = await send(target, { path, signal });
   if (response.statusCode !== 200) {
-    const words = wordsOf(await textOf(target, response));
-    throw new SkeinError(codeOf(response.statusCode ?? 0), words ?? `the engine answered with ${response.statusCode}`);
+    const message = errorMessageOf(await textOf(target, response));
+    throw new SkeinError(
+      codeOf(response.statusCode ?? 0),
+      message ?? `the engine responded with status ${response.statusCode}`,
+    );
   }
   let rest = "";
   response.setEncoding("utf8");
@@ -104,12 +111,12 @@ export async function* lines(target: EngineAddress, path: string, signal: AbortS
 const codeOf = (status: number): ErrorCode =>
   errorCodes.find((code) => new SkeinError(code, "").status === status) ?? "internal";
 
-function wordsOf(body: string): string | undefined {
+function errorMessageOf(body: string): string | undefined {
   try {
     const parsed: unknown = JSON.parse(body);
     if (typeof parsed === "object" && parsed !== null && "message" in parsed) return String(parsed.message);
   } catch {
-    // Not the engine's own words.
+    // The body is not an Engine API error.
   }
   return undefined;
 }
@@ -124,13 +131,17 @@ async function textOf(target: EngineAddress, response: IncomingMessage): Promise
   return Buffer.concat(parts).toString("utf8");
 }
 
-function begin(target: EngineAddress, question: Question, headers: Record<string, string> = {}): ClientRequest {
-  const { method = "GET", path, body, signal } = question;
+function startRequest(
+  target: EngineAddress,
+  request: EngineRequest,
+  headers: Record<string, string> = {},
+): ClientRequest {
+  const { method = "GET", path, body, signal } = request;
   const certs = target.kind === "tcp" ? target.certs : undefined;
   const file = (name: string) => (certs === undefined ? "" : readFileSync(join(certs, name)));
   const text = body === undefined ? undefined : JSON.stringify(body);
   const common = {
-    ...wayTo(target),
+    ...connectionOptions(target),
     method,
     path,
     headers: {
@@ -147,31 +158,34 @@ function begin(target: EngineAddress, question: Question, headers: Record<string
   return sent;
 }
 
-/** The beginning of the answer. */
-export function send(target: EngineAddress, question: Question): Promise<IncomingMessage> {
+/** Sends a request and resolves when the response headers arrive. */
+export function send(target: EngineAddress, request: EngineRequest): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
-    const sent = begin(target, question);
-    const late = setTimeout(() => sent.destroy(new Error("no answer in time")), PATIENCE_MS);
+    const sent = startRequest(target, request);
+    const timer = setTimeout(() => sent.destroy(new Error("request timed out")), RESPONSE_TIMEOUT_MS);
     sent.on("error", (error) => {
-      clearTimeout(late);
+      clearTimeout(timer);
       reject(unreachable(target, error));
     });
     sent.on("response", (response) => {
-      clearTimeout(late);
+      clearTimeout(timer);
       resolve(response);
     });
   });
 }
 
-/** A call that leaves HTTP, as attach and exec do: what comes is the process's output, what is written its input. */
-export function hijack(target: EngineAddress, question: Question): Promise<Duplex> {
+/**
+ * Sends a request that upgrades to a raw stream, as attach and exec do. The socket carries the process's input and
+ * output.
+ */
+export function hijack(target: EngineAddress, request: EngineRequest): Promise<Duplex> {
   return new Promise((resolve, reject) => {
-    const sent = begin(target, question, { connection: "Upgrade", upgrade: "tcp" });
+    const sent = startRequest(target, request, { connection: "Upgrade", upgrade: "tcp" });
     sent.on("error", (error) => reject(unreachable(target, error)));
     sent.on("response", (response) => {
       void textOf(target, response).then((body) => {
         const status = response.statusCode ?? 0;
-        reject(new SkeinError(codeOf(status), wordsOf(body) ?? `the engine answered with status ${status}`));
+        reject(new SkeinError(codeOf(status), errorMessageOf(body) ?? `the engine responded with status ${status}`));
       }, reject);
     });
     sent.on("upgrade", (_response, socket, head) => {
@@ -183,13 +197,22 @@ export function hijack(target: EngineAddress, question: Question): Promise<Duple
 
 function unreachable(target: EngineAddress, error: unknown): SkeinError {
   if (error instanceof SkeinError) return error;
-  const missing = ["ENOENT", "ECONNREFUSED"].includes(errnoOf(error) ?? "");
-  return new SkeinError(
-    "unavailable",
-    `no engine answers at ${shown(target)}${missing ? "" : `: ${messageOf(error)}`}`,
-    {
-      hint: "name another with --host or DOCKER_HOST; for a host of the lab: skein lab exec HOST -- skein show",
-      cause: error,
-    },
-  );
+  const code = errnoOf(error) ?? "";
+  const isDown = code === "ENOENT" || code === "ECONNREFUSED";
+  const isDenied = code === "EACCES" && target.kind === "unix";
+  const reason = isDown ? "the daemon is not running" : isDenied ? "permission denied" : messageOf(error);
+  const hint = isDenied
+    ? "run it with sudo, or add the user to the socket's group (docker by default) and log in again"
+    : `${isDown ? startHint(target) : "check the engine's log"}, or select another engine with --host or DOCKER_HOST`;
+  return new SkeinError("unavailable", `cannot connect to the engine at ${formatAddress(target)}: ${reason}`, {
+    hint,
+    cause: error,
+  });
+}
+
+/** Suggests how to start the daemon at this address. */
+function startHint(target: EngineAddress): string {
+  const path = target.kind === "unix" ? target.path : "";
+  const [, lab] = /^\/run\/skein\/([^/]+)\/[^/]+\/docker\.sock$/.exec(path) ?? [];
+  return lab ? `check the lab with skein lab ls --name ${lab}` : "start it with sudo systemctl start skeind";
 }

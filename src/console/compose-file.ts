@@ -98,11 +98,11 @@ const numeric = new Set(["version", "cpus"]);
 function parseYaml(source: string): unknown {
   const document = parseDocument(source, { merge: true });
   const [error] = document.errors;
-  if (error) throw invalid(`this is no YAML: ${error.message}`);
+  if (error) throw invalid(`invalid YAML: ${error.message}`);
   visit(document, {
     Scalar(_key, { source: text, value }, path) {
       if (typeof value === "string" && /\$(?:\{|[A-Za-z_])/.test(value.replaceAll("$$", ""))) {
-        throw invalid("the file has variables: put their values in first, with docker compose config");
+        throw invalid("the file has variables: interpolate them first with docker compose config");
       }
       const parent = path.at(-1);
       const key = isPair(parent) && isScalar(parent.key) ? String(parent.key.value) : "";
@@ -114,7 +114,7 @@ function parseYaml(source: string): unknown {
   try {
     return document.toJS({ maxAliasCount: 100 });
   } catch (failure) {
-    throw invalid(`this is no YAML: ${messageOf(failure)}`);
+    throw invalid(`invalid YAML: ${messageOf(failure)}`);
   }
 }
 
@@ -123,7 +123,7 @@ const sections = new Set(["version", "name", "services", "networks", "volumes"])
 /** `fields` are the dotted paths of the keys that a service may have. */
 export function parseComposeFile(source: string, fields: readonly string[]): ComposeFile {
   const file = parseYaml(source);
-  if (!isObject(file) || !isObject(file.services)) throw invalid("a Compose file has services");
+  if (!isObject(file) || !isObject(file.services)) throw invalid("the Compose file must have a services section");
   for (const section of Object.keys(file)) {
     if (!sections.has(section) && !section.startsWith("x-")) throw unsupported(section);
   }

@@ -1,7 +1,7 @@
 /**
- * Services as a Compose file says them, and back. One table of fields serves both ways: a field that reads as the file has it
- * is not touched, so what the table has no words for stays as the engine has it. What is not in the table is refused by name.
- * Pure.
+ * Converts between service specs and Compose files, using one table of fields for both directions. A field that already
+ * matches the file is not rewritten, so settings that the table cannot express are preserved. Keys that are not in the
+ * table are rejected by name. Pure.
  */
 import { stringify } from "yaml";
 import { invalid, messageOf } from "../base/errors.ts";
@@ -16,7 +16,7 @@ const IMAGE = "com.docker.stack.image";
 
 interface Stack {
   readonly name: string;
-  /** Ids of the swarm's networks by their names, and back. */
+  /** Maps the names of the swarm's networks to their IDs. */
   readonly networks: ReadonlyMap<string, string>;
 }
 
@@ -26,24 +26,24 @@ interface Deployment extends Stack {
 }
 
 interface Field {
-  /** Where it stands in the file, below the service. */
+  /** The dotted path of the key within a service of the file. */
   readonly key: string;
-  /** As it is written out; undefined for nothing. Two that are equal here mean the same. */
+  /** Reads the field from a spec in normalized form, or undefined if it is unset. Equal results mean equal settings. */
   readonly read: (spec: unknown, stack: Stack) => unknown;
-  /** The same of what a file says; throws for what cannot be. */
+  /** Converts the file's value to the same normalized form. Throws if it is invalid. */
   readonly normal: (value: unknown, stack: Deployment) => unknown;
   readonly write: (spec: unknown, normal: unknown, stack: Deployment) => unknown;
 }
 
 const text = (value: unknown): string => {
   if (typeof value === "string" || typeof value === "number" || typeof value === "boolean") return String(value);
-  throw invalid(`expected a text, not ${JSON.stringify(value)}`);
+  throw invalid(`expected a string, not ${JSON.stringify(value)}`);
 };
 const texts = (value: unknown): string[] => (Array.isArray(value) ? value : [value]).map(text);
 const orNothing = <T extends readonly unknown[] | Values>(value: T): T | undefined =>
   (Array.isArray(value) ? value : Object.keys(value)).length > 0 ? value : undefined;
 
-/** "A=1" in a list, or A: 1. */
+/** Parses key-value pairs in list form ("A=1") or mapping form (A: 1). */
 function pairs(value: unknown): Values | undefined {
   const entries = isMap(value)
     ? Object.entries(value).map(([name, one]) => [name, one === null ? undefined : text(one)] as const)
@@ -52,7 +52,7 @@ function pairs(value: unknown): Values | undefined {
         return at < 0 ? ([pair, undefined] as const) : ([pair.slice(0, at), pair.slice(at + 1)] as const);
       });
   const open = entries.find(([, one]) => one === undefined);
-  if (open) throw invalid(`${open[0]} has no value: nobody's shell is asked for it here`);
+  if (open) throw invalid(`${open[0]} has no value: the console does not read values from the environment`);
   return orNothing(Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1))));
 }
 
@@ -61,7 +61,7 @@ const sorted = (values: Values) => Object.fromEntries(Object.entries(values).sor
 const shellPart = /"((?:[^"\\]|\\.)*)"|'([^']*)'|\\(.)|[^\s"'\\]/gs;
 
 /** Splits a command line as a shell does, without expansion. */
-const words = (value: unknown): string[] | undefined => {
+const splitCommand = (value: unknown): string[] | undefined => {
   if (Array.isArray(value)) return orNothing(texts(value));
   const line = text(value);
   if (line.replace(shellPart, "").trim() !== "") throw invalid("a quote or an escape is not terminated");
@@ -79,7 +79,8 @@ function number(value: unknown): number {
 const units: Readonly<Record<string, number>> = { ns: 1, us: 1e3, ms: 1e6, s: 1e9, m: 60e9, h: 3600e9 };
 function nanos(value: unknown): number {
   const parts = [...text(value).matchAll(/(\d+(?:\.\d+)?)(ns|us|ms|s|m|h)/g)];
-  if (parts.map(([part]) => part).join("") !== text(value)) throw invalid(`${value} is no duration: 10s, 1m30s`);
+  if (parts.map(([part]) => part).join("") !== text(value))
+    throw invalid(`invalid duration ${value}: expected a value such as 10s or 1m30s`);
   return parts.reduce((sum, [, amount, unit = ""]) => sum + Number(amount) * (units[unit] ?? 0), 0);
 }
 const duration = (value: unknown) => (typeof value === "number" ? `${value / 1e9}s` : undefined);
@@ -87,13 +88,13 @@ const duration = (value: unknown) => (typeof value === "number" ? `${value / 1e9
 const sizes: Readonly<Record<string, number>> = { "": 1, b: 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3 };
 function bytes(value: unknown): number {
   const [, amount, unit = ""] = /^(\d+(?:\.\d+)?)\s*([kmg]?)b?$/i.exec(text(value)) ?? [];
-  if (amount === undefined) throw invalid(`${value} is no amount of memory: 512m, 2g`);
+  if (amount === undefined) throw invalid(`invalid memory size ${value}: expected a value such as 512m or 2g`);
   return Math.round(Number(amount) * (sizes[unit.toLowerCase()] ?? 1));
 }
 
 const container = ["TaskTemplate", "ContainerSpec"];
 
-/** A value that stands as it is at one place of the spec. */
+/** Defines a field that maps directly to one path of the spec. */
 function plain(
   key: string,
   path: readonly string[],
@@ -129,7 +130,8 @@ const ports: Field = {
       (Array.isArray(value) ? value : []).map((port: unknown) => {
         const given = isMap(port) ? port : {};
         const short = isMap(port) ? undefined : /^(?:(\d+):)?(\d+)(?:\/(tcp|udp|sctp))?$/.exec(text(port));
-        if (short === null) throw invalid(`port ${text(port)} is not understood: "8080:80", "53:53/udp"`);
+        if (short === null)
+          throw invalid(`invalid port ${text(port)}: expected a value such as "8080:80" or "53:53/udp"`);
         const published = short ? short[1] : given.published;
         return {
           target: Number(short ? short[2] : given.target),
@@ -167,7 +169,7 @@ const environment: Field = {
   key: "environment",
   read: (spec) => {
     const env = valueAt(spec, [...container, "Env"]);
-    // A name without value is what an engine may have, and a file here may not.
+    // The engine allows a variable without a value, but files for the console do not.
     return Array.isArray(env) ? pairs(env.map((one) => (String(one).includes("=") ? one : `${one}=`))) : undefined;
   },
   normal: pairs,
@@ -175,7 +177,7 @@ const environment: Field = {
     withValue(spec, [...container, "Env"], value && Object.entries(value as Values).map((pair) => pair.join("="))),
 };
 
-/** Labels without those that say which stack it is. */
+/** Defines a labels field that hides and preserves the stack's own labels. */
 const labels = (key: string, path: readonly string[]): Field => ({
   key,
   read: (spec) => {
@@ -232,7 +234,7 @@ const mode: Field = {
   read: (spec) => (valueAt(spec, ["Mode", "Global"]) !== undefined ? "global" : undefined),
   normal: (value) => {
     if (value !== "global" && value !== "replicated")
-      throw invalid(`mode ${JSON.stringify(value)}: global or replicated`);
+      throw invalid(`mode ${JSON.stringify(value)}: expected global or replicated`);
     return value === "global" ? value : undefined;
   },
   write: (spec, value) =>
@@ -243,7 +245,7 @@ const replicas: Field = {
   key: "deploy.replicas",
   read: (spec) => valueAt(spec, ["Mode", "Replicated", "Replicas"]),
   normal: number,
-  // Not said: as many as there are.
+  // If the file omits the count, the current one is retained.
   write: (spec, value) => (value === undefined ? spec : withValue(spec, ["Mode", "Replicated", "Replicas"], value)),
 };
 
@@ -252,7 +254,7 @@ const update = (key: string, name: string, normal: (value: unknown) => unknown, 
 
 const image: Field = {
   key: "image",
-  // The digest is what the command line found for the name; the file says the name.
+  // The Docker CLI pins the image by digest, whereas the file has only the name.
   read: (spec) => String(valueAt(spec, [...container, "Image"]) ?? "").replace(/@sha256:.*$/, ""),
   normal: text,
   write: (spec, value) => withValue(spec, [...container, "Image"], value),
@@ -274,11 +276,11 @@ const limits = (kind: "limits" | "reservations") => {
 const restart = (key: string, name: string, normal: (value: unknown) => unknown, shown?: (value: unknown) => unknown) =>
   plain(`deploy.restart_policy.${key}`, ["TaskTemplate", "RestartPolicy", name], normal, shown);
 
-/** In the order in which they are written out; the mode before what depends on it. */
+/** The fields in output order. The mode must precede the fields that depend on it. */
 const fields: readonly Field[] = [
   image,
-  plain("command", [...container, "Args"], words),
-  plain("entrypoint", [...container, "Command"], words),
+  plain("command", [...container, "Args"], splitCommand),
+  plain("entrypoint", [...container, "Command"], splitCommand),
   environment,
   ports,
   networks,
@@ -305,14 +307,14 @@ const fields: readonly Field[] = [
   restart("max_attempts", "MaxAttempts", number),
 ];
 
-/** Written by the engine or the command line where nobody says them: not said is as it is. */
+/** Keys that the engine or the CLI fills with defaults. If the file omits one, its current value is retained. */
 const defaults = /^(?:deploy\.(?:update_config|restart_policy)\.|stop_grace_period$)/;
 
 const fieldKeys = fields.map(({ key }) => key);
 
 export const readCompose = (source: string): ComposeFile => parseComposeFile(source, fieldKeys);
 
-/** The spec as the file wants it; `before` undefined for a service that is new. */
+/** Returns the spec that results from applying the file. `before` is undefined for a new service. */
 export function specFor(key: string, before: unknown, stack: Deployment): unknown {
   const service = stack.file.services.get(key) ?? {};
   const fresh = {
@@ -327,11 +329,11 @@ export function specFor(key: string, before: unknown, stack: Deployment): unknow
     spec = withValue(spec, ["UpdateConfig", "Parallelism"], 1);
   }
   for (const field of fields) {
-    // Without networks a service is on the stack's own.
-    const said = valueAt(service, field.key.split(".")) ?? (field.key === "networks" ? [] : undefined);
-    if (said === undefined && defaults.test(field.key)) continue;
+    // A service without networks joins the stack's default network.
+    const declared = valueAt(service, field.key.split(".")) ?? (field.key === "networks" ? [] : undefined);
+    if (declared === undefined && defaults.test(field.key)) continue;
     try {
-      const normal = said === undefined ? undefined : field.normal(unescaped(said), stack);
+      const normal = declared === undefined ? undefined : field.normal(unescaped(declared), stack);
       if (JSON.stringify(field.read(spec, stack)) !== JSON.stringify(normal)) spec = field.write(spec, normal, stack);
     } catch (error) {
       throw invalid(`services.${key}.${field.key}: ${messageOf(error)}`);
@@ -340,7 +342,7 @@ export function specFor(key: string, before: unknown, stack: Deployment): unknow
   return spec;
 }
 
-/** "$$" is how a file writes "$". */
+/** Replaces Compose's escape sequence "$$" with "$". */
 function unescaped(value: unknown): unknown {
   if (typeof value === "string") return value.replaceAll("$$", "$");
   if (Array.isArray(value)) return value.map(unescaped);
@@ -353,8 +355,17 @@ function escaped(value: unknown): unknown {
   return isMap(value) ? Object.fromEntries(Object.entries(value).map(([key, one]) => [key, escaped(one)])) : value;
 }
 
-/** What of a spec the table has no words for, so that nobody takes the file for all of it. */
-const unsaid = ["Secrets", "Configs", "Healthcheck", "Privileges", "Sysctls", "CapabilityAdd", "Hosts", "DNSConfig"];
+/** Spec fields that the table cannot express. The export lists them in a comment, to show that it is incomplete. */
+const unsupportedFields = [
+  "Secrets",
+  "Configs",
+  "Healthcheck",
+  "Privileges",
+  "Sysctls",
+  "CapabilityAdd",
+  "Hosts",
+  "DNSConfig",
+];
 
 /** The top-level declarations of volumes or networks, and the key that each has in the file. */
 function declare(names: readonly string[], stack: string) {
@@ -366,7 +377,7 @@ function declare(names: readonly string[], stack: string) {
   return { keyOf, section: Object.fromEntries(entries) };
 }
 
-/** A file for what is there. */
+/** Exports the running services as a Compose file. */
 export function writeCompose(specs: readonly unknown[], stack: Stack): string {
   const notes: string[] = [];
   const named = specs.flatMap(mountsOf).filter((mount) => mount.Type === "volume" && isExpressible(mount));
@@ -382,7 +393,7 @@ export function writeCompose(specs: readonly unknown[], stack: Stack): string {
       if (field === networks) value = texts(value).map(joined.keyOf);
       service = withValue(service, field.key.split("."), escaped(value));
     }
-    for (const name of unsaid) if (valueAt(spec, [...container, name])) notes.push(`${key}: ${name}`);
+    for (const name of unsupportedFields) if (valueAt(spec, [...container, name])) notes.push(`${key}: ${name}`);
     for (const mount of mountsOf(spec)) {
       if (!isExpressible(mount)) notes.push(`${key}: the mount at ${JSON.stringify(mount.Target)}`);
     }

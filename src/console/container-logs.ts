@@ -1,4 +1,4 @@
-/** Logs of one container, outside of services too, as the Engine API gives them: in the form of those of services. */
+/** Reads one container's logs from the Engine API and converts them to the row format of service logs. */
 import { SkeinError } from "../base/errors.ts";
 import { type EngineAddress, send } from "./client.ts";
 
@@ -11,38 +11,38 @@ interface Piece {
 }
 
 /**
- * Cuts a stream into lines as its parts come: frames of eight bytes and their data, or plain text where there is a terminal.
- * A line that is longer than a frame comes as several.
+ * Incrementally splits a log stream into lines. The stream is multiplexed (frames with an 8-byte header), or plain text
+ * if the container has a TTY. A line that is longer than a frame is returned in several pieces.
  */
 export class OutputCutter {
   readonly #framed: boolean;
-  #rest = Buffer.alloc(0);
+  #pending = Buffer.alloc(0);
 
   constructor(framed: boolean) {
     this.#framed = framed;
   }
 
   add(data: Buffer): Piece[] {
-    this.#rest = Buffer.concat([this.#rest, data]);
+    this.#pending = Buffer.concat([this.#pending, data]);
     const found: Piece[] = [];
     for (;;) {
-      const end = this.#framed ? this.#frameEnd() : this.#rest.indexOf(10) + 1;
-      if (end <= 0 || end > this.#rest.length) return found;
-      const stream = this.#framed && this.#rest[0] === STDERR ? "stderr" : "stdout";
-      const text = this.#rest.toString("utf8", this.#framed ? HEADER : 0, end);
+      const end = this.#framed ? this.#frameEnd() : this.#pending.indexOf(10) + 1;
+      if (end <= 0 || end > this.#pending.length) return found;
+      const stream = this.#framed && this.#pending[0] === STDERR ? "stderr" : "stdout";
+      const text = this.#pending.toString("utf8", this.#framed ? HEADER : 0, end);
       found.push({ stream, text: text.replace(/\r?\n$/, "") });
-      this.#rest = this.#rest.subarray(end);
+      this.#pending = this.#pending.subarray(end);
     }
   }
 
   #frameEnd(): number {
-    return this.#rest.length < HEADER ? 0 : HEADER + this.#rest.readUInt32BE(4);
+    return this.#pending.length < HEADER ? 0 : HEADER + this.#pending.readUInt32BE(4);
   }
 }
 
-interface Wanted {
+interface LogRequest {
   readonly container: string;
-  /** How it is shown. */
+  /** The display name. */
   readonly name: string;
   readonly node: string;
   readonly search: string;
@@ -50,24 +50,27 @@ interface Wanted {
   readonly follow: boolean;
 }
 
-export async function* containerLines(target: EngineAddress, wanted: Wanted, signal: AbortSignal) {
-  const { container, follow, name, node, search, tail } = wanted;
+export async function* containerLines(target: EngineAddress, request: LogRequest, signal: AbortSignal) {
+  const { container, follow, name, node, search, tail } = request;
   const query = new URLSearchParams({ stdout: "1", stderr: "1", timestamps: "1", follow: follow ? "1" : "0", tail });
   const path = `/containers/${encodeURIComponent(container)}/logs?${query}`;
   const response = await send(target, { path, signal });
   if (response.statusCode !== 200) {
-    let words = "";
-    for await (const part of response) words += part;
-    throw new SkeinError("notFound", messageIn(words) ?? `its logs cannot be read: status ${response.statusCode}`);
+    let body = "";
+    for await (const part of response) body += part;
+    throw new SkeinError(
+      "notFound",
+      messageIn(body) ?? `failed to read the container's logs: status ${response.statusCode}`,
+    );
   }
   const cutter = new OutputCutter(String(response.headers["content-type"]).includes("multiplexed"));
-  const looked = search.toLowerCase();
+  const needle = search.toLowerCase();
   try {
     for await (const part of response) {
       for (const { stream, text } of cutter.add(part)) {
         const space = text.indexOf(" ");
         const line = text.slice(space + 1);
-        if (looked !== "" && !line.toLowerCase().includes(looked)) continue;
+        if (needle !== "" && !line.toLowerCase().includes(needle)) continue;
         yield { time: Date.parse(text.slice(0, space)), stream, service: name, slot: 0, task: "", node, line };
       }
     }

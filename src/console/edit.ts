@@ -1,15 +1,16 @@
 /**
- * Changes of a spec as the page asks for them: each names the one place it touches and what it saw there. The engine's own
- * document is edited, so what the page knows nothing of stays as it is. Pure.
+ * Applies field-level edits to a spec, with compare-and-swap semantics: each edit has a path and the value that the
+ * page saw there. Edits apply to the engine's current document, so fields that the page does not know are preserved.
+ * Pure.
  */
 import { conflict, invalid } from "../base/errors.ts";
 import { isObject } from "../base/collections/object.ts";
 
 export interface SpecEdit {
   readonly path: readonly string[];
-  /** What was there when somebody decided; undefined: nothing. */
+  /** The value that the user saw; undefined if the field was unset. */
   readonly from?: unknown;
-  /** Undefined: it goes. */
+  /** The new value; undefined deletes the field. */
   readonly to?: unknown;
 }
 
@@ -29,13 +30,13 @@ export function withValue(document: unknown, [key, ...rest]: readonly string[], 
   return Object.fromEntries(value === undefined ? entries : [...entries, [key, value]]);
 }
 
-/** The document with the edits in it. Refused where somebody else changed the same place meanwhile. */
+/** Returns the document with the edits applied. Throws a conflict if an edited field was changed concurrently. */
 export function edited(document: unknown, edits: readonly SpecEdit[]): unknown {
   return edits.reduce((now: unknown, { path, from, to }) => {
     const found = valueAt(now, path);
     if (!same(found, from) && !same(found, to)) {
       throw conflict(
-        `somebody changed ${path.join(".")} meanwhile: it is ${JSON.stringify(found ?? null)} now. Look again.`,
+        `${path.join(".")} was changed concurrently and is now ${JSON.stringify(found ?? null)}; review it and try again`,
       );
     }
     return withValue(now, path, to);
@@ -44,14 +45,14 @@ export function edited(document: unknown, edits: readonly SpecEdit[]): unknown {
 
 const MAX_EDITS = 100;
 
-/** What came from the page. */
+/** Validates the edits that the page sent. */
 export function parseEdits(value: unknown): SpecEdit[] {
   if (value === undefined) return [];
   if (!Array.isArray(value) || value.length > MAX_EDITS) throw invalid("expected a list of edits");
   return value.map((edit: unknown): SpecEdit => {
     const path = isObject(edit) ? edit.path : undefined;
     if (!isObject(edit) || !Array.isArray(path) || path.length === 0 || !path.every((key) => typeof key === "string")) {
-      throw invalid("an edit needs the path of what it changes");
+      throw invalid("an edit needs the path of the field to change");
     }
     return { path, from: edit.from, to: edit.to };
   });

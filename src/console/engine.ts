@@ -1,4 +1,7 @@
-/** What the page asks of the engine beside the looks: one route for each question, and no other way to it. */
+/**
+ * The console's API routes. Each request that the page can make has its own route; there is no generic proxy to the
+ * engine.
+ */
 import { changeRoutes } from "./change.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { hostRoutes } from "./hosts.ts";
@@ -31,7 +34,7 @@ export function engineRoutes({ target, nodeAddress = "" }: EngineOptions): Conso
   ];
 }
 
-/** A copy in which variables have names only: they hold passwords, and looking is not more than looking. */
+/** Returns a copy with the values of environment variables redacted, since they may contain passwords. */
 export function withoutValues(value: unknown, key = ""): unknown {
   if (Array.isArray(value)) {
     return value.map((item) =>

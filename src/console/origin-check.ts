@@ -1,11 +1,11 @@
 /**
- * Who may ask the console at all, before anything else is looked at. Every page that is open in the browser can send requests
- * to it, on loopback too, and a name of theirs can be made to point here. So what a request says of itself is compared with
- * where we are, never with another thing that it says.
+ * Protects the console against CSRF and DNS rebinding, before any other processing. Any page in the browser can send
+ * requests to the console, even on loopback, and can point its own DNS name at it. So Host and Origin are compared with
+ * the configured address, never with each other.
  */
 import type { IncomingHttpHeaders } from "node:http";
 
-/** Headers of every answer. Nothing from elsewhere is loaded, nothing is framed, and no text becomes markup. */
+/** Security headers of every response. They forbid external resources, framing, and turning strings into markup. */
 export const pageHeaders: Readonly<Record<string, string>> = {
   "Content-Security-Policy":
     "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; frame-src 'self'; " +
@@ -18,8 +18,8 @@ export const pageHeaders: Readonly<Record<string, string>> = {
 };
 
 /**
- * The terminal is a document of its own, in a frame of the page: xterm.js writes styles into it, and under the page's policy
- * would show nothing. It has no session and asks for nothing.
+ * Headers of the terminal's iframe. xterm.js injects inline styles, which the page's CSP would block. The frame has no
+ * session and makes no requests.
  */
 export const terminalHeaders: Readonly<Record<string, string>> = {
   "Content-Security-Policy":
@@ -27,26 +27,26 @@ export const terminalHeaders: Readonly<Record<string, string>> = {
     "frame-ancestors 'self'",
 };
 
-/** Where the console is, as browsers name it. */
+/** The console's address as browsers see it. */
 export interface Place {
-  /** "127.0.0.1:7373" */
+  /** For example "127.0.0.1:7373". */
   readonly host: string;
-  /** "http://127.0.0.1:7373" */
+  /** For example "http://127.0.0.1:7373". */
   readonly origin: string;
 }
 
-/** Why a request is refused, in words for whoever typed an address; undefined where it may go on. */
+/** Returns a user-readable reason to reject the request, or undefined if it is allowed. */
 export function refusal(headers: IncomingHttpHeaders, place: Place, needsOrigin: boolean): string | undefined {
   const { host, origin } = headers;
-  if (host?.toLowerCase() !== place.host) return `this console answers at ${place.origin}/ only`;
+  if (host?.toLowerCase() !== place.host) return `this console is only available at ${place.origin}/`;
   if (origin === undefined ? needsOrigin : origin !== place.origin) {
-    return "a page from elsewhere may not ask this console";
+    return "cross-origin requests are not allowed";
   }
   const site = headers["sec-fetch-site"];
-  // A click on the link in a terminal, a chat or a mail is "none" or "cross-site" with nothing but the page in return.
-  const isVisit = headers["sec-fetch-mode"] === "navigate" && headers["sec-fetch-dest"] === "document";
-  if (site !== undefined && site !== "same-origin" && site !== "none" && !isVisit) {
-    return "a page from elsewhere may not ask this console";
+  // Allow top-level navigation, such as a link clicked in a terminal, chat or mail. It only returns the static page.
+  const isNavigation = headers["sec-fetch-mode"] === "navigate" && headers["sec-fetch-dest"] === "document";
+  if (site !== undefined && site !== "same-origin" && site !== "none" && !isNavigation) {
+    return "cross-origin requests are not allowed";
   }
   return undefined;
 }

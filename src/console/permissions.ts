@@ -1,6 +1,6 @@
 /**
- * What a change takes of who asks for it, by what comes of it and not by which way it came: one function for what is edited,
- * planned and applied. Pure.
+ * Determines the role that a change requires from its effect on the spec, not from the route. Planning and applying use
+ * the same function. Pure.
  */
 import { isDeepStrictEqual } from "node:util";
 import { withValue } from "./edit.ts";
@@ -8,7 +8,7 @@ import type { Role } from "./roles.ts";
 
 export type Kind = "services" | "nodes";
 
-/** Places that say how many and whether, and nothing of what runs. */
+/** Fields that affect only scale, restarts and availability, not what runs. */
 export const numbers: Readonly<Record<Kind, readonly (readonly string[])[]>> = {
   services: [
     ["Mode", "Replicated", "Replicas"],
@@ -17,15 +17,15 @@ export const numbers: Readonly<Record<Kind, readonly (readonly string[])[]>> = {
   nodes: [["Availability"]],
 };
 
-/** `before` undefined: it is new. */
+/** Returns the role needed to change a spec. `before` is undefined for a new object. */
 export function roleForSpec(kind: Kind, before: unknown, after: unknown): Role {
   const rest = (spec: unknown) => numbers[kind].reduce((now, path) => withValue(now, path, undefined), spec);
   return before !== undefined && isDeepStrictEqual(rest(before), rest(after)) ? "operate" : "own";
 }
 
-/** Values that are told with a change, since nobody hides anything in them. */
-const told = [...numbers.services, ...numbers.nodes, ["Role"], ["TaskTemplate", "ContainerSpec", "Image"]].map((path) =>
-  path.join("."),
+/** Fields whose values are safe to record in events, because they hold no secrets. */
+const safeFields = [...numbers.services, ...numbers.nodes, ["Role"], ["TaskTemplate", "ContainerSpec", "Image"]].map(
+  (path) => path.join("."),
 );
 
 interface Edit {
@@ -34,14 +34,14 @@ interface Edit {
   readonly to?: unknown;
 }
 
-/** What was changed, for the events: places, and their values where those are plain. */
+/** Describes a change for the audit event: the changed paths, with values for the safe fields. */
 export function describeChange(edits: readonly Edit[]): string {
   const text = (value: unknown) => String(value ?? "nothing");
   return edits
     .map(({ from, path, to }) => {
       const name = path.join(".");
-      // Below one of them, or above: the place alone.
-      return told.includes(name) && typeof to !== "object" ? `${name} ${text(from)} → ${text(to)}` : name;
+      // For any other path, including parents and children of the safe fields, record only the path.
+      return safeFields.includes(name) && typeof to !== "object" ? `${name} ${text(from)} → ${text(to)}` : name;
     })
     .join(", ")
     .slice(0, 1_000);

@@ -1,8 +1,11 @@
-/** Who asks, and what each may do. How somebody becomes known is a gate's business: a link for one person, sign-in for a team. */
+/** Console users and roles. An `Authenticator` establishes the identity, by one-time link or by team sign-in. */
 
 /**
- * Each includes those before it. `look`: everything but secrets and what containers write. `operate`: what changes no
- * specification but its numbers. `own`: specifications and terminals, which is root on every node.
+ * Each role includes the previous ones:
+ * - `look` (viewer) sees everything except logs and values of environment variables.
+ * - `logs` also reads logs.
+ * - `operate` also scales, restarts and changes node availability.
+ * - `own` (admin) also changes specs and opens terminals, which amounts to root on every node.
  */
 export const roles = ["look", "logs", "operate", "own"] as const;
 export type Role = (typeof roles)[number];
@@ -15,12 +18,12 @@ export const roleNames = { look: "viewer", logs: "logs", operate: "operate", own
 
 export interface ConsoleUser {
   readonly name: string;
-  /** Where the request comes from. */
+  /** The origin of the request, for the audit log. */
   readonly from: string;
   readonly role: Role;
 }
 
 export const hasRole = ({ role }: ConsoleUser, needed: Role): boolean => roles.indexOf(role) >= roles.indexOf(needed);
 
-/** What a page is told of who looks at it. */
+/** Returns the information about the current user that is sent to the page. */
 export const aboutFor = ({ name, role }: ConsoleUser, nodeAddress: string) => ({ name, role, nodeAddress });

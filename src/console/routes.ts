@@ -1,27 +1,27 @@
 /**
- * What a browser may ask for. Each route says which role it takes, or it does not compile; there is no way past this list to
- * the engine.
+ * Route definitions and matching. The types force every route to declare its required role, and the browser can reach
+ * the engine only through these routes.
  */
 import type { IncomingMessage } from "node:http";
 import { forbidden, invalid, notFound, SkeinError } from "../base/errors.ts";
 import { hasRole, type ConsoleUser, type Role } from "./roles.ts";
 
-interface Asked {
+interface BaseRequest {
   readonly params: Readonly<Record<string, string>>;
   readonly query: URLSearchParams;
-  /** The body, parsed; undefined where there is none. */
+  /** The parsed body; undefined if there is none. */
   readonly body: unknown;
   readonly signal: AbortSignal;
 }
 
-/** Before anybody is known: for the page's own files and for signing in. */
-export interface AnonymousRequest extends Asked {
+/** An unauthenticated request, for static files and sign-in. */
+export interface AnonymousRequest extends BaseRequest {
   readonly request: IncomingMessage;
 }
 
-export interface PageRequest extends Asked {
+export interface PageRequest extends BaseRequest {
   readonly person: ConsoleUser;
-  /** Throws where the person may not: for what depends on more than the route. */
+  /** Throws if the user lacks the role. For checks that depend on the request's content. */
   readonly require: (needed: Role) => void;
 }
 
@@ -35,7 +35,7 @@ export type PageResponse =
 type Method = "GET" | "POST";
 type Handler<R> = (asked: R) => Promise<PageResponse> | PageResponse;
 
-/** `anyone`: nothing of the engine is in the answer. */
+/** A route with the role `anyone` needs no session and must not return engine data. */
 export type ConsoleRoute = { readonly method: Method; readonly pattern: string } & (
   | { readonly role: "anyone"; readonly handle: Handler<AnonymousRequest> }
   | { readonly role: Role; readonly handle: Handler<PageRequest> }
@@ -55,22 +55,24 @@ export const json = (value: unknown, headers?: Headers): PageResponse => ({
   ...(headers && { headers }),
 });
 
-/** How people become known: a link for one person, sign-in for a team. */
+/** An authentication method: a one-time link for a single user, or sign-in for a team. */
 export interface Authenticator {
-  /** How one comes in, and out. */
+  /** The routes for signing in and out. */
   readonly routes: readonly ConsoleRoute[];
-  /** Who sends this; `said` is what a tab's first message gave. Undefined: nobody that is known, or any more. */
-  readonly personOf: (request: IncomingMessage, said?: string) => ConsoleUser | undefined;
-  /** What to do about a role that is lacking. */
+  /**
+   * Identifies the sender. `token` comes from a WebSocket's first message. Returns undefined without a valid session.
+   */
+  readonly personOf: (request: IncomingMessage, token?: string) => ConsoleUser | undefined;
+  /** Returns the error message for a user who lacks a role. */
   readonly remedy: (person: ConsoleUser, needed: Role) => string;
 }
 
-export function checkRole(gate: Pick<Authenticator, "remedy">, person: ConsoleUser, needed: Role): void {
-  if (!hasRole(person, needed)) throw forbidden(gate.remedy(person, needed));
+export function checkRole(authenticator: Pick<Authenticator, "remedy">, person: ConsoleUser, needed: Role): void {
+  if (!hasRole(person, needed)) throw forbidden(authenticator.remedy(person, needed));
 }
 
 export const noSession = () =>
-  new SkeinError("unauthorized", "this page's session has ended: open the console's link anew, or sign in");
+  new SkeinError("unauthorized", "the session has ended; open a new console link or sign in again");
 
 interface Found {
   readonly route: ConsoleRoute;

@@ -1,7 +1,7 @@
 /**
- * The console's server. Every request passes the same three questions: does it come from our own page (origin-check.ts), who is it
- * (roles.ts), and may that person do such a thing (routes.ts). Who listens where, and how people come in, is decided by
- * whoever starts it: `single-user.ts` for one person, `team/` for several.
+ * The console's HTTP server. Every request passes three checks: origin (origin-check.ts), authentication (roles.ts) and
+ * authorization (routes.ts). The caller chooses the listener and the authentication method: see `single-user.ts` and
+ * `team/`.
  */
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import type { Duplex } from "node:stream";
@@ -27,17 +27,17 @@ import { Terminals } from "./terminals.ts";
 
 const MAX_BODY = 1 << 20;
 export const MAX_HEADERS = 16 << 10;
-/** Whole tables go packed, their small changes as they are. */
-const packing = { threshold: 16 << 10, serverNoContextTakeover: true, clientNoContextTakeover: true };
+/** permessage-deflate settings. Full snapshots are compressed; small updates are not. */
+const compression = { threshold: 16 << 10, serverNoContextTakeover: true, clientNoContextTakeover: true };
 
 export interface ServedConsole {
   readonly target: EngineAddress;
-  /** Where the page's files are. */
+  /** The directory of the page's static files. */
   readonly files: string;
   readonly gate: Authenticator;
-  /** Asked for at each request: a port is known when it is open. */
+  /** Called for each request, because the port is known only once the server listens. */
   readonly place: () => Place;
-  /** Where published ports are reached from the browser; undefined: at the node's own address. */
+  /** The address for links to published ports; undefined selects the node's address. */
   readonly nodeAddress?: string | undefined;
   readonly clock: Clock;
 }
@@ -46,15 +46,15 @@ export interface RunningConsole extends AsyncDisposable {
   readonly routes: readonly ConsoleRoute[];
 }
 
-/** Answers what comes to the server, which the caller opens. */
+/** Attaches the console's handlers to a server. The caller makes it listen. */
 export function serveConsole(server: Server, options: ServedConsole): RunningConsole {
   const { clock, gate, nodeAddress = "", place, target } = options;
   const routes = [...fileRoutes(options.files), ...gate.routes, ...engineRoutes(options)];
   const terminals = new Terminals(target, clock);
 
-  async function answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
-    const gone = new AbortController();
-    response.on("close", () => gone.abort());
+  async function reply(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const disconnected = new AbortController();
+    response.on("close", () => disconnected.abort());
     try {
       const refused = refusal(request.headers, place(), false);
       if (refused !== undefined) throw new SkeinError("forbidden", refused);
@@ -67,24 +67,24 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
         checkRole(gate, person, route.role);
       }
       const body = route.method === "POST" ? await readBody(request) : undefined;
-      const asked = { params, query, body, signal: gone.signal };
-      if (route.role === "anyone") send(response, await route.handle({ ...asked, request }));
+      const common = { params, query, body, signal: disconnected.signal };
+      if (route.role === "anyone") send(response, await route.handle({ ...common, request }));
       else if (person) {
         const require: Parameters<typeof route.handle>[0]["require"] = (needed) => checkRole(gate, person, needed);
-        send(response, await route.handle({ ...asked, person, require }));
+        send(response, await route.handle({ ...common, person, require }));
       }
     } catch (error) {
       const status = error instanceof SkeinError ? error.status : 500;
       if (response.headersSent) response.destroy();
-      // Whoever follows an old link sees the console, which says so.
-      else if (status === 404 && isVisit(request)) send(response, indexOf(options.files), status);
+      // A stale link gets the page, which shows its own "not found" message.
+      else if (status === 404 && isNavigation(request)) send(response, indexOf(options.files), status);
       else send(response, json({ message: messageOf(error) }), status);
     }
   }
 
   server.on("connection", keepAlive);
-  server.on("request", (request, response) => void answer(request, response));
-  const sockets = new WebSocketServer({ noServer: true, maxPayload: 64 << 10, perMessageDeflate: packing });
+  server.on("request", (request, response) => void reply(request, response));
+  const sockets = new WebSocketServer({ noServer: true, maxPayload: 64 << 10, perMessageDeflate: compression });
   server.on("upgrade", (request: IncomingMessage, socket: Duplex, head: Buffer) => {
     socket.on("error", () => socket.destroy());
     const refused = refusal(request.headers, place(), true) ?? (request.url === "/live" ? undefined : "no such page");
@@ -95,7 +95,7 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
     sockets.handleUpgrade(request, socket, head, (client) =>
       serveTab(client, {
         ...{ target, clock, gate, nodeAddress, terminals },
-        personOf: (said) => gate.personOf(request, said),
+        personOf: (token) => gate.personOf(request, token),
       }),
     );
   });
@@ -111,7 +111,7 @@ export function serveConsole(server: Server, options: ServedConsole): RunningCon
   };
 }
 
-/** Resolves when it is open; an address that is taken is told with what to do. */
+/** Starts listening. If the port is in use, rejects with `hint`. */
 export function listen(server: Server, host: string, port: number, hint: string): Promise<void> {
   return new Promise((resolve, reject) => {
     server.once("error", (error) => {
@@ -122,12 +122,12 @@ export function listen(server: Server, host: string, port: number, hint: string)
   });
 }
 
-/** Somebody goes to an address, and no script of the page asks. */
-const isVisit = ({ headers, method }: IncomingMessage) =>
+/** Reports whether the request is a browser navigation rather than a script's request. */
+const isNavigation = ({ headers, method }: IncomingMessage) =>
   method === "GET" && /\btext\/html\b/.test(headers.accept ?? "");
 
 async function readBody(request: IncomingMessage): Promise<unknown> {
-  // What a form of another page can send without asking first is none of ours.
+  // Requiring JSON blocks cross-origin forms, which a browser submits without a CORS preflight.
   if (!/^application\/json\b/i.test(request.headers["content-type"] ?? "")) throw invalid("expected application/json");
   const parts: Buffer[] = [];
   let size = 0;
@@ -143,17 +143,16 @@ async function readBody(request: IncomingMessage): Promise<unknown> {
   }
 }
 
-function send(response: ServerResponse, answer: PageResponse, status = 200): void {
-  const isRedirect = answer.kind === "redirect";
-  const data =
-    answer.kind === "file" ? answer.data : Buffer.from(isRedirect ? "" : JSON.stringify(answer.value ?? null));
+function send(response: ServerResponse, reply: PageResponse, status = 200): void {
+  const isRedirect = reply.kind === "redirect";
+  const data = reply.kind === "file" ? reply.data : Buffer.from(isRedirect ? "" : JSON.stringify(reply.value ?? null));
   response.writeHead(isRedirect ? 303 : status, {
     ...pageHeaders,
     ...(isRedirect
-      ? { Location: answer.to }
-      : { "Content-Type": answer.kind === "file" ? answer.type : "application/json" }),
+      ? { Location: reply.to }
+      : { "Content-Type": reply.kind === "file" ? reply.type : "application/json" }),
     "Content-Length": data.length,
-    ...answer.headers,
+    ...reply.headers,
   });
   response.end(data);
 }

@@ -1,6 +1,6 @@
 /**
- * The console of one person: it runs in the process of `skein console`, for whoever may open the engine's socket anyway, on
- * 127.0.0.1 alone. One comes in by a link that works once.
+ * The single-user console. It listens only on 127.0.0.1 and is started by a user who already has access to the engine's
+ * socket. A one-time link grants access.
  */
 import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -16,26 +16,26 @@ const LOOPBACK = "127.0.0.1";
 
 export interface ConsoleOptions {
   readonly target: EngineAddress;
-  /** Where the page's files are. */
+  /** The directory of the page's static files. */
   readonly files: string;
-  /** 0: any free one. */
+  /** 0 selects any free port. */
   readonly port: number;
-  /** Without it the process passes no change on. */
+  /** If false, the server rejects all changes. */
   readonly change: boolean;
-  /** Where published ports are reached from the browser; undefined: at the node's own address. */
+  /** The address for links to published ports; undefined selects the node's address. */
   readonly nodeAddress?: string | undefined;
   readonly clock?: Clock;
 }
 
 export interface Console extends RunningConsole {
-  /** A new link, good for one session. */
+  /** Creates a link that opens one session. */
   link(): string;
   readonly port: number;
 }
 
 const keyIn = ({ headers }: IncomingMessage): string => /^Bearer (.+)$/.exec(headers.authorization ?? "")?.[1] ?? "";
 
-/** Who runs the command: whoever has its link is that person. */
+/** Authenticates the holder of a link as the user who runs the command. */
 export function linkAuthenticator(
   keys: SessionTokens,
   change: boolean,
@@ -50,11 +50,11 @@ export function linkAuthenticator(
           typeof body === "object" && body !== null ? body : {};
         const session = keys.open(String(key), String(by));
         if (session) return json({ session });
-        throw new SkeinError("unauthorized", "this link was used already, or is older than five minutes");
+        throw new SkeinError("unauthorized", "this link has already been used or is older than five minutes");
       }),
     ],
-    personOf: (request, said = keyIn(request)) => (keys.isSession(said) ? person : undefined),
-    remedy: () => "this console only looks: start it with skein console --change",
+    personOf: (request, token = keyIn(request)) => (keys.isSession(token) ? person : undefined),
+    remedy: () => "this console is read-only; start it with skein console --change",
   };
 }
 
@@ -65,7 +65,7 @@ export async function startConsole(options: ConsoleOptions): Promise<Console> {
   let host = "";
   const place = () => ({ host, origin: `http://${host}` });
   const running = serveConsole(server, { ...options, clock, gate: linkAuthenticator(keys, change), place });
-  // Never another address: who reaches this reaches the engine.
+  // Always bind to loopback: access to the console is access to the engine.
   await listen(
     server,
     LOOPBACK,

@@ -1,4 +1,6 @@
-/** Stacks by their label: a Compose file of what is, and what a file would change, before it does. */
+/**
+ * Routes for stacks, which are identified by their label: export as a Compose file, compare with a file, and deploy it.
+ */
 import { invalid } from "../base/errors.ts";
 import { call, type EngineAddress } from "./client.ts";
 import { networkKeys, networkName, readCompose, specFor, writeCompose } from "./compose.ts";
@@ -21,7 +23,7 @@ interface Network {
 const filters = (label: string) => encodeURIComponent(JSON.stringify({ label: [label] }));
 
 export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
-  async function look(name: string) {
+  async function loadStack(name: string) {
     const [services, networks] = await Promise.all([
       call(target, { path: `/services?filters=${filters(`${STACK_LABEL}=${name}`)}` }) as Promise<Service[]>,
       call(target, { path: "/networks" }) as Promise<Network[]>,
@@ -33,21 +35,21 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
   async function compared(name: string, body: unknown) {
     const text = typeof body === "object" && body !== null && "file" in body ? body.file : undefined;
     if (typeof text !== "string") throw invalid("expected a Compose file");
-    if (!/^[A-Za-z0-9][\w.-]*$/.test(name)) throw invalid(`${name} cannot be a stack's name`);
+    if (!/^[A-Za-z0-9][\w.-]*$/.test(name)) throw invalid(`invalid stack name: ${name}`);
     const file = readCompose(text);
     if ((file.name ?? name) !== name) throw invalid(`name: the file is for the stack ${file.name}, not ${name}`);
-    const { services, stack } = await look(name);
+    const { services, stack } = await loadStack(name);
     const deployment = { ...stack, file };
-    const wanted = [...file.services.keys()].map((key) => {
+    const desired = [...file.services.keys()].map((key) => {
       const found = services.find(({ Spec }) => Spec.Name === `${name}_${key}`);
       return { key, name: `${name}_${key}`, found, after: specFor(key, found?.Spec, deployment) };
     });
     const own = [...file.networks].flatMap(([key, { external }]) => (external ? [] : [key]));
     const used = [...own, ...[...file.services.values()].flatMap(networkKeys)];
     const networks = new Set(used.map((key) => networkName(key, deployment)));
-    const names = new Set(wanted.map((one) => one.name));
+    const names = new Set(desired.map((one) => one.name));
     return {
-      wanted,
+      wanted: desired,
       networks: [...networks].filter((network) => !stack.networks.has(network)),
       others: services.map(({ Spec }) => Spec.Name).filter((one) => !names.has(one)),
     };
@@ -58,7 +60,7 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
 
   return [
     route("own", "GET", "/api/stacks/:name/compose", async ({ params: { name = "" } }) => {
-      const { services, stack } = await look(name);
+      const { services, stack } = await loadStack(name);
       return json({
         file: writeCompose(
           services.map(({ Spec }) => Spec).sort((a, b) => (a.Name < b.Name ? -1 : 1)),
@@ -67,11 +69,11 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
       });
     }),
     route("own", "POST", "/api/stacks/:name/compare", async ({ body, params: { name = "" } }) => {
-      const { networks, others, wanted } = await compared(name, body);
+      const { networks, others, wanted: desired } = await compared(name, body);
       const services = await Promise.all(
-        wanted.map(async (one) => {
+        desired.map(async (one) => {
           const { after, found } = one;
-          // A network that is not there yet cannot be planned with.
+          // The managers cannot plan an update that uses a network which does not exist yet.
           const isPlanned = found && !isSame(one) && networks.length === 0;
           const path = `/skein/v1/services/${found?.ID}/plan?version=${found?.Version.Index}`;
           const plan = isPlanned ? await call(target, { method: "POST", path, body: after }) : undefined;
@@ -81,13 +83,13 @@ export function stackRoutes(target: EngineAddress): ConsoleRoute[] {
       return json({ services, networks, others });
     }),
     route("own", "POST", "/api/stacks/:name/deploy", async ({ body, params: { name = "" }, person }) => {
-      const { networks, wanted } = await compared(name, body);
+      const { networks, wanted: desired } = await compared(name, body);
       for (const network of networks) {
         const options = { Name: network, Driver: "overlay", Labels: { [STACK_LABEL]: name } };
         await call(target, { method: "POST", path: "/networks/create", body: options });
       }
-      // The file is read anew: its networks have ids now.
-      const { wanted: ready } = networks.length > 0 ? await compared(name, body) : { wanted };
+      // Recompute the specs now that the new networks have IDs.
+      const { wanted: ready } = networks.length > 0 ? await compared(name, body) : { wanted: desired };
       for (const one of ready) {
         const { after, found } = one;
         if (!found) await call(target, { method: "POST", path: "/services/create", body: after });

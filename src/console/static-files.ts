@@ -1,4 +1,4 @@
-/** The page's own files, as bin/bundle.ts has made them. Nothing of the engine is in them. */
+/** Serves the page's static files, built by bin/bundle.ts. They contain no engine data and need no session. */
 import { existsSync, readFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
 import { join } from "node:path";
@@ -6,7 +6,7 @@ import { SkeinError } from "../base/errors.ts";
 import { terminalHeaders } from "./origin-check.ts";
 import { type ConsoleRoute, openRoute, type PageResponse } from "./routes.ts";
 
-/** Addresses within the page: the page itself finds out which one it is. */
+/** The client-side routes. All of them serve index.html. */
 const pages = [
   "/",
   "/services",
@@ -28,7 +28,7 @@ const types: Readonly<Record<string, string>> = {
   "terminal.css": "text/css; charset=utf-8",
 };
 
-/** The page, whatever its address. */
+/** Returns index.html. */
 export const indexOf = (dir: string): PageResponse => ({
   kind: "file",
   type: "text/html; charset=utf-8",
@@ -42,10 +42,10 @@ export function fileRoutes(dir: string): ConsoleRoute[] {
     });
   }
   const file = (name: string) => readFileSync(join(dir, name));
-  /** Packed where the browser takes it so: whoever looks from elsewhere waits for a third of the bytes. */
-  const packed = (name: string, { headers }: IncomingMessage) => {
-    const isPacked = /\bbr\b/.test(String(headers["accept-encoding"])) && existsSync(join(dir, `${name}.br`));
-    return isPacked ? { data: file(`${name}.br`), headers: { "Content-Encoding": "br" } } : { data: file(name) };
+  /** Serves the Brotli version, about a third of the size, if the browser accepts it. */
+  const encoded = (name: string, { headers }: IncomingMessage) => {
+    const isCompressed = /\bbr\b/.test(String(headers["accept-encoding"])) && existsSync(join(dir, `${name}.br`));
+    return isCompressed ? { data: file(`${name}.br`), headers: { "Content-Encoding": "br" } } : { data: file(name) };
   };
   return [
     openRoute("GET", "/terminal", () => ({
@@ -56,7 +56,7 @@ export function fileRoutes(dir: string): ConsoleRoute[] {
     })),
     ...pages.map((pattern) => openRoute("GET", pattern, () => indexOf(dir))),
     ...Object.entries(types).map(([name, type]) =>
-      openRoute("GET", `/${name}`, ({ request }) => ({ kind: "file", type, ...packed(name, request) })),
+      openRoute("GET", `/${name}`, ({ request }) => ({ kind: "file", type, ...encoded(name, request) })),
     ),
   ];
 }

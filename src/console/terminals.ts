@@ -1,18 +1,18 @@
 /**
- * Terminals in containers, on any node. A session is this process's, not the tab's: a reload or a lost connection does it no
- * harm, and the last of what it wrote is shown again.
+ * Terminal sessions in containers on any node. A session belongs to this process rather than to a tab, so it survives a
+ * reload or a lost connection, after which its recent output is replayed.
  */
 import type { Duplex } from "node:stream";
 import type { Clock } from "../base/time/clock.ts";
 import { messageOf, notFound } from "../base/errors.ts";
 import { call, hijack, type EngineAddress } from "./client.ts";
 
-const KEPT_BYTES = 256 << 10;
-/** A session that nobody looks at any more ends after this. */
-const ALONE_MS = 60_000;
-const MAX = 32;
+const SCROLLBACK_BYTES = 256 << 10;
+/** How long a session without viewers stays open. */
+const DETACHED_TIMEOUT_MS = 60_000;
+const MAX_SESSIONS = 32;
 
-/** bash where there is one; the container's own shell else. */
+/** Runs bash if the container has it, otherwise sh. */
 const shellCommand = ["/bin/sh", "-c", "command -v bash >/dev/null 2>&1 && exec bash; exec sh"];
 
 export interface Size {
@@ -21,12 +21,12 @@ export interface Size {
 }
 
 export interface Viewer {
-  /** Base64: a character may be cut anywhere. */
+  /** Takes raw bytes, sent as base64, because a chunk may end within a character. */
   readonly write: (data: Buffer) => void;
   readonly end: (why: string) => void;
-  /** It has not taken what was written. */
+  /** True while the viewer's send buffer is full. */
   readonly isBehind: () => boolean;
-  /** Resolves when it is not behind any more, or has gone. */
+  /** Resolves when the viewer has caught up or disconnected. */
   readonly room: () => Promise<void>;
 }
 
@@ -50,9 +50,9 @@ export class Terminals {
     this.#clock = clock;
   }
 
-  /** Goes on with the session of that name, or begins it. The returned function leaves it. */
+  /** Attaches to the named session, creating it if needed. Returns a function that detaches. */
   async join(name: string, node: string, container: string, size: Size, viewer: Viewer): Promise<() => void> {
-    const session = this.#sessions.get(name) ?? (await this.#begin(name, node, container, size));
+    const session = this.#sessions.get(name) ?? (await this.#create(name, node, container, size));
     session.alone();
     session.viewers.add(viewer);
     for (const part of session.kept) viewer.write(part);
@@ -61,7 +61,7 @@ export class Terminals {
     return () => {
       session.viewers.delete(viewer);
       if (session.viewers.size > 0 || session.socket.destroyed) return;
-      session.alone = this.#clock.after(ALONE_MS, () => session.socket.destroy());
+      session.alone = this.#clock.after(DETACHED_TIMEOUT_MS, () => session.socket.destroy());
     };
   }
 
@@ -77,7 +77,7 @@ export class Terminals {
     const session = this.#sessions.get(name);
     if (!session) return;
     const path = `/exec/${session.exec}/resize?w=${width}&h=${height}`;
-    // It may have ended meanwhile.
+    // Ignore errors: the shell may have exited.
     await call(session.target, { method: "POST", path }).catch(() => {});
   }
 
@@ -85,8 +85,8 @@ export class Terminals {
     for (const { socket } of this.#sessions.values()) socket.destroy();
   }
 
-  async #begin(name: string, node: string, container: string, { width, height }: Size): Promise<Session> {
-    if (this.#sessions.size >= MAX) throw notFound(`${MAX} terminals are open: close one`);
+  async #create(name: string, node: string, container: string, { width, height }: Size): Promise<Session> {
+    if (this.#sessions.size >= MAX_SESSIONS) throw notFound(`${MAX_SESSIONS} terminals are open: close one`);
     const target: EngineAddress = node === "" ? this.#target : { kind: "node", via: this.#target, node };
     const io = { AttachStdin: true, AttachStdout: true, AttachStderr: true, Tty: true };
     const { Id } = (await call(target, {
@@ -101,10 +101,10 @@ export class Terminals {
     socket.on("data", (data: Buffer) => {
       session.kept.push(data);
       session.bytes += data.length;
-      while (session.bytes > KEPT_BYTES) session.bytes -= session.kept.shift()?.length ?? 0;
-      show(session, data);
+      while (session.bytes > SCROLLBACK_BYTES) session.bytes -= session.kept.shift()?.length ?? 0;
+      broadcast(session, data);
     });
-    let why = "The shell has ended.";
+    let why = "The shell has exited.";
     socket.on("error", (error) => {
       why = messageOf(error);
     });
@@ -119,10 +119,10 @@ export class Terminals {
 }
 
 /**
- * The shell waits for its latest viewer, as for a slow terminal. An earlier one that is behind is a connection that the tab has
- * given up: it is not waited for, nor is anything kept for it.
+ * Sends output to the viewers, with backpressure from the newest one. An older viewer that is behind is a connection
+ * that the tab has abandoned, so its output is dropped.
  */
-function show({ socket, viewers }: Session, data: Buffer): void {
+function broadcast({ socket, viewers }: Session, data: Buffer): void {
   const latest = [...viewers].at(-1);
   for (const viewer of viewers) if (viewer === latest || !viewer.isBehind()) viewer.write(data);
   if (!latest?.isBehind()) return;

@@ -1,7 +1,7 @@
 /**
- * One WebSocket per tab, which carries all that moves: HTTP/1.1 allows a browser six streams per host, and the seventh tab
- * would never load. Its first message is the session; then it says which looks it shows. Each is a stream of the engine, read
- * only as fast as the tab takes it: the engine gathers meanwhile.
+ * Serves one WebSocket per tab, which multiplexes all live data. Separate streams would exhaust a browser's six
+ * HTTP/1.1 connections per host. The tab first sends its session token and then the topics it displays. Each topic is a
+ * watch stream of the engine, read with backpressure from the tab; the engine coalesces changes meanwhile.
  */
 import type { WebSocket } from "ws";
 import { type Clock, sleep } from "../base/time/clock.ts";
@@ -12,163 +12,164 @@ import { checkRole, type Authenticator } from "./routes.ts";
 import { aboutFor, type ConsoleUser, type Role } from "./roles.ts";
 import type { Terminals } from "./terminals.ts";
 
-const SESSION_MS = 5_000;
+const AUTH_TIMEOUT_MS = 5_000;
 const RETRY_MS = 1_000;
-/** How soon a node that did not answer is asked again. */
-const AWAY_MS = 15_000;
-const MAX_LOOKS = 64;
-/** Bytes that may wait for a tab. */
-const HIGH = 1 << 20;
-/** How often a tab's person is looked at again: a session ends, or its rights change, while a tab is open. */
-const AGAIN_MS = 10_000;
+/** The retry interval for an unreachable node. */
+const NODE_RETRY_MS = 15_000;
+const MAX_TOPICS = 64;
+/** The high-water mark of a tab's send buffer, in bytes. */
+const HIGH_WATER_MARK = 1 << 20;
+/** The interval at which the session is revalidated, since it can expire or change role while a tab is open. */
+const REVALIDATE_INTERVAL_MS = 10_000;
 /**
- * While much happens, changes of all tables go in one message, eight times a second. After a quiet time the first few go at once: one
- * event changes several tables, each a moment after the other, and somebody waits for the last.
+ * Under load, updates of all topics are batched into eight messages per second. After an idle period a burst of `BURST`
+ * messages is sent immediately, because one event changes several topics in quick succession and the user waits for the
+ * last.
  */
-const GATHER_MS = 125;
-const AT_ONCE = 5;
-/** So often a page that shows something hears from us: a quiet swarm is not a dead connection. */
-const ALIVE_MS = 2_000;
-/** Close codes that the page knows: no session, and nonsense. */
-const ENDED = 4401;
-const NONSENSE = 4400;
-const CHANGED = 4409;
+const BATCH_INTERVAL_MS = 125;
+const BURST = 5;
+/** The heartbeat interval, which lets the page distinguish an idle swarm from a dead connection. */
+const HEARTBEAT_INTERVAL_MS = 2_000;
+/** WebSocket close codes. */
+const CLOSE_NO_SESSION = 4401;
+const CLOSE_BAD_MESSAGE = 4400;
+const CLOSE_ROLE_CHANGED = 4409;
 
 export interface LiveOptions {
   readonly target: EngineAddress;
   readonly clock: Clock;
   readonly gate: Authenticator;
-  /** Who the tab is, by what its first message said; undefined: nobody, or nobody any more. */
-  readonly personOf: (said: string) => ConsoleUser | undefined;
+  /** Identifies the user by the token in the first message. Returns undefined without a valid session. */
+  readonly personOf: (received: string) => ConsoleUser | undefined;
   readonly terminals: Terminals;
-  /** Where published ports are reached from the browser; "": at the node's own address. */
+  /** The address for links to published ports; "" selects the node's address. */
   readonly nodeAddress: string;
 }
 
 export function serveTab(socket: WebSocket, options: LiveOptions): void {
   const { target, clock, gate, nodeAddress, personOf, terminals } = options;
-  const shown = new Map<string, AbortController>();
+  const subscriptions = new Map<string, AbortController>();
   let channels: Channels | undefined;
-  let cancel = clock.after(SESSION_MS, () => socket.close(ENDED, "no session"));
+  let cancel = clock.after(AUTH_TIMEOUT_MS, () => socket.close(CLOSE_NO_SESSION, "no session"));
   const send = (value: unknown) => {
     if (socket.readyState === socket.OPEN) socket.send(JSON.stringify(value));
   };
 
-  const isBehind = () => socket.bufferedAmount > HIGH;
-  const room = async (signal: AbortSignal) => {
+  const isBehind = () => socket.bufferedAmount > HIGH_WATER_MARK;
+  const drained = async (signal: AbortSignal) => {
     while (isBehind() && !signal.aborted) await sleep(clock, 50, signal).catch(() => {});
   };
 
-  /** A page that was loaded before this process began may know no messages of several lines. */
-  let takesMany = false;
+  /** A page loaded from an older version of the console may not support batched messages. */
+  let supportsBatches = false;
   let waiting: unknown[] = [];
-  /** When the messages up to now would all have gone at the slow pace. */
+  /** Rate limiter state: the time at which all messages so far would have been sent at the sustained rate. */
   let paidUntil = Number.NEGATIVE_INFINITY;
-  let cancelTelling: (() => void) | undefined;
+  let cancelFlush: (() => void) | undefined;
   const flush = () => {
-    cancelTelling?.();
-    cancelTelling = undefined;
+    cancelFlush?.();
+    cancelFlush = undefined;
     const lines = waiting;
     waiting = [];
-    paidUntil = Math.max(paidUntil, clock.steady()) + GATHER_MS;
-    if (takesMany && lines.length > 1) send({ lines });
+    paidUntil = Math.max(paidUntil, clock.steady()) + BATCH_INTERVAL_MS;
+    if (supportsBatches && lines.length > 1) send({ lines });
     else for (const line of lines) send(line);
   };
-  const tell = (line: object) => {
+  const enqueue = (line: object) => {
     waiting.push(line);
-    // Somebody waits for a whole table.
-    const wait = paidUntil - AT_ONCE * GATHER_MS - clock.steady();
-    if (!takesMany || "all" in line || wait < 0) flush();
-    else cancelTelling ??= clock.after(Math.max(1, wait), flush);
+    // Never delay a snapshot, because the page is waiting for it.
+    const wait = paidUntil - BURST * BATCH_INTERVAL_MS - clock.steady();
+    if (!supportsBatches || "all" in line || wait < 0) flush();
+    else cancelFlush ??= clock.after(Math.max(1, wait), flush);
   };
 
-  /** `asksAbout`: who this is, and what they may do, is to be said at once. */
-  function begin(said: string, asksAbout: boolean): void {
-    const person = personOf(said);
+  /** Authenticates the tab. If `wantsAbout` is set, sends it the user's name and role. */
+  function authenticate(received: string, wantsAbout: boolean): void {
+    const person = personOf(received);
     cancel();
     if (!person) {
-      socket.close(ENDED, "no session");
+      socket.close(CLOSE_NO_SESSION, "no session");
       return;
     }
     const check = (needed: Role) => checkRole(gate, person, needed);
-    channels = new Channels({ target, clock, person, check, terminals, send, isBehind, room });
-    if (asksAbout) send({ about: aboutFor(person, nodeAddress) });
-    cancel = clock.every(AGAIN_MS, () => {
-      const now = personOf(said);
-      if (!now) socket.close(ENDED, "the session has ended");
-      // It comes again at once, as who it is now.
-      else if (now.role !== person.role) socket.close(CHANGED, "other rights");
+    channels = new Channels({ target, clock, person, check, terminals, send, isBehind, room: drained });
+    if (wantsAbout) send({ about: aboutFor(person, nodeAddress) });
+    cancel = clock.every(REVALIDATE_INTERVAL_MS, () => {
+      const now = personOf(received);
+      if (!now) socket.close(CLOSE_NO_SESSION, "the session has ended");
+      // The page reconnects immediately and gets the new role.
+      else if (now.role !== person.role) socket.close(CLOSE_ROLE_CHANGED, "role changed");
     });
   }
 
-  /** `usage@NODE` and `traffic:SERVICE@NODE` are that node's own looks. */
-  async function follow(look: string, signal: AbortSignal): Promise<void> {
-    const [, own = look, node] = /^(load|usage|containers|traffic:[^@]+)@([^@]+)$/.exec(look) ?? [];
+  /** Relays a topic to the tab, reconnecting as needed. Topics such as `usage@NODE` are watched on that node. */
+  async function follow(topic: string, signal: AbortSignal): Promise<void> {
+    const [, own = topic, node] = /^(load|usage|containers|traffic:[^@]+)@([^@]+)$/.exec(topic) ?? [];
     const place: EngineAddress = node === undefined ? target : { kind: "node", via: target, node };
     while (!signal.aborted) {
       try {
         for await (const line of lines(place, `/skein/v1/watch?${new URLSearchParams({ look: own })}`, signal)) {
-          tell({ ...(line as object), look });
-          await room(signal);
+          enqueue({ ...(line as object), look: topic });
+          await drained(signal);
         }
       } catch (error) {
         if (signal.aborted) return;
         if (node !== undefined) {
-          // One node that is away, or runs another engine, is no lost connection.
-          send({ look, refused: messageOf(error) });
-          await sleep(clock, AWAY_MS, signal).catch(() => {});
+          // A node that is down or runs Docker Engine does not mean that the console lost its connection.
+          send({ look: topic, refused: messageOf(error) });
+          await sleep(clock, NODE_RETRY_MS, signal).catch(() => {});
           continue;
         }
         const isRefused = error instanceof SkeinError && error.code !== "unavailable";
-        send({ look, [isRefused ? "refused" : "lost"]: messageOf(error) });
+        send({ look: topic, [isRefused ? "refused" : "lost"]: messageOf(error) });
         if (isRefused) return;
       }
-      if (!signal.aborted) send({ look, lost: "the engine has ended the stream" });
+      if (!signal.aborted) send({ look: topic, lost: "the engine closed the stream" });
       await sleep(clock, RETRY_MS, signal).catch(() => {});
     }
   }
 
-  function show(looks: readonly string[]): void {
-    for (const [look, stop] of shown) {
-      if (looks.includes(look)) continue;
+  function subscribe(topics: readonly string[]): void {
+    for (const [topic, stop] of subscriptions) {
+      if (topics.includes(topic)) continue;
       stop.abort();
-      shown.delete(look);
+      subscriptions.delete(topic);
     }
-    for (const look of looks) {
-      if (shown.has(look)) continue;
+    for (const topic of topics) {
+      if (subscriptions.has(topic)) continue;
       const stop = new AbortController();
-      shown.set(look, stop);
-      void follow(look, stop.signal);
+      subscriptions.set(topic, stop);
+      void follow(topic, stop.signal);
     }
   }
 
-  const stopBeating = clock.every(ALIVE_MS, () => {
-    if (shown.size > 0) send({ alive: true });
+  const stopHeartbeat = clock.every(HEARTBEAT_INTERVAL_MS, () => {
+    if (subscriptions.size > 0) send({ alive: true });
   });
   socket.on("message", (data) => {
-    const said = parse(String(data));
+    const received = parse(String(data));
     if (!channels) {
-      takesMany = said.many === true;
-      begin(typeof said.session === "string" ? said.session : "", said.about === true);
+      supportsBatches = received.many === true;
+      authenticate(typeof received.session === "string" ? received.session : "", received.about === true);
       return;
     }
-    if (said.channel !== undefined) {
-      channels.hear(said);
+    if (received.channel !== undefined) {
+      channels.hear(received);
       return;
     }
-    const looks = said.looks;
-    if (!Array.isArray(looks) || looks.length > MAX_LOOKS || !looks.every((look) => typeof look === "string")) {
-      socket.close(NONSENSE, "expected looks");
+    const topics = received.looks;
+    if (!Array.isArray(topics) || topics.length > MAX_TOPICS || !topics.every((topic) => typeof topic === "string")) {
+      socket.close(CLOSE_BAD_MESSAGE, "expected a list of topics");
       return;
     }
-    show(looks);
+    subscribe(topics);
   });
   socket.on("error", () => {});
   socket.on("close", () => {
     cancel();
-    stopBeating();
-    cancelTelling?.();
-    show([]);
+    stopHeartbeat();
+    cancelFlush?.();
+    subscribe([]);
     channels?.close();
   });
 }

@@ -11,7 +11,7 @@ import { DOCKER_RELEASE, MAX_API, MIN_API } from "../api/http/version.ts";
 import { createApi } from "../api/index.ts";
 import { swarmInfo } from "../api/swarm/index.ts";
 import { sleep, systemClock } from "../base/time/clock.ts";
-import { messageOf, unavailable } from "../base/errors.ts";
+import { messageOf, SkeinError, unavailable } from "../base/errors.ts";
 import { makeDirectory } from "../base/storage/file.ts";
 import { createLogger, type Logger } from "../base/log.ts";
 import { waitFor } from "../base/time/slow-wait-log.ts";
@@ -57,6 +57,7 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   const print = errorOutput();
   const fail = (error: unknown, exitCode: number) => {
     print(`skeind: ${messageOf(error)}`, "error");
+    if (error instanceof SkeinError && error.hint) print(`skeind: ${error.hint}`, "error");
     supervisor.status(messageOf(error));
     return exitCode;
   };
@@ -73,7 +74,8 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
       process.stderr.write("configuration OK\n");
       return 0;
     }
-    if (process.getuid?.() !== 0) throw unavailable("skeind must run as root");
+    if (process.getuid?.() !== 0)
+      throw unavailable("skeind must run as root; use sudo, or sudo systemctl start skeind");
   } catch (error) {
     return fail(error, EX_CONFIG);
   }

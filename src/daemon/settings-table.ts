@@ -1,27 +1,34 @@
-/** Every setting of `skeind`, once: flag, key of the configuration file, default and meaning. `--help` is made of this. */
+/**
+ * The table of all `skeind` settings: flag, configuration key, default and help text. `--help` is generated from it.
+ */
 import { cacheTexts, networkOptionTexts, poolText, runtimeText, ulimitText } from "./daemon-json-values.ts";
 
 export interface Setting {
-  /** Name of the flag and, unless `flagOnly`, key of the configuration file. */
+  /** The name of the flag and, unless `flagOnly` is set, the key in the configuration file. */
   readonly name: string;
   readonly short?: string;
-  /** "map": KEY=VALUE as a flag, an object in the file. "size": "64m", or bytes as a number. */
+  /**
+   * A "map" is KEY=VALUE as a flag and an object in the file. A "size" is a string such as "64m", or a number of bytes.
+   */
   readonly kind: "text" | "number" | "size" | "list" | "map" | "switch";
   readonly value: string;
   readonly fallback?: string;
   readonly help: string;
   readonly flagOnly?: boolean;
-  /** Another spelling, dockerd's. */
+  /** An alternative name, for compatibility with dockerd. */
   readonly alias?: string;
-  /** Where Docker has its own things: not taken from `docker-config`, so that both engines may run. */
+  /**
+   * True for sockets, paths and their credentials. They are not imported from `docker-config`, so that both engines can
+   * run.
+   */
   readonly place?: boolean;
-  /** SIGHUP applies it. */
+  /** True if the setting is reloaded on SIGHUP. */
   readonly reloads?: boolean;
-  /** What is no text in Docker's file, as the flag would have it. Throws a few words for what it cannot be. */
+  /** Converts a structured value in Docker's file to flag syntax. Throws a short message if the value is invalid. */
   readonly texts?: (value: unknown, key: string) => string[];
 }
 
-const MANY = "may be given more than once";
+const REPEATABLE = "may be repeated";
 
 export const settings: readonly Setting[] = [
   {
@@ -31,7 +38,7 @@ export const settings: readonly Setting[] = [
     kind: "list",
     value: "unix://PATH",
     fallback: "unix:///run/skein/docker.sock",
-    help: `socket to listen on, or tcp://ADDRESS:PORT with --tlsverify; ${MANY}`,
+    help: `socket to listen on, or tcp://ADDRESS:PORT with --tlsverify; ${REPEATABLE}`,
     place: true,
   },
   {
@@ -40,14 +47,14 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "GROUP",
     fallback: "docker",
-    help: "group that may use the socket, by name or number; empty for root alone",
+    help: "group that may use the socket, by name or GID; empty for root only",
     place: true,
   },
   {
     name: "tlsverify",
     kind: "switch",
     value: "",
-    help: "serve tcp:// with TLS to clients whose certificate the CA has signed; there is no TCP without",
+    help: "use TLS and verify client certificates; required for tcp://",
     place: true,
   },
   {
@@ -55,7 +62,7 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "FILE",
     fallback: "/etc/skein/ca.pem",
-    help: "CA that has signed the certificates of clients (PEM)",
+    help: "CA certificate for verifying clients (PEM)",
     place: true,
   },
   {
@@ -63,16 +70,23 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "FILE",
     fallback: "/etc/skein/cert.pem",
-    help: "certificate of this host (PEM)",
+    help: "TLS certificate of this host (PEM)",
     place: true,
   },
-  { name: "tlskey", kind: "text", value: "FILE", fallback: "/etc/skein/key.pem", help: "its key (PEM)", place: true },
+  {
+    name: "tlskey",
+    kind: "text",
+    value: "FILE",
+    fallback: "/etc/skein/key.pem",
+    help: "TLS private key (PEM)",
+    place: true,
+  },
   {
     name: "data-root",
     kind: "text",
     value: "DIR",
     fallback: "/var/lib/skein",
-    help: "state that survives reboots: images, containers, volumes, swarm",
+    help: "directory for persistent state: images, containers, volumes, swarm",
     place: true,
   },
   {
@@ -81,7 +95,7 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "DIR",
     fallback: "/run/skein",
-    help: "state that does not: sockets, namespaces; should be on a tmpfs",
+    help: "directory for runtime state: sockets, namespaces; should be on a tmpfs",
     place: true,
   },
   {
@@ -91,21 +105,21 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "FILE",
     fallback: "RUN-DIR/skeind.pid",
-    help: "where the process id is written",
+    help: "PID file of the daemon",
     place: true,
   },
   {
     name: "containerd",
     kind: "text",
     value: "SOCKET",
-    help: "use this containerd instead of an own one",
+    help: "use an external containerd instead of starting one",
     place: true,
   },
   {
     name: "default-runtime",
     kind: "text",
     value: "NAME",
-    help: "OCI runtime of containers that name none: crun, runc or one of --add-runtime (default: crun from 1.0 on where it is installed, else runc)",
+    help: "default OCI runtime: crun, runc or a name from --add-runtime (default: crun if 1.0 or later is installed, otherwise runc)",
     reloads: true,
   },
   {
@@ -113,7 +127,7 @@ export const settings: readonly Setting[] = [
     alias: "runtimes",
     kind: "map",
     value: "NAME=PATH",
-    help: `another OCI runtime for --runtime NAME; ${MANY}`,
+    help: `register an OCI runtime for --runtime NAME; ${REPEATABLE}`,
     texts: runtimeText,
     reloads: true,
   },
@@ -123,7 +137,7 @@ export const settings: readonly Setting[] = [
     kind: "list",
     value: "native.cgroupdriver=DRIVER",
     fallback: "native.cgroupdriver=cgroupfs",
-    help: "who makes containers' cgroups: cgroupfs (the OCI runtime) or systemd, which has to be this host's init",
+    help: "cgroup driver: cgroupfs or systemd, which requires systemd as init",
   },
   {
     name: "cgroup-parent",
@@ -137,7 +151,7 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "DRIVER",
     fallback: "json-file",
-    help: "where the output of containers goes that name no driver",
+    help: "default log driver of containers",
     reloads: true,
   },
   {
@@ -145,7 +159,7 @@ export const settings: readonly Setting[] = [
     alias: "log-opts",
     kind: "map",
     value: "KEY=VALUE",
-    help: `option of that driver, such as max-size=10m; ${MANY}`,
+    help: `option of the default log driver, such as max-size=10m; ${REPEATABLE}`,
     reloads: true,
   },
   {
@@ -153,7 +167,7 @@ export const settings: readonly Setting[] = [
     alias: "default-ulimits",
     kind: "map",
     value: "NAME=SOFT[:HARD]",
-    help: `limit of containers that do not set it; ${MANY}`,
+    help: `default ulimit of containers; ${REPEATABLE}`,
     texts: ulimitText,
     reloads: true,
   },
@@ -170,7 +184,7 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "MODE",
     fallback: "private",
-    help: "private or shareable",
+    help: "default IPC mode of containers: private or shareable",
     reloads: true,
   },
   {
@@ -180,20 +194,20 @@ export const settings: readonly Setting[] = [
     help: "cgroup namespace of containers, private or host (default: private with cgroup v2)",
     reloads: true,
   },
-  { name: "init", kind: "switch", value: "", help: "run docker-init as process 1 of containers", reloads: true },
+  { name: "init", kind: "switch", value: "", help: "run docker-init as PID 1 in containers", reloads: true },
   {
     name: "init-path",
     alias: "default-init",
     kind: "text",
     value: "FILE",
-    help: "that program (default: docker-init or tini, whichever is installed)",
+    help: "path of the init program (default: docker-init or tini, whichever is installed)",
     place: true,
   },
   {
     name: "no-new-privileges",
     kind: "switch",
     value: "",
-    help: "no program in a container gains privileges",
+    help: "set no-new-privileges for containers by default",
     reloads: true,
   },
   {
@@ -201,32 +215,44 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "FILE",
     fallback: "builtin",
-    help: "system calls that containers may use: builtin, unconfined, or a profile (JSON)",
+    help: "default seccomp profile: builtin, unconfined or a JSON file",
     reloads: true,
   },
   {
     name: "dns",
     kind: "list",
     value: "ADDRESS",
-    help: `name server of containers; ${MANY} (default: the host's)`,
+    help: `DNS server for containers; ${REPEATABLE} (default: the host's)`,
     reloads: true,
   },
-  { name: "dns-search", kind: "list", value: "DOMAIN", help: `search domain of containers; ${MANY}`, reloads: true },
+  {
+    name: "dns-search",
+    kind: "list",
+    value: "DOMAIN",
+    help: `DNS search domain for containers; ${REPEATABLE}`,
+    reloads: true,
+  },
   {
     name: "dns-opt",
     alias: "dns-opts",
     kind: "list",
     value: "OPTION",
-    help: `resolver option of containers; ${MANY}`,
+    help: `DNS resolver option for containers; ${REPEATABLE}`,
     reloads: true,
   },
-  { name: "resolv-conf", kind: "text", value: "FILE", fallback: "/etc/resolv.conf", help: "the host's name servers" },
+  {
+    name: "resolv-conf",
+    kind: "text",
+    value: "FILE",
+    fallback: "/etc/resolv.conf",
+    help: "file that lists the host's DNS servers",
+  },
   {
     name: "host-gateway-ip",
     alias: "host-gateway-ips",
     kind: "list",
     value: "ADDRESS",
-    help: `what host-gateway means in --add-host; ${MANY} (default: the address of docker0)`,
+    help: `address that host-gateway resolves to in --add-host; ${REPEATABLE} (default: the address of docker0)`,
   },
   {
     name: "bip",
@@ -234,38 +260,43 @@ export const settings: readonly Setting[] = [
     value: "CIDR",
     help: "address of the default bridge docker0 (default: the first free pool)",
   },
-  { name: "fixed-cidr", kind: "text", value: "CIDR", help: "part of its subnet that containers get addresses from" },
-  { name: "ipv6", kind: "switch", value: "", help: "IPv6 on the default bridge" },
-  { name: "bip6", kind: "text", value: "CIDR", help: "its IPv6 address" },
-  { name: "fixed-cidr-v6", kind: "text", value: "CIDR", help: "its IPv6 subnet (default: a unique local one)" },
-  { name: "mtu", kind: "number", value: "BYTES", fallback: "1500", help: "largest packet on the default bridge" },
+  { name: "fixed-cidr", kind: "text", value: "CIDR", help: "address range for containers on the default bridge" },
+  { name: "ipv6", kind: "switch", value: "", help: "enable IPv6 on the default bridge" },
+  { name: "bip6", kind: "text", value: "CIDR", help: "IPv6 address of the default bridge" },
+  {
+    name: "fixed-cidr-v6",
+    kind: "text",
+    value: "CIDR",
+    help: "IPv6 subnet of the default bridge (default: a unique local subnet)",
+  },
+  { name: "mtu", kind: "number", value: "BYTES", fallback: "1500", help: "MTU of the default bridge" },
   {
     name: "icc",
     kind: "switch",
     value: "",
     fallback: "true",
-    help: "containers on the default bridge may talk to each other",
+    help: "allow traffic between containers on the default bridge",
   },
   {
     name: "ip-masq",
     kind: "switch",
     value: "",
     fallback: "true",
-    help: "containers on the default bridge go out by the host's address",
+    help: "masquerade outbound traffic from the default bridge",
   },
   {
     name: "ip",
     kind: "text",
     value: "ADDRESS",
     fallback: "0.0.0.0",
-    help: "host address of ports that containers on the default bridge publish without one",
+    help: "default host address for published ports on the default bridge",
   },
   {
     name: "default-address-pool",
     alias: "default-address-pools",
     kind: "list",
     value: "base=CIDR,size=N",
-    help: `pools that local networks are cut from; ${MANY}`,
+    help: `address pool for the subnets of local networks; ${REPEATABLE}`,
     texts: poolText,
   },
   {
@@ -273,7 +304,7 @@ export const settings: readonly Setting[] = [
     alias: "default-network-opts",
     kind: "map",
     value: "DRIVER=KEY=VALUE",
-    help: `driver option of new networks, such as bridge=com.docker.network.driver.mtu=1400; ${MANY}`,
+    help: `default driver option for new networks, such as bridge=com.docker.network.driver.mtu=1400; ${REPEATABLE}`,
     texts: networkOptionTexts,
     reloads: true,
   },
@@ -282,32 +313,32 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "MARK/MASK:TABLE",
     fallback: "0x50000000/0xf0000000:5100",
-    help: "packet mark and routing table of the routing mesh on this host, nobody else's; off: all of it goes by ingress_sbox",
+    help: "fwmark and routing table reserved for the routing mesh; off routes all of its traffic through ingress_sbox",
   },
   {
     name: "vip-at-connect",
     kind: "switch",
     value: "",
-    help: "containers' TCP connections to a service get their task at connect(), and no packet of them is translated",
+    help: "load-balance containers' TCP connections to service VIPs at connect(), without per-packet NAT",
   },
   {
     name: "ip-forward-no-drop",
     kind: "switch",
     value: "",
-    help: "where IP forwarding was off, let the host forward for others than containers, too",
+    help: "when enabling IP forwarding, do not drop forwarded traffic that is unrelated to containers",
   },
   {
     name: "no-remote-exec",
     kind: "switch",
     value: "",
-    help: "refuse terminals and commands in this host's containers that come by way of the swarm's managers",
+    help: "reject exec requests and terminals that are relayed through the swarm's managers",
   },
   {
     name: "insecure-registry",
     alias: "insecure-registries",
     kind: "list",
     value: "HOST[:PORT]|CIDR",
-    help: `registries that may be without TLS, or with any certificate; ${MANY}`,
+    help: `registry that may use plain HTTP or an unverified certificate; ${REPEATABLE}`,
     reloads: true,
   },
   {
@@ -315,7 +346,7 @@ export const settings: readonly Setting[] = [
     alias: "registry-mirrors",
     kind: "list",
     value: "URL",
-    help: `asked before Docker Hub; ${MANY}`,
+    help: `mirror to try before Docker Hub; ${REPEATABLE}`,
     reloads: true,
   },
   {
@@ -336,7 +367,7 @@ export const settings: readonly Setting[] = [
     name: "no-proxy",
     kind: "text",
     value: "HOST,…",
-    help: "who is asked without a proxy: names with their subdomains, addresses, CIDRs, each with :PORT if wanted (default: NO_PROXY of the environment)",
+    help: "hosts to reach without a proxy: domains (including subdomains), addresses or CIDRs, optionally with :PORT (default: NO_PROXY of the environment)",
     reloads: true,
   },
   {
@@ -344,7 +375,7 @@ export const settings: readonly Setting[] = [
     kind: "number",
     value: "N",
     fallback: "3",
-    help: "layers that are pulled at a time",
+    help: "maximum number of concurrent layer downloads",
     reloads: true,
   },
   {
@@ -352,7 +383,7 @@ export const settings: readonly Setting[] = [
     kind: "number",
     value: "N",
     fallback: "5",
-    help: "layers that are pushed at a time",
+    help: "maximum number of concurrent layer uploads",
     reloads: true,
   },
   {
@@ -360,7 +391,7 @@ export const settings: readonly Setting[] = [
     kind: "number",
     value: "N",
     fallback: "5",
-    help: "how often the download of a layer that breaks off is taken up",
+    help: "maximum number of attempts to download a layer",
     reloads: true,
   },
   {
@@ -368,7 +399,7 @@ export const settings: readonly Setting[] = [
     alias: "builder",
     kind: "map",
     value: "KEY=SIZE",
-    help: `how much the build cache keeps in any case (reserved), has at most (max-used) and leaves free (min-free); gc=false: it is not cleared; ${MANY}`,
+    help: `build cache limits: size always retained (reserved), maximum size (max-used), disk space to leave free (min-free); gc=false disables garbage collection; ${REPEATABLE}`,
     texts: cacheTexts,
     reloads: true,
   },
@@ -376,14 +407,14 @@ export const settings: readonly Setting[] = [
     name: "hostname",
     kind: "text",
     value: "NAME",
-    help: "name of this host as nodes and users see it (default: the kernel's)",
+    help: "hostname reported to the swarm and to clients (default: the kernel's)",
   },
   {
     name: "label",
     alias: "labels",
     kind: "list",
     value: "KEY=VALUE",
-    help: `label of this engine; ${MANY}`,
+    help: `label of this engine; ${REPEATABLE}`,
     reloads: true,
   },
   {
@@ -391,19 +422,19 @@ export const settings: readonly Setting[] = [
     alias: "node-generic-resources",
     kind: "list",
     value: "KIND=NAME|NUMBER",
-    help: `what this host has for tasks of the swarm that reserve it, such as gpu=GPU-1; ${MANY}`,
+    help: `generic resource that swarm tasks can reserve, such as gpu=GPU-1; ${REPEATABLE}`,
   },
   {
     name: "swarm-default-advertise-addr",
     kind: "text",
     value: "ADDRESS|INTERFACE",
-    help: "what docker swarm init tells other nodes where it names no address (default: the host's only one)",
+    help: "address that docker swarm init advertises without --advertise-addr (default: the host's only address)",
   },
   {
     name: "metrics-addr",
     kind: "text",
     value: "[ADDRESS]:PORT",
-    help: "serve metrics for Prometheus at http://ADDRESS:PORT/metrics; without an address for this host alone",
+    help: "serve metrics for Prometheus at http://ADDRESS:PORT/metrics; without an address, listen on loopback only",
   },
   {
     name: "log-level",
@@ -411,7 +442,7 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "LEVEL",
     fallback: "info",
-    help: "debug, info, warn or error",
+    help: "log level: debug, info, warn or error",
     reloads: true,
   },
   { name: "debug", short: "D", kind: "switch", value: "", help: "the same as --log-level debug", reloads: true },
@@ -420,22 +451,22 @@ export const settings: readonly Setting[] = [
     kind: "text",
     value: "FILE",
     fallback: "/etc/skein/skeind.json",
-    help: "settings as a JSON object with these names as keys; flags go before it",
+    help: "JSON configuration file with these settings as keys; flags take precedence",
     flagOnly: true,
   },
   {
     name: "docker-config",
     kind: "text",
     value: "FILE",
-    help: "Docker's own settings, such as /etc/docker/daemon.json: hold where flags and the file above say nothing; its sockets and directories stay Docker's",
+    help: "import settings from a Docker file such as /etc/docker/daemon.json, except sockets and directories; flags and --config-file take precedence",
   },
   {
     name: "validate",
     kind: "switch",
     value: "",
-    help: "check the settings, say what is wrong with them, and end",
+    help: "validate the configuration and exit",
     flagOnly: true,
   },
-  { name: "help", short: "h", kind: "switch", value: "", help: "this text", flagOnly: true },
-  { name: "version", short: "v", kind: "switch", value: "", help: "the version", flagOnly: true },
+  { name: "help", short: "h", kind: "switch", value: "", help: "print this help", flagOnly: true },
+  { name: "version", short: "v", kind: "switch", value: "", help: "print the version", flagOnly: true },
 ];

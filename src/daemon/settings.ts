@@ -1,7 +1,7 @@
-/** From flags and configuration files to what the daemon runs with. Throws for what means nothing. */
+/** Builds the daemon's configuration from flags and configuration files. Throws for invalid settings. */
 import { readFileSync } from "node:fs";
 import { type ApiEndpoint, type ApiTlsFiles, parseEndpoint } from "../api/http/endpoint.ts";
-import { errnoOf, invalid } from "../base/errors.ts";
+import { errnoOf, invalid, SkeinError } from "../base/errors.ts";
 import type { Level } from "../base/log.ts";
 import type { CacheLimits } from "../build/types.ts";
 import type { ContainerDefaults } from "../engine/defaults.ts";
@@ -22,15 +22,15 @@ import { address, cacheLimits, hostAndPort, type ListenAddress, numberOf, pairsO
 
 export interface DaemonConfig {
   readonly endpoints: ApiEndpoint[];
-  /** Who may use the unix sockets; "" for root alone. */
+  /** The group that may use the Unix sockets; "" for root only. */
   readonly group: string;
   readonly dataRoot: string;
   readonly runDir: string;
   readonly pidfile: string;
   readonly containerd: string | undefined;
-  /** The default first. */
+  /** The default runtime comes first. */
   readonly ociRuntimes: readonly OciRuntime[];
-  /** The program of `--init`; undefined: the one that is installed. */
+  /** The init program for `--init`; undefined selects the installed one. */
   readonly initPath: string | undefined;
   readonly cgroups: CgroupLocation;
   readonly containers: ContainerDefaults;
@@ -38,25 +38,25 @@ export interface DaemonConfig {
   readonly hostGateway: readonly string[];
   readonly addressPools: { base: string; size: number }[];
   readonly meshRouting: MeshRouting | false | undefined;
-  /** The host may forward for everybody, not only for containers. */
+  /** True if the host may forward any traffic, not only that of containers. */
   readonly forwardsAll: boolean;
   readonly vipAtConnect: boolean;
   readonly registries: RegistryRules;
-  /** Commands in containers may come by way of the managers. */
+  /** True if exec requests may be relayed through the managers. */
   readonly remoteExec: boolean;
   readonly transfers: Transfers;
   readonly buildCache: CacheLimits;
   readonly resolvConf: string;
   readonly hostname: string | undefined;
   readonly labels: string[];
-  /** The same for the managers of a swarm. */
+  /** The engine labels as a map, for the node description sent to the managers. */
   readonly nodeLabels: Readonly<Record<string, string>>;
   readonly genericResources: HostResource[];
-  /** Of `swarm init`. */
+  /** The default advertise address for `swarm init`. */
   readonly advertise: string | undefined;
   readonly metrics: ListenAddress | undefined;
   readonly live: { readonly logLevel: Level; readonly proxies: ProxySettings };
-  /** Docker's own file, where it is taken over: what was taken, and what was left to Docker. */
+  /** Set if Docker's file is imported: its path, the imported settings (`taken`) and the skipped ones (`left`). */
   readonly fromDocker: { readonly path: string; readonly taken: string[]; readonly left: string[] } | undefined;
 }
 
@@ -76,7 +76,12 @@ export function helpText(): string {
     "",
     ...lines,
     "",
-    "SIGTERM and SIGINT end the engine; containers go on and are adopted at the next start. SIGHUP reads the settings anew.",
+    "SIGTERM and SIGINT stop the daemon; containers keep running and are restored at the next start. SIGHUP reloads the settings.",
+    "",
+    "Examples:",
+    "  $ sudo skeind",
+    "  $ sudo skeind --data-root /srv/skein --metrics-addr :9323",
+    "  $ skeind --config-file /etc/skein/skeind.json --validate",
   ].join("\n");
 }
 
@@ -86,35 +91,39 @@ const unreadable: Readonly<Record<string, string>> = {
   EACCES: "permission denied",
 };
 
-/** Undefined where nobody named the file and there is none. */
+/**
+ * Reads a configuration file. Returns undefined if the default file does not exist; a file given by name must exist.
+ */
 function readFile(path: string, named: boolean): Values | undefined {
   try {
     return fromFile(decode(readFileSync(path), path), path);
   } catch (error) {
     const reason = unreadable[errnoOf(error) ?? ""];
     if (!reason) throw error;
-    if (named || errnoOf(error) !== "ENOENT") throw invalid(`${path}: ${reason}`);
-    return undefined;
+    if (!named && errnoOf(error) === "ENOENT") return undefined;
+    const hint =
+      errnoOf(error) === "EACCES" ? "run it with sudo" : "check the path; a file that contains {} selects the defaults";
+    throw new SkeinError("invalid", `${path}: ${reason}`, { hint });
   }
 }
 
-/** Flags go before the file, and both before Docker's file. */
-function together(flags: Values): { values: Values; fromDocker: DaemonConfig["fromDocker"] } {
+/** Merges the sources. Flags take precedence over the configuration file, and both over Docker's file. */
+function mergeSources(flags: Values): { values: Values; fromDocker: DaemonConfig["fromDocker"] } {
   const named = flags.get("config-file")?.at(-1);
   const own: Values = new Map([...(readFile(named ?? "/etc/skein/skeind.json", named !== undefined) ?? []), ...flags]);
   const path = own.get("docker-config")?.at(-1);
   if (!path) return { values: own, fromDocker: undefined };
-  const theirs = readFile(path, true) ?? new Map<string, string[]>();
+  const dockerValues = readFile(path, true) ?? new Map<string, string[]>();
   const isPlace = (name: string) => {
     const setting = settingNamed(name);
     return setting?.place === true;
   };
-  const left = [...theirs.keys()].filter(isPlace);
-  const taken = [...theirs].filter(([name]) => !isPlace(name) && !own.has(name));
+  const left = [...dockerValues.keys()].filter(isPlace);
+  const taken = [...dockerValues].filter(([name]) => !isPlace(name) && !own.has(name));
   return { values: new Map([...taken, ...own]), fromDocker: { path, taken: taken.map(([name]) => name), left } };
 }
 
-/** What was asked for: a text to print, the check of a configuration, or one to run with. */
+/** Parses the command line. Returns either the text to print, or a configuration to validate or run with. */
 export function readSettings(
   argv: readonly string[],
   env: NodeJS.ProcessEnv = process.env,
@@ -122,13 +131,13 @@ export function readSettings(
   const flags = fromFlags(argv);
   if (flags.get("help")?.at(-1) === "true") return { print: "help" };
   if (flags.get("version")?.at(-1) === "true") return { print: "version" };
-  const { values, fromDocker } = together(flags);
+  const { values, fromDocker } = mergeSources(flags);
   const cannot = refused(values);
   if (cannot.length > 0) {
-    const hint = fromDocker ? [`A setting of your own in skeind.json goes before the one in ${fromDocker.path}.`] : [];
+    const hint = fromDocker ? [`Set it in skeind.json to override the value in ${fromDocker.path}.`] : [];
     throw invalid([...cannot, ...hint].join("\n"));
   }
-  // An empty text is the default, as in Docker's file, unless the setting says otherwise.
+  // An empty string selects the default, as in Docker's file, unless the setting defines another meaning.
   const one = (name: string): string | undefined => values.get(name)?.at(-1);
   const many = (name: string): readonly string[] => values.get(name) ?? [];
   const runDir = absolute("run-dir", one("run-dir") || "/run/skein");
@@ -189,14 +198,14 @@ function absolute(name: string, path: string): string {
 }
 
 function initProgram(name: string | undefined): string | undefined {
-  // Docker's own word for its default.
+  // "docker-init" is Docker's name for its default.
   if (!name || name === "docker-init") return undefined;
   const found = findProgram(name);
   if (!found) throw invalid(`--init-path: ${name} is not a program`);
   return found;
 }
 
-/** The files of --tlsverify. One given without it would be ignored in silence: it is refused. */
+/** Returns the files for --tlsverify. Rejects them without that flag, because they would be silently ignored. */
 function tlsFiles(one: (name: string) => string | undefined): ApiTlsFiles | undefined {
   const names = { ca: "tlscacert", cert: "tlscert", key: "tlskey" } as const;
   if (one("tlsverify") !== "true") {
@@ -211,15 +220,15 @@ function tlsFiles(one: (name: string) => string | undefined): ApiTlsFiles | unde
   };
 }
 
-/** dockerd's words for more and for less than there is here. */
+/** Maps dockerd's additional log levels to the nearest supported level. */
 const otherLevels: Readonly<Record<string, Level>> = { trace: "debug", fatal: "error", panic: "error" };
 
 function logLevel(text: string): Level {
-  const word = text.toLowerCase();
-  if (word === "debug" || word === "info" || word === "warn" || word === "error") return word;
-  const other = Object.hasOwn(otherLevels, word) ? otherLevels[word] : undefined;
+  const level = text.toLowerCase();
+  if (level === "debug" || level === "info" || level === "warn" || level === "error") return level;
+  const other = Object.hasOwn(otherLevels, level) ? otherLevels[level] : undefined;
   if (other) return other;
-  throw invalid(`--log-level: debug, info, warn or error, not ${text}`);
+  throw invalid(`--log-level: expected debug, info, warn or error, not ${text}`);
 }
 
 function meshRouting(text: string | undefined): MeshRouting | false | undefined {
@@ -228,10 +237,10 @@ function meshRouting(text: string | undefined): MeshRouting | false | undefined 
   const [, mark, mask, table] =
     /^(0x[\da-f]{1,8}|\d{1,10})\/(0x[\da-f]{1,8}|\d{1,10}):(\d{1,9})$/i.exec(text)?.map(Number) ?? [];
   const bits = (value: number | undefined): value is number => value !== undefined && value > 0 && value <= 0xffffffff;
-  // 253 to 255 are the kernel's own tables, and 0 is none.
+  // Tables 253 to 255 are reserved by the kernel, and 0 means unspecified.
   const free = table !== undefined && table > 0 && (table < 253 || table > 255);
   if (!bits(mark) || !bits(mask) || (mark & mask) >>> 0 !== mark || !free) {
-    throw invalid(`--mesh-routing wants MARK/MASK:TABLE, the mark within its mask, or off, not ${text}`);
+    throw invalid(`--mesh-routing expects MARK/MASK:TABLE, the mark within its mask, or off, not ${text}`);
   }
   return { mark, mask, table };
 }
@@ -241,7 +250,7 @@ function addressPool(text: string): { base: string; size: number } {
   const base = parts.get("base");
   const size = Number(parts.get("size"));
   if (!base || !Number.isInteger(size) || size < 1 || size > 128) {
-    throw invalid(`--default-address-pool wants base=CIDR,size=N, not ${text}`);
+    throw invalid(`--default-address-pool expects base=CIDR,size=N, not ${text}`);
   }
   return { base, size };
 }

@@ -1,18 +1,15 @@
 /**
- * Cgroups of the lab, on the hybrid layout (one tree per controller) and on the unified one: all that the kernel leaves when
- * a host's namespaces go.
+ * Cleans up a lab's cgroups, on both the hybrid layout (one hierarchy per controller) and cgroup v2. They are the only
+ * kernel objects that outlive a host's namespaces.
  */
 import { existsSync, readdirSync, writeFileSync } from "node:fs";
 import { errnoOf } from "../base/errors.ts";
 import { cgroupTrees, removeCgroups } from "../kernel/process/cgroup.ts";
 
-/** The roots of all cgroup trees of this machine. */
+/** Returns the mount points of all cgroup hierarchies. */
 const roots = (): readonly string[] => cgroupTrees().roots;
 
-/**
- * Lets all processes of a cgroup, and below it, run again. On the hybrid layout a frozen one (a paused container) does not
- * even die.
- */
+/** Thaws a cgroup and its descendants. With the v1 freezer, a frozen process (a paused container) cannot be killed. */
 export function thawCgroup(name: string): void {
   for (const root of roots()) if (existsSync(`${root}/${name}/freezer.state`)) thawTree(`${root}/${name}`);
 }
@@ -24,15 +21,15 @@ function thawTree(path: string): void {
       if (entry.isDirectory()) thawTree(`${path}/${entry.name}`);
     }
   } catch (error) {
-    // Gone in the meantime, as it is wanted.
+    // The cgroup was removed concurrently, which is the goal.
     if (errnoOf(error) !== "ENOENT" && errnoOf(error) !== "ENODEV") throw error;
   }
 }
 
-/** Removes a cgroup and all below it from every tree; those with living processes stay. */
+/** Removes a cgroup and its descendants from every hierarchy, except those that still contain processes. */
 export const removeCgroup = (name: string): void => removeCgroups(`/${name.replace(/^\//, "")}`, { deep: true });
 
-/** Where a cgroup still exists. */
+/** Returns the paths at which a cgroup still exists. */
 export function leftoverCgroups(name: string): string[] {
   return roots()
     .map((root) => `${root}/${name}`)

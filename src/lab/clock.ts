@@ -1,7 +1,7 @@
 /**
- * A host whose engine lives in another hour: libfaketime (Debian's package) before `skeind`, which reads the offset from a
- * file at most a second old, so that the clock can be set while it runs. Only wall time is another; timers go on. What
- * is written in Go (containerd, etcd, dockerd) keeps the machine's time.
+ * Simulates clock skew by preloading libfaketime into a host's `skeind`. The library rereads the offset from a file
+ * every second, so it can change while the daemon runs. Only the wall clock shifts; the monotonic clock is unaffected.
+ * Go programs (containerd, etcd, dockerd) keep the real time.
  */
 import { existsSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -13,33 +13,35 @@ const libraries = ["x86_64", "aarch64"].map((arch) => `/usr/lib/${arch}-linux-gn
 const fileOf = (host: HostSpec): string => join(host.runDir, "clock");
 
 /**
- * Sets a host's clock by `offset` from the machine's: "+1h", "-90s", "+100d". An engine that was started without one
- * has to be started again.
- * @throws notFound where libfaketime is not installed.
+ * Shifts a host's clock by `offset` from the real time: "+1h", "-90s", "+100d". An engine that was started without an
+ * offset must be restarted.
+ * @throws notFound if libfaketime is not installed.
  */
 export function setClock(host: HostSpec, offset: string): void {
   if (!/^[+-]\d+(\.\d+)?[smhdy]?$/.test(offset)) {
-    throw invalid(`${JSON.stringify(offset)} is no offset of a clock: +1h, -90s, +100d`);
+    throw invalid(`invalid clock offset ${JSON.stringify(offset)}: expected a value such as +1h, -90s or +100d`);
   }
   if (!libraries.some((path) => existsSync(path))) {
-    throw new SkeinError("notFound", "there is no libfaketime on this machine", {
+    throw new SkeinError("notFound", "libfaketime is not installed", {
       hint: "apt-get install libfaketime",
     });
   }
   writeFileSync(fileOf(host), `${offset}\n`);
 }
 
-/** Whether a host's clock was ever set. */
+/** Reports whether an offset was ever set for this host. */
 export const hasOwnClock = (host: HostSpec): boolean => existsSync(fileOf(host));
 
-/** The library puts semaphores named after process ids into /dev/shm: the host, whose ids are its own, gets one of its own. */
+/**
+ * libfaketime names semaphores in /dev/shm after PIDs. PIDs repeat across hosts, so each host gets a private /dev/shm.
+ */
 const SCRIPT = `grep -q ^skein-shm /proc/mounts || mount -n -t tmpfs skein-shm /dev/shm
 export LD_PRELOAD="$0" FAKETIME_TIMESTAMP_FILE="$1"
 export FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_ONLY_CMDS=node
 shift
 exec "$@"`;
 
-/** The words before the engine's command on a host whose clock was set. */
+/** Returns the command prefix that runs the engine with a shifted clock, or nothing if no offset is set. */
 export function fakeClockArgs(host: HostSpec): string[] {
   const library = libraries.find((path) => existsSync(path));
   if (!library || !hasOwnClock(host)) return [];

@@ -1,6 +1,6 @@
 /**
- * The main job, shown: brings a lab up, makes a swarm of it, puts one overlay network over its hosts and proves with
- * the stock `docker` command line that containers find and reach each other. Every step says what it found.
+ * The demo behind `npm start`. It starts a lab, forms a swarm, creates an overlay network and verifies with the stock
+ * Docker CLI that containers resolve and reach each other. Each step prints its result.
  */
 import { join } from "node:path";
 import { type Clock, sleep, systemClock } from "../base/time/clock.ts";
@@ -13,9 +13,11 @@ import { type Lab, type UpOptions, up } from "./lab.ts";
 import { checkMachine, checkPrograms } from "./preflight.ts";
 import type { HostSpec } from "./spec.ts";
 
-const tourNames = { network: "skein-net", service: "hello", standalone: "box", port: 8080 };
+const demoNames = { network: "skein-net", service: "hello", standalone: "box", port: 8080 };
 const REPLICAS = 3;
-/** In a checkout its own; what is installed is replaced with each version. */
+/**
+ * A checkout caches images inside itself. An installed package uses /var/cache, because upgrades replace its directory.
+ */
 export const imageCache = isCheckout() ? join(packageRoot, ".cache/images") : "/var/cache/skein/images";
 
 export interface DemoOptions extends UpOptions {
@@ -23,7 +25,7 @@ export interface DemoOptions extends UpOptions {
   readonly clock?: Clock;
 }
 
-/** Where the time went, in milliseconds per step. */
+/** The lab, and the duration of each step in milliseconds. */
 export interface DemoResult {
   readonly lab: Lab;
   readonly steps: { name: string; ms: number }[];
@@ -31,26 +33,26 @@ export interface DemoResult {
 
 class Steps {
   readonly done: { name: string; ms: number }[] = [];
-  readonly #say: (line: string) => void;
+  readonly #print: (line: string) => void;
   readonly #clock: Clock;
 
   constructor(say: (line: string) => void, clock: Clock) {
-    this.#say = say;
+    this.#print = say;
     this.#clock = clock;
   }
 
-  /** Runs a step; what it returns is told as its outcome. */
+  /** Runs a step and prints the string it returns as its result. */
   async run(name: string, job: () => Promise<string>): Promise<void> {
     const start = this.#clock.now();
-    this.#say(`… ${name}`);
+    this.#print(`… ${name}`);
     const outcome = await job();
     const ms = this.#clock.now() - start;
     this.done.push({ name, ms });
-    this.#say(`✓ ${outcome} (${(ms / 1000).toFixed(1)} s)`);
+    this.#print(`✓ ${outcome} (${(ms / 1000).toFixed(1)} s)`);
   }
 }
 
-/** Repeats `attempt` until it gives something, or fails with what `describe` says. */
+/** Polls `attempt` until it returns a value. On timeout, throws with the message from `describe`. */
 async function until<T>(
   clock: Clock,
   timeoutMs: number,
@@ -66,28 +68,28 @@ async function until<T>(
   }
 }
 
-/** Runs the whole tour. Idempotent: what is there already is used. */
+/** Runs the demo. It is idempotent and reuses existing objects. */
 export async function runDemo(options: DemoOptions): Promise<DemoResult> {
   const clock = options.clock ?? systemClock;
   const steps = new Steps(options.say, clock);
-  // Throws before anything is made where there is none.
+  // Fail before creating anything if the Docker CLI is missing.
   dockerCli();
   checkMachine();
   checkPrograms();
-  // Asked at once, so that nobody waits for a registry that does not answer.
+  // Probe the registry concurrently, so that an unreachable one does not delay the demo.
   const registry = findRegistry(options.mirror ?? "");
-  let made: Lab | undefined;
-  await steps.run("bringing the lab's hosts up", async () => {
-    made = await up({ ...options, onStep: (step) => options.say(`  ${step}`) });
-    return `${made.spec.hosts.length} hosts up on ${made.spec.bridge} (${made.spec.subnet})`;
+  let started: Lab | undefined;
+  await steps.run("starting the lab's hosts", async () => {
+    started = await up({ ...options, onStep: (step) => options.say(`  ${step}`) });
+    return `${started.spec.hosts.length} hosts up on ${started.spec.bridge} (${started.spec.subnet})`;
   });
-  if (!made) throw new SkeinError("internal", "no lab");
-  const lab = made;
+  if (!started) throw new SkeinError("internal", "no lab");
+  const lab = started;
   const [manager, ...workers] = lab.spec.hosts;
   const last = workers.at(-1);
-  if (!manager || !last) throw new SkeinError("invalid", "the tour needs at least two hosts");
+  if (!manager || !last) throw new SkeinError("invalid", "the demo needs at least two hosts");
 
-  await steps.run("making a swarm", () => makeSwarm(manager, workers));
+  await steps.run("creating a swarm", () => ensureSwarm(manager, workers));
   await steps.run("waiting for the nodes", async () => {
     const nodes = await until(
       clock,
@@ -104,106 +106,107 @@ export async function runDemo(options: DemoOptions): Promise<DemoResult> {
       .split("\n")
       .join(", ")}`;
   });
-  await steps.run("making sure there are images", async () => {
+  await steps.run("loading images", async () => {
     const built = await provisionImages(lab);
     const found = await registry;
     if (!found) return built;
     await removeSubstitutes(lab);
     return `${built}; others are pulled from ${found.base}`;
   });
-  await steps.run("creating an attachable overlay network", () => makeNetwork(manager));
-  let wanted = REPLICAS;
+  await steps.run("creating an attachable overlay network", () => ensureNetwork(manager));
+  let desired = REPLICAS;
   await steps.run(`deploying a service of ${REPLICAS} replicas`, async () => {
-    wanted = await makeService(manager);
-    return `service ${tourNames.service} published on port ${tourNames.port}`;
+    desired = await ensureService(manager);
+    return `service ${demoNames.service} published on port ${demoNames.port}`;
   });
   await steps.run("waiting for its tasks", async () => {
     const placed = await until(
       clock,
       30_000,
-      () => runningTasks(manager, wanted),
-      async () => `the service ${tourNames.service} does not run: ${await whyNot(manager)}`,
+      () => runningTasks(manager, desired),
+      async () => `the service ${demoNames.service} is not running: ${await taskError(manager)}`,
     );
-    return `${placed.length} tasks run on ${[...new Set(placed)].join(", ")}`;
+    return `${placed.length} tasks running on ${[...new Set(placed)].join(", ")}`;
   });
-  await steps.run(`running a standalone container on ${last.name}`, () => makeStandalone(last));
-  const inBox = (...command: string[]) => docker(last, ["exec", tourNames.standalone, ...command]);
+  await steps.run(`running a standalone container on ${last.name}`, () => ensureStandalone(last));
+  const inBox = (...command: string[]) => docker(last, ["exec", demoNames.standalone, ...command]);
 
   let addresses: string[] = [];
-  await steps.run("asking 127.0.0.11 for names", async () => {
+  await steps.run("querying DNS at 127.0.0.11", async () => {
     const vip = await until(
       clock,
       10_000,
-      async () => (await resolve(inBox, tourNames.service))[0],
-      () => `${tourNames.service} does not resolve in the standalone container`,
+      async () => (await resolve(inBox, demoNames.service))[0],
+      () => `${demoNames.service} does not resolve in the standalone container`,
     );
     addresses = await until(
       clock,
       10_000,
       async () => {
-        const found = await resolve(inBox, `tasks.${tourNames.service}`);
-        return found.length === wanted ? found : undefined;
+        const found = await resolve(inBox, `tasks.${demoNames.service}`);
+        return found.length === desired ? found : undefined;
       },
-      () => `tasks.${tourNames.service} does not resolve to ${wanted} addresses`,
+      () => `tasks.${demoNames.service} does not resolve to ${desired} addresses`,
     );
     const inspected = await dockerOk(manager, [
       "service",
       "inspect",
-      tourNames.service,
+      demoNames.service,
       "--format",
       "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}",
     ]);
     if (!inspected.split(" ").some((addr) => addr.split("/")[0] === vip)) {
-      throw new SkeinError("internal", `${tourNames.service} resolves to ${vip}, service inspect says ${inspected}`);
+      throw new SkeinError("internal", `${demoNames.service} resolves to ${vip}, service inspect says ${inspected}`);
     }
-    return `${tourNames.service} is ${vip}, its VIP; tasks.${tourNames.service} is ${addresses.join(", ")}`;
+    return `${demoNames.service} is ${vip}, its VIP; tasks.${demoNames.service} is ${addresses.join(", ")}`;
   });
   await steps.run("reaching every task", async () => {
     for (const address of addresses) {
       const ping = await inBox("ping", "-c", "1", "-W", "2", address);
-      if (ping.code !== 0) throw new SkeinError("internal", `no ping to task ${address}: ${ping.stdout}${ping.stderr}`);
+      if (ping.code !== 0)
+        throw new SkeinError("internal", `failed to ping task ${address}: ${ping.stdout}${ping.stderr}`);
       const page = await inBox("curl", "-s", "-m", "3", `http://${address}/`);
       if (!page.stdout.startsWith("Hello from ")) {
-        throw new SkeinError("internal", `no page from task ${address}: ${page.stdout}${page.stderr}`);
+        throw new SkeinError("internal", `no HTTP response from task ${address}: ${page.stdout}${page.stderr}`);
       }
     }
-    return `${addresses.length} tasks answer ping and HTTP across hosts`;
+    return `${addresses.length} tasks respond to ping and HTTP across hosts`;
   });
-  await steps.run("asking the VIP", async () => {
+  await steps.run("sending requests to the VIP", async () => {
     const seen = new Set<string>();
     for (let i = 0; i < 30 && seen.size < REPLICAS; i++) {
-      const page = await inBox("curl", "-s", "-m", "3", `http://${tourNames.service}/`);
+      const page = await inBox("curl", "-s", "-m", "3", `http://${demoNames.service}/`);
       const host = /^Hello from (\S+)/.exec(page.stdout)?.[1];
-      if (!host) throw new SkeinError("internal", `no page from the VIP: ${page.stdout}${page.stderr}`);
+      if (!host) throw new SkeinError("internal", `no HTTP response from the VIP: ${page.stdout}${page.stderr}`);
       seen.add(host);
     }
     if (seen.size < REPLICAS) throw new SkeinError("internal", `the VIP reached only ${[...seen].join(", ")}`);
-    return `the VIP spreads its requests over ${wanted > seen.size ? "at least " : ""}${seen.size} tasks`;
+    return `the VIP balances requests over ${desired > seen.size ? "at least " : ""}${seen.size} tasks`;
   });
-  await steps.run(`asking every host for port ${tourNames.port}`, async () => {
+  await steps.run(`connecting to port ${demoNames.port} on every host`, async () => {
     for (const host of lab.spec.hosts) {
       await until(
         clock,
         10_000,
         async () => ((await fetchPage(host.address)).startsWith("Hello from ") ? true : undefined),
-        () => `${host.name} does not answer on port ${tourNames.port}`,
+        () => `${host.name} does not respond on port ${demoNames.port}`,
       );
     }
-    return `all ${lab.spec.hosts.length} hosts answer on port ${tourNames.port}, with or without a task`;
+    return `all ${lab.spec.hosts.length} hosts respond on port ${demoNames.port}, with or without a task`;
   });
   return { lab, steps: steps.done };
 }
 
 async function fetchPage(address: string): Promise<string> {
   try {
-    const response = await fetch(`http://${address}:${tourNames.port}/`, { signal: AbortSignal.timeout(3000) });
+    const response = await fetch(`http://${address}:${demoNames.port}/`, { signal: AbortSignal.timeout(3000) });
     return await response.text();
   } catch {
     return "";
   }
 }
 
-/** Addresses of a name as the container's resolver gives them. */
+/** Resolves a name through the container's DNS resolver. */
 async function resolve(
   inBox: (...command: string[]) => Promise<{ code: number; stdout: string }>,
   name: string,
@@ -216,7 +219,7 @@ async function resolve(
     .filter((address) => address !== undefined);
 }
 
-async function makeSwarm(manager: HostSpec, workers: readonly HostSpec[]): Promise<string> {
+async function ensureSwarm(manager: HostSpec, workers: readonly HostSpec[]): Promise<string> {
   const state = (host: HostSpec) => dockerOk(host, ["info", "--format", "{{.Swarm.LocalNodeState}}"]);
   if ((await state(manager)) === "inactive") {
     await dockerOk(manager, ["swarm", "init", "--advertise-addr", manager.address]);
@@ -232,23 +235,23 @@ async function makeSwarm(manager: HostSpec, workers: readonly HostSpec[]): Promi
   return `swarm initialised on ${manager.name}, ${workers.length} workers joined`;
 }
 
-/** Loads a collection of images on every host that lacks it, built from Debian packages where that was not done yet. */
+/** Loads a collection of images on every host that lacks it. The images are built from Debian packages on first use. */
 export async function provisionImages(lab: Lab, collection: Collection = "basic"): Promise<string> {
-  const wanted = imageNames(collection);
-  const lacking: HostSpec[] = [];
+  const desired = imageNames(collection);
+  const missing: HostSpec[] = [];
   for (const host of lab.spec.hosts) {
     const present = (await dockerOk(host, ["images", "--format", "{{.Repository}}:{{.Tag}}"])).split("\n");
-    if (wanted.some((name) => !present.includes(name))) lacking.push(host);
+    if (desired.some((name) => !present.includes(name))) missing.push(host);
   }
-  if (lacking.length > 0) {
+  if (missing.length > 0) {
     const archive = await archiveOf(imageCache, collection);
-    await Promise.all(lacking.map((host) => dockerOk(host, ["load", "--quiet", "--input", archive])));
+    await Promise.all(missing.map((host) => dockerOk(host, ["load", "--quiet", "--input", archive])));
   }
-  return `images ${wanted.join(", ")} (built from Debian packages) on every host`;
+  return `images ${desired.join(", ")} (built from Debian packages) on every host`;
 }
 
-async function makeNetwork(manager: HostSpec): Promise<string> {
-  const { network } = tourNames;
+async function ensureNetwork(manager: HostSpec): Promise<string> {
+  const { network } = demoNames;
   const present = await dockerOk(manager, ["network", "ls", "--filter", `name=^${network}$`, "--format", "{{.Name}}"]);
   if (present !== network) {
     await dockerOk(manager, ["network", "create", "--driver", "overlay", "--attachable", network]);
@@ -263,9 +266,11 @@ async function makeNetwork(manager: HostSpec): Promise<string> {
   return `network ${network} (${subnet})`;
 }
 
-/** The number of replicas it has then: somebody may have scaled it since the last tour. */
-async function makeService(manager: HostSpec): Promise<number> {
-  const { network, service, port } = tourNames;
+/**
+ * Creates the demo service if needed and returns its replica count, which the user may have raised since the last run.
+ */
+async function ensureService(manager: HostSpec): Promise<number> {
+  const { network, service, port } = demoNames;
   const format = "{{.Spec.Mode.Replicated.Replicas}}";
   const present = await docker(manager, ["service", "inspect", service, "--format", format]);
   if (present.code !== 0) {
@@ -280,23 +285,23 @@ async function makeService(manager: HostSpec): Promise<number> {
   return REPLICAS;
 }
 
-async function runningTasks(manager: HostSpec, wanted: number): Promise<string[] | undefined> {
+async function runningTasks(manager: HostSpec, desired: number): Promise<string[] | undefined> {
   const text = await dockerOk(manager, [
     "service",
     "ps",
-    tourNames.service,
+    demoNames.service,
     "--filter",
     "desired-state=running",
     "--format",
     "{{.Node}} {{.CurrentState}}",
   ]);
   const running = text.split("\n").filter((line) => line.split(" ")[1] === "Running");
-  return running.length >= wanted ? running.map((line) => line.split(" ")[0] ?? "") : undefined;
+  return running.length >= desired ? running.map((line) => line.split(" ")[0] ?? "") : undefined;
 }
 
-/** What hinders the service's tasks, in the words of the first that has some; else where to look. */
-async function whyNot(manager: HostSpec): Promise<string> {
-  const ps = ["service", "ps", tourNames.service];
+/** Returns the first task error of the demo service, or else the command that lists its tasks. */
+async function taskError(manager: HostSpec): Promise<string> {
+  const ps = ["service", "ps", demoNames.service];
   const { stdout } = await docker(manager, [...ps, "--no-trunc", "--format", "{{.Error}}"]);
   const [error] = stdout
     .replaceAll('"', "")
@@ -305,8 +310,8 @@ async function whyNot(manager: HostSpec): Promise<string> {
   return error ?? `see docker -H unix://${manager.socket} ${ps.join(" ")}`;
 }
 
-async function makeStandalone(host: HostSpec): Promise<string> {
-  const { standalone, network } = tourNames;
+async function ensureStandalone(host: HostSpec): Promise<string> {
+  const { standalone, network } = demoNames;
   const state = await docker(host, ["inspect", "--format", "{{.State.Running}}", standalone]);
   if (state.code === 0 && state.stdout.trim() !== "true") await dockerOk(host, ["rm", "-f", standalone]);
   if (state.stdout.trim() !== "true") {
@@ -315,7 +320,7 @@ async function makeStandalone(host: HostSpec): Promise<string> {
   return `container ${standalone} on ${network}`;
 }
 
-/** What a newcomer can try next. */
+/** Returns the suggested next commands, for this lab's name and sockets. */
 export function whatNext(lab: Lab): string {
   const [manager] = lab.spec.hosts;
   const last = lab.spec.hosts.at(-1);
@@ -323,17 +328,17 @@ export function whatNext(lab: Lab): string {
   const skein = skeinCommand();
   const named = lab.spec.name === "lab" ? "" : ` --name ${lab.spec.name}`;
   return `
-The lab stays up. Try next:
+The lab keeps running. Try next:
 
   docker -H unix://${manager.socket} node ls
-  docker -H unix://${manager.socket} service ps ${tourNames.service}
-  docker -H unix://${manager.socket} service scale ${tourNames.service}=6
-  docker -H unix://${last.socket} exec -it ${tourNames.standalone} sh      # then: ping ${tourNames.service}
-  curl http://${last.address}:${tourNames.port}/
-  ${skein} lab exec${named} ${last.name} -- skein trace ${tourNames.standalone} ${tourNames.service}      # the way of a packet
-  ${skein} console --port 0 --host unix://${manager.socket}      # a new link for your browser
-  ${skein} lab ls${named}        # the hosts
-  ${skein} lab ssh${named} ${last.name}      # a shell in a host
-  ${isCheckout() && named === "" ? "npm stop" : `${skein} lab down${named}`}      # takes it all away
+  docker -H unix://${manager.socket} service ps ${demoNames.service}
+  docker -H unix://${manager.socket} service scale ${demoNames.service}=6
+  docker -H unix://${last.socket} exec -it ${demoNames.standalone} sh      # then: ping ${demoNames.service}
+  curl http://${last.address}:${demoNames.port}/
+  ${skein} lab exec${named} ${last.name} -- skein trace ${demoNames.standalone} ${demoNames.service}      # trace a packet
+  ${skein} console --port 0 --host unix://${manager.socket}      # get a new console link
+  ${skein} lab ls${named}        # list the hosts
+  ${skein} lab ssh${named} ${last.name}      # open a shell in a host
+  ${isCheckout() && named === "" ? "npm stop" : `${skein} lab down${named}`}      # remove the lab
 `;
 }

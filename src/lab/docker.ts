@@ -1,4 +1,4 @@
-/** The stock `docker` command line, pointed at a lab host. */
+/** Runs the stock Docker CLI against a lab host. */
 import { createReadStream, existsSync } from "node:fs";
 import { delimiter } from "node:path";
 import { SkeinError } from "../base/errors.ts";
@@ -7,14 +7,14 @@ import { TIMEOUT_SCALE } from "./host.ts";
 import { type ProcessOutput, run } from "./process.ts";
 import type { HostSpec } from "./spec.ts";
 
-/** The stock CLI: the first `docker` in PATH, or the one that the set-up fetched. */
+/** Returns the path of the Docker CLI: the first `docker` in PATH, or the one that `bin/setup` installed. */
 export function dockerCli(): string {
   const own = "/usr/local/lib/skein/docker";
   const dirs = (process.env.PATH ?? "").split(delimiter);
   const found = [...dirs.map((dir) => `${dir}/docker`), own].find((path) => existsSync(path));
   if (found) return found;
   const hint = isCheckout() ? "bin/setup installs one" : "install Debian's docker-cli, or docker.io on Debian 12";
-  throw new SkeinError("notFound", "there is no docker command line", { hint });
+  throw new SkeinError("notFound", "the docker command was not found", { hint });
 }
 
 export interface DockerOptions {
@@ -22,7 +22,7 @@ export interface DockerOptions {
   readonly timeoutMs?: number;
 }
 
-/** Runs `docker -H <host> …` to its end. */
+/** Runs `docker -H <host> …` and waits for it to exit. */
 export function docker(host: HostSpec, args: readonly string[], options: DockerOptions = {}): Promise<ProcessOutput> {
   return run([dockerCli(), "-H", `unix://${host.socket}`, ...args], {
     ...(options.input === undefined ? {} : { input: createReadStream(options.input) }),
@@ -30,7 +30,7 @@ export function docker(host: HostSpec, args: readonly string[], options: DockerO
   });
 }
 
-/** As `docker`, and throws with the CLI's own words when it fails. Gives its output, trimmed. */
+/** Like `docker`, but returns the trimmed output and throws with the CLI's message on failure. */
 export async function dockerOk(host: HostSpec, args: readonly string[], options: DockerOptions = {}): Promise<string> {
   const { code, stdout, stderr } = await docker(host, args, options);
   if (code !== 0) {

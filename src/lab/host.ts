@@ -1,7 +1,6 @@
 /**
- * One lab host: a network, mount, UTS and PID namespace around a `skeind` of its own. Process 1 of the PID
- * namespace only waits; when it is killed the kernel ends all that runs in the host, and with the mount
- * namespace go all of its mounts, so nothing can be left behind.
+ * A lab host: network, mount, UTS and PID namespaces with their own `skeind`. PID 1 of the host only waits. Killing it
+ * makes the kernel kill every process of the host and drop the mount namespace with all mounts, so nothing leaks.
  */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
@@ -22,24 +21,26 @@ import { fakeClockArgs } from "./clock.ts";
 import type { HostSpec } from "./spec.ts";
 import type { EngineKind } from "./state.ts";
 
-/** How many times as slow as others this machine is: an emulated one says so (`SKEIN_LAB_PATIENCE`). */
+/** The factor for all timeouts on a slow machine, such as an emulated one. Set by `SKEIN_LAB_PATIENCE`. */
 export const TIMEOUT_SCALE = Number(process.env.SKEIN_LAB_PATIENCE ?? 1);
 
 const root = join(dirname(fileURLToPath(import.meta.url)), "..", "..");
 
 export interface LabHostState {
-  /** The process outside that holds the namespaces. */
+  /** The parent process that holds the namespaces. */
   readonly holder: ProcessRef;
-  /** Process 1 inside, by its pid outside. */
+  /** The host's PID 1, identified by its PID in the outer namespace. */
   readonly init: ProcessRef;
   readonly daemon: ProcessRef | undefined;
 }
 
 /**
- * What process 1 of a host does before it waits. /run becomes the host's own (with Docker's well-known paths in
- * it), except for the run directory, which this machine shares; /sys shows the host's own devices, and the cgroup trees
- * are carried over to it, because OCI runtimes find none otherwise, and so are AppArmor's profiles. On a machine with both versions of cgroups, hosts see version 1
- * only: crun starts nothing otherwise. `mount -n`: without it util-linux wants to keep notes below the new /run.
+ * Returns the script that a host's PID 1 runs before it waits:
+ * - /run becomes private and gets Docker's well-known paths. The host's run directory remains shared with this machine.
+ * - /sys is remounted to show the host's own devices. The cgroup hierarchies, which OCI runtimes need, and AppArmor's
+ *   securityfs are bind-mounted into it.
+ * - On the hybrid cgroup layout only v1 is visible, because crun cannot start containers otherwise.
+ * `mount -n` stops util-linux from writing its mount table under the new /run.
  */
 function initScript(host: HostSpec): string {
   const shared = host.runDir.replace(/^\/run\//, "");
@@ -68,14 +69,17 @@ exec tini -- sleep infinity
 `;
 }
 
-/** Tests ask nobody outside: in their labs Docker Hub's names lead to the host itself, where nobody answers. */
+/**
+ * Reports whether labs run offline, as in tests. Docker Hub's names then resolve to loopback, where connections are
+ * refused.
+ */
 export const offline = (): boolean => process.env.SKEIN_LAB_OFFLINE === "1";
 const withoutHub = (host: HostSpec): string => `hosts=${host.runDir}/hosts
 { cat /etc/hosts; echo 127.0.0.1 registry-1.docker.io auth.docker.io index.docker.io; } >"$hosts"
 mount -n --bind "$hosts" /etc/hosts
 `;
 
-/** Makes the namespaces around an existing network namespace. */
+/** Creates a host's mount, UTS and PID namespaces inside its existing network namespace. */
 export async function startHost(host: HostSpec, clock: Clock = systemClock): Promise<LabHostState> {
   mkdirSync(host.runDir, { recursive: true, mode: 0o711 });
   mkdirSync(host.stateDir, { recursive: true, mode: 0o711 });
@@ -102,20 +106,20 @@ function didNotStart(host: HostSpec, bootLog: string): SkeinError {
   });
 }
 
-/** The words that run a command inside a host. */
+/** Returns the command line that runs `command` inside a host. */
 export function inside(state: LabHostState, command: readonly string[]): string[] {
   return ["nsenter", "-t", String(state.init.pid), "--mount", "--root", "--uts", "--net", "--pid", "--", ...command];
 }
 
-/** A registry inside the lab may be without TLS. */
+/** Returns the registry flags. A registry in the lab's subnet does not need TLS. */
 function registries({ subnet, mirror }: HostSpec): string[] {
   return ["--insecure-registry", subnet, ...(mirror ? ["--registry-mirror", mirror] : [])];
 }
 
-/** A host's engine reads a file of its own, empty at first: what /etc says is meant for this machine's. */
+/** Each engine has its own, initially empty, configuration file, so that it ignores this machine's settings in /etc. */
 const configFile = (host: HostSpec): string => `${host.stateDir}/engine.json`;
 
-/** How a host's `skeind` is called. The script becomes the daemon: its process stays the same. */
+/** Returns the command line of a host's `skeind`. The launcher script execs the daemon, so the PID does not change. */
 export function daemonCommand(host: HostSpec): string[] {
   return [
     join(root, "bin/skeind"),
@@ -133,15 +137,15 @@ export function daemonCommand(host: HostSpec): string[] {
   ];
 }
 
-/** How the real Docker Engine is called in a host. */
+/** Returns the command line that runs Docker Engine in a host. */
 function dockerdCommand(host: HostSpec): string[] {
-  // One that was unpacked somewhere finds its own containerd, runc and shim beside itself.
+  // An unpacked dockerd must find the containerd, runc and shim that are next to it.
   const given = process.env.SKEIN_LAB_DOCKERD;
   const dockerd = (given ? [given] : ["/usr/sbin/dockerd", "/usr/bin/dockerd"]).find((path) => existsSync(path));
   if (!dockerd) {
     throw given
-      ? new SkeinError("notFound", `there is no ${given}, which SKEIN_LAB_DOCKERD names`)
-      : new SkeinError("notFound", "there is no dockerd on this machine", { hint: "apt-get install docker.io" });
+      ? new SkeinError("notFound", `SKEIN_LAB_DOCKERD names ${given}, which does not exist`)
+      : new SkeinError("notFound", "dockerd is not installed", { hint: "apt-get install docker.io" });
   }
   const dirs = ["--data-root", `${host.stateDir}/docker`, "--exec-root", `${host.runDir}/docker`];
   const parent = [
@@ -152,11 +156,13 @@ function dockerdCommand(host: HostSpec): string[] {
     "--config-file",
     configFile(host),
   ];
-  const beside = given ? [`PATH=${resolve(dirname(given), "../bin")}:${dirname(given)}:${process.env.PATH ?? ""}`] : [];
-  return ["env", ...beside, dockerd, "--host", `unix://${host.socket}`, ...dirs, ...parent, ...registries(host)];
+  const pathEnv = given
+    ? [`PATH=${resolve(dirname(given), "../bin")}:${dirname(given)}:${process.env.PATH ?? ""}`]
+    : [];
+  return ["env", ...pathEnv, dockerd, "--host", `unix://${host.socket}`, ...dirs, ...parent, ...registries(host)];
 }
 
-/** Starts the engine of a host and waits until it answers. */
+/** Starts a host's engine and waits until it responds to a ping. */
 export async function startDaemon(
   host: HostSpec,
   state: LabHostState,
@@ -166,31 +172,32 @@ export async function startDaemon(
   const command = engine === "dockerd" ? dockerdCommand(host) : [...fakeClockArgs(host), ...daemonCommand(host)];
   if (!existsSync(configFile(host))) writeFileSync(configFile(host), "{}\n");
   const logged = () => (existsSync(host.logFile) ? readFileSync(host.logFile, "utf8") : "");
-  // The engine is to be a child of the host's process 1, which learns of its end at once; the one outside may not, and a host
-  // is gone only when all of its processes are. So one process of the host stands between, and is taken away in the end.
-  const words = inside(state, ["setsid", "--fork", "--wait", ...command]);
+  // The engine must become a child of the host's PID 1, which reaps it immediately. The outer init may not, and a PID
+  // namespace lasts until all of its processes are reaped. So an intermediate process starts the engine and is then
+  // killed.
+  const args = inside(state, ["setsid", "--fork", "--wait", ...command]);
   let before = logged().length;
-  let outer = startDetached(words, host.logFile);
-  // Ours takes one second; on a machine that stalls it is not given up. The real engine in a swarm answers when it has
-  // found a manager, or after 20 s without one.
+  let outer = startDetached(args, host.logFile);
+  // skeind starts in about a second; the timeout allows for a stalled machine. In a swarm, dockerd responds only after
+  // it has found a manager, or after 20 s without one.
   const deadline = clock.now() + (engine === "dockerd" ? 60_000 : 30_000) * TIMEOUT_SCALE;
   for (;;) {
-    const [between] = childrenOf(outer.pid).map(processRef);
-    const [daemon] = between ? childrenOf(between.pid).map(processRef) : [];
-    if (between && daemon && (await respondsToPing(host.socket))) {
-      signal(between, "SIGKILL");
+    const [intermediate] = childrenOf(outer.pid).map(processRef);
+    const [daemon] = intermediate ? childrenOf(intermediate.pid).map(processRef) : [];
+    if (intermediate && daemon && (await respondsToPing(host.socket))) {
+      signal(intermediate, "SIGKILL");
       return { ...state, daemon };
     }
-    const late = clock.now() > deadline;
-    // Asked once: it may end between two questions.
-    const ended = !isAlive(outer);
-    if (!late && ended && logged().includes("timeout waiting for containerd to start", before)) {
-      // The real engine gives it 15 s, which on a busy machine may be too few, and leaves the rest to systemd.
+    const timedOut = clock.now() > deadline;
+    // Check once: the process could exit between two checks.
+    const exited = !isAlive(outer);
+    if (!timedOut && exited && logged().includes("timeout waiting for containerd to start", before)) {
+      // dockerd waits only 15 s for containerd and relies on systemd to restart it. On a busy machine, retry here.
       before = logged().length;
-      outer = startDetached(words, host.logFile);
-    } else if (late || ended) {
+      outer = startDetached(args, host.logFile);
+    } else if (timedOut || exited) {
       const why = logged().trim().split("\n").slice(-3).join("\n");
-      throw new SkeinError("internal", `${engine} on ${host.name} did not come up: ${why}`, {
+      throw new SkeinError("internal", `failed to start ${engine} on ${host.name}: ${why}`, {
         hint: `see ${host.logFile}`,
       });
     }
@@ -198,7 +205,7 @@ export async function startDaemon(
   }
 }
 
-/** Whether an engine answers on a socket. */
+/** Reports whether an engine responds to `/_ping` on a socket. */
 export function respondsToPing(socketPath: string): Promise<boolean> {
   return new Promise((resolve) => {
     const ping = request({ socketPath, path: "/_ping", timeout: 2000 }, (response) => {
@@ -211,7 +218,7 @@ export function respondsToPing(socketPath: string): Promise<boolean> {
   });
 }
 
-/** Ends everything in a host. */
+/** Kills all processes of a host. */
 export async function stopHost(state: LabHostState): Promise<void> {
   await terminate(state.init, "SIGKILL", 10_000);
   await terminate(state.holder, "SIGKILL", 2000);

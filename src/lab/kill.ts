@@ -1,8 +1,8 @@
-/** Ends whatever still lives in a namespace that is to be removed, known or not. */
+/** Kills all processes in a network namespace before it is removed, including those that the lab did not start. */
 import { readdirSync, readlinkSync, statSync } from "node:fs";
 import { terminate, processRef } from "../base/process/process.ts";
 
-/** Pids of the processes whose network namespace is the one pinned at `path`. */
+/** Returns the PIDs of the processes in the network namespace that is bind-mounted at `path`. */
 export function processesIn(path: string): number[] {
   let inode: number;
   try {
@@ -22,7 +22,7 @@ export function processesIn(path: string): number[] {
     .map(Number);
 }
 
-/** Kills them; process 1 of a PID namespace takes its containers along. */
+/** Kills the processes in the namespace. Killing a PID 1 also kills the containers in its PID namespace. */
 export async function killAllIn(path: string): Promise<void> {
   for (const pid of processesIn(path)) {
     const ref = processRef(pid);

@@ -1,6 +1,6 @@
 /**
- * A lab as a whole: up, down, what is there. `up` is idempotent: a lab that is whole is left as it is (a host or a
- * daemon that died is started again), one that is half-made is taken down and made anew.
+ * The lifecycle of a lab. `up` is idempotent: in a complete lab it only restarts dead hosts and daemons, and it removes
+ * and recreates a partially created lab.
  */
 import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
@@ -25,11 +25,11 @@ export interface UpOptions {
   readonly subnet?: string;
   readonly hosts?: number;
   readonly managers?: number;
-  /** Names of the hosts, in place of the two above. */
+  /** Host names; overrides `hosts` and `managers`. */
   readonly names?: readonly string[];
-  /** Base URL of a registry that every engine asks before Docker Hub. */
+  /** The base URL of a Docker Hub mirror for all engines. */
   readonly mirror?: string;
-  /** Hosts that are to run the real Docker Engine. */
+  /** The hosts that run Docker Engine. */
   readonly dockerd?: readonly string[];
   readonly onStep?: (step: string) => void;
 }
@@ -39,7 +39,7 @@ export interface Lab {
   readonly state: LabState;
 }
 
-/** The lab of that name, if there is one. */
+/** Returns the lab with this name, if it exists. */
 function findLab(name = "lab"): Lab | undefined {
   const state = loadState(name);
   if (!state) return undefined;
@@ -49,18 +49,18 @@ function findLab(name = "lab"): Lab | undefined {
   return { spec, state };
 }
 
-/** What a user types next. */
+/** Returns the command that starts or removes the named lab, for error hints. */
 const hintOf = (verb: "up" | "down", name: string): string =>
   name === "lab" && verb === "up" && isCheckout()
     ? "npm start"
     : `${skeinCommand()} lab ${verb}${name === "lab" ? "" : ` --name ${name}`}`;
 
-/** As `findLab`, or an error that says what to do. */
+/** Like `findLab`, but throws with a hint if the lab does not exist or is incomplete. */
 export function requireLab(name = "lab"): Lab {
   const lab = findLab(name);
   if (!lab?.state.complete) {
     throw new SkeinError("notFound", `there is no lab ${JSON.stringify(name)}`, {
-      hint: `bring one up: ${hintOf("up", name)}`,
+      hint: `start it: ${hintOf("up", name)}`,
     });
   }
   return lab;
@@ -77,54 +77,54 @@ export function hostOf(lab: Lab, name: string): { host: HostSpec; state: LabHost
   return { host, state: { ...state, daemon: state.daemon } };
 }
 
-/** A lab that is up is not made into another one: throws where something else is asked for than it has. */
-function refuseOther({ spec, state }: Lab, wanted: LabSpec, { subnet, dockerd = [] }: UpOptions): void {
+/** Throws if the requested subnet, mirror or engines differ from those of the running lab. */
+function rejectMismatch({ spec, state }: Lab, desired: LabSpec, { subnet, dockerd = [] }: UpOptions): void {
   const others = Object.keys(state.engines).filter((host) => state.engines[host] === "dockerd");
   const has =
-    subnet !== undefined && wanted.subnet !== spec.subnet
+    subnet !== undefined && desired.subnet !== spec.subnet
       ? `has subnet ${spec.subnet}`
-      : wanted.mirror && wanted.mirror !== spec.mirror
-        ? `asks ${spec.mirror || "no mirror"}`
+      : desired.mirror && desired.mirror !== spec.mirror
+        ? `uses ${spec.mirror || "no mirror"}`
         : dockerd.length > 0 && dockerd.toSorted().join() !== others.toSorted().join()
           ? `runs dockerd on ${others.join(", ") || "no host"}`
           : undefined;
   if (has === undefined) return;
-  throw new SkeinError("conflict", `the lab ${JSON.stringify(spec.name)} that is up ${has}`, {
+  throw new SkeinError("conflict", `the running lab ${JSON.stringify(spec.name)} ${has}`, {
     hint: `take it down first: ${hintOf("down", spec.name)}`,
   });
 }
 
-/** Brings a lab up. On failure what was made is taken down again. */
+/** Starts a lab. On failure, it removes what it created. */
 export async function up(options: UpOptions = {}): Promise<Lab> {
   checkMachine();
   const name = options.name ?? "lab";
   const existing = findLab(name);
   const dockerd = options.dockerd ?? [];
-  const wanted = labSpec({
+  const desired = labSpec({
     name,
     hosts: options.names ?? hostNames(options.hosts ?? 3, options.managers ?? 1),
     ...(options.mirror ? { mirror: options.mirror } : {}),
     ...(options.subnet === undefined ? {} : { subnet: options.subnet }),
   });
   for (const host of dockerd) {
-    if (!wanted.hosts.some((one) => one.name === host)) {
+    if (!desired.hosts.some((one) => one.name === host)) {
       throw new SkeinError("notFound", `the lab has no host ${JSON.stringify(host)} to run dockerd on`);
     }
   }
   if (existing?.state.complete) {
-    if (existing.spec.hosts.map((host) => host.name).join() !== wanted.hosts.map((host) => host.name).join()) {
+    if (existing.spec.hosts.map((host) => host.name).join() !== desired.hosts.map((host) => host.name).join()) {
       throw new SkeinError("conflict", `a lab ${JSON.stringify(name)} with other hosts is up`, {
         hint: `take it down first: ${hintOf("down", name)}`,
       });
     }
-    refuseOther(existing, wanted, options);
+    rejectMismatch(existing, desired, options);
     return repair(existing, options.onStep);
   }
-  if (existing || existsSync(wanted.runDir)) {
-    options.onStep?.("a half-made lab was found: taking it down");
+  if (existing || existsSync(desired.runDir)) {
+    options.onStep?.("removing a partially created lab");
     await down(name);
   }
-  return create(wanted, dockerd, options.onStep);
+  return create(desired, dockerd, options.onStep);
 }
 
 async function create(spec: LabSpec, dockerd: readonly string[], onStep?: (step: string) => void): Promise<Lab> {
@@ -145,19 +145,19 @@ async function create(spec: LabSpec, dockerd: readonly string[], onStep?: (step:
   try {
     createSwitch(spec);
     for (const host of spec.hosts) plugIn(spec, host);
-    onStep?.(`switch ${spec.bridge} (${spec.subnet}) and ${spec.hosts.length} hosts plugged in`);
+    onStep?.(`created bridge ${spec.bridge} (${spec.subnet}) and ${spec.hosts.length} hosts`);
     const start = async (host: HostSpec) => {
       const namespaces = await startHost(host);
       state.running[host.name] = namespaces;
       saveState(state);
       state.running[host.name] = await startDaemon(host, namespaces, state.engines[host.name]);
     };
-    // A slow machine has one program start sooner than several at once, and engines give theirs some seconds only.
+    // On a slow machine, start the hosts sequentially: engines give their child processes only a few seconds to start.
     if (TIMEOUT_SCALE > 1) for (const host of spec.hosts) await start(host);
     else await Promise.all(spec.hosts.map(start));
     state.complete = true;
     saveState(state);
-    onStep?.("every engine answers");
+    onStep?.("all engines are ready");
     return { spec, state };
   } catch (error) {
     await down(spec.name, { keepLogs: true });
@@ -165,12 +165,12 @@ async function create(spec: LabSpec, dockerd: readonly string[], onStep?: (step:
   }
 }
 
-/** Starts again what died in a lab that is otherwise whole. */
+/** Restarts the dead hosts and daemons of a complete lab. */
 async function repair(lab: Lab, onStep?: (step: string) => void): Promise<Lab> {
   for (const host of lab.spec.hosts) {
     let state = lab.state.running[host.name];
     if (!state || !isAlive(state.init) || !hasNamespace(host)) {
-      onStep?.(`host ${host.name} is gone: starting it again`);
+      onStep?.(`host ${host.name} is down; restarting it`);
       if (state) await stopHost({ ...state, daemon: state.daemon });
       await plugOut(host);
       rmSync(`${host.runDir}/ready`, { force: true });
@@ -187,14 +187,14 @@ async function repair(lab: Lab, onStep?: (step: string) => void): Promise<Lab> {
   return lab;
 }
 
-/** Takes a lab down, whole or half-made. Nothing of it stays. */
+/** Removes a complete or partially created lab and all of its state. Returns false if there was none. */
 export async function down(name = "lab", options: { keepLogs?: boolean } = {}): Promise<boolean> {
   checkMachine();
   const lab = findLab(name);
   const spec = lab?.spec ?? labSpec({ name });
   const found = lab !== undefined || existsSync(spec.runDir) || existsSync(spec.stateDir);
   if (lab) await stopConsole(lab.state);
-  // Twice: a daemon may pause one in between.
+  // Thaw before and after stopping the hosts, because a daemon may pause a container in between.
   thawCgroup(spec.cgroup);
   const running = Object.values(lab?.state.running ?? {});
   await Promise.all(running.map((state) => stopHost({ ...state, daemon: state.daemon })));
@@ -205,21 +205,21 @@ export async function down(name = "lab", options: { keepLogs?: boolean } = {}): 
   }
   await removeSwitch(spec);
   await sweepCgroups(spec.cgroup);
-  await removeWhenQuiet(spec.stateDir);
+  await removeWithRetry(spec.stateDir);
   forgetState(name);
   releaseForwarding();
-  if (!options.keepLogs) await removeWhenQuiet(spec.runDir);
+  if (!options.keepLogs) await removeWithRetry(spec.runDir);
   for (const dir of [spec.runDir, dirname(spec.runDir), dirname(spec.stateDir)]) removeIfEmpty(dir);
   return found;
 }
 
-/** Processes that were just killed may still write. */
-async function removeWhenQuiet(dir: string): Promise<void> {
-  for (let again = 10; ; again--) {
+/** Removes a directory, with retries because recently killed processes may still write to it. */
+async function removeWithRetry(dir: string): Promise<void> {
+  for (let retriesLeft = 10; ; retriesLeft--) {
     try {
       return await removeTreeLater(dir);
     } catch (error) {
-      if (again === 0) throw error;
+      if (retriesLeft === 0) throw error;
       await sleep(systemClock, 50);
     }
   }
@@ -238,7 +238,7 @@ function removeIfEmpty(dir: string): void {
   try {
     rmdirSync(dir);
   } catch (error) {
-    // A disk of its own may be mounted there.
+    // The directory may be a mount point.
     if (errnoOf(error) !== "EBUSY") throw error;
   }
 }
@@ -257,7 +257,7 @@ function stateOf(daemon: ProcessRef | undefined): HostReport["state"] {
   return isStopped(daemon) ? "paused" : "running";
 }
 
-/** What `lab ls` tells. */
+/** Returns the rows of `skein lab ls`. */
 export function report(lab: Lab): HostReport[] {
   return lab.spec.hosts.map((host) => {
     const state = lab.state.running[host.name];

@@ -1,4 +1,4 @@
-/** Slow cables: what the switch sends towards a host is delayed, lost or throttled, as far as the kernel can. */
+/** Traffic shaping with `tc`: delays, drops or rate-limits the packets that the bridge sends to a host. */
 import { invalid, SkeinError } from "../base/errors.ts";
 import { run } from "./process.ts";
 import type { HostSpec } from "./spec.ts";
@@ -12,7 +12,7 @@ export interface Shaping {
   readonly rate?: number;
 }
 
-/** The words of `tc qdisc` for a shaping. A rate alone does without netem, which fewer kernels have. */
+/** Returns the `tc qdisc` arguments. A rate limit alone uses tbf, which more kernels have than netem. */
 function qdiscOf(shaping: Shaping): string[] {
   const { delay, loss, rate } = shaping;
   if (delay === undefined && loss === undefined) {
@@ -27,11 +27,11 @@ function qdiscOf(shaping: Shaping): string[] {
 }
 
 /**
- * Shapes a host's cable; without any value it is as it was.
- * @throws notImplemented naming the queueing discipline that this kernel lacks.
+ * Shapes a host's link. Without any value, removes the shaping.
+ * @throws notImplemented if the kernel lacks the queueing discipline.
  */
 export async function slowDown(host: HostSpec, shaping: Shaping): Promise<void> {
-  if ((shaping.loss ?? 0) > 100) throw invalid(`--loss ${shaping.loss}: a share of packets is at most 100 percent`);
+  if ((shaping.loss ?? 0) > 100) throw invalid(`--loss ${shaping.loss}: must be at most 100 percent`);
   const qdisc = qdiscOf(shaping);
   await run(["tc", "qdisc", "del", "dev", host.port, "root"]);
   if (qdisc.length === 0) return;

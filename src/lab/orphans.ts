@@ -1,10 +1,10 @@
-/** Labs whose owners (owner.ts) are gone. */
+/** Cleans up labs whose owner process (see owner.ts) has exited. */
 import { existsSync, readdirSync } from "node:fs";
 import { isAlive } from "../base/process/process.ts";
 import { down } from "./lab.ts";
 import { loadState } from "./state.ts";
 
-/** Takes down the labs whose owners are gone; gives their names. */
+/** Removes the orphaned labs and returns their names. */
 export async function removeOrphans(runDir = "/run/skein"): Promise<string[]> {
   const names = existsSync(runDir) ? readdirSync(runDir, { withFileTypes: true }) : [];
   const dirs = names.filter((entry) => entry.isDirectory()).map((entry) => entry.name);

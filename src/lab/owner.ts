@@ -1,12 +1,13 @@
 /**
- * Labs of tests belong to a process: `SKEIN_LAB_OWNER` names it, also to the commands that it runs. When it is gone, however
- * it went, the lab is nobody's, and whoever runs tests next takes it down (orphans.ts). Labs of people have no owner and stay.
+ * A test's lab is owned by the process named in `SKEIN_LAB_OWNER`, which child processes inherit. Once the owner has
+ * exited, for whatever reason, the next test run removes the lab (see orphans.ts). Labs that users start have no owner
+ * and persist.
  */
 import { type ProcessRef, processRef } from "../base/process/process.ts";
 
 const VARIABLE = "SKEIN_LAB_OWNER";
 
-/** From now on what is made here is this process's own. */
+/** Makes this process the owner of all labs that it or its children create from now on. */
 export function ownLabs(): void {
   const own = processRef(process.pid);
   if (own) process.env[VARIABLE] = `${own.pid}:${own.startTime}`;

@@ -1,4 +1,4 @@
-/** What a machine must have to carry a lab, looked at before anything is made. */
+/** Checks the prerequisites of a lab before anything is created. */
 import { spawnSync } from "node:child_process";
 import { existsSync, statfsSync, statSync } from "node:fs";
 import { delimiter, dirname, join } from "node:path";
@@ -6,7 +6,7 @@ import { SkeinError } from "../base/errors.ts";
 import { packageRoot } from "../base/installation.ts";
 import { type Feature, missingFeature } from "../kernel/feature.ts";
 
-/** What every host of a lab is made of, in the kernel's words and by the names of its modules. */
+/** The kernel features that every lab host needs, each with the name of its module. */
 const needed: readonly (readonly [Feature, string])[] = [
   ["bridge", "bridge"],
   ["veth", "veth"],
@@ -14,15 +14,17 @@ const needed: readonly (readonly [Feature, string])[] = [
   ["nftables", "nf_tables"],
 ];
 
-/** Throws unless this is Linux with namespaces, seen by root. */
+/** Throws unless the process runs as root on a kernel with network namespaces. */
 export function checkMachine(): void {
   if (process.getuid?.() !== 0) {
-    throw new SkeinError("forbidden", "a lab makes network namespaces and needs root", { hint: "run it with sudo" });
+    throw new SkeinError("forbidden", "a lab needs root to manage its network namespaces", {
+      hint: "run it with sudo",
+    });
   }
   if (!existsSync("/proc/self/ns/net")) throw new SkeinError("internal", "this kernel has no network namespaces");
 }
 
-/** Debian packages, each with the programs of which one is needed. */
+/** The required Debian packages. Each is satisfied by any one of the listed programs. */
 const neededPrograms = {
   containerd: ["containerd"],
   runc: ["runc", "crun"],
@@ -30,7 +32,7 @@ const neededPrograms = {
   tini: ["tini"],
 };
 
-/** Throws with the command that installs what is missing: npm installs no Debian packages. */
+/** Throws with an `apt-get` hint if programs are missing, since npm cannot install them. */
 export function checkPrograms(path = process.env.PATH ?? ""): void {
   const dirs = [...path.split(delimiter), join(packageRoot, "programs")];
   const isInstalled = (program: string) => dirs.some((dir) => existsSync(join(dir, program)));
@@ -41,7 +43,7 @@ export function checkPrograms(path = process.env.PATH ?? ""): void {
   });
 }
 
-/** Throws when hosts cannot be made here, naming what is missing and the remedy. */
+/** Throws if lab hosts cannot be created here, with the missing feature and a remedy. */
 export function checkHosts(
   missing: (feature: Feature) => string | undefined = missingFeature,
   roots: () => readonly [mine: string, ofNamespace: string] = rootDirectories,
@@ -49,23 +51,24 @@ export function checkHosts(
   for (const [feature, module] of needed) {
     const why = missing(feature);
     if (why === undefined) continue;
-    throw new SkeinError("internal", `this kernel cannot make what a lab needs: ${feature} (${why})`, {
+    throw new SkeinError("internal", `this kernel lacks a feature that a lab needs: ${feature} (${why})`, {
       hint: `load it (modprobe ${module}) or boot a kernel that has it, such as Debian's linux-image-amd64`,
     });
   }
   const [mine, ofNamespace] = roots();
   if (mine !== ofNamespace) {
-    // Who enters a container's namespaces from there (runc exec) would arrive in the machine's root, not in the container's.
-    throw new SkeinError("internal", "the root directory here is a chroot's, in which containers are not contained", {
-      hint: "enter it by pivot_root in a mount namespace of its own, as systemd-nspawn does",
+    // In a chroot, entering a container's namespaces (runc exec) would end up in the machine's root instead of the
+    // container's.
+    throw new SkeinError("internal", "a lab cannot run in a chroot, because its containers would not be isolated", {
+      hint: "enter this root with pivot_root in a new mount namespace, as systemd-nspawn does",
     });
   }
 }
 
-/** Images, unpacked on each host, and the state of three engines; measured 190 MB for the tour. */
+/** Disk space for the images unpacked on each host and the state of three engines. The demo was measured at 190 MB. */
 const NEEDED_MB = 400;
 
-/** Throws when the disk has no room for a lab's state, or cannot be written to. */
+/** Throws if the file system has too little free space for a lab's state. */
 export function checkDisk(
   stateDir: string,
   freeMb: (dir: string) => number = (dir) => {
@@ -77,12 +80,18 @@ export function checkDisk(
   while (!existsSync(dir)) dir = dirname(dir);
   const free = Math.floor(freeMb(dir));
   if (free >= NEEDED_MB) return;
-  throw new SkeinError("unavailable", `no room for a lab: ${dir} has ${free} MB left, ${NEEDED_MB} MB are needed`, {
-    hint: "make room there, or mount another disk at it",
-  });
+  throw new SkeinError(
+    "unavailable",
+    `not enough disk space for a lab: ${dir} has ${free} MB left, ${NEEDED_MB} MB are needed`,
+    {
+      hint: "free up space, or mount another disk there",
+    },
+  );
 }
 
-/** The root directory of this process and that of its mount namespace, by device and inode: two in a chroot. */
+/**
+ * Returns the device and inode of this process's root directory and of its mount namespace's. They differ in a chroot.
+ */
 function rootDirectories(): [string, string] {
   const { dev, ino } = statSync("/");
   const mine = `${dev}:${ino}`;

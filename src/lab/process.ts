@@ -1,4 +1,4 @@
-/** Commands that the lab runs to their end. */
+/** Runs a child process and captures its output. */
 import { spawn } from "node:child_process";
 
 export interface ProcessOutput {
@@ -7,7 +7,7 @@ export interface ProcessOutput {
   readonly stderr: string;
 }
 
-/** Runs a command to its end; never throws for a non-zero exit. */
+/** Runs a command and waits for it to exit. A non-zero exit code is not an error. */
 export function run(
   command: readonly string[],
   options: { input?: Uint8Array | NodeJS.ReadableStream; timeoutMs?: number; env?: NodeJS.ProcessEnv } = {},
@@ -27,7 +27,7 @@ export function run(
     child.stderr.on("data", (chunk: Buffer) => err.push(chunk));
     child.on("error", reject);
     child.on("close", (code, killed) => {
-      if (killed) err.push(Buffer.from(`\n${file} was ended by ${killed}`));
+      if (killed) err.push(Buffer.from(`\n${file} was killed by ${killed}`));
       resolve({ code: code ?? 137, stdout: Buffer.concat(out).toString(), stderr: Buffer.concat(err).toString() });
     });
     child.stdin.on("error", () => {});

@@ -1,6 +1,6 @@
 /**
- * The real images of a registry, where one answers, in place of those that are built from Debian packages. Asked is
- * Docker Hub, or the lab's mirror of it. One host pulls, the others get it from there: registries count requests.
+ * Pulls real images from Docker Hub or the lab's mirror, to replace the substitutes built from Debian packages. One
+ * host pulls and the others load the images from it, to stay within registry rate limits.
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -12,57 +12,63 @@ import type { Lab } from "./lab.ts";
 import type { HostSpec } from "./spec.ts";
 
 const HUB = "https://registry-1.docker.io/";
-/** A machine that reaches no registry should not notice that it was tried. */
-const PROBE_MS = 1_500;
-const PULL_MS = 5 * 60_000;
+/** A short timeout, so that the probe is barely noticeable on a machine without registry access. */
+const PROBE_TIMEOUT_MS = 1_500;
+const PULL_TIMEOUT_MS = 5 * 60_000;
 const PARALLEL = 3;
 
 export interface Registry {
-  /** Base URL. */
+  /** The base URL. */
   readonly base: string;
-  /** Docker Hub itself answers, too: what a mirror does not have comes from there. */
+  /** True if Docker Hub is reachable, as a fallback for images that the mirror lacks. */
   readonly hub: boolean;
 }
 
-/** The registry that serves Docker Hub's images to this lab, if one answers. */
+/** Returns the reachable registry that serves Docker Hub's images to this lab, if any. */
 export async function findRegistry(mirror: string): Promise<Registry | undefined> {
-  const [near, far] = await Promise.all([mirror !== "" && answers(mirror, "v2/"), !offline() && answers(HUB, "v2/")]);
-  if (near) return { base: mirror, hub: far };
-  return far ? { base: HUB, hub: true } : undefined;
+  const [mirrorUp, hubUp] = await Promise.all([
+    mirror !== "" && responds(mirror, "v2/"),
+    !offline() && responds(HUB, "v2/"),
+  ]);
+  if (mirrorUp) return { base: mirror, hub: hubUp };
+  return hubUp ? { base: HUB, hub: true } : undefined;
 }
 
-/** A registry may want a token before it says anything. */
-async function answers(base: string, path: string): Promise<boolean> {
+/** Probes a registry path. Status 401 counts as success, since a registry may require a token. */
+async function responds(base: string, path: string): Promise<boolean> {
   const url = new URL(path, base.endsWith("/") ? base : `${base}/`);
   const headers = {
     accept: "application/vnd.docker.distribution.manifest.v2+json, application/vnd.oci.image.index.v1+json, */*",
   };
   try {
-    const { status } = await fetch(url, { method: "HEAD", headers, signal: AbortSignal.timeout(PROBE_MS) });
+    const { status } = await fetch(url, { method: "HEAD", headers, signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) });
     return status === 200 || status === 401;
   } catch {
     return false;
   }
 }
 
-/** Whether to ask for an image: an engine that asks Docker Hub where nobody answers waits long for nothing. */
+/**
+ * Reports whether an image is worth pulling. If the mirror lacks it, the engine would wait for an unreachable Docker
+ * Hub.
+ */
 async function has({ base, hub: anywhere }: Registry, name: string): Promise<boolean> {
   if (anywhere) return true;
   const [repository = "", tag = "latest"] = name.split(":");
-  return answers(base, `v2/${repository.includes("/") ? repository : `library/${repository}`}/manifests/${tag}`);
+  return responds(base, `v2/${repository.includes("/") ? repository : `library/${repository}`}/manifests/${tag}`);
 }
 
-/** Names that a registry has, too: not those of images of our own. */
+/** Returns the names in a collection that also exist on Docker Hub, which excludes `skein/*`. */
 export const borrowedNames = (collection: Collection): string[] =>
   imageNames(collection).filter((name) => !name.startsWith("skein/"));
 
 export interface Pulled {
   readonly pulled: readonly string[];
-  /** With the registry's words. */
+  /** The images that could not be pulled, each with the error message. */
   readonly missing: readonly { readonly name: string; readonly why: string }[];
 }
 
-/** Pulls these onto every host. What the registry does not have stays as it is. */
+/** Pulls images onto every host. Images that the registry lacks are left unchanged. */
 export async function pullImages(lab: Lab, names: readonly string[], registry: Registry): Promise<Pulled> {
   const [first, ...others] = lab.spec.hosts;
   const pulled: string[] = [];
@@ -74,28 +80,29 @@ export async function pullImages(lab: Lab, names: readonly string[], registry: R
         missing.push({ name, why: `${registry.base} does not have it` });
         continue;
       }
-      const { code, stderr } = await docker(first, ["pull", "--quiet", name], { timeoutMs: PULL_MS });
+      const { code, stderr } = await docker(first, ["pull", "--quiet", name], { timeoutMs: PULL_TIMEOUT_MS });
       if (code === 0) pulled.push(name);
       else missing.push({ name, why: stderr.trim().split("\n").at(-1) ?? "" });
     }
   };
   await Promise.all(Array.from({ length: PARALLEL }, worker));
-  if (first && pulled.length > 0) await passOn(lab, first, others, pulled.sort());
+  if (first && pulled.length > 0) await copyImages(lab, first, others, pulled.sort());
   return { pulled, missing };
 }
 
-async function passOn(lab: Lab, from: HostSpec, to: readonly HostSpec[], names: readonly string[]): Promise<void> {
-  const wanted = await idsOf(from);
-  const lacking: HostSpec[] = [];
+async function copyImages(lab: Lab, from: HostSpec, to: readonly HostSpec[], names: readonly string[]): Promise<void> {
+  const sourceIds = await idsOf(from);
+  const outdated: HostSpec[] = [];
   for (const host of to) {
     const has = await idsOf(host);
-    if (names.some((name) => has.get(name) !== wanted.get(name))) lacking.push(host);
+    if (names.some((name) => has.get(name) !== sourceIds.get(name))) outdated.push(host);
   }
-  if (lacking.length === 0) return;
+  if (outdated.length === 0) return;
   const archive = join(lab.spec.stateDir, "images.tar");
   try {
-    await dockerOk(from, ["save", "--output", archive, ...names], { timeoutMs: PULL_MS });
-    for (const host of lacking) await dockerOk(host, ["load", "--quiet", "--input", archive], { timeoutMs: PULL_MS });
+    await dockerOk(from, ["save", "--output", archive, ...names], { timeoutMs: PULL_TIMEOUT_MS });
+    for (const host of outdated)
+      await dockerOk(host, ["load", "--quiet", "--input", archive], { timeoutMs: PULL_TIMEOUT_MS });
   } finally {
     rmSync(archive, { force: true });
   }
@@ -106,7 +113,7 @@ async function idsOf(host: HostSpec): Promise<Map<string, string>> {
   return new Map(text.split("\n").map((line) => line.split(" ", 2) as [string, string]));
 }
 
-/** Where a registry answers, nothing of ours stands in for its images: `docker run alpine` pulls the real one. */
+/** Removes the tags of the substitute images, so that `docker run alpine` pulls the real image. */
 export async function removeSubstitutes(lab: Lab): Promise<void> {
   await Promise.all(
     lab.spec.hosts.map(async (host) => {

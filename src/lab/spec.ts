@@ -1,23 +1,21 @@
-/**
- * What a lab is made of, computed from its few parameters: names, addresses, paths. Pure.
- */
+/** Computes a lab's names, addresses and paths from its parameters. Pure. */
 import { formatIp, formatSubnet, overlaps as overlapsSubnet, parseCidr, type Subnet } from "../base/net/address.ts";
 import { invalid } from "../base/errors.ts";
 
 export interface LabSpec {
-  /** "lab" for the one that `npm start` brings up; another name makes another lab beside it. */
+  /** "lab" by default. Labs with different names can run concurrently. */
   readonly name: string;
   readonly subnet: string;
   readonly prefix: number;
-  /** This machine's address on the switch. */
+  /** This machine's address on the bridge. */
   readonly gateway: string;
   readonly bridge: string;
-  /** Run-time state: sockets, logs, namespaces' pins. */
+  /** Runtime state: sockets, logs and namespace bind mounts. */
   readonly runDir: string;
-  /** Engines' data. */
+  /** The engines' persistent data. */
   readonly stateDir: string;
   readonly cgroup: string;
-  /** Base URL of a registry that every engine asks before Docker Hub; "" for none. */
+  /** The base URL of a Docker Hub mirror for all engines; "" for none. */
   readonly mirror: string;
   readonly hosts: readonly HostSpec[];
 }
@@ -25,13 +23,13 @@ export interface LabSpec {
 export interface HostSpec {
   readonly name: string;
   readonly address: string;
-  /** The lab's. */
+  /** The lab's subnet. */
   readonly subnet: string;
   readonly mirror: string;
-  /** Name of the pinned network namespace, as `ip netns` shows it. */
+  /** The name of the network namespace, as `ip netns` shows it. */
   readonly netns: string;
   readonly netnsPath: string;
-  /** The switch's end of the cable. */
+  /** The bridge side of the host's veth pair. */
   readonly port: string;
   readonly runDir: string;
   readonly stateDir: string;
@@ -43,7 +41,7 @@ export interface HostSpec {
 export const NETNS_DIR = "/run/netns";
 const DEFAULT_SUBNET = "10.77.0.0/24";
 
-/** The names of a lab of `count` hosts: manager, worker-1, worker-2, … (manager-1.. when there are several). */
+/** Returns the names of `count` hosts: manager (or manager-1, manager-2, …), then worker-1, worker-2, …. */
 export function hostNames(count: number, managers = 1): string[] {
   if (!Number.isInteger(count) || count < 1 || count > 50) throw invalid("a lab has 1 to 50 hosts");
   if (!Number.isInteger(managers) || managers < 1 || managers > count) {
@@ -55,15 +53,17 @@ export function hostNames(count: number, managers = 1): string[] {
 }
 
 /**
- * Computes a lab.
- * @throws invalid when the name or the subnet cannot serve.
+ * Computes a lab's specification.
+ * @throws invalid if a name, the subnet or the mirror is unusable.
  */
 export function labSpec(
   options: { name?: string; subnet?: string; hosts?: readonly string[]; mirror?: string } = {},
 ): LabSpec {
   const name = options.name ?? "lab";
   if (!/^[a-z][a-z0-9]{0,7}$/.test(name)) {
-    throw invalid(`lab name ${JSON.stringify(name)} must be 1 to 8 lower-case letters and digits, a letter first`);
+    throw invalid(
+      `lab name ${JSON.stringify(name)} must be 1 to 8 lower-case letters and digits, starting with a letter`,
+    );
   }
   const subnet = options.subnet ?? DEFAULT_SUBNET;
   const [network, at] = parseSubnet(subnet);
@@ -76,9 +76,9 @@ export function labSpec(
   for (const host of names) {
     if (!/^[a-z][a-z0-9-]{0,30}$/.test(host)) throw invalid(`host name ${JSON.stringify(host)} is not a host name`);
   }
-  if (new Set(names).size !== names.length) throw invalid("every host of a lab needs a name of its own");
-  const room = 2 ** (32 - prefix) - 2;
-  if (names.length + 10 > room) throw invalid(`subnet ${subnet} has no room for ${names.length} hosts`);
+  if (new Set(names).size !== names.length) throw invalid("every host of a lab needs a unique name");
+  const capacity = 2 ** (32 - prefix) - 2;
+  if (names.length + 10 > capacity) throw invalid(`subnet ${subnet} is too small for ${names.length} hosts`);
   const runDir = `/run/skein/${name}`;
   const stateDir = `/var/lib/skein/${name}`;
   const cgroup = `skein-${name}`;
@@ -111,7 +111,7 @@ export function labSpec(
   };
 }
 
-/** The subnet as it is written, and its addresses by number. */
+/** Parses the subnet, and returns it with a function that maps an index to an address. */
 function parseSubnet(text: string): [subnet: Subnet, at: (index: number) => string] {
   const subnet = parseCidr(text)?.subnet;
   if (!subnet) throw invalid(`subnet ${JSON.stringify(text)} is not of the form 10.77.0.0/24`);
@@ -121,7 +121,7 @@ function parseSubnet(text: string): [subnet: Subnet, at: (index: number) => stri
   return [subnet, (index) => formatIp({ family: 4, value: subnet.base + BigInt(index) })];
 }
 
-/** Whether two CIDRs share an address. */
+/** Reports whether two CIDRs overlap. */
 export function overlaps(a: string, b: string): boolean {
   const [one, other] = [parseCidr(a), parseCidr(b)];
   return one !== undefined && other !== undefined && overlapsSubnet(one.subnet, other.subnet);

@@ -1,4 +1,4 @@
-/** What a running lab must remember: its parameters and the processes it started. */
+/** The persisted state of a running lab: its parameters and the processes it started. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
@@ -10,27 +10,27 @@ const labState = z.object({
   name: z.string(),
   subnet: z.string(),
   hosts: z.array(z.string()),
-  /** Hosts that run something else than skeind. */
+  /** The engine of each host that does not run skeind. */
   engines: z.record(z.string(), z.enum(["skeind", "dockerd"])).default({}),
-  /** Asked by every engine before Docker Hub; "" for none. */
+  /** The Docker Hub mirror; "" for none. */
   mirror: z.string().default(""),
-  /** False while the lab is being made: what is found then is a half-made lab. */
+  /** False until creation has finished, which identifies a partially created lab. */
   complete: z.boolean(),
   running: z.record(z.string(), hostState),
-  /** The process that the lab goes with, in time (owner.ts). */
+  /** The owner process, if any (see owner.ts). */
   owner: processRef.optional(),
-  /** What serves its page in the browser (console.ts). */
+  /** The web console's process (see console.ts). */
   console: processRef.optional(),
 });
 
-/** What serves the Engine API on a host. */
+/** The daemon that serves the Engine API on a host. */
 export type EngineKind = "skeind" | "dockerd";
 
 export type LabState = z.infer<typeof labState>;
 
 const file = (name: string) => join("/run/skein", name, "lab.json");
 
-/** The state of a lab, or undefined where there is none. A damaged file counts as a half-made lab of that name. */
+/** Loads a lab's state, or returns undefined if there is none. A corrupt file counts as a partially created lab. */
 export function loadState(name: string): LabState | undefined {
   const text = readFileIfAny(file(name));
   if (text === undefined) return undefined;

@@ -1,13 +1,14 @@
 /**
- * The lab's switch and cables.
+ * The lab's network: a Linux bridge and one veth pair per host.
  *
- * A packet between two hosts: eth0 of one host -> its veth peer (a port of the bridge `skein-<lab>` in this
- * machine's namespace) -> the other port -> eth0 of the other host. This machine has the bridge's own address,
- * so it reaches every host; what hosts send outside is masqueraded by the lab's own nft table. Where this machine's
- * firewall forwards nothing by default, as ufw's and Docker's do, and br_netfilter asks it about bridged frames too, two
- * rules of the lab's let both pass.
+ * A packet between hosts travels from eth0 to its veth peer, which is a port of the bridge `skein-<lab>` in this
+ * machine's namespace, and on through the other host's port to its eth0. This machine has an address on the bridge and
+ * so reaches every host. The lab's nftables table masquerades outbound traffic. If the FORWARD policy is drop, as with
+ * ufw and Docker, two accept rules let the lab's traffic through, including bridged frames that br_netfilter passes to
+ * the firewall.
  */
 import { SkeinError } from "../base/errors.ts";
+import { skeinCommand } from "../base/installation.ts";
 import {
   closeRule,
   forwardPolicies,
@@ -24,7 +25,7 @@ import { type HostSpec, type LabSpec, overlaps } from "./spec.ts";
 
 const table = (spec: LabSpec) => `skein-${spec.name}`;
 
-/** Refuses a subnet that this machine already uses for something else. */
+/** Rejects a subnet that overlaps one of this machine's routes. */
 function checkSubnet(rtnl: Rtnl, spec: LabSpec): void {
   const names = new Map(rtnl.links().map((link) => [link.index, link.name]));
   for (const route of rtnl.routes()) {
@@ -32,14 +33,16 @@ function checkSubnet(rtnl: Rtnl, spec: LabSpec): void {
     if (names.get(route.link) === spec.bridge) continue;
     const dst = route.dst.includes("/") ? route.dst : `${route.dst}/32`;
     if (overlaps(dst, spec.subnet)) {
+      const option = "--subnet 10.99.0.0/24";
+      const example = spec.name === "lab" ? `${option} (npm start -- ${option})` : `--name ${spec.name} ${option}`;
       throw new SkeinError("conflict", `subnet ${spec.subnet} overlaps ${dst} on ${names.get(route.link)}`, {
-        hint: "choose another: --subnet 10.99.0.0/24 (npm start -- --subnet 10.99.0.0/24)",
+        hint: `choose another subnet: ${example}`,
       });
     }
   }
 }
 
-/** Makes the switch and the way out. */
+/** Creates the bridge and sets up forwarding and masquerading. */
 export function createSwitch(spec: LabSpec): void {
   using rtnl = openRtnl();
   checkSubnet(rtnl, spec);
@@ -60,14 +63,14 @@ table ip ${table(spec)} {
   }
 }
 `);
-  letPass(nft, spec, [spec.bridge]);
+  syncForwardRules(nft, spec, [spec.bridge]);
 }
 
-/** Brings the lab's rules in iptables' own tables to these devices. */
-function letPass(nft: Nft, spec: LabSpec, devices: readonly string[]): void {
+/** Reconciles the lab's accept rules in iptables' FORWARD chains so that they cover exactly these devices. */
+function syncForwardRules(nft: Nft, spec: LabSpec, devices: readonly string[]): void {
   const { add, remove } = forwardRuleChanges(forwardPolicies(nft, table(spec)), devices);
-  for (const passage of remove) nft.run(closeRule(passage));
-  for (const passage of add) nft.run(forwardAcceptRule(passage, table(spec)));
+  for (const rule of remove) nft.run(closeRule(rule));
+  for (const rule of add) nft.run(forwardAcceptRule(rule, table(spec)));
 }
 
 export async function removeSwitch(spec: LabSpec): Promise<void> {
@@ -76,16 +79,18 @@ export async function removeSwitch(spec: LabSpec): Promise<void> {
   if (link) await rtnl.delLink(link.index);
   using nft = openNft();
   nft.run(`table ip ${table(spec)}\ndelete table ip ${table(spec)}`);
-  letPass(nft, spec, []);
+  syncForwardRules(nft, spec, []);
 }
 
-/** Makes a host's namespace and plugs it in. */
+/** Creates a host's network namespace and connects it to the bridge. */
 export function plugIn(spec: LabSpec, host: HostSpec): void {
   using ns = createNetNs(host.netnsPath);
   using rtnl = openRtnl();
   const bridge = rtnl.link(spec.bridge);
   if (!bridge)
-    throw new SkeinError("internal", `the switch ${spec.bridge} is gone`, { hint: "run npm stop, then npm start" });
+    throw new SkeinError("internal", `the bridge ${spec.bridge} no longer exists`, {
+      hint: `remove the lab with ${skeinCommand()} lab down --name ${spec.name}, then start it again`,
+    });
   rtnl.addLink({
     kind: "veth",
     name: host.port,
@@ -103,11 +108,11 @@ export function plugIn(spec: LabSpec, host: HostSpec): void {
   writeSysctl(FORWARDING_KEY, "1", ns);
 }
 
-/** Pulls or plugs a host's cable. */
+/** Sets a host's link up or down. */
 export function setLink(host: HostSpec, plugged: boolean): void {
   using rtnl = openRtnl();
   const port = rtnl.link(host.port);
-  if (!port) throw new SkeinError("notFound", `host ${host.name} has no cable: is the lab up?`);
+  if (!port) throw new SkeinError("notFound", `host ${host.name} has no network link; is the lab running?`);
   rtnl.setLink(port.index, { up: plugged });
 }
 
@@ -116,7 +121,7 @@ export function isPlugged(host: HostSpec): boolean {
   return rtnl.link(host.port)?.up ?? false;
 }
 
-/** Removes a host's namespace and its cable. */
+/** Removes a host's veth pair and network namespace. */
 export async function plugOut(host: HostSpec): Promise<void> {
   using rtnl = openRtnl();
   const port = rtnl.link(host.port);

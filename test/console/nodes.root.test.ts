@@ -65,11 +65,11 @@ const dots = (colour: string) =>
 test("a dot for each task on its node: grey is well, colour is news, the chosen service is lit", async () => {
   await open("/networks");
   await page.getByRole("link", { name: "On nodes" }).click();
-  await page.getByText("Every node is well, and all its tasks run.").waitFor();
+  await page.getByText("All nodes are healthy and all tasks are running.").waitFor();
   await eventually("nine tasks are grey", async () => (await dots("--well")) === 9);
   assert.deepEqual([await dots("--link"), await dots("--bad"), await dots("--warn-fill")], [0, 0, 0]);
 
-  await page.getByLabel("Show one service").selectOption("pets");
+  await page.getByLabel("Highlight a service").selectOption("pets");
   await page.getByText(/runs 6 tasks on 3 of 3 nodes/).waitFor();
   await eventually("six are lit", async () => (await dots("--link")) === 6);
   assert.match(page.url(), /service=pets/, "the address is the state");
@@ -77,15 +77,15 @@ test("a dot for each task on its node: grey is well, colour is news, the chosen 
   const failing = ["--detach", "--restart-delay", "5s", "--constraint", "node.hostname==worker-2", "skein/box"];
   await lab.ok("manager", "service", "create", "--quiet", "--name", "broken", ...failing, "sh", "-c", "exit 3");
   await eventually("what fails is red", async () => (await dots("--bad")) === 1);
-  const news = page.getByRole("listitem").filter({ hasText: "worker-2 1 task does not run" });
+  const news = page.getByRole("listitem").filter({ hasText: "worker-2 1 task is not running" });
   await news.getByText(/broken: .*non-zero exit \(3\)/).waitFor();
   await lab.ok("manager", "service", "rm", "broken");
-  await page.getByText("Every node is well, and all its tasks run.").waitFor();
+  await page.getByText("All nodes are healthy and all tasks are running.").waitFor();
   await lab.ok(
     ...["manager", "service", "create", "--quiet", "--detach", "--name", "huge"],
     ...["--reserve-memory", "9000g", "skein/hello"],
   );
-  const nowhere = page.getByRole("listitem").filter({ hasText: "on no node" });
+  const nowhere = page.getByRole("listitem").filter({ hasText: "unscheduled" });
   await nowhere.getByText(/huge: .*insufficient resources/).waitFor();
   await lab.ok("manager", "service", "rm", "huge");
 });
@@ -156,7 +156,7 @@ test("a drain: which tasks move, and where to, is told before, and is so afterwa
   await apply(dialog);
 
   await page.getByRole("button", { name: "Activate …" }).waitFor();
-  await page.getByText("No task of a service is to run here.").waitFor();
+  await page.getByText("No tasks are assigned to this node.").waitFor();
   assert.equal((await spec("worker-1")).Availability, "drain");
   for (const { task, to } of told) {
     await eventually(`${task} runs on ${to}`, async () => (await running(to)).includes(task));

@@ -72,10 +72,10 @@ test("the tutorial by mouse: the link to the app, ten tasks, all nodes", async (
   await app.waitForLoadState();
   assert.match(await app.locator("body").innerText(), /Hello from/);
 
-  await row.getByLabel("Tasks of pets").fill("10");
+  await row.getByLabel("Replicas of pets").fill("10");
   await row.getByRole("button", { name: "Scale", exact: true }).click();
   const dialog = page.getByRole("dialog");
-  await dialog.getByText("8 tasks start. 2 go on as they are.").waitFor();
+  await dialog.getByText("8 tasks start. 2 are unchanged.").waitFor();
   await dialog.getByRole("button", { name: "Apply" }).click();
   await row.getByText("10 of 10").waitFor();
   await row.getByRole("link", { name: "pets", exact: true }).click();
@@ -101,12 +101,12 @@ test("the same by keyboard alone", async () => {
   await page.getByRole("row", { name: /talker/ }).waitFor({ state: "detached" });
   await page.keyboard.press("Escape");
   await page.keyboard.press("j");
-  await tabTo(page, page.getByLabel("Tasks of pets"));
+  await tabTo(page, page.getByLabel("Replicas of pets"));
   await page.keyboard.press("Control+a");
   await page.keyboard.type("4");
   await page.keyboard.press("Enter");
   const dialog = page.getByRole("dialog");
-  await dialog.getByText("6 tasks stop. 4 go on as they are.").waitFor();
+  await dialog.getByText("6 tasks stop. 4 are unchanged.").waitFor();
   await page.keyboard.press("Enter");
   await dialog.waitFor({ state: "detached" });
   await page.getByText("4 of 4").waitFor();
@@ -132,7 +132,7 @@ test("an edit touches one place; a rollback undoes it; what is broken says why",
   const before = JSON.parse(await lab.ok("manager", "service", "inspect", "pets"))[0].Spec;
   await page.getByRole("button", { name: "Edit …" }).click();
   await page.getByLabel("Environment").fill("COLOUR=red");
-  await page.getByRole("button", { name: "See what it will do" }).click();
+  await page.getByRole("button", { name: "Preview changes" }).click();
   const dialog = page.getByRole("dialog");
   await dialog.getByText(/4 tasks are replaced, one by one/).waitFor();
   await dialog.getByRole("button", { name: "Apply" }).click();
@@ -167,8 +167,8 @@ test("the way between two tasks, there and back by both hosts", async () => {
   };
   await choose("From", "worker-1");
   await choose("To", "worker-2");
-  await page.getByRole("button", { name: "Trace both ways" }).click();
-  await eventually("both ways are told", async () => (await page.getByText("Nothing on it is amiss.").count()) === 2);
+  await page.getByRole("button", { name: "Trace both directions" }).click();
+  await eventually("both ways are told", async () => (await page.getByText("No faults found.").count()) === 2);
 });
 
 test("traffic between services is on the map, and counted only while somebody looks", async () => {
@@ -194,7 +194,7 @@ test("traffic between services is on the map, and counted only while somebody lo
   const row = page.getByRole("row", { name: /called by caller on pets-net/ });
   await row.getByText(/[1-9][\d.]*\/s new/).waitFor();
   const rail = page.getByRole("row", { name: /^pets-net/ });
-  await rail.getByTitle("New connections a second").getByText(/\/s$/).waitFor();
+  await rail.getByTitle("New connections per second").getByText(/\/s$/).waitFor();
   // Each node begins by itself, and a rollback may still be replacing tasks.
   await eventually("it is counted in the tasks of pets alone", async () => {
     const running = await lab.ok("manager", "service", "ps", "--quiet", "--filter", "desired-state=running", "pets");
@@ -286,7 +286,7 @@ test("a page whose first question is lost asks again, and one whose key is lost 
     await (asked < 3 ? route.abort() : route.continue());
   });
   await tab.goto(changing.link());
-  await tab.getByText("Changes are on").waitFor();
+  await tab.getByText("Changes enabled").waitFor();
   assert.equal(asked, 3);
 });
 
@@ -301,7 +301,7 @@ test("a connection that dies in silence is noticed, and the page is right again 
   await row.getByText("1 of 1").waitFor();
   // It was there for a moment only.
   tunnel.hold();
-  await tab.getByText("No connection: nothing comes from the console").waitFor();
+  await tab.getByText("No connection: the connection timed out").waitFor();
   tunnel.letGo();
   await tab.getByText(/^No connection/).waitFor({ state: "detached" });
   // So long it has to be quiet before that is news, and the page must not take it for a loss.
@@ -314,7 +314,7 @@ test("a connection that dies in silence is noticed, and the page is right again 
     await tab.getByLabel("Filter").fill(`word-${n}`);
     await tab.waitForTimeout(400);
   }
-  await tab.getByText("No connection: nothing comes from the console").waitFor();
+  await tab.getByText("No connection: the connection timed out").waitFor();
   const before = tunnel.lost;
   await tab.waitForTimeout(3_000);
   assert.ok(tunnel.lost - before >= 5, `it tries again all the time: ${tunnel.lost - before} times in 3 s`);
@@ -332,9 +332,9 @@ test("a stack from a Compose file: the difference first; a service that is reach
   const service = (image: string, replicas: number) =>
     `services:\n  door:\n    image: ${image}\n    ports: ["5080:80"]\n    deploy: { replicas: ${replicas} }\n`;
   await page.getByRole("button", { name: "Deploy a Compose file …" }).click();
-  await dialog.getByLabel("Name of the stack").fill("shop");
+  await dialog.getByLabel("Stack name").fill("shop");
   await dialog.getByLabel("Compose file", { exact: true }).fill(service("skein/hello", 1));
-  await dialog.getByRole("button", { name: "Compare with what runs" }).click();
+  await dialog.getByRole("button", { name: "Preview changes" }).click();
   await dialog.getByText("New: network shop_default.").waitFor();
   assert.equal((await lab.ok("manager", "stack", "ls", "--format", "{{.Name}}")).trim(), "", "nothing is done yet");
   await dialog.getByRole("button", { name: "Apply" }).click();
@@ -345,13 +345,13 @@ test("a stack from a Compose file: the difference first; a service that is reach
   const file = dialog.getByLabel("Compose file", { exact: true });
   assert.match(await file.inputValue(), /skein\/hello/, "written from what runs");
   await file.fill(service("skein/hello", 2));
-  await dialog.getByRole("button", { name: "Compare with what runs" }).click();
-  await dialog.getByText("1 task starts. One goes on as it is.").waitFor();
+  await dialog.getByRole("button", { name: "Preview changes" }).click();
+  await dialog.getByText("1 task starts. One is unchanged.").waitFor();
   await dialog.getByRole("button", { name: "Cancel" }).click();
 
   await page.getByRole("link", { name: /door/ }).first().click();
   await page.getByRole("button", { name: "Remove …" }).click();
-  await dialog.getByText("Nobody answers on port 5080 any more.").waitFor();
+  await dialog.getByText("Port 5080 will no longer be published.").waitFor();
   const remove = dialog.getByRole("button", { name: /^(?:Apply|Remove)/ });
   assert.ok(await remove.isDisabled(), "its name is asked for");
   await dialog.getByRole("textbox").fill("shop_door");
@@ -362,7 +362,7 @@ test("a stack from a Compose file: the difference first; a service that is reach
 test("a console that only looks offers no changes, and passes none on", async () => {
   const other = await browser.context.newPage();
   await other.goto(looking.link());
-  await other.getByText("Only looks").waitFor();
+  await other.getByText("Read-only").waitFor();
   await other.goto(at(looking, "/services/pets"));
   await other.getByRole("link", { name: "Logs", exact: true }).first().waitFor();
   assert.equal(await other.getByRole("button", { name: /Edit|Remove|Terminal|Roll back/ }).count(), 0);
@@ -412,12 +412,12 @@ test("a team signs in: each may do what its role says, and who did it is told", 
   const own = await browser.context.newPage();
   await own.goto(`${team.origin}/services`);
   const bySso = async (name: string) => {
-    await own.getByRole("link", { name: "Go on with Example SSO" }).click();
+    await own.getByRole("link", { name: "Continue with Example SSO" }).click();
     await own.getByLabel("Name").fill(name);
     await own.getByRole("button", { name: "Go on" }).click();
   };
   await bySso("nobody");
-  await own.getByText(/nobody has no role here/).waitFor();
+  await own.getByText(/nobody has no role/).waitFor();
   for (const look of looks) {
     await lookAt(own, look);
     assert.deepEqual(await hindrances(own), [], JSON.stringify(look));
@@ -430,7 +430,7 @@ test("a team signs in: each may do what its role says, and who did it is told", 
   await own.goto(`${team.origin}/services/pets`);
   await own.getByRole("button", { name: "Restart …" }).waitFor();
   assert.equal(await own.getByRole("button", { name: /Edit|Remove|Terminal/ }).count(), 0);
-  await own.getByLabel("Tasks of pets").fill("5");
+  await own.getByLabel("Replicas of pets").fill("5");
   await own.getByRole("button", { name: "Scale", exact: true }).click();
   await own.getByRole("dialog").getByRole("button", { name: "Apply" }).click();
   await own.goto(`${team.origin}/events`);
@@ -453,9 +453,9 @@ test("a team signs in: each may do what its role says, and who did it is told", 
   await own.keyboard.press("Tab");
   await own.keyboard.type(PASSWORD);
   await own.keyboard.press("Enter");
-  await own.getByText("looks").waitFor();
+  await own.getByText("viewer").waitFor();
   await own.goto(`${team.origin}/logs?service=pets`);
-  await own.getByText("vera may look, and this takes the role logs").waitFor();
+  await own.getByText("vera has the role viewer, but this action requires logs").waitFor();
   await own.close();
 });
 

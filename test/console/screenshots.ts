@@ -62,7 +62,7 @@ await page
 await picture(page, "service");
 await page.getByRole("button", { name: "Edit …" }).click();
 await page.getByLabel("Environment").fill("LOG=debug");
-await page.getByRole("button", { name: "See what it will do" }).click();
+await page.getByRole("button", { name: "Preview changes" }).click();
 await page.getByText(/are replaced/).waitFor();
 await picture(page, "plan");
 
@@ -77,10 +77,10 @@ for (const [side, name, host] of [
   await option.waitFor({ state: "attached" });
   await tasks.selectOption((await option.getAttribute("value")) ?? "");
 }
-await page.getByRole("button", { name: "Trace both ways" }).click();
-await page.getByText("Back: from").waitFor();
+await page.getByRole("button", { name: "Trace both directions" }).click();
+await page.getByText("Return: from").waitFor();
 await page
-  .getByTitle("New connections a second")
+  .getByTitle("New connections per second")
   .getByText(/[1-9].*\/s$/)
   .first()
   .waitFor();
@@ -96,7 +96,7 @@ await page.goto(`${team.origin}/services/web`);
 await page.getByLabel("Name").fill("anna");
 await page.getByLabel("Password").fill(PASSWORD);
 await page.keyboard.press("Enter");
-const tasks = page.getByLabel("Tasks of web");
+const tasks = page.getByLabel("Replicas of web");
 await tasks.fill(String(Number(await tasks.inputValue()) + 1));
 await page.getByRole("button", { name: "Scale", exact: true }).click();
 await page.getByRole("dialog").getByRole("button", { name: "Apply" }).click();

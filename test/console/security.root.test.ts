@@ -75,7 +75,7 @@ test("no page from elsewhere reaches it: asking, sending, framing, opening, by a
     const [, frame] = page.frames();
     assert.match(frame?.url() ?? "", /^chrome-error:/, `framed by ${origin}`);
     await page.evaluate(`Object.assign(document.forms[0], { action: ${JSON.stringify(`${home}/session`)} }).submit()`);
-    await page.getByText("a page from elsewhere may not ask this console").waitFor();
+    await page.getByText("cross-origin requests are not allowed").waitFor();
     // It may open one, as any link does, and has no hold of it.
     await page.goto(origin);
     const [opened] = await Promise.all([
@@ -89,9 +89,9 @@ test("no page from elsewhere reaches it: asking, sending, framing, opening, by a
   }
   const page = await browser.context.newPage();
   await page.goto(`http://localhost:${console.port}/`);
-  await page.getByText("this console answers at http://127.0.0.1").waitFor();
+  await page.getByText("this console is only available at http://127.0.0.1").waitFor();
   await page.goto(`${home}/#${key}`);
-  await page.getByText("Changes are on").waitFor();
+  await page.getByText("Changes enabled").waitFor();
   await page.close();
 });
 
@@ -153,7 +153,7 @@ test("a host may refuse terminals to the others, and the page says why", async (
   await using console = await consoleFor(lab.host("manager").socket, true);
   const page = await browser.context.newPage();
   await page.goto(console.link());
-  await page.getByText("Changes are on").waitFor();
+  await page.getByText("Changes enabled").waitFor();
   await page.goto(`http://127.0.0.1:${console.port}/nodes/worker-1`);
   const row = page.getByRole("row", { name: /closed/ });
   await row.getByRole("button", { name: "Terminal in closed" }).click();
@@ -170,16 +170,16 @@ test("tabs share a session, and after a restart go on with the next link; what w
   const { port } = first;
   const [one, two] = [await browser.context.newPage(), await browser.context.newPage()];
   await one.goto(first.link());
-  await one.getByText("Only looks").waitFor();
+  await one.getByText("Read-only").waitFor();
   await two.goto(`http://127.0.0.1:${port}/logs`);
   await two.getByLabel("Search").fill("half a thou");
   await first[Symbol.asyncDispose]();
-  await two.getByText("No connection: the console's process does not answer").waitFor();
+  await two.getByText("No connection: the console is not responding").waitFor();
   await using second = await consoleFor(socket, false, port);
-  for (const page of [one, two]) await page.getByText("This console has ended.").waitFor();
+  for (const page of [one, two]) await page.getByText("The session has ended.").waitFor();
   // In a tab that is there already, as people do: to the browser that is no new page.
   await one.goto(second.link());
-  for (const page of [one, two]) await page.getByText("This console has ended.").waitFor({ state: "detached" });
+  for (const page of [one, two]) await page.getByText("The session has ended.").waitFor({ state: "detached" });
   assert.equal(await two.getByLabel("Search").inputValue(), "half a thou");
   assert.equal(new URL(one.url()).hash, "");
   await one.close();

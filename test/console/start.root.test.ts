@@ -22,7 +22,7 @@ test("npm start ends with a link: the tour's service is there, answers, and can 
   const browser = cleanup.use(await Browser.launch());
   const page = await browser.context.newPage();
   await page.goto(link);
-  await page.getByText("Changes are on").waitFor();
+  await page.getByText("Changes enabled").waitFor();
   await page.getByRole("link", { name: "Services", exact: true }).click();
   const row = page.getByRole("row", { name: /hello/ });
   await row.getByText("3 of 3").waitFor();

@@ -183,7 +183,7 @@ test("what was mended can be looked up: by people, by programs, from inside a ho
   const status = await skein("show");
   assert.equal(status.code, 0, status.stderr);
   assert.match(status.stdout, /^swarm +active, leader/m);
-  assert.match(status.stdout, /^kernel +\d+ namespaces, as planned; mended \d+ since the start \(.*\d fdb/m);
+  assert.match(status.stdout, /^kernel +\d+ namespaces, in sync; \d+ repairs since startup \(.*\d fdb/m);
   const network = await skein("show", "network", "net", "--json");
   const parsed = JSON.parse(network.stdout) as { differences: string[]; repairs: { difference: string }[] };
   assert.deepEqual(parsed.differences, []);
@@ -194,7 +194,7 @@ test("what was mended can be looked up: by people, by programs, from inside a ho
   }
   const socket = `unix://${lab.host("manager").socket}`;
   const way = await run(["bin/skein", "trace", "--host", socket, "box", "far"]);
-  assert.match(way.stdout, /nothing amiss/);
+  assert.match(way.stdout, /no faults found/);
   const service = await run(["bin/skein", "show", "--host", socket, "service", "web"]);
   assert.match(service.stdout, /web\.1\..* serving +50 %/);
 });

@@ -145,7 +145,7 @@ test("up again changes nothing; another shape of the same lab is refused", async
     /has subnet 10\.79\.0\.0\/24/,
   );
   assert.match((await up("--engine", "worker-1=dockerd")).stderr, /runs dockerd on no host\n.*lab down --name labt/);
-  assert.match((await up("--registry-mirror", "http://10.0.0.5:5000")).stderr, /asks no mirror/);
+  assert.match((await up("--registry-mirror", "http://10.0.0.5:5000")).stderr, /uses no mirror/);
 });
 
 test("a host's name, its devices and its docker, seen from inside", async () => {

@@ -484,7 +484,7 @@ test("backup and restore: what was lost with the manager's disk is there again",
   await lab.ok("m1", "service", "create", "-d", "-q", "--name", "later", "skein/box", "sleep", "1000");
   await stop();
   rmSync(`${stateDir}/swarm`, { recursive: true });
-  assert.match((await skein("restore", `${root}/package.json`)).stderr, /tar: |no backup of a manager/);
+  assert.match((await skein("restore", `${root}/package.json`)).stderr, /tar: |not a backup of a manager/);
   const restored = await skein("restore", file);
   assert.equal(restored.code, 0, restored.stderr);
   await start("m1");

@@ -224,7 +224,10 @@ test("one manager's backup is not put into the living swarm, and what that does 
   await stop("m2");
   removeTree(`${m2.stateDir}/swarm`);
   const refused = await skein("m2", "restore", "/run/m2.tar");
-  assert.match(refused.stderr, /the swarm of this backup lives: a manager answers on 10\.88\.0\.1[13]:2377/);
+  assert.match(
+    refused.stderr,
+    /the swarm of this backup is still running: a manager is listening on 10\.88\.0\.1[13]:2377/,
+  );
   assert.ok(!existsSync(`${m2.stateDir}/swarm`));
   const forced = await skein("m2", "restore", "--force", "/run/m2.tar");
   assert.equal(forced.code, 0, forced.stderr);

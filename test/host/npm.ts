@@ -97,7 +97,7 @@ test("a git address installs in one step, and `skein start` runs from another fo
   const skein = (...args: string[]) => run(join(bin, "skein"), ...args);
   try {
     const output = skein("start", "--name", LAB, "--subnet", SUBNET);
-    assert.match(output, /all 3 hosts answer on port 8080/);
+    assert.match(output, /all 3 hosts respond on port 8080/);
     assert.match(output, new RegExp(`^  skein lab down --name ${LAB} `, "m"));
     const commit = skein(
       "lab",

@@ -1,4 +1,4 @@
-/** `skein show …`: a look inside an engine. What it prints is a reading; nothing is changed by it. */
+/** `skein show` and `skein trace`: read-only inspection of an engine. */
 import { Command } from "commander";
 import { notFound } from "../../base/errors.ts";
 import { engineRequest, targetOf } from "../../console/client.ts";
@@ -23,48 +23,50 @@ interface ShowOptions {
 
 export function showCommand(): Command {
   const show = new Command("show")
-    .description("a look inside an engine: what it plans, what the kernel has, what others told")
-    .option("-H, --host <socket>", "the engine to ask; default DOCKER_HOST, else this machine's own")
-    .option("--json", "as JSON")
+    .description("inspect an engine: desired state, kernel state and gossip")
+    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .option("--json", "print JSON")
     .allowExcessArguments()
     .action((options: ShowOptions, command: Command) => {
       const [word] = command.args;
       if (word !== undefined) command.error(`error: unknown command '${word}'`);
       return print<StatusView>(options, "status", (view) => statusText(view, Date.now()));
     });
-  const add = (words: string, description: string) =>
-    show.command(words).description(description).option("--json", "as JSON");
-  /** Options of `show` count for what is below it. */
-  const given = (options: ShowOptions, command: Command): ShowOptions => ({
+  const add = (usage: string, description: string) =>
+    show.command(usage).description(description).option("--json", "print JSON");
+  /** Merges in the options of `show`, which also apply to its subcommands. */
+  const mergedOptions = (options: ShowOptions, command: Command): ShowOptions => ({
     ...(command.parent?.opts<ShowOptions>() ?? {}),
     ...options,
   });
 
-  add("networks", "the networks on this node").action((options: ShowOptions, command: Command) =>
-    print<ShownNetwork[]>(given(options, command), "networks", networksText),
+  add("networks", "list the networks on this node").action((options: ShowOptions, command: Command) =>
+    print<ShownNetwork[]>(mergedOptions(options, command), "networks", networksText),
   );
-  add("network <name>", "a network: planned and actual, who is on it, who told of whom, what was mended").action(
+  add("network <name>", "show a network's hosts, endpoints, drift and repairs").action(
     (name: string, options: ShowOptions, command: Command) =>
-      print<NetworkInfo>(given(options, command), `networks/${encodeURIComponent(name)}`, (view) =>
+      print<NetworkInfo>(mergedOptions(options, command), `networks/${encodeURIComponent(name)}`, (view) =>
         networkText(view, Date.now()),
       ),
   );
-  add("gossip", "the members as this node sees them, keys by their ids, what was dropped and why").action(
-    (options: ShowOptions, command: Command) => print<NamedGossip>(given(options, command), "gossip", gossipText),
+  add("gossip", "show gossip members, key IDs, queues and dropped messages").action(
+    (options: ShowOptions, command: Command) =>
+      print<NamedGossip>(mergedOptions(options, command), "gossip", gossipText),
   );
-  add("services", "the services that this node knows backends of").action((options: ShowOptions, command: Command) =>
-    print<ServiceView[]>(given(options, command), "services", servicesText),
+  add("services", "list the services for which this node has backends").action(
+    (options: ShowOptions, command: Command) =>
+      print<ServiceView[]>(mergedOptions(options, command), "services", servicesText),
   );
-  add("service <name>", "a service: VIPs, ports, backends as this node balances over them").action(
+  add("service <name>", "show a service's VIPs, ports and load balancer backends on this node").action(
     (name: string, options: ShowOptions, command: Command) =>
-      print<ServiceView>(given(options, command), `services/${encodeURIComponent(name)}`, serviceText),
+      print<ServiceView>(mergedOptions(options, command), `services/${encodeURIComponent(name)}`, serviceText),
   );
-  add("ports", "the published ports of this node").action((options: ShowOptions, command: Command) =>
-    print<PortView[]>(given(options, command), "ports", portsText),
+  add("ports", "list the published ports of this node").action((options: ShowOptions, command: Command) =>
+    print<PortView[]>(mergedOptions(options, command), "ports", portsText),
   );
-  add("port <port>", "who answers at a published port, and the way there: 8080 or 53/udp").action(
+  add("port <port>", "show the backends and packet path of a published port, such as 8080 or 53/udp").action(
     (port: string, options: ShowOptions, command: Command) =>
-      print<PortView[]>(given(options, command), `ports/${port}`, (views) => {
+      print<PortView[]>(mergedOptions(options, command), `ports/${port}`, (views) => {
         if (views.length === 0) throw notFound(`nothing is published at port ${port} of this node`);
         return views.map(onePortText).join("\n");
       }),
@@ -72,20 +74,20 @@ export function showCommand(): Command {
   return show;
 }
 
-/** `skein trace`: the way from a container to whatever it calls. */
+/** `skein trace`: shows the path of a packet from a container to a destination. */
 export function traceCommand(): Command {
   return new Command("trace")
-    .description("the way of a packet from a container to a name or an address, as this node knows it")
-    .argument("<container>", "a container of the node that is asked")
-    .argument("<to>", "a name as the container would ask for it, or an address")
-    .option("-H, --host <socket>", "the engine to ask; default DOCKER_HOST, else this machine's own")
-    .option("--json", "as JSON")
+    .description("show the path of a packet from a container to a name or address, as seen by this node")
+    .argument("<container>", "source container, which must be on this node")
+    .argument("<to>", "destination: a DNS name or an IP address")
+    .option("-H, --host <socket>", "engine to connect to (default: DOCKER_HOST, or the local engine)")
+    .option("--json", "print JSON")
     .action((from: string, to: string, options: ShowOptions) =>
       print<Trace>(options, `trace?${new URLSearchParams({ from, to })}`, traceText),
     );
 }
 
-/** What an engine of this version answers is what its types say: one program, two ends. */
+/** Fetches and prints a view. The response is not validated, because the engine and the CLI share its type. */
 async function print<T>(options: ShowOptions, path: string, text: (view: T) => string): Promise<void> {
   const view = await engineRequest(targetOf(options.host, process.env), `/skein/v1/${path}`);
   process.stdout.write(options.json ? `${JSON.stringify(view, null, 2)}\n` : text(view as T));

@@ -1,7 +1,7 @@
-/** Text for a terminal: columns as wide as they must be, fields one below the other. */
+/** Formats aligned tables and field lists for a terminal. */
 import { maxOf } from "../../base/collections/list.ts";
 
-/** Blanks at the end of lines are cut; an empty table gives nothing. */
+/** Formats a table without trailing spaces. Returns "" if there are no rows. */
 export function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
   if (rows.length === 0) return "";
   const all = [header, ...rows];
@@ -12,7 +12,7 @@ export function table(header: readonly string[], rows: readonly (readonly string
     .join("");
 }
 
-/** `[name, value]` pairs; those without a value are left out. */
+/** Formats `[name, value]` pairs, one per line, and omits those without a value. */
 export function fields(pairs: readonly (readonly [string, string | undefined])[]): string {
   const kept = pairs.filter((pair): pair is readonly [string, string] => pair[1] !== undefined && pair[1] !== "");
   const width = maxOf(
@@ -22,7 +22,7 @@ export function fields(pairs: readonly (readonly [string, string | undefined])[]
   return kept.map(([name, value]) => `${name.padEnd(width)}  ${value}\n`).join("");
 }
 
-/** A table with its title; nothing where there are no rows. */
+/** Formats a titled table. Returns "" if there are no rows. */
 export function section(title: string, header: readonly string[], rows: readonly (readonly string[])[]): string {
   return rows.length === 0 ? "" : `\n${title}\n${indent(table(header, rows))}`;
 }

@@ -1,16 +1,16 @@
-/** The views as text for a person. Pure: a document in, text out; `now` in milliseconds since the epoch. */
+/** Renders the engine's views as text. All functions are pure; `now` is in milliseconds since the epoch. */
 import type { NamedGossip, ShownNetwork, PortView, ServiceView, StatusView } from "../../engine/inspect/types.ts";
 import type { NetworkInfo, RefusedTunnels, Trace } from "../../network/inspect/types.ts";
 import { ago, count, fields, indent, section, table } from "./table.ts";
 
 const short = (id: string) => id.slice(0, 12);
 const percent = (share: number) => `${Math.round(share * 100)} %`;
-/** An address with the host's name where it is known. */
-const place = (address: string, name: string | undefined) => (name ? `${name} (${address})` : address);
+/** Formats an address with the host's name, if known. */
+const hostLabel = (address: string, name: string | undefined) => (name ? `${name} (${address})` : address);
 
 export function statusText(status: StatusView, now: number): string {
   const { host, swarm, gossip, networks, kernel, paths } = status;
-  const mended = Object.entries(kernel.repairs.byKind).map(([kind, times]) => `${times} ${kind}`);
+  const repairs = Object.entries(kernel.repairs.byKind).map(([kind, times]) => `${times} ${kind}`);
   const open = kernel.differences.reduce((sum, one) => sum + one.differences.length, 0);
   const narrow = paths.filter(({ mtu, expected }) => mtu !== null && mtu < expected).length;
   return [
@@ -26,17 +26,17 @@ export function statusText(status: StatusView, now: number): string {
       [
         "gossip",
         gossip &&
-          `${gossip.alive} alive, ${gossip.suspect} suspect, ${gossip.dead} dead; health ${gossip.health} (0 is well); ${count(gossip.keys, "key")}`,
+          `${gossip.alive} alive, ${gossip.suspect} suspect, ${gossip.dead} dead; health ${gossip.health} (0 is healthy); ${count(gossip.keys, "key")}`,
       ],
       [
         "networks",
         `${networks.overlay} overlay, ${networks.local} local; ${count(networks.endpoints, "endpoint")} on this host`,
       ],
       ["tunnels", status.refusedTunnels && tunnelsText(status.refusedTunnels)],
-      ["paths", paths.length > 0 ? `${count(paths.length, "host")}, ${narrow} too narrow` : undefined],
+      ["paths", paths.length > 0 ? `${count(paths.length, "host")}, ${narrow} with reduced MTU` : undefined],
       [
         "kernel",
-        `${count(kernel.namespaces, "namespace")}, ${open === 0 ? "as planned" : count(open, "difference")}; mended ${kernel.repairs.total} since the start${mended.length > 0 ? ` (${mended.join(", ")})` : ""}`,
+        `${count(kernel.namespaces, "namespace")}, ${open === 0 ? "in sync" : count(open, "difference")}; ${count(kernel.repairs.total, "repair")} since startup${repairs.length > 0 ? ` (${repairs.join(", ")})` : ""}`,
       ],
     ]),
     swarm.nodes
@@ -62,12 +62,12 @@ export function statusText(status: StatusView, now: number): string {
 
 function tunnelsText({ strangers, elsewhere }: RefusedTunnels): string | undefined {
   if (strangers + elsewhere === 0) return undefined;
-  return `${count(strangers + elsewhere, "packet")} refused: ${strangers} of strangers, ${elsewhere} by another device`;
+  return `${count(strangers + elsewhere, "packet")} refused: ${strangers} from unknown hosts, ${elsewhere} on an unexpected interface`;
 }
 
 export function networksText(rows: readonly ShownNetwork[]): string {
   return table(
-    ["NAME", "ID", "DRIVER", "SUBNET", "VNI", "MTU", "HERE", "ELSEWHERE", "HOSTS", "KERNEL", "MENDED"],
+    ["NAME", "ID", "DRIVER", "SUBNET", "VNI", "MTU", "LOCAL", "REMOTE", "HOSTS", "KERNEL", "REPAIRS"],
     rows.map((row) => [
       row.name,
       short(row.id),
@@ -78,7 +78,7 @@ export function networksText(rows: readonly ShownNetwork[]): string {
       String(row.here),
       row.driver === "overlay" ? String(row.elsewhere) : "",
       row.driver === "overlay" ? String(row.hosts) : "",
-      row.driver !== "overlay" ? "" : row.differences === 0 ? "as planned" : count(row.differences, "difference"),
+      row.driver !== "overlay" ? "" : row.differences === 0 ? "in sync" : count(row.differences, "difference"),
       row.driver === "overlay" ? String(row.repairs) : "",
     ]),
   );
@@ -86,7 +86,7 @@ export function networksText(rows: readonly ShownNetwork[]): string {
 
 function encryptionText({ mode, blocked, refused }: NonNullable<NetworkInfo["encryption"]>): string {
   const from = refused.from.map(({ host, packets }) => `${host} (${packets})`).join(", ");
-  return `${mode.toUpperCase()}; in clear: ${count(blocked, "packet")} not sent, ${refused.total} refused${from && `, of late from ${from}`}`;
+  return `${mode.toUpperCase()}; plaintext: ${count(blocked, "packet")} not sent, ${refused.total} refused${from && `, recently from ${from}`}`;
 }
 
 const keysText = (keys: NetworkInfo["hosts"][number]["keys"]) =>
@@ -112,8 +112,8 @@ export function networkText(network: NetworkInfo, now: number): string {
         network.driver !== "overlay"
           ? undefined
           : network.differences.length === 0
-            ? "as planned"
-            : `not as planned: ${network.differences.join("; ")}`,
+            ? "in sync"
+            : `out of sync: ${network.differences.join("; ")}`,
       ],
     ]),
     section(
@@ -144,7 +144,7 @@ export function networkText(network: NetworkInfo, now: number): string {
       ]),
     ),
     section(
-      "endpoints on this host",
+      "local endpoints",
       ["NAME", "ADDRESS", "MAC", "LINK", "STATE", "SERVICE"],
       network.here.map((one) => [
         one.name,
@@ -156,22 +156,22 @@ export function networkText(network: NetworkInfo, now: number): string {
       ]),
     ),
     section(
-      "endpoints elsewhere",
-      ["NAME", "ADDRESS", "MAC", "HOST", "TOLD BY", "STATE", "NEIGHBOUR", "FDB"],
+      "remote endpoints",
+      ["NAME", "ADDRESS", "MAC", "HOST", "ANNOUNCED BY", "STATE", "NEIGHBOUR", "FDB"],
       network.elsewhere.map((one) => [
         one.name,
         one.address,
         one.mac,
         one.host,
         `${one.announcedBy.node}${one.announcedBy.state === "alive" ? "" : ` (${one.announcedBy.state})`}`,
-        [one.state, one.doubted && "doubted", one.unused && `not used: ${one.unused}`].filter(Boolean).join(", "),
+        [one.state, one.doubted && "unconfirmed", one.unused && `not used: ${one.unused}`].filter(Boolean).join(", "),
         one.neighbour,
         one.fdb,
       ]),
     ),
     section(
       "links",
-      ["NAME", "KIND", "MTU", "STATE", "LEADS TO"],
+      ["NAME", "KIND", "MTU", "STATE", "CONNECTS TO"],
       network.links.map((link) => [
         link.name,
         link.kind,
@@ -181,7 +181,7 @@ export function networkText(network: NetworkInfo, now: number): string {
       ]),
     ),
     section(
-      "mended",
+      "repairs",
       ["AGO", "WHAT"],
       network.repairs.map(({ at, difference }) => [ago(now - at), difference]),
     ),
@@ -196,13 +196,13 @@ export function gossipText(gossip: NamedGossip): string {
   const keys = gossip.keys.map(({ id, lamportTime, use }) => `${id} (time ${lamportTime}, ${use})`);
   return [
     fields([
-      ["node", gossip.name ?? "waits for its keys"],
+      ["node", gossip.name ?? "waiting for encryption keys"],
       ["address", `${gossip.address}:${gossip.port}`],
-      ["health", `${gossip.health} (0 is well)`],
+      ["health", `${gossip.health} (0 is healthy)`],
       ["keys", keys.join(", ")],
       ["queues", list(gossip.queues)],
       ["dropped", list(gossip.dropped) || "nothing"],
-      ["counted", list(gossip.counters)],
+      ["counters", list(gossip.counters)],
     ]),
     section(
       "members",
@@ -251,20 +251,20 @@ export function serviceText(service: ServiceView): string {
     ]),
     ...service.networks.map((network) =>
       section(
-        `${network.network}: ${network.vip ? `VIP ${[network.vip, network.vip6].filter(Boolean).join(", ")}` : "no VIP, names lead to the tasks"}`,
+        `${network.network}: ${network.vip ? `VIP ${[network.vip, network.vip6].filter(Boolean).join(", ")}` : "no VIP, DNS round-robin"}`,
         ["TASK", "ADDRESS", "HOST", "STATE", "SHARE"],
         network.backends.map((one) => [
           one.task,
           one.address,
-          `${place(one.host, one.hostname)}${one.here ? ", here" : ""}`,
+          `${hostLabel(one.host, one.hostname)}${one.here ? ", here" : ""}`,
           one.state,
           network.vip ? percent(one.share) : "",
         ]),
       ),
     ),
-    service.networks.length === 0 ? "\nno network of this node tells of its tasks\n" : "",
+    service.networks.length === 0 ? "\nno backends on the networks of this node\n" : "",
     section(
-      "tasks as the managers have them",
+      "tasks according to the managers",
       ["TASK", "NODE", "STATE", "BACKEND HERE", "MESSAGE"],
       (service.tasks ?? []).map((task) => [
         task.name,
@@ -279,7 +279,7 @@ export function serviceText(service: ServiceView): string {
 
 export function portsText(ports: readonly PortView[]): string {
   return table(
-    ["PORT", "AT", "BY", "WHO", "TARGET", "BACKENDS"],
+    ["PORT", "ADDRESS", "KIND", "OWNER", "TARGET", "BACKENDS"],
     ports.map((port) => [
       `${port.port}/${port.protocol}`,
       atText(port.addresses, "all addresses", ","),
@@ -294,18 +294,18 @@ export function portsText(ports: readonly PortView[]): string {
 const atText = (addresses: readonly string[] | undefined, all: string, separator: string): string =>
   addresses === undefined ? all : addresses.join(separator) || "no address";
 
-/** One port, with the way that a connection takes. */
+/** Renders one published port, with the path of a connection to it. */
 export function onePortText(port: PortView): string {
   const at = atText(port.addresses, "every address of this host", ", ");
   if (port.kind === "container") {
     const name = port.names[port.container] ?? short(port.container);
     return [
       fields([["port", `${port.port}/${port.protocol} at ${at}: container ${name}`]]),
-      "\nthe way\n",
+      "\npath\n",
       indent(
         fields([
           ["host", `DNAT to ${port.address}:${port.target}`],
-          [name, "answers; the client's address is kept"],
+          [name, "receives the connection; the client address is preserved"],
         ]),
       ),
     ].join("");
@@ -316,30 +316,30 @@ export function onePortText(port: PortView): string {
   return [
     fields([
       ["port", `${port.port}/${port.protocol} at ${at}: routing mesh, ${port.services.join(", ")}`],
-      ["policy", port.policy === "local" ? "local: only tasks of this host are asked" : undefined],
-      ["proxy", port.proxy ? "tasks are told the client's address by the PROXY protocol" : undefined],
+      ["policy", port.policy === "local" ? "local: only tasks on this host receive connections" : undefined],
+      ["proxy", port.proxy ? "tasks receive the client address through the PROXY protocol" : undefined],
     ]),
-    "\nthe way\n",
+    "\npath\n",
     ...(port.door.leg
       ? [
           `  host          DNAT to ${oneOf}, out of ${port.door.leg}\n`,
-          `                (clients on this host's loopback and in its containers: as below, by ingress_sbox)\n`,
+          `                (clients on this host's loopback and in its containers: as below, through ingress_sbox)\n`,
         ]
       : []),
     `  host          DNAT to ${port.door.gateway}, over docker_gwbridge\n`,
     `  ingress_sbox  DNAT to ${oneOf}${serving.length === 0 ? ": refused" : ""}\n`,
     `  task          port ${port.port} redirected to ${port.target.join(" or ")}\n`,
-    `  back          ${hidden === 0 ? "through this host; the client's address is kept" : `${hidden} of them see ${port.door.ingress} in place of the client: their engine is Docker's, or the service has skein.mesh=masquerade`}\n`,
+    `  reply         ${hidden === 0 ? "through this host; the client address is preserved" : `${hidden} of them see ${port.door.ingress} instead of the client address: their node runs Docker Engine, or the service has skein.mesh=masquerade`}\n`,
     section(
-      "who answers",
-      ["TASK", "ADDRESS", "HOST", "STATE", "SHARE", "CLIENT'S ADDRESS"],
+      "backends",
+      ["TASK", "ADDRESS", "HOST", "STATE", "SHARE", "CLIENT ADDRESS"],
       port.backends.map((one) => [
         one.task,
         one.address,
-        `${place(one.host, port.names[one.host])}${one.here ? ", here" : ""}`,
+        `${hostLabel(one.host, port.names[one.host])}${one.here ? ", here" : ""}`,
         one.state,
         percent(one.share),
-        one.share === 0 ? "" : one.keepsClientAddress ? "kept" : "hidden",
+        one.share === 0 ? "" : one.keepsClientAddress ? "preserved" : "masqueraded",
       ]),
     ),
   ].join("");
@@ -354,7 +354,7 @@ export function traceText(found: Trace): string {
     lines(found.steps),
     ...found.ways.map(({ address, share, steps, reaches }) => {
       const part = found.ways.length > 1 ? `, ${percent(share)}` : "";
-      return `\n${address}${part}: ${reaches ? "nothing amiss" : "does not get there"}\n${lines(steps)}`;
+      return `\n${address}${part}: ${reaches ? "no faults found" : "unreachable"}\n${lines(steps)}`;
     }),
   ].join("");
 }

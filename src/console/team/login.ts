@@ -1,11 +1,11 @@
 /**
- * How people of a team come in: by their identity provider or a local account. The session's key is in a cookie that goes to
- * this host alone, by TLS, and that no script reads; requests from other pages are refused by origin-check.ts before it is looked at.
+ * Team sign-in through an identity provider or a local account. The session key is in a host-only, Secure, HttpOnly
+ * cookie. origin-check.ts rejects cross-origin requests before the cookie is read.
  */
 import type { IncomingMessage } from "node:http";
 import type { Clock } from "../../base/time/clock.ts";
 import { forbidden, notFound, SkeinError } from "../../base/errors.ts";
-import type { Role } from "../roles.ts";
+import { type Role, roleNames } from "../roles.ts";
 import { type Authenticator, json, openRoute } from "../routes.ts";
 import { Oidc } from "./oidc.ts";
 import { PasswordCheck } from "./passwords.ts";
@@ -14,14 +14,17 @@ import { LoginRateLimiter } from "./login-rate-limit.ts";
 import { type TeamIdentity, roleIn, type Users } from "./users.ts";
 
 const SESSION = "__Host-skein";
-/** Of the way to the identity provider and back: that is a visit from its page, which brings no strict cookie. */
+/**
+ * The cookie for the round trip to the identity provider. It is SameSite=Lax, because the redirect back omits Strict
+ * cookies.
+ */
 const TICKET = "__Host-skein-signing-in";
-const BACK = "/signed-in";
+const CALLBACK_PATH = "/signed-in";
 const MAX_FAILURES = 1_000;
 
 const cookie = (name: string, value: string, site: "Strict" | "Lax", more = "") =>
   `${name}=${value}; Path=/; Secure; HttpOnly; SameSite=${site}${more}`;
-const GONE = "; Max-Age=0";
+const EXPIRED = "; Max-Age=0";
 
 export function cookieIn({ headers }: IncomingMessage, name: string): string {
   for (const pair of (headers.cookie ?? "").split(";")) {
@@ -33,7 +36,7 @@ export function cookieIn({ headers }: IncomingMessage, name: string): string {
 
 export interface TeamAuthenticatorOptions {
   readonly users: Users;
-  /** "https://console.example.org" */
+  /** For example "https://console.example.org". */
   readonly origin: string;
   readonly idleHours: number;
   readonly clock: Clock;
@@ -51,15 +54,18 @@ export function teamAuthenticator({
 }: TeamAuthenticatorOptions): Authenticator {
   const sessions = new SessionStore(clock, idleHours);
   const passwords = new PasswordCheck();
-  const tries = new LoginRateLimiter(clock);
-  const oidc = new Oidc(origin + BACK, clock);
-  /** Why the last try of a browser failed, by its ticket: not in an address, where others could write anything. */
+  const rateLimiter = new LoginRateLimiter(clock);
+  const oidc = new Oidc(origin + CALLBACK_PATH, clock);
+  /**
+   * The last sign-in error of each browser, by ticket. It is not passed in the URL, where a third party could forge it.
+   */
   const failures = new Map<string, string>();
 
-  function letIn(identity: TeamIdentity, request: IncomingMessage): string {
+  function openSession(identity: TeamIdentity, request: IncomingMessage): string {
     const role = roleIn(users.file, identity);
-    log(`${identity.name} from ${fromOf(request)} ${role ? `is signed in: ${role}` : "has no role here"}`);
-    if (!role) throw forbidden(`${identity.name} has no role here: who runs this console gives one in its users' file`);
+    log(`${identity.name} from ${fromOf(request)} ${role ? `signed in with role ${roleNames[role]}` : "has no role"}`);
+    if (!role)
+      throw forbidden(`${identity.name} has no role; an administrator must assign one in the console's users file`);
     return cookie(SESSION, sessions.open(identity), "Strict");
   }
 
@@ -70,7 +76,7 @@ export function teamAuthenticator({
 
   const settings = () => {
     const known = users.file.oidc;
-    if (!known) throw notFound("this console knows no identity provider");
+    if (!known) throw notFound("no identity provider is configured");
     return known;
   };
 
@@ -91,35 +97,39 @@ export function teamAuthenticator({
       openRoute("POST", "/session", async ({ body, request }) => {
         const from = fromOf(request);
         const name = textIn(body, "name");
-        tries.check(from);
+        rateLimiter.check(from);
         const { users: known } = users.file;
         const user = Object.hasOwn(known, name) ? known[name] : undefined;
         const other = Object.values(known).find(({ password }) => password !== undefined)?.password ?? "";
         if (!(await passwords.fits(textIn(body, "password"), user?.password, other))) {
-          tries.failed(from);
-          log(`somebody from ${from} tried a wrong name or password`);
+          rateLimiter.failed(from);
+          log(`sign-in from ${from} failed: wrong name or password`);
           throw new SkeinError("unauthorized", "name or password is wrong");
         }
-        tries.clear(from);
-        return json({}, { "Set-Cookie": letIn({ by: "password", name }, request) });
+        rateLimiter.clear(from);
+        return json({}, { "Set-Cookie": openSession({ by: "password", name }, request) });
       }),
       openRoute("POST", "/sign-out", ({ request }) => {
         sessions.end(cookieIn(request, SESSION));
-        return json({}, { "Set-Cookie": cookie(SESSION, "", "Strict", GONE) });
+        return json({}, { "Set-Cookie": cookie(SESSION, "", "Strict", EXPIRED) });
       }),
       openRoute("GET", "/sign-in", async () => {
         const { ticket, to } = await oidc.begin(settings());
         return { kind: "redirect", to, headers: { "Set-Cookie": cookie(TICKET, ticket, "Lax", "; Max-Age=600") } };
       }),
-      openRoute("GET", BACK, async ({ query, request }) => {
+      openRoute("GET", CALLBACK_PATH, async ({ query, request }) => {
         const ticket = cookieIn(request, TICKET);
         try {
-          const session = letIn(await oidc.finish(settings(), query, ticket), request);
-          return { kind: "redirect", to: "/", headers: { "Set-Cookie": [cookie(TICKET, "", "Lax", GONE), session] } };
+          const session = openSession(await oidc.finish(settings(), query, ticket), request);
+          return {
+            kind: "redirect",
+            to: "/",
+            headers: { "Set-Cookie": [cookie(TICKET, "", "Lax", EXPIRED), session] },
+          };
         } catch (error) {
-          // People are on a page, not in a program: the page says it.
-          const why = error instanceof SkeinError ? error.message : "signing in failed";
-          log(`signing in from ${fromOf(request)} failed: ${why}`);
+          // This request is a browser navigation, so redirect to the page, which displays the error.
+          const why = error instanceof SkeinError ? error.message : "sign-in failed";
+          log(`sign-in from ${fromOf(request)} failed: ${why}`);
           const [oldest] = failures.keys();
           if (oldest !== undefined && failures.size >= MAX_FAILURES) failures.delete(oldest);
           if (ticket !== "") failures.set(ticket, why);
@@ -127,11 +137,12 @@ export function teamAuthenticator({
         }
       }),
     ],
-    personOf: (request, said) => {
-      const identity = sessions.find(cookieIn(request, SESSION), said === undefined);
+    personOf: (request, token) => {
+      const identity = sessions.find(cookieIn(request, SESSION), token === undefined);
       const role = identity && roleIn(users.file, identity);
       return role && { name: identity.name, from: fromOf(request), role };
     },
-    remedy: ({ name, role }, needed: Role) => `${name} may ${role}, and this takes the role ${needed}`,
+    remedy: ({ name, role }, needed: Role) =>
+      `${name} has the role ${roleNames[role]}, but this action requires ${roleNames[needed]}`,
   };
 }

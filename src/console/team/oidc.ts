@@ -1,16 +1,16 @@
-/** Signing in with an identity provider: OpenID Connect's authorization code with PKCE, by openid-client. */
+/** Sign-in through OpenID Connect: the authorization code flow with PKCE, implemented with openid-client. */
 import { randomBytes } from "node:crypto";
 import * as client from "openid-client";
 import type { Clock } from "../../base/time/clock.ts";
 import { forbidden, messageOf, SkeinError } from "../../base/errors.ts";
 import type { TeamIdentity, OidcSettings } from "./users.ts";
 
-/** Between the button and the way back. */
-const PATIENCE_MS = 10 * 60_000;
-const MAX_BEGUN = 1_000;
+/** The time allowed between starting a sign-in and the provider's callback. */
+const SIGN_IN_TIMEOUT_MS = 10 * 60_000;
+const MAX_PENDING = 1_000;
 const TIMEOUT_S = 10;
 
-interface Begun {
+interface PendingSignIn {
   readonly verifier: string;
   readonly nonce: string;
   readonly state: string;
@@ -32,14 +32,14 @@ const isLoopback = (url: URL) => /^(?:127\.\d+\.\d+\.\d+|\[::1\]|localhost)$/.te
 
 export class Oidc {
   readonly #clock: Clock;
-  /** Where the provider sends people back to. */
-  readonly #back: string;
-  readonly #begun = new Map<string, Begun>();
+  /** The redirect URI. */
+  readonly #redirectUri: string;
+  readonly #pending = new Map<string, PendingSignIn>();
   /** What is known about the provider; discarded when the settings change. */
   #provider: KnownProvider | undefined;
 
-  constructor(back: string, clock: Clock) {
-    this.#back = back;
+  constructor(redirectUri: string, clock: Clock) {
+    this.#redirectUri = redirectUri;
     this.#clock = clock;
   }
 
@@ -49,19 +49,21 @@ export class Oidc {
     return this.#provider;
   }
 
-  /** What the provider says of itself: asked for once, and again after it failed or the settings changed. */
+  /** Returns the provider's discovered configuration. It is cached until discovery fails or the settings change. */
   #config(settings: OidcSettings, method: SecretMethod = "client_secret_post"): Promise<client.Configuration> {
     const { configs } = this.#known(settings);
     const cached = configs.get(method);
     if (cached) return cached;
     const issuer = new URL(settings.issuer);
     if (issuer.protocol === "http:" && !isLoopback(issuer)) {
-      throw forbidden("the identity provider's address is http: anybody on the way could sign in as anyone");
+      throw forbidden(
+        "the identity provider's URL must use https; with http, an attacker on the network could impersonate any user",
+      );
     }
     const authentication = settings.secret === undefined ? undefined : secretMethods[method](settings.secret);
     const config = client.discovery(issuer, settings.client, settings.secret, authentication, {
       timeout: TIMEOUT_S,
-      // Signatures are checked although the token comes from the provider itself: that costs nothing here.
+      // Verify signatures even though the token comes directly from the provider; the check is cheap.
       execute: [
         client.enableNonRepudiationChecks,
         ...(issuer.protocol === "http:" ? [client.allowInsecureRequests] : []),
@@ -76,14 +78,14 @@ export class Oidc {
    * Discovery lists the methods of the provider, not the one that this client is registered for. So the other one is tried if
    * the provider rejects the client, which it does before it consumes the code.
    */
-  async #exchangeCode(settings: OidcSettings, query: URLSearchParams, begun: Begun) {
+  async #exchangeCode(settings: OidcSettings, query: URLSearchParams, pending: PendingSignIn) {
     const known = this.#known(settings);
     const exchange = async (method: SecretMethod) => {
       const config = await this.#config(settings, method);
-      const tokens = await client.authorizationCodeGrant(config, new URL(`${this.#back}?${query}`), {
-        pkceCodeVerifier: begun.verifier,
-        expectedNonce: begun.nonce,
-        expectedState: begun.state,
+      const tokens = await client.authorizationCodeGrant(config, new URL(`${this.#redirectUri}?${query}`), {
+        pkceCodeVerifier: pending.verifier,
+        expectedNonce: pending.nonce,
+        expectedState: pending.state,
         idTokenExpected: true,
       });
       known.accepted = method;
@@ -101,21 +103,24 @@ export class Oidc {
     }
   }
 
-  /** `ticket` is for this browser, and has to come back with it: nobody is signed in by a link of somebody else's. */
+  /**
+   * Starts a sign-in. The browser must return with `ticket`, which prevents login CSRF through another user's callback
+   * link.
+   */
   async begin(settings: OidcSettings): Promise<{ readonly to: string; readonly ticket: string }> {
     const config = await this.#config(settings).catch((error) => {
       throw unreachable(error);
     });
     const now = this.#clock.steady();
-    for (const [known, { until }] of this.#begun) if (until < now) this.#begun.delete(known);
-    const [oldest] = this.#begun.keys();
-    if (oldest !== undefined && this.#begun.size >= MAX_BEGUN) this.#begun.delete(oldest);
+    for (const [known, { until }] of this.#pending) if (until < now) this.#pending.delete(known);
+    const [oldest] = this.#pending.keys();
+    if (oldest !== undefined && this.#pending.size >= MAX_PENDING) this.#pending.delete(oldest);
     const ticket = randomBytes(32).toString("base64url");
     const verifier = client.randomPKCECodeVerifier();
     const [nonce, state] = [client.randomNonce(), client.randomState()];
-    this.#begun.set(ticket, { verifier, nonce, state, until: now + PATIENCE_MS });
+    this.#pending.set(ticket, { verifier, nonce, state, until: now + SIGN_IN_TIMEOUT_MS });
     const to = client.buildAuthorizationUrl(config, {
-      redirect_uri: this.#back,
+      redirect_uri: this.#redirectUri,
       scope: settings.scope,
       code_challenge: await client.calculatePKCECodeChallenge(verifier),
       code_challenge_method: "S256",
@@ -126,22 +131,23 @@ export class Oidc {
   }
 
   async finish(settings: OidcSettings, query: URLSearchParams, ticket: string): Promise<TeamIdentity> {
-    const begun = this.#begun.get(ticket);
-    this.#begun.delete(ticket);
-    if (!begun || begun.until < this.#clock.steady()) {
-      throw new SkeinError("unauthorized", "signing in took too long, or began in another browser: try again");
+    const pending = this.#pending.get(ticket);
+    this.#pending.delete(ticket);
+    if (!pending || pending.until < this.#clock.steady()) {
+      throw new SkeinError("unauthorized", "the sign-in expired or was started in another browser; try again");
     }
     const config = await this.#config(settings);
     try {
-      const tokens = await this.#exchangeCode(settings, query, begun);
-      const told = tokens.claims();
-      if (!told) throw new Error("it gave no identity");
-      // Some providers tell no more than the subject in the token.
+      const tokens = await this.#exchangeCode(settings, query, pending);
+      const tokenClaims = tokens.claims();
+      if (!tokenClaims) throw new Error("it returned no ID token");
+      // Some providers put only the subject in the ID token, so fetch the other claims from the UserInfo endpoint.
       const more =
-        (told.email === undefined || told[settings.groups] === undefined) && config.serverMetadata().userinfo_endpoint
-          ? await client.fetchUserInfo(config, tokens.access_token, told.sub)
+        (tokenClaims.email === undefined || tokenClaims[settings.groups] === undefined) &&
+        config.serverMetadata().userinfo_endpoint
+          ? await client.fetchUserInfo(config, tokens.access_token, tokenClaims.sub)
           : {};
-      return identityOf({ ...more, ...told }, settings.groups);
+      return identityOf({ ...more, ...tokenClaims }, settings.groups);
     } catch (error) {
       throw unreachable(error);
     }
@@ -154,7 +160,7 @@ function isClientRejected(error: unknown): boolean {
   return error instanceof client.ResponseBodyError && (error.status === 401 || error.error === "invalid_client");
 }
 
-/** The library's own words are "unexpected …"; the cause has the reason. */
+/** Wraps a provider error. The library's message is only "unexpected …", so its cause is included. */
 function unreachable(error: unknown): SkeinError {
   if (error instanceof SkeinError) return error;
   if (isClientRejected(error)) {
@@ -169,7 +175,7 @@ function unreachable(error: unknown): SkeinError {
   });
 }
 
-/** An address counts only where the provider says that it is the person's own: others can be typed in by anybody. */
+/** Builds an identity from claims. The email address counts only if verified, since users can enter any address. */
 export function identityOf(claims: Readonly<Record<string, unknown>>, groups: string): TeamIdentity {
   const { email, email_verified, name, preferred_username, sub } = claims;
   const own = email_verified === true && typeof email === "string" ? [email] : [];
@@ -177,7 +183,7 @@ export function identityOf(claims: Readonly<Record<string, unknown>>, groups: st
   const listed = claims[groups];
   return {
     by: "oidc",
-    // People choose such names themselves: the subject says which of two it was.
+    // Users choose their display names, so the subject is appended to make the name unique.
     name: own[0] ?? (shown ? `${shown} (${sub})` : String(sub)),
     names: [...own, String(sub)],
     groups: Array.isArray(listed) ? listed.filter((group) => typeof group === "string") : [],

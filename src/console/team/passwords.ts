@@ -1,4 +1,7 @@
-/** Passwords of local accounts: kept as what scrypt makes of them, and tried one at a time, since each try costs memory and time. */
+/**
+ * Hashes and verifies the passwords of local accounts with scrypt. Checks are serialized, because each is costly in
+ * memory and CPU.
+ */
 import { randomBytes, type ScryptOptions, scrypt, timingSafeEqual } from "node:crypto";
 import { invalid, SkeinError } from "../../base/errors.ts";
 
@@ -7,7 +10,7 @@ const LOG_N = 16;
 const BLOCK = 8;
 const PARALLEL = 2;
 const LENGTH = 32;
-/** No hash in a file may ask for more than this. */
+/** The memory limit for the scrypt parameters of a stored hash. */
 const MAX_MEMORY = 256 << 20;
 export const MIN_PASSWORD = 12;
 const MAX_PASSWORD = 1_024;
@@ -15,7 +18,7 @@ const MAX_WAITING = 16;
 
 function derive(password: string, salt: Buffer, options: ScryptOptions): Promise<Buffer> {
   return new Promise((resolve, reject) => {
-    // The same letters typed on another machine may come as other code points.
+    // Normalize Unicode, because another machine may encode the same characters as different code points.
     scrypt(password.normalize("NFKC"), salt, LENGTH, options, (error, key) => (error ? reject(error) : resolve(key)));
   });
 }
@@ -27,10 +30,10 @@ const optionsOf = (logN: number, r: number, p: number): ScryptOptions => ({
 
 const plain = (data: Buffer) => data.toString("base64").replace(/=+$/, "");
 
-/** A line for the users' file: "$scrypt$ln=16,r=8,p=2$SALT$HASH". */
+/** Returns the hash for the users file, in the form "$scrypt$ln=16,r=8,p=2$SALT$HASH". */
 export async function hashPassword(password: string, logN = LOG_N, p = PARALLEL): Promise<string> {
-  if (password.length < MIN_PASSWORD) throw invalid(`a password has at least ${MIN_PASSWORD} characters`);
-  if (password.length > MAX_PASSWORD) throw invalid(`a password has at most ${MAX_PASSWORD} characters`);
+  if (password.length < MIN_PASSWORD) throw invalid(`a password must have at least ${MIN_PASSWORD} characters`);
+  if (password.length > MAX_PASSWORD) throw invalid(`a password must have at most ${MAX_PASSWORD} characters`);
   const salt = randomBytes(16);
   const hash = await derive(password, salt, optionsOf(logN, BLOCK, p));
   return `$scrypt$ln=${logN},r=${BLOCK},p=${p}$${plain(salt)}$${plain(hash)}`;
@@ -55,12 +58,15 @@ export class PasswordCheck {
   #last: Promise<unknown> = Promise.resolve();
   #waiting = 0;
 
-  /** `known`: the line of the file; undefined where there is no such user. Then `other` is tried, so that both take as long. */
+  /**
+   * Verifies a password against the hash `known`. For an unknown user it hashes against `other`, so that timing does
+   * not reveal which users exist.
+   */
   async fits(password: string, known: string | undefined, other: string): Promise<boolean> {
     const hashed = parseHash(known ?? other);
     if (!hashed) return false;
     if (this.#waiting >= MAX_WAITING) {
-      throw new SkeinError("unavailable", "too many people sign in at once: try again in a moment");
+      throw new SkeinError("unavailable", "too many concurrent sign-ins; try again in a moment");
     }
     this.#waiting++;
     const { hash, options, salt } = hashed;

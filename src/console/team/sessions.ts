@@ -1,12 +1,12 @@
-/** Who is signed in. Only hashes of the keys are kept, in memory: a restart signs everybody out. */
+/** The session store. It holds only hashes of the keys, in memory, so a restart signs out all users. */
 import { createHash, randomBytes } from "node:crypto";
 import type { Clock } from "../../base/time/clock.ts";
 import type { TeamIdentity } from "./users.ts";
 
 const HOUR_MS = 3_600_000;
-/** Whatever is done in it. */
-const LONGEST_MS = 7 * 24 * HOUR_MS;
-const MAX = 10_000;
+/** The maximum lifetime of a session, regardless of activity. */
+const MAX_LIFETIME_MS = 7 * 24 * HOUR_MS;
+const MAX_SESSIONS = 10_000;
 
 interface Session {
   readonly identity: TeamIdentity;
@@ -29,21 +29,21 @@ export class SessionStore {
   open(identity: TeamIdentity): string {
     const key = randomBytes(32).toString("base64url");
     const now = this.#clock.steady();
-    for (const [known, session] of this.#sessions) if (this.#isOver(session, now)) this.#sessions.delete(known);
+    for (const [known, session] of this.#sessions) if (this.#isExpired(session, now)) this.#sessions.delete(known);
     const [oldest] = this.#sessions.keys();
-    if (oldest !== undefined && this.#sessions.size >= MAX) this.#sessions.delete(oldest);
+    if (oldest !== undefined && this.#sessions.size >= MAX_SESSIONS) this.#sessions.delete(oldest);
     this.#sessions.set(hashOf(key), { identity, began: now, used: now });
     return key;
   }
 
-  /** `isUse`: somebody asks for something; a page that is merely open renews nothing. */
+  /** Looks up a session. `isUse` resets the idle timeout; it is false for the periodic checks of an open page. */
   find(key: string, isUse: boolean): TeamIdentity | undefined {
     if (key === "") return undefined;
     const hash = hashOf(key);
     const session = this.#sessions.get(hash);
     if (!session) return undefined;
     const now = this.#clock.steady();
-    if (this.#isOver(session, now)) {
+    if (this.#isExpired(session, now)) {
       this.#sessions.delete(hash);
       return undefined;
     }
@@ -55,7 +55,7 @@ export class SessionStore {
     this.#sessions.delete(hashOf(key));
   }
 
-  #isOver({ began, used }: Session, now: number): boolean {
-    return now - used >= this.#idleMs || now - began >= LONGEST_MS;
+  #isExpired({ began, used }: Session, now: number): boolean {
+    return now - used >= this.#idleMs || now - began >= MAX_LIFETIME_MS;
   }
 }

@@ -1,4 +1,7 @@
-/** The console of a team: a service of its own, over TLS. Without TLS it listens on loopback alone, for a proxy that speaks it. */
+/**
+ * The team console: a standalone HTTPS service. Without TLS it listens only on loopback, behind a TLS-terminating
+ * proxy.
+ */
 import { readFileSync, statSync } from "node:fs";
 import { createServer as createPlain, type IncomingMessage, type Server } from "node:http";
 import { createServer as createTls } from "node:https";
@@ -15,12 +18,12 @@ export interface TeamOptions {
   readonly target: EngineAddress;
   readonly files: string;
   readonly host: string;
-  /** 0: any free one. */
+  /** 0 selects any free port. */
   readonly port: number;
   readonly tls?: { readonly cert: string; readonly key: string } | undefined;
-  /** As people type it, "https://console.example.org"; undefined: where it listens. */
+  /** The public URL, such as "https://console.example.org"; undefined selects the listen address. */
   readonly address?: string | undefined;
-  /** The users' file. */
+  /** The path of the users file. */
   readonly users: string;
   readonly idleHours?: number;
   readonly nodeAddress?: string | undefined;
@@ -33,8 +36,8 @@ export interface TeamConsole extends RunningConsole {
 }
 
 const DEFAULT_IDLE_HOURS = 12;
-/** Certificates are renewed while we run. */
-const RENEWAL_MS = 60_000;
+/** The interval at which the certificate files are checked for renewal. */
+const CERT_POLL_INTERVAL_MS = 60_000;
 
 const isLoopback = (host: string) => /^127\.\d+\.\d+\.\d+$/.test(host) || host === "::1" || host === "localhost";
 
@@ -42,12 +45,14 @@ export async function startTeamConsole(options: TeamOptions): Promise<TeamConsol
   const { address, clock = systemClock, host, idleHours = DEFAULT_IDLE_HOURS, log = () => {}, port, tls } = options;
   if (!tls && !isLoopback(host)) {
     throw invalid(
-      `without TLS the console listens on loopback only, not on ${host}: give --tls-cert and --tls-key, or let a proxy ` +
-        "on this machine speak TLS",
+      `without TLS the console listens on loopback only, not on ${host}: set --tls-cert and --tls-key, or use a proxy ` +
+        "on this machine that terminates TLS",
     );
   }
   if (!address && /^(?:0\.0\.0\.0|::)$/.test(host)) {
-    throw invalid("--address: how people's browsers name this console, such as https://console.example.org:8443");
+    throw invalid(
+      "--address is required: set it to the console's public URL, such as https://console.example.org:8443",
+    );
   }
   const users = new Users(options.users, log);
   let origin = address === undefined ? "" : originOf(address);
@@ -61,7 +66,7 @@ export async function startTeamConsole(options: TeamOptions): Promise<TeamConsol
   const fromOf = tls ? peerOf : (request: IncomingMessage) => forwardedFor(request) || peerOf(request);
   const gate = teamAuthenticator({ users, origin, idleHours, clock, fromOf, log });
   const running = serveConsole(server, { ...options, clock, gate, place: () => place });
-  const stop = tls ? followFiles(tls, server, clock, log) : () => {};
+  const stop = tls ? watchCertificate(tls, server, clock, log) : () => {};
   return {
     ...running,
     origin,
@@ -76,18 +81,18 @@ function originOf(address: string): string {
   const url = URL.canParse(address) ? new URL(address) : undefined;
   const isPlain = url?.pathname === "/" && url.search === "" && url.hash === "" && url.username === "";
   if (!url || !isPlain || !/^https?:$/.test(url.protocol)) {
-    throw invalid(`--address ${address}: expected https://NAME or https://NAME:PORT, and nothing behind it`);
+    throw invalid(`--address ${address}: expected https://NAME or https://NAME:PORT, without a path`);
   }
-  // Browsers keep cookies of signed-in people for secure places only.
+  // Browsers store Secure cookies only for HTTPS origins and loopback.
   if (url.protocol === "http:" && !isLoopback(unbracket(url.hostname))) {
-    throw invalid(`--address ${address}: browsers reach the console by https`);
+    throw invalid(`--address ${address}: the URL must use https`);
   }
   return url.origin;
 }
 
 const peerOf = ({ socket }: IncomingMessage): string => (socket.remoteAddress ?? "").replace(/^::ffff:/, "");
 
-/** The last entry is the proxy's own; those before it are whatever the client has sent. */
+/** Returns the last X-Forwarded-For entry, which the proxy added. Earlier entries are controlled by the client. */
 const forwardedFor = ({ headers }: IncomingMessage): string =>
   String(headers["x-forwarded-for"] ?? "")
     .split(",")
@@ -98,8 +103,8 @@ function filesOf({ cert, key }: { readonly cert: string; readonly key: string })
   return { cert: readFileSync(cert), key: readFileSync(key) };
 }
 
-/** A certificate that is renewed goes into use without a restart. */
-function followFiles(
+/** Reloads the certificate when its files change, without a restart. */
+function watchCertificate(
   tls: { readonly cert: string; readonly key: string },
   server: Server,
   clock: Clock,
@@ -107,15 +112,15 @@ function followFiles(
 ): () => void {
   const stamp = () => [tls.cert, tls.key].map((path) => statSync(path).mtimeMs).join();
   let seen = stamp();
-  return clock.every(RENEWAL_MS, () => {
+  return clock.every(CERT_POLL_INTERVAL_MS, () => {
     try {
       const now = stamp();
       if (now === seen || !("setSecureContext" in server)) return;
       (server as ReturnType<typeof createTls>).setSecureContext({ ...filesOf(tls), minVersion: "TLSv1.2" });
       seen = now;
-      log("the new certificate is in use");
+      log("reloaded the TLS certificate");
     } catch (error) {
-      log(`the certificate is not read again: ${messageOf(error)}`);
+      log(`failed to reload the TLS certificate; using the previous one: ${messageOf(error)}`);
     }
   });
 }

@@ -1,6 +1,6 @@
 /**
- * Who may come in, and as what: a YAML file of the operator's. It is read again when it has changed, so taking a line out of it
- * ends that person's sessions.
+ * The users file: a YAML file that assigns roles to users and groups. It is reloaded when it changes, so removing a
+ * user ends that user's sessions.
  */
 import { readFileSync, statSync } from "node:fs";
 import { parse } from "yaml";
@@ -14,12 +14,12 @@ const role = z.preprocess(
   z.enum(roles, { error: `expected one of ${Object.values(roleNames).join(", ")}` }),
 );
 const hash = z.string().refine((text) => parseHash(text) !== undefined, {
-  message: "this is no line of skein console password",
+  message: "expected a hash from skein console password",
 });
 
 const usersFile = z.strictObject({
   users: z.record(z.string().min(1), z.strictObject({ role, password: hash.optional() })).default({}),
-  /** Groups as the identity provider names them. */
+  /** Roles by the identity provider's group names. */
   groups: z.record(z.string().min(1), role).default({}),
   oidc: z
     .strictObject({
@@ -29,9 +29,9 @@ const usersFile = z.strictObject({
       /** How the secret is sent to the provider. Detected if it is not set. */
       authentication: z.enum(["client_secret_basic", "client_secret_post"]).optional(),
       scope: z.string().default("openid email profile"),
-      /** The claim that has the groups. */
+      /** The claim that lists the groups. */
       groups: z.string().default("groups"),
-      /** On the button. */
+      /** The provider's name on the sign-in button. */
       name: z.string().optional(),
     })
     .optional(),
@@ -54,22 +54,22 @@ export function parseUsers(text: string, path: string): UsersFile {
   }
   const locals = Object.values(data.users).filter(({ password }) => password !== undefined);
   if (!data.oidc && locals.length === 0)
-    throw invalid(`${path}: nobody can sign in: it has neither oidc nor passwords`);
+    throw invalid(`${path}: no user can sign in, because the file has neither oidc nor passwords`);
   return data;
 }
 
-/** Who somebody is, as shown at signing in. */
+/** The identity that a user proved at sign-in. */
 export type TeamIdentity =
   | { readonly by: "password"; readonly name: string }
   | {
       readonly by: "oidc";
       readonly name: string;
-      /** Names that the provider vouches for: the subject, and a verified address. */
+      /** The names that the provider vouches for: the subject and a verified email address. */
       readonly names: readonly string[];
       readonly groups: readonly string[];
     };
 
-/** The highest role that the file gives; undefined: none. A local account is its password's, whatever a provider says. */
+/** Returns the highest role of an identity, if any. An account with a password never matches an OIDC identity. */
 export function roleIn({ groups, oidc, users }: UsersFile, identity: TeamIdentity): Role | undefined {
   const own = (name: string) => (Object.hasOwn(users, name) ? users[name] : undefined);
   if (identity.by === "password") {
@@ -85,7 +85,7 @@ export function roleIn({ groups, oidc, users }: UsersFile, identity: TeamIdentit
   return [...named, ...grouped].sort((a, b) => roles.indexOf(b) - roles.indexOf(a))[0];
 }
 
-/** The file as it is now. One that became wrong is told of, and the former one goes on. */
+/** The current users file. If a reload fails, the error is logged and the previous version stays in effect. */
 export class Users {
   readonly #path: string;
   readonly #warn: (text: string) => void;
@@ -112,7 +112,7 @@ export class Users {
       this.#file = parseUsers(readFileSync(this.#path, "utf8"), this.#path);
     } catch (error) {
       const why = messageOf(error);
-      if (this.#seen !== why) this.#warn(`the users' file is not read again: ${why}`);
+      if (this.#seen !== why) this.#warn(`failed to reload the users file; using the previous version: ${why}`);
       this.#seen = why;
     }
     return this.#file;

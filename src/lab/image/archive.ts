@@ -1,4 +1,4 @@
-/** Writes images as one archive that `docker load` reads; layers that images share are stored once. */
+/** Writes images to one archive for `docker load`. Shared layers are stored once. */
 import { createHash } from "node:crypto";
 import { createWriteStream, renameSync } from "node:fs";
 import { pipeline } from "node:stream/promises";
@@ -11,7 +11,7 @@ export interface FinishedLayer {
 
 export interface ImageRecipe {
   readonly tags: readonly string[];
-  /** Lowest first. */
+  /** The base layer comes first. */
   readonly layers: readonly FinishedLayer[];
   readonly config: {
     Cmd: string[];
@@ -22,10 +22,10 @@ export interface ImageRecipe {
   };
 }
 
-/** Debian's name of this machine's architecture in the registries' words. */
+/** This machine's architecture, by its OCI name. */
 const architecture = process.arch === "x64" ? "amd64" : process.arch;
 
-/** The image configuration, whose digest is the image's id. */
+/** Returns the image configuration, whose digest is the image ID. */
 function configOf(recipe: ImageRecipe): string {
   return JSON.stringify({
     architecture,
@@ -37,7 +37,7 @@ function configOf(recipe: ImageRecipe): string {
   });
 }
 
-/** Writes the archive; it appears at `path` only when it is whole. */
+/** Writes the archive atomically. */
 export async function writeArchive(path: string, recipes: readonly ImageRecipe[]): Promise<void> {
   const tar = pack();
   const written = new Set<string>();
@@ -55,7 +55,7 @@ export async function writeArchive(path: string, recipes: readonly ImageRecipe[]
   });
   add("manifest.json", JSON.stringify(manifest));
   tar.finalize();
-  // Whole or not at all, also where two build it at once.
+  // The temporary name includes the PID, because two processes may build the same archive concurrently.
   const part = `${path}.${process.pid}.part`;
   await pipeline(tar, createWriteStream(part));
   renameSync(part, path);

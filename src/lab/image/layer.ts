@@ -1,11 +1,11 @@
-/** A layer of an image under construction: a tar archive whose bytes depend on nothing but its content. */
+/** Builds an image layer as a reproducible tar archive. */
 import { createHash } from "node:crypto";
 import { readFileSync, realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { type Pack, pack } from "tar-stream";
 
-/** Fixed, so that the same packages give the same image id. */
+/** A fixed timestamp, so that the same packages produce the same image ID. */
 const mtime = new Date(0);
 
 export class LayerWriter {
@@ -36,12 +36,12 @@ export class LayerWriter {
     return this;
   }
 
-  /** A file of a root file system, links followed, at the same or another path. */
+  /** Copies a file from a root file system into the layer, following symlinks. */
   copy(root: string, path: string, mode = 0o755, to = path): this {
     return this.file(to, readFileSync(realpathSync(join(root, path))), mode);
   }
 
-  /** The archive and its digest. The layer takes no more after this. */
+  /** Finalizes the layer and returns the archive and its digest. */
   async finish(): Promise<{ tar: Buffer; digest: string }> {
     this.#tar.finalize();
     const tar = await buffer(this.#tar);

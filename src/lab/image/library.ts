@@ -1,6 +1,6 @@
 /**
- * The images of the tutorials, built from Debian packages for machines that reach no registry. Each carries the name
- * that the tutorials use and does what they show of it; none is the image of that name in a registry.
+ * Builds substitutes for the tutorials' images from Debian packages, for machines without registry access. Each has the
+ * name and the behaviour that the tutorials rely on, but is not the registry's image of that name.
  */
 import { mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -12,25 +12,28 @@ import { areInstalled, librariesIn, unpackPackages } from "./packages.ts";
 const basicPackages = ["busybox", "bash", "curl"];
 const packages = [...basicPackages, "bind9-dnsutils", "nginx-light", "redis-server"];
 
-/** Where the programs of the smallest images are. The set-up has installed them: the first start fetches nothing. */
+/**
+ * Returns the root that contains the programs of the basic images. `bin/setup` installs them, so the first start needs
+ * no download.
+ */
 export const basicRoot = async (cache: string): Promise<string> =>
   (await areInstalled(basicPackages)) ? "/" : await unpackPackages(cache, packages);
 
-/** A page that tells its host's name and its client's address. */
+/** A CGI script that prints the hostname and the client's address. */
 const HELLO_PAGE = `#!/bin/sh
 printf 'Content-Type: text/plain\\r\\n\\r\\n'
 echo "Hello from $(hostname)"
 echo "client $REMOTE_ADDR"
 `;
 
-/** Counts its requests in redis, as the three-tier example does. */
+/** A CGI script that counts its requests in Redis, as in the three-tier example. */
 const COUNTER_PAGE = `#!/bin/sh
 printf 'Content-Type: text/plain\\r\\n\\r\\n'
 echo "Hello from $(hostname)"
 echo "This page has been viewed $(redis-cli -h "\${REDIS_HOST:-redis}" incr hits) times"
 `;
 
-/** Stands in for Alpine's package manager: what the tutorials install with it is in the image already. */
+/** A stub of Alpine's package manager. The packages that the tutorials install are already in the image. */
 const APK = `#!/bin/sh
 for word; do
   case "$word" in
@@ -41,7 +44,10 @@ for word; do
 done
 `;
 
-/** Debian's BusyBox was built without time limits in its wget, and crashes on -T. Here it counts for the whole download. */
+/**
+ * Wraps wget, because Debian's BusyBox is built without wget timeouts and crashes on -T. The timeout covers the whole
+ * download.
+ */
 const WGET = `#!/bin/sh
 seconds=
 left=$#
@@ -104,7 +110,7 @@ async function programs(root: string, paths: readonly string[]): Promise<LayerWr
   return layer;
 }
 
-/** BusyBox and what it needs, with the page of `HELLO_PAGE`. */
+/** Builds the base layer: BusyBox, its libraries and `HELLO_PAGE`. */
 export async function baseLayer(root: string): Promise<FinishedLayer> {
   const applets = (await run([join(root, "bin/busybox"), "--list"])).stdout.split("\n");
   const layer = new LayerWriter();
@@ -134,7 +140,7 @@ export async function baseLayer(root: string): Promise<FinishedLayer> {
   return layer.finish();
 }
 
-/** BusyBox's httpd has no handler for SIGTERM, which process 1 of a container then ignores. */
+/** BusyBox's httpd has no SIGTERM handler, so as PID 1 it would ignore that signal. */
 const httpd = (port: number, home = "/www") => ({
   Cmd: ["httpd", "-f", "-p", String(port), "-h", home],
   StopSignal: "SIGKILL",
@@ -147,25 +153,25 @@ const names = {
   large: ["sixeyed/ubuntu-with-utils:latest", "nvbeta/swarm_nginx:latest", "redis:latest", "nvbeta/node:latest"],
 } as const;
 
-/**
- * "basic" is what `npm start` shows itself with. The documents name the others besides: "web" is what most of them use,
- * "large" what one does.
- */
+/** A set of images. `npm start` uses "basic"; most tutorials use "web"; one uses "large". */
 export type Collection = keyof typeof names;
 export const collections: readonly Collection[] = ["basic", "web", "large"];
 
-/** The names that a collection gives to a host. */
+/** Returns the image names in a collection. */
 export function imageNames(collection: Collection): readonly string[] {
   return names[collection];
 }
 
-/** Whether an archive is there that this file, as it is now, would make again. */
+/** Reports whether an archive exists and is newer than the recipes in this file. */
 function isFresh(archive: string): boolean {
-  const made = statSync(archive, { throwIfNoEntry: false })?.mtimeMs ?? 0;
-  return made > statSync(import.meta.filename).mtimeMs;
+  const builtAt = statSync(archive, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  return builtAt > statSync(import.meta.filename).mtimeMs;
 }
 
-/** The archive of a collection, built where it is missing or of another recipe. `cache` keeps packages and archives. */
+/**
+ * Returns the path of a collection's archive, building it if it is missing or stale. `cache` holds packages and
+ * archives.
+ */
 export async function archiveOf(cache: string, collection: Collection): Promise<string> {
   const archive = join(cache, `${collection}.tar`);
   if (!isFresh(archive)) await buildArchives(cache, collection);
@@ -174,9 +180,9 @@ export async function archiveOf(cache: string, collection: Collection): Promise<
 
 async function buildArchives(cache: string, wanted: Collection): Promise<void> {
   mkdirSync(cache, { recursive: true });
-  const near = await basicRoot(cache);
-  const base = await baseLayer(near);
-  const tools = await (await programs(near, ["bin/bash", "usr/bin/curl"])).finish();
+  const basic = await basicRoot(cache);
+  const base = await baseLayer(basic);
+  const tools = await (await programs(basic, ["bin/bash", "usr/bin/curl"])).finish();
   const box = { layers: [base, tools], config: { Cmd: ["/bin/sh"] } };
   const page = (number: number) => ({ layers: [base], config: { ...httpd(number), ExposedPorts: port(number) } });
   if (wanted === "basic") {

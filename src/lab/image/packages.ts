@@ -1,4 +1,7 @@
-/** Files of Debian packages: those of this machine, or fetched and unpacked into a folder without being installed. */
+/**
+ * Provides the files of Debian packages, either from this machine or by downloading and unpacking them without
+ * installing.
+ */
 import { existsSync, mkdirSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { machine } from "node:os";
 import { join, relative } from "node:path";
@@ -6,16 +9,16 @@ import { SkeinError } from "../../base/errors.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 import { run } from "../process.ts";
 
-/** Whether this machine has all of them. */
+/** Reports whether all of the packages are installed. */
 export async function areInstalled(packages: readonly string[]): Promise<boolean> {
-  const asked = await run(["dpkg-query", "--status", ...packages]).catch(() => undefined);
-  return asked?.stdout.match(/^Status: \w+ ok installed$/gm)?.length === packages.length;
+  const status = await run(["dpkg-query", "--status", ...packages]).catch(() => undefined);
+  return status?.stdout.match(/^Status: \w+ ok installed$/gm)?.length === packages.length;
 }
 
 /**
- * Unpacks packages and all they depend on.
- * @returns the folder they are in; what is there already is used.
- * @throws notFound when apt cannot fetch them.
+ * Downloads and unpacks packages with their dependencies, unless they are cached.
+ * @returns the directory that contains their files.
+ * @throws notFound if apt cannot fetch them.
  */
 export async function unpackPackages(cache: string, packages: readonly string[]): Promise<string> {
   const root = join(cache, "root");
@@ -54,11 +57,11 @@ export async function unpackPackages(cache: string, packages: readonly string[])
 }
 
 /**
- * The shared libraries of a program of a root file system, found in that root.
- * @returns paths inside the root, the loader included.
+ * Finds the shared libraries of a program within a root file system.
+ * @returns paths relative to the root, including the dynamic loader.
  */
 export async function librariesIn(root: string, program: string): Promise<string[]> {
-  // A machine may have the libraries of other architectures, too.
+  // A multiarch machine also has libraries of other architectures.
   const triple = `${machine()}-linux-gnu`;
   const paths = [`lib/${triple}`, `usr/lib/${triple}`].map((dir) => join(root, dir));
   const loader = ["lib64", "lib", `lib/${triple}`]
@@ -66,8 +69,8 @@ export async function librariesIn(root: string, program: string): Promise<string
     .filter((dir) => existsSync(dir))
     .flatMap((dir) => readdirSync(dir).map((name) => join(dir, name)))
     .find((path) => /\/ld-linux-(?:x86-64|aarch64)\.so\.\d$/.test(path));
-  if (!loader) throw new SkeinError("internal", `no program loader in ${root}`);
-  // The loader would also list what LD_PRELOAD names.
+  if (!loader) throw new SkeinError("internal", `no dynamic loader in ${root}`);
+  // Clear the environment, or the loader would also list the libraries in LD_PRELOAD.
   const listed = await run([loader, "--library-path", paths.join(":"), "--list", join(root, program)], { env: {} });
   if (listed.code !== 0) throw new SkeinError("internal", `${program}: ${listed.stderr.trim()}`);
   const found: string[] = [];

@@ -51,7 +51,7 @@ test("an engine that is not ours, a word of refusal, and nobody at all", async (
   } finally {
     server.close();
   }
-  await assert.rejects(engineRequest(target, "/ours/well"), /no engine answers at tcp:/);
+  await assert.rejects(engineRequest(target, "/ours/well"), /cannot connect to the engine at tcp:/);
 });
 
 test("an engine on TCP is asked with the client's certificate, and only one of our CA is believed", async () => {
@@ -75,7 +75,7 @@ test("an engine on TCP is asked with the client's certificate, and only one of o
     assert.deepEqual(await engineRequest(target("ours"), "/skein/v1/status"), { well: true });
     await assert.rejects(
       engineRequest(target("others"), "/skein/v1/status"),
-      /no engine answers at tcp:.*: .*(certificate|signature)/i,
+      /cannot connect to the engine at tcp:.*: .*(certificate|signature)/i,
     );
     await assert.rejects(engineRequest(target("none"), "/skein/v1/status"), /ENOENT.*ca\.pem/);
   } finally {
@@ -152,9 +152,9 @@ containers  2 running of 3
 swarm       active, leader, node abcdefghijkl
 address     192.0.2.1, data path 192.0.2.1:4789
 managers    192.0.2.1:2377
-gossip      2 alive, 1 suspect, 0 dead; health 0 (0 is well); 3 keys
+gossip      2 alive, 1 suspect, 0 dead; health 0 (0 is healthy); 3 keys
 networks    2 overlay, 4 local; 5 endpoints on this host
-kernel      6 namespaces, as planned; mended 2 since the start (2 fdb)
+kernel      6 namespaces, in sync; 2 repairs since startup (2 fdb)
 
 nodes
   HOSTNAME  ADDRESS    ROLE    STATE  AVAILABILITY  ENGINE  ID
@@ -208,13 +208,13 @@ kind       overlay, swarm
 subnet     10.0.1.0/24 gateway 10.0.1.1 VNI 4097
 mtu        1450
 namespace  /run/docker/netns/1-n1
-kernel     not as planned: set fdb 02:42:00:00:00:05 to 192.0.2.2 on vxlan0
+kernel     out of sync: set fdb 02:42:00:00:00:05 to 192.0.2.2 on vxlan0
 
-endpoints elsewhere
-  NAME     ADDRESS   MAC                HOST       TOLD BY         STATE      NEIGHBOUR  FDB
+remote endpoints
+  NAME     ADDRESS   MAC                HOST       ANNOUNCED BY    STATE      NEIGHBOUR  FDB
   web.1.x  10.0.1.5  02:42:00:00:00:05  192.0.2.2  aabb (suspect)  suspended  ok         missing
 
-mended
+repairs
   AGO  WHAT
   3 s  set neighbour 10.0.1.5
 `,
@@ -229,7 +229,7 @@ test("a service that only the managers know; a port of the mesh with nobody behi
     ports: [],
     tasks: [{ id: "t", name: "web.1.t", node: "", state: "pending", message: "no suitable node", announced: false }],
   });
-  assert.match(text, /no network of this node tells of its tasks/);
+  assert.match(text, /no backends on the networks of this node/);
   assert.match(text, /web\.1\.t {2}- {5}pending {2}no {12}no suitable node/);
   const port = onePortText({
     kind: "mesh",
@@ -244,6 +244,6 @@ test("a service that only the managers know; a port of the mesh with nobody behi
     backends: [],
     names: {},
   });
-  assert.match(port, /^policy +local: only tasks of this host are asked$/m);
+  assert.match(port, /^policy +local: only tasks on this host receive connections$/m);
   assert.match(port, /one of 0 tasks, chosen at random: refused/);
 });

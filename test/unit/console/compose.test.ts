@@ -88,8 +88,8 @@ test("what the engine has beyond the file stays; a digest is no other image", ()
 
 test("what is not understood is refused by its name", () => {
   for (const [text, reason] of [
-    ["a: [", /no YAML/],
-    ["services: 1", /has services/],
+    ["a: [", /invalid YAML/],
+    ["services: 1", /must have a services section/],
     ["services: { web: {} }", /services.web needs an image/],
     ["services: { web: { image: a, healthcheck: {} } }", /services.web.healthcheck is not supported/],
     ["services: { web: { image: a, deploy: { endpoint_mode: vip } } }", /services.web.deploy.endpoint_mode/],
@@ -98,7 +98,7 @@ test("what is not understood is refused by its name", () => {
   ] as const) {
     assert.throws(() => readCompose(text), reason);
   }
-  assert.throws(() => specOf("services: { web: { image: a, ports: ['x'] } }"), /services.web.ports: port x/);
+  assert.throws(() => specOf("services: { web: { image: a, ports: ['x'] } }"), /services.web.ports: invalid port x/);
   assert.throws(() => specOf("services: { web: { image: a, environment: [HOME] } }"), /HOME has no value/);
 });
 

@@ -13,7 +13,7 @@ test("one place changes; the rest is the engine's own", () => {
 });
 
 test("what somebody else changed meanwhile is not overwritten; the same wish twice is one", () => {
-  assert.throws(() => edited(spec, [{ path, from: 3, to: 5 }]), /somebody changed Mode.Replicated.Replicas meanwhile/);
+  assert.throws(() => edited(spec, [{ path, from: 3, to: 5 }]), /Mode.Replicated.Replicas was changed concurrently/);
   assert.deepEqual(edited(spec, [{ path, from: 1, to: 2 }]), spec);
 });
 

@@ -84,11 +84,11 @@ test("a form touches what was typed, and nothing else", () => {
 
 test("a plan in one sentence", () => {
   const plan = { stay: 0, steps: [], counts: {}, nowhere: 0, parallelism: 1, startFirst: false };
-  assert.equal(planSentence({ ...plan, stay: 3 }), "No task changes. 3 go on as they are.");
-  assert.equal(planSentence({ ...plan, stay: 1, counts: { starts: 2 } }), "2 tasks start. One goes on as it is.");
+  assert.equal(planSentence({ ...plan, stay: 3 }), "No task changes. 3 are unchanged.");
+  assert.equal(planSentence({ ...plan, stay: 1, counts: { starts: 2 } }), "2 tasks start. One is unchanged.");
   assert.equal(
     planSentence({ ...plan, counts: { "is replaced": 6 }, nowhere: 1, startFirst: true }),
-    "6 tasks are replaced, one by one, each new one before the old one stops. One finds no place.",
+    "6 tasks are replaced, one by one, each new one before the old one stops. One cannot be scheduled.",
   );
   assert.equal(
     planSentence({ ...plan, counts: { moves: 2 }, leaveVolumes: 1 }),

@@ -144,7 +144,7 @@ test("the host must be ours, by exact comparison", async () => {
     const { status, body } = await ask(looking, "/", { headers: { host } });
     // Node itself refuses a request without any.
     assert.equal(status, host === undefined ? 400 : 403, host);
-    if (host !== undefined) assert.match(body, /answers at http:\/\/127\.0\.0\.1:\d+\/ only/);
+    if (host !== undefined) assert.match(body, /only available at http:\/\/127\.0\.0\.1:\d+\//);
   }
 });
 
@@ -186,7 +186,7 @@ test("a link's key opens one session, once, within five minutes, and is taken fr
   assert.equal((await ask(looking, "/session", { method: "POST", body: { key } })).status, 200);
   const again = await ask(looking, "/session", { method: "POST", body: { key } });
   assert.equal(again.status, 401);
-  assert.match(again.body, /was used already/);
+  assert.match(again.body, /has already been used/);
   const wide = await ask(looking, "/session", { method: "POST", body: { key: "é".repeat(43) } });
   assert.equal(wide.status, 401, "as long as a key in characters, and not in bytes");
 
@@ -272,7 +272,7 @@ test("every route has a role: without a session only the page's own files, witho
     if (role === "operate" || role === "own") {
       const { status, body: words } = await ask(looking, path, { method, body, headers: { authorization } });
       assert.equal(status, 403, pattern);
-      assert.match(words, /only looks: start it with skein console --change/);
+      assert.match(words, /read-only; start it with skein console --change/);
     }
     assert.deepEqual(asked, [], `${pattern}: nothing reached the engine`);
   }
@@ -324,7 +324,7 @@ test("a tab says who it is in its first message, or is closed; then it is told w
   asked.length = 0;
   known.send(JSON.stringify({ channel: "t", open: "terminal", container: "c" }));
   const refused = await heard(known, "message");
-  assert.match(String(refused), /only looks: start it with skein console --change/);
+  assert.match(String(refused), /read-only; start it with skein console --change/);
   assert.deepEqual(asked, [], "no terminal without --change");
   known.send("{");
   assert.equal(await heard(known, "close"), 4400);

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { WebSocket } from "ws";
-import { roles } from "../../../src/console/roles.ts";
+import { roleNames, roles } from "../../../src/console/roles.ts";
 import { roleForSpec, describeChange } from "../../../src/console/permissions.ts";
 import { identityOf } from "../../../src/console/team/oidc.ts";
 import { hashPassword, PasswordCheck, parseHash } from "../../../src/console/team/passwords.ts";
@@ -175,7 +175,10 @@ test("every route, for every role: what takes more is refused, and nothing reach
       const body = route.method === "POST" ? {} : undefined;
       const { body: words, status } = await ask(path, { method: route.method, body, headers: { cookie } });
       assert.equal(status, 403, `${role}: ${route.pattern}`);
-      assert.match(words, new RegExp(`${role} may ${role}, and this takes the role ${route.role}`));
+      assert.match(
+        words,
+        new RegExp(`${role} has the role ${roleNames[role]}, but this action requires ${roleNames[route.role]}`),
+      );
       assert.deepEqual(done, []);
     }
   }
@@ -266,7 +269,7 @@ test("sessions end: unused, by age, and with the line in the file; a tab that is
   tab.send(JSON.stringify({ session: "" }));
   tab.send(JSON.stringify({ channel: "t", open: "terminal", container: "c" }));
   const refused = await new Promise((resolve) => tab.once("message", resolve));
-  assert.match(String(refused), /operate may operate, and this takes the role own/);
+  assert.match(String(refused), /operate has the role operate, but this action requires admin/);
   writeUsers(roster().replace(/ {2}operate:.*\n/, ""));
   assert.equal(await status(removed), 401);
   clock.advance(10_000);
@@ -325,8 +328,8 @@ test("the users' file is refused by the place that is wrong", () => {
   for (const [text, why] of [
     ["users: { a: { role: root } }", /users\.a\.role/],
     ["users: { a: { role: own, password: plain } }", /users\.a\.password: .*skein console password/],
-    ["users: { a: { role: own } }", /nobody can sign in/],
-    ["", /nobody can sign in/],
+    ["users: { a: { role: own } }", /no user can sign in/],
+    ["", /no user can sign in/],
     ["people: {}", /people/],
     ["users: [", /users.yaml/],
     ["oidc: { issuer: 'ftp://x', client: a }", /oidc\.issuer/],

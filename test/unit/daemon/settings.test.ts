@@ -196,7 +196,7 @@ test("Docker's own file: under ours, without its sockets and directories", () =>
     taken: ["log-opt"],
     left: ["data-root", "host", "tls", "containerd-namespace"],
   });
-  assert.throws(() => configOf("--docker-config", theirs), /zfs.*\nA setting of your own in skeind.json goes before/);
+  assert.throws(() => configOf("--docker-config", theirs), /zfs.*\nSet it in skeind.json to override/);
   assert.throws(() => configOf("--docker-config", join(dir, "none.json")), /no such file/);
 });
 

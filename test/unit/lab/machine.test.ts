@@ -32,13 +32,13 @@ test("a chroot is told from a root of one's own", () => {
       () => ["65024:777", "65024:2"],
     ),
   );
-  assert.match(error.message, /root directory here is a chroot's/);
+  assert.match(error.message, /cannot run in a chroot/);
   assert.match(error.hint ?? "", /pivot_root/);
 });
 
 test("a disk without room is named before anything is made", () => {
   assert.doesNotThrow(() => checkDisk("/var/lib/skein/nosuchlab", () => 5000));
   const error = refusal(() => checkDisk("/tmp/nosuchdir/lab", (dir) => (dir === "/tmp" ? 12.7 : 5000)));
-  assert.match(error.message, /no room for a lab: \/tmp has 12 MB left, 400 MB are needed/);
-  assert.match(error.hint ?? "", /make room/);
+  assert.match(error.message, /not enough disk space for a lab: \/tmp has 12 MB left, 400 MB are needed/);
+  assert.match(error.hint ?? "", /free up space/);
 });

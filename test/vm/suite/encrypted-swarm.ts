@@ -196,7 +196,7 @@ test("plain VXLAN is dropped on arrival and counted, and its sender told", async
   const { stdout } = await run(skein);
   assert.match(
     stdout,
-    new RegExp(`ESP; in clear: .* ${refused} refused, of late from .*${dataAddress["worker-2"]} \\(1\\)`),
+    new RegExp(`ESP; plaintext: .* ${refused} refused, recently from .*${dataAddress["worker-2"]} \\(1\\)`),
   );
 });
 

@@ -1,0 +1,55 @@
+/** The examples in `--help` and in the command reference. Every command must have at least one. */
+import type { Command } from "commander";
+
+export const examples: Readonly<Record<string, readonly string[]>> = {
+  skein: ["sudo skein start", "skein show", "skein console"],
+  "skein start": ["sudo skein start", "sudo skein start --name demo --subnet 10.99.0.0/24 --hosts 5"],
+  "skein lab": ["sudo skein lab up", "sudo skein lab ssh worker-1", "sudo skein lab down"],
+  "skein lab up": [
+    "sudo skein lab up --hosts 5 --managers 3",
+    "sudo skein lab up --name mixed --subnet 10.99.0.0/24 --engine worker-1=dockerd",
+  ],
+  "skein lab down": ["sudo skein lab down --name mixed"],
+  "skein lab ls": ["skein lab ls --json"],
+  "skein lab env": ['eval "$(skein lab env worker-1)"'],
+  "skein lab ssh": ["sudo skein lab ssh worker-1"],
+  "skein lab exec": ["sudo skein lab exec worker-1 -- ip addr"],
+  "skein lab unplug": ["sudo skein lab unplug worker-1"],
+  "skein lab plug": ["sudo skein lab plug worker-1"],
+  "skein lab kill": ["sudo skein lab kill worker-1"],
+  "skein lab pause": ["sudo skein lab pause worker-1"],
+  "skein lab resume": ["sudo skein lab resume worker-1"],
+  "skein lab slow": ["sudo skein lab slow worker-1 --rate 10", "sudo skein lab slow worker-1 --delay 50 --loss 2"],
+  "skein lab images": ["sudo skein lab images --from packages"],
+  "skein lab restart": ["sudo skein lab restart worker-1"],
+  "skein lab clock": ["sudo skein lab clock worker-1 +1h", "sudo skein lab clock worker-1 -- -90s"],
+  "skein console": [
+    "skein console --change",
+    "skein console --listen 127.0.0.1:8443 --address https://console.example.org --users users.yaml",
+  ],
+  "skein console password": ["skein console password"],
+  "skein show": ["skein show", "skein show --host unix:///run/skein/lab/worker-1/docker.sock networks"],
+  "skein show networks": ["skein show networks"],
+  "skein show network": ["skein show network ingress"],
+  "skein show gossip": ["skein show gossip --json"],
+  "skein show services": ["skein show services"],
+  "skein show service": ["skein show service web"],
+  "skein show ports": ["skein show ports"],
+  "skein show port": ["skein show port 8080", "skein show port 53/udp"],
+  "skein trace": ["skein trace box web", "skein trace box 10.0.1.5"],
+  "skein watch": ["skein watch services tasks:web"],
+  "skein service": ["skein service release db.1"],
+  "skein service release": ["skein service release db.1"],
+  "skein swarm": ["sudo skein swarm backup swarm.tar", "sudo skein swarm restore swarm.tar"],
+  "skein swarm backup": ["sudo skein swarm backup swarm.tar"],
+  "skein swarm restore": ["sudo skein swarm restore swarm.tar"],
+  "skein completion": ['eval "$(skein completion bash)"'],
+  "skein man": ["skein man | man -l -"],
+};
+
+/** Appends the examples to the help of `command` and its subcommands. */
+export function addExamples(command: Command, path: string): void {
+  const lines = examples[path]?.map((line) => `  $ ${line}`);
+  if (lines) command.addHelpText("after", `\nExamples:\n${lines.join("\n")}`);
+  for (const child of command.commands) addExamples(child, `${path} ${child.name()}`);
+}

@@ -1,0 +1,34 @@
+/** Assembles the command tree of `skein`. */
+import { Command } from "commander";
+import { VERSION_TEXT } from "../engine/version.ts";
+import { remindOfHelp } from "./args.ts";
+import { completionCommand } from "./completion.ts";
+import { consoleCommand } from "./console.ts";
+import { addExamples } from "./examples.ts";
+import { labCommand } from "./lab.ts";
+import { manCommand } from "./man.ts";
+import { serviceCommand } from "./service.ts";
+import { showCommand, traceCommand } from "./show/command.ts";
+import { startCommand } from "./start.ts";
+import { swarmCommand } from "./swarm.ts";
+import { watchCommand } from "./watch.ts";
+
+export function createProgram(): Command {
+  const program = new Command("skein")
+    .enablePositionalOptions()
+    .description("Inspect and manage Skein engines, and run a multi-host lab on one machine")
+    .addCommand(startCommand())
+    .addCommand(labCommand())
+    .addCommand(consoleCommand())
+    .addCommand(showCommand())
+    .addCommand(traceCommand())
+    .addCommand(watchCommand())
+    .addCommand(serviceCommand())
+    .addCommand(swarmCommand())
+    .addCommand(completionCommand())
+    .addCommand(manCommand())
+    .version(VERSION_TEXT);
+  remindOfHelp(program, "skein");
+  addExamples(program, "skein");
+  return program;
+}
