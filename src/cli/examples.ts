@@ -28,7 +28,7 @@ export const examples: Readonly<Record<string, readonly string[]>> = {
     "skein console --listen 127.0.0.1:8443 --address https://console.example.org --users users.yaml",
   ],
   "skein console password": ["skein console password"],
-  "skein show": ["skein show", "skein show --host unix:///run/skein/lab/worker-1/docker.sock networks"],
+  "skein show": ["skein show", "skein show --host unix:///run/skein/lab/worker-1/docker.sock"],
   "skein show networks": ["skein show networks"],
   "skein show network": ["skein show network ingress"],
   "skein show gossip": ["skein show gossip --json"],

@@ -71,8 +71,8 @@ test("a subnet in use is refused by name, and nothing is half-made", async () =>
 for (const [what, args, message] of [
   ["a subnet that is none", ["--subnet", "nonsense"], /nonsense/],
   ["too many hosts", ["--hosts", "51"], /1 to 50 hosts/],
-  ["a negative number", ["--hosts", "-1"], /positive whole number/],
-  ["an engine that does not exist", ["--engine", "podman"], /skeind and dockerd/],
+  ["a negative number", ["--hosts", "-1"], /positive integer/],
+  ["an engine that does not exist", ["--engine", "podman"], /expected skeind or dockerd/],
   ["dockerd on a host that is not there", ["--engine", "nix=dockerd"], /no host "nix"/],
 ] as const) {
   test(`refused: ${what}`, async () => {
