@@ -1,4 +1,4 @@
-/** The swarm's nodes in the browser: all tasks as one picture, by keyboard and by ear, too; drained and promoted from the page. */
+/** Browser tests of nodes: the placement grid, its keyboard and screen reader support, draining and promotion. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
@@ -32,7 +32,7 @@ after(async () => {
 
 const open = (path: string) => page.goto(`http://127.0.0.1:${server.port}${path}`);
 
-/** How many dots the picture has in one of the page's colours. */
+/** Counts the dots of one CSS colour on the canvas. */
 const dots = (colour: string) =>
   page.evaluate<number>(`(() => {
     const canvas = document.querySelector(".picture canvas");
@@ -44,7 +44,7 @@ const dots = (colour: string) =>
     const { width, height } = canvas;
     const { data } = pen.getImageData(0, 0, width, height);
     const isWanted = (x, y) => [0, 1, 2].every((part) => data[4 * (y * width + x) + part] === wanted[part]);
-    // The first row of a group of such pixels: dots are convex, and apart from each other.
+    // Flood fill: each connected group of such pixels is one dot.
     let found = 0;
     const seen = new Set();
     for (let y = 0; y < height; y++) for (let x = 0; x < width; x++) {
@@ -62,7 +62,7 @@ const dots = (colour: string) =>
     return found;
   })()`);
 
-test("a dot for each task on its node: grey is well, colour is news, the chosen service is lit", async () => {
+test("the grid has a dot per task: healthy is grey, failing is red, the selected service is highlighted", async () => {
   await open("/networks");
   await page.getByRole("link", { name: "On nodes" }).click();
   await page.getByText("All nodes are healthy and all tasks are running.").waitFor();
@@ -71,14 +71,14 @@ test("a dot for each task on its node: grey is well, colour is news, the chosen 
 
   await page.getByLabel("Highlight a service").selectOption("pets");
   await page.getByText(/runs 6 tasks on 3 of 3 nodes/).waitFor();
-  await eventually("six are lit", async () => (await dots("--link")) === 6);
-  assert.match(page.url(), /service=pets/, "the address is the state");
+  await eventually("six are highlighted", async () => (await dots("--link")) === 6);
+  assert.match(page.url(), /service=pets/, "the selection is in the URL");
 
   const failing = ["--detach", "--restart-delay", "5s", "--constraint", "node.hostname==worker-2", "skein/box"];
   await lab.ok("manager", "service", "create", "--quiet", "--name", "broken", ...failing, "sh", "-c", "exit 3");
-  await eventually("what fails is red", async () => (await dots("--bad")) === 1);
-  const news = page.getByRole("listitem").filter({ hasText: "worker-2 1 task is not running" });
-  await news.getByText(/broken: .*non-zero exit \(3\)/).waitFor();
+  await eventually("the failing task is red", async () => (await dots("--bad")) === 1);
+  const problem = page.getByRole("listitem").filter({ hasText: "worker-2 1 task is not running" });
+  await problem.getByText(/broken: .*non-zero exit \(3\)/).waitFor();
   await lab.ok("manager", "service", "rm", "broken");
   await page.getByText("All nodes are healthy and all tasks are running.").waitFor();
   await lab.ok(
@@ -90,15 +90,17 @@ test("a dot for each task on its node: grey is well, colour is news, the chosen 
   await lab.ok("manager", "service", "rm", "huge");
 });
 
-test("the picture by keyboard and by ear: a list of nodes with what runs there", async () => {
+test("the grid is an accessible listbox of nodes and their tasks", async () => {
   await open("/networks?on=nodes");
   const list = page.getByRole("listbox", { name: "Tasks on their nodes" });
   await tabTo(page, list);
-  const said = async () => {
+  const description = async () => {
     const id = await list.getAttribute("aria-activedescendant");
     return (await page.locator(`[id="${id}"]`).innerText()).trim();
   };
-  await eventually("the first is said", async () => /^manager: ready, 3 tasks; 2 pets and shop$/.test(await said()));
+  await eventually("the first node is described", async () =>
+    /^manager: ready, 3 tasks; 2 pets and shop$/.test(await description()),
+  );
   for (const [key, name] of [
     ["ArrowRight", "worker-1"],
     ["End", "worker-2"],
@@ -107,7 +109,7 @@ test("the picture by keyboard and by ear: a list of nodes with what runs there",
     ["ArrowRight", "worker-1"],
   ] as const) {
     await page.keyboard.press(key);
-    assert.match(await said(), new RegExp(`^${name}: `), key);
+    assert.match(await description(), new RegExp(`^${name}: `), key);
   }
   for (const dark of [false, true]) {
     for (const width of [1280, 360]) {
@@ -122,7 +124,7 @@ test("the picture by keyboard and by ear: a list of nodes with what runs there",
   await page.getByRole("heading", { name: "worker-1" }).waitFor();
 });
 
-/** Which tasks run on a node, by the managers. */
+/** Returns the tasks that run on a node, according to the managers. */
 async function running(node: string): Promise<string[]> {
   const format = ["--format", "{{.Name}} {{.CurrentState}}", "--filter", "desired-state=running"];
   const text = await lab.ok("manager", "node", "ps", node, ...format);
@@ -140,25 +142,25 @@ async function apply(dialog: Locator): Promise<void> {
   await dialog.waitFor({ state: "detached" });
 }
 
-test("a drain: which tasks move, and where to, is told before, and is so afterwards", async () => {
+test("the plan of a drain predicts which tasks move to which nodes", async () => {
   const before = await running("worker-1");
   assert.equal(before.length, 3);
   await open("/nodes/worker-1");
   await page.getByRole("button", { name: "Drain …" }).click();
   const dialog = page.getByRole("dialog");
   await dialog.getByText("3 tasks move.").waitFor();
-  const told = (await dialog.locator(".steps li").allInnerTexts()).map((line) => {
+  const planned = (await dialog.locator(".steps li").allInnerTexts()).map((line) => {
     const [, task = "", to = ""] = /^(\S+) moves from worker-1 to (\S+)$/.exec(line.trim()) ?? assert.fail(line);
     return { task, to };
   });
-  assert.deepEqual(told.map(({ task }) => task).sort(), before);
+  assert.deepEqual(planned.map(({ task }) => task).sort(), before);
   assert.equal((await spec("worker-1")).Availability, "active", "nothing is done yet");
   await apply(dialog);
 
   await page.getByRole("button", { name: "Activate …" }).waitFor();
   await page.getByText("No tasks are assigned to this node.").waitFor();
   assert.equal((await spec("worker-1")).Availability, "drain");
-  for (const { task, to } of told) {
+  for (const { task, to } of planned) {
     await eventually(`${task} runs on ${to}`, async () => (await running(to)).includes(task));
   }
   assert.deepEqual(await running("worker-1"), []);
@@ -168,7 +170,7 @@ test("a drain: which tasks move, and where to, is told before, and is so afterwa
   assert.equal((await spec("worker-1")).Availability, "active");
 });
 
-test("a promotion: how many managers may fail is told before, and the node is one afterwards", async () => {
+test("the plan of a promotion shows the fault tolerance, and applying it creates a manager", async () => {
   await open("/nodes/worker-2");
   await page.getByRole("button", { name: "Promote …" }).click();
   const dialog = page.getByRole("dialog");
@@ -180,7 +182,7 @@ test("a promotion: how many managers may fail is told before, and the node is on
     const [node] = JSON.parse(await lab.ok("manager", "node", "inspect", "worker-2"));
     return node.Spec.Role === "manager" && node.ManagerStatus?.Reachability === "reachable";
   });
-  // It answers as one.
+  // The node serves the manager API.
   await eventually("it knows the nodes", async () => (await lab.try("worker-2", "node", "ls", "-q")).code === 0);
 
   await open("/nodes/worker-1");

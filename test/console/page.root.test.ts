@@ -1,4 +1,4 @@
-/** The console's page in a real browser, with a real swarm behind it. */
+/** Tests the console's page in a real browser against a real swarm. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Page } from "playwright-core";
@@ -10,11 +10,11 @@ import { Tunnel } from "../support/tunnel.ts";
 
 let lab: TestLab;
 let changing: Console;
-let looking: Console;
+let readOnly: Console;
 let browser: Browser;
 let page: Page;
 
-/** What a container writes stays text. */
+/** Container output that must never be interpreted as markup. */
 const hostile = `<img src=x onerror="document.title='broken'"> &amp; "quotes"`;
 
 before(async () => {
@@ -48,7 +48,7 @@ before(async () => {
   await lab.ok("manager", "service", "create", "--quiet", ...broken, "sh", "-c", "exit 3");
   const { socket } = lab.host("manager");
   changing = await consoleFor(socket, true);
-  looking = await consoleFor(socket, false);
+  readOnly = await consoleFor(socket, false);
   browser = await Browser.launch();
   page = await browser.context.newPage();
   await page.goto(changing.link());
@@ -58,7 +58,7 @@ before(async () => {
 after(async () => {
   await browser?.[Symbol.asyncDispose]();
   await changing?.[Symbol.asyncDispose]();
-  await looking?.[Symbol.asyncDispose]();
+  await readOnly?.[Symbol.asyncDispose]();
   await lab?.[Symbol.asyncDispose]();
 });
 
@@ -87,11 +87,11 @@ test("the tutorial by mouse: the link to the app, ten tasks, all nodes", async (
     await app.reload();
     seen.add(await app.locator("body").innerText());
   }
-  assert.ok(seen.size >= 3, "other containers answer");
+  assert.ok(seen.size >= 3, "several containers respond");
   await app.close();
 });
 
-test("the same by keyboard alone", async () => {
+test("the same tutorial by keyboard only", async () => {
   await page.keyboard.press("Escape");
   await page.keyboard.press("g");
   await page.keyboard.press("s");
@@ -127,7 +127,7 @@ test("the same by keyboard alone", async () => {
   await page.getByRole("heading", { name: "worker-2" }).waitFor();
 });
 
-test("an edit touches one place; a rollback undoes it; what is broken says why", async () => {
+test("an edit changes one field, a rollback undoes it, and a failing service shows its error", async () => {
   await page.goto(at(changing, "/services/pets"));
   const before = JSON.parse(await lab.ok("manager", "service", "inspect", "pets"))[0].Spec;
   await page.getByRole("button", { name: "Edit …" }).click();
@@ -155,7 +155,7 @@ test("an edit touches one place; a rollback undoes it; what is broken says why",
   await done.getByText("TaskTemplate.ContainerSpec.Env").waitFor();
 });
 
-test("the way between two tasks, there and back by both hosts", async () => {
+test("a trace between two tasks shows both directions", async () => {
   await page.goto(at(changing, "/networks?service=pets"));
   await page.getByRole("button", { name: "pets", exact: true }).waitFor();
   const choose = async (side: string, host: string) => {
@@ -168,10 +168,10 @@ test("the way between two tasks, there and back by both hosts", async () => {
   await choose("From", "worker-1");
   await choose("To", "worker-2");
   await page.getByRole("button", { name: "Trace both directions" }).click();
-  await eventually("both ways are told", async () => (await page.getByText("No faults found.").count()) === 2);
+  await eventually("both directions are shown", async () => (await page.getByText("No faults found.").count()) === 2);
 });
 
-test("traffic between services is on the map, and counted only while somebody looks", async () => {
+test("traffic between services is on the map, and is measured only while it is displayed", async () => {
   const calls = "while :; do curl --silent http://pets; sleep 0.2; done";
   const caller = ["--name", "caller", "--network", "pets-net", "skein/box", "sh", "-c", calls];
   await lab.ok("manager", "service", "create", "--quiet", ...caller);
@@ -195,7 +195,7 @@ test("traffic between services is on the map, and counted only while somebody lo
   await row.getByText(/[1-9][\d.]*\/s new/).waitFor();
   const rail = page.getByRole("row", { name: /^pets-net/ });
   await rail.getByTitle("New connections per second").getByText(/\/s$/).waitFor();
-  // Each node begins by itself, and a rollback may still be replacing tasks.
+  // Each node starts counting independently, and a rollback may still be replacing tasks.
   await eventually("it is counted in the tasks of pets alone", async () => {
     const running = await lab.ok("manager", "service", "ps", "--quiet", "--filter", "desired-state=running", "pets");
     return (await counters()) === running.trim().split("\n").length;
@@ -205,7 +205,7 @@ test("traffic between services is on the map, and counted only while somebody lo
   await lab.ok("manager", "service", "rm", "caller");
 });
 
-test("logs of several services, searched; text of containers stays text", async () => {
+test("logs of several services can be searched, and are never interpreted as markup", async () => {
   await page.goto(at(changing, "/logs?service=talker&service=pets"));
   await page.getByText(hostile).first().waitFor();
   await page.getByLabel("Search").fill("QUOTES");
@@ -215,19 +215,20 @@ test("logs of several services, searched; text of containers stays text", async 
   assert.equal(await page.locator("main img").count(), 0);
 });
 
-test("whoever scrolls up in the logs stays there, also when a line comes at that very moment, until they go back", async () => {
+test("scrolling up in the logs stops following, even if a line arrives at that moment", async () => {
   const tab = await browser.context.newPage();
   await tab.setViewportSize({ width: 900, height: 320 });
   await tab.goto(at(changing, "/logs?service=talker"));
-  /** An expression about the lines' box, which can be scrolled. */
-  const ask = <T>(what: string) => tab.evaluate<T>(`{ const box = document.querySelector("[role=log]"); ${what} }`);
+  /** Evaluates an expression in which `box` is the scrollable log element. */
+  const evaluate = <T>(what: string) =>
+    tab.evaluate<T>(`{ const box = document.querySelector("[role=log]"); ${what} }`);
   await tab.getByRole("log").waitFor();
-  await eventually("there is more than the window has room for", () =>
-    ask<boolean>("box.scrollHeight > box.clientHeight + 100"),
+  await eventually("the log overflows the window", () =>
+    evaluate<boolean>("box.scrollHeight > box.clientHeight + 100"),
   );
   const back = tab.getByRole("button", { name: /to the end/ });
   for (let times = 0; times < 3; times++) {
-    await ask(`new Promise((resolve) => {
+    await evaluate(`new Promise((resolve) => {
       new MutationObserver((_, observer) => {
         observer.disconnect();
         requestAnimationFrame(() => {
@@ -237,18 +238,18 @@ test("whoever scrolls up in the logs stays there, also when a line comes at that
       }).observe(box, { subtree: true, childList: true, characterData: true, attributes: true });
     })`);
     await tab.getByRole("button", { name: /^[1-9].* to the end/ }).waitFor();
-    assert.equal(await ask("box.scrollTop"), 20);
+    assert.equal(await evaluate("box.scrollTop"), 20);
     await back.click();
     await back.waitFor({ state: "detached" });
     for (let lines = 0; lines < 2; lines++) {
-      assert.ok(await ask("box.scrollHeight - box.scrollTop - box.clientHeight < 2"), "it follows again");
+      assert.ok(await evaluate("box.scrollHeight - box.scrollTop - box.clientHeight < 2"), "it follows again");
       await tab.waitForTimeout(1_100);
     }
   }
   await tab.close();
 });
 
-test("a terminal in a container of another node goes on after a reload", async () => {
+test("a terminal in a container of another node survives a reload", async () => {
   await page.goto(at(changing, "/services/talker"));
   await page
     .getByRole("button", { name: /Terminal/ })
@@ -256,7 +257,7 @@ test("a terminal in a container of another node goes on after a reload", async (
     .click();
   const screen = page.frameLocator("iframe").locator(".xterm-rows");
   await screen.getByText(/[#$]/).first().waitFor();
-  // Whoever opens it goes on typing.
+  // A newly opened terminal has the focus.
   await page.frameLocator("iframe").locator("textarea:focus").waitFor();
   await page.keyboard.type("echo at-$((6*7)) > /tmp/seen; cat /tmp/seen\n");
   await screen.getByText("at-42").first().waitFor();
@@ -269,28 +270,28 @@ test("a terminal in a container of another node goes on after a reload", async (
   await page.getByText("container talker.1 terminal by").first().waitFor();
 });
 
-test("a page whose first question is lost asks again, and one whose key is lost on the way gives it again", async () => {
+test("the page retries lost session requests, including the one that redeems the key", async () => {
   await using own = await Browser.launch();
   const tab = await own.context.newPage();
-  let asked = 0;
-  await tab.route("**/session", (route) => (asked++ === 0 ? route.abort() : route.continue()));
+  let requests = 0;
+  await tab.route("**/session", (route) => (requests++ === 0 ? route.abort() : route.continue()));
   await tab.goto(at(changing, "/"));
   await tab.getByRole("heading", { name: "Open the link that skein console printed." }).waitFor();
-  assert.ok(asked > 1, "the first question was lost");
-  asked = 0;
+  assert.ok(requests > 1, "the first request was lost");
+  requests = 0;
   await tab.unroute("**/session");
   await tab.route("**/session", async (route) => {
-    asked++;
-    // First the key is lost, then the answer to it.
-    if (asked === 2) await route.fetch();
-    await (asked < 3 ? route.abort() : route.continue());
+    requests++;
+    // Drop the first request, then the response to the second.
+    if (requests === 2) await route.fetch();
+    await (requests < 3 ? route.abort() : route.continue());
   });
   await tab.goto(changing.link());
   await tab.getByText("Changes enabled").waitFor();
-  assert.equal(asked, 3);
+  assert.equal(requests, 3);
 });
 
-test("a connection that dies in silence is noticed, and the page is right again once there is another", async () => {
+test("the page detects a dead connection by heartbeat and catches up after reconnecting", async () => {
   await using tunnel = await Tunnel.open();
   await using own = await Browser.launch({ proxy: tunnel.address });
   const tab = await own.context.newPage();
@@ -299,16 +300,16 @@ test("a connection that dies in silence is noticed, and the page is right again 
   await tab.goto(at(changing, "/services"));
   const row = tab.getByRole("row", { name: /talker/ });
   await row.getByText("1 of 1").waitFor();
-  // It was there for a moment only.
+  // The connection dies shortly after it was opened.
   tunnel.hold();
   await tab.getByText("No connection: the connection timed out").waitFor();
   tunnel.letGo();
   await tab.getByText(/^No connection/).waitFor({ state: "detached" });
-  // So long it has to be quiet before that is news, and the page must not take it for a loss.
+  // Stay idle for longer than the heartbeat timeout.
   await tab.waitForTimeout(8_000);
-  assert.equal(await tab.getByText(/^No connection/).count(), 0, "a quiet swarm is no dead connection");
+  assert.equal(await tab.getByText(/^No connection/).count(), 0, "an idle swarm is not a dead connection");
   tunnel.hold();
-  // Somebody looks for something: a browser sends six requests at a time, and none of these is answered.
+  // Searching during the outage uses up the browser's six connections with requests that get no response.
   await tab.getByRole("link", { name: "Events", exact: true }).click();
   for (let n = 0; n < 7; n++) {
     await tab.getByLabel("Filter").fill(`word-${n}`);
@@ -317,7 +318,7 @@ test("a connection that dies in silence is noticed, and the page is right again 
   await tab.getByText("No connection: the connection timed out").waitFor();
   const before = tunnel.lost;
   await tab.waitForTimeout(3_000);
-  assert.ok(tunnel.lost - before >= 5, `it tries again all the time: ${tunnel.lost - before} times in 3 s`);
+  assert.ok(tunnel.lost - before >= 5, `it keeps retrying: ${tunnel.lost - before} times in 3 s`);
   await tab.getByRole("link", { name: "Services", exact: true }).click();
   await lab.ok("manager", "service", "scale", "--detach", "talker=2");
   tunnel.letGo();
@@ -326,7 +327,7 @@ test("a connection that dies in silence is noticed, and the page is right again 
   await lab.ok("manager", "service", "scale", "--detach", "talker=1");
 });
 
-test("a stack from a Compose file: the difference first; a service that is reached from outside goes by its name", async () => {
+test("a Compose file is previewed before it is deployed; removing a published service requires its name", async () => {
   await page.goto(at(changing, "/stacks"));
   const dialog = page.getByRole("dialog");
   const service = (image: string, replicas: number) =>
@@ -343,7 +344,7 @@ test("a stack from a Compose file: the difference first; a service that is reach
 
   await page.getByRole("button", { name: "Compose file …" }).click();
   const file = dialog.getByLabel("Compose file", { exact: true });
-  assert.match(await file.inputValue(), /skein\/hello/, "written from what runs");
+  assert.match(await file.inputValue(), /skein\/hello/, "exported from the running stack");
   await file.fill(service("skein/hello", 2));
   await dialog.getByRole("button", { name: "Preview changes" }).click();
   await dialog.getByText("1 task starts. One is unchanged.").waitFor();
@@ -353,17 +354,17 @@ test("a stack from a Compose file: the difference first; a service that is reach
   await page.getByRole("button", { name: "Remove …" }).click();
   await dialog.getByText("Port 5080 will no longer be published.").waitFor();
   const remove = dialog.getByRole("button", { name: /^(?:Apply|Remove)/ });
-  assert.ok(await remove.isDisabled(), "its name is asked for");
+  assert.ok(await remove.isDisabled(), "the name must be typed first");
   await dialog.getByRole("textbox").fill("shop_door");
   await remove.click();
   await eventually("it is gone", async () => (await lab.try("manager", "service", "inspect", "shop_door")).code !== 0);
 });
 
-test("a console that only looks offers no changes, and passes none on", async () => {
+test("a read-only console offers no changes and rejects them", async () => {
   const other = await browser.context.newPage();
-  await other.goto(looking.link());
+  await other.goto(readOnly.link());
   await other.getByText("Read-only").waitFor();
-  await other.goto(at(looking, "/services/pets"));
+  await other.goto(at(readOnly, "/services/pets"));
   await other.getByRole("link", { name: "Logs", exact: true }).first().waitFor();
   assert.equal(await other.getByRole("button", { name: /Edit|Remove|Terminal|Roll back/ }).count(), 0);
   const status = await other.evaluate(
@@ -373,7 +374,7 @@ test("a console that only looks offers no changes, and passes none on", async ()
   await other.close();
 });
 
-test("what tasks and nodes take, and the logs of a container that is no service's, by keyboard", async () => {
+test("resource usage is shown, and a standalone container's logs open by keyboard", async () => {
   const said = ["sh", "-c", "echo found it; exec sleep 1000"];
   await lab.ok("worker-1", "run", "--detach", "--name", "tool", "skein/box", ...said);
   await page.goto(at(changing, "/services/pets"));
@@ -400,14 +401,14 @@ test("what tasks and nodes take, and the logs of a container that is no service'
   await page.getByText("found it").waitFor();
 });
 
-const looks = [false, true].flatMap((dark) => [1280, 360].map((width) => ({ dark, width })));
+const appearances = [false, true].flatMap((dark) => [1280, 360].map((width) => ({ dark, width })));
 
-async function lookAt(given: Page, { dark, width }: (typeof looks)[number]): Promise<void> {
+async function setAppearance(given: Page, { dark, width }: (typeof appearances)[number]): Promise<void> {
   await given.emulateMedia({ colorScheme: dark ? "dark" : "light" });
   await given.setViewportSize({ width, height: 800 });
 }
 
-test("a team signs in: each may do what its role says, and who did it is told", async () => {
+test("team users are limited by their roles, and their changes are audited", async () => {
   await using team = await teamFor(lab.host("manager").socket);
   const own = await browser.context.newPage();
   await own.goto(`${team.origin}/services`);
@@ -418,11 +419,11 @@ test("a team signs in: each may do what its role says, and who did it is told", 
   };
   await bySso("nobody");
   await own.getByText(/nobody has no role/).waitFor();
-  for (const look of looks) {
-    await lookAt(own, look);
-    assert.deepEqual(await hindrances(own), [], JSON.stringify(look));
+  for (const appearance of appearances) {
+    await setAppearance(own, appearance);
+    assert.deepEqual(await hindrances(own), [], JSON.stringify(appearance));
   }
-  // The provider remembers who it was.
+  // The provider would otherwise remember the previous user.
   await browser.context.clearCookies();
   await own.reload();
   await bySso("dora");
@@ -436,13 +437,13 @@ test("a team signs in: each may do what its role says, and who did it is told", 
   await own.goto(`${team.origin}/events`);
   const line = own.getByRole("listitem").filter({ hasText: "by dora@example.org" });
   await line.getByText(/Mode.Replicated.Replicas \d → 5/).waitFor();
-  for (const look of looks) {
-    await lookAt(own, look);
-    assert.deepEqual(await hindrances(own), [], JSON.stringify(look));
+  for (const appearance of appearances) {
+    await setAppearance(own, appearance);
+    assert.deepEqual(await hindrances(own), [], JSON.stringify(appearance));
   }
-  // One request is lost, and nothing can be loaded anew: as when the machine's network changes just then.
-  let asked = 0;
-  await own.route("**/sign-out", (route) => (asked++ === 0 ? route.abort() : route.continue()));
+  // Simulate a network change: one request is lost, and the page cannot be reloaded.
+  let requests = 0;
+  await own.route("**/sign-out", (route) => (requests++ === 0 ? route.abort() : route.continue()));
   await own.route("**/page.js", (route) => route.abort());
   await own.getByRole("button", { name: "Sign out" }).click();
   await own.getByRole("heading", { name: "Sign in to Skein" }).waitFor();
@@ -471,7 +472,7 @@ const pages = [
   "/events",
 ];
 
-/** What opens on a page, and the keys or buttons that open it. */
+/** The dialogs to check: page, name, and the action that opens it. */
 const dialogs: readonly (readonly [string, string, (given: Page) => Promise<void>])[] = [
   ["/services", "the keys", (given) => given.keyboard.press("?")],
   ["/services", "the jump", (given) => given.keyboard.press(":")],
@@ -480,9 +481,9 @@ const dialogs: readonly (readonly [string, string, (given: Page) => Promise<void
   ["/services/pets", "a removal", (given) => given.getByRole("button", { name: "Remove …" }).click()],
 ];
 
-for (const look of looks) {
-  test(`usable by all: ${look.dark ? "dark" : "light"}, ${look.width} px wide`, async () => {
-    await lookAt(page, look);
+for (const appearance of appearances) {
+  test(`accessibility: ${appearance.dark ? "dark" : "light"}, ${appearance.width} px wide`, async () => {
+    await setAppearance(page, appearance);
     const found: string[] = [];
     const check = async (where: string) => {
       await page.waitForTimeout(400);
@@ -493,8 +494,8 @@ for (const look of looks) {
       await page.getByRole("heading", { level: 1 }).first().waitFor();
       await check(path);
     }
-    // Each width and each scheme once is enough for what lies on top.
-    const isOne = look.dark === look.width > 1000;
+    // For dialogs, cover each width and each colour scheme once.
+    const isOne = appearance.dark === appearance.width > 1000;
     for (const [path, what, open] of isOne ? dialogs : []) {
       await page.goto(at(changing, path));
       await page

@@ -1,6 +1,6 @@
 /**
- * Makes the pictures of docs/console.md from a real swarm: `npm run pictures`, in a lab of its own, or with the socket of a
- * manager behind it. The services are made where they are missing, and stay.
+ * Generates the screenshots of docs/console.md from a real swarm. `npm run pictures` starts its own lab, or uses the
+ * manager whose socket is given as an argument. Missing services are created and not removed.
  */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -25,7 +25,7 @@ const socket = given ?? lab?.host("manager").socket ?? "";
 
 const docker = async (...args: string[]) => run(["docker", "-H", `unix://${socket}`, ...args]);
 
-async function make(name: string, replicas: number, networks: readonly string[], ...rest: readonly string[]) {
+async function ensureService(name: string, replicas: number, networks: readonly string[], ...rest: readonly string[]) {
   if ((await docker("service", "inspect", name)).code === 0) return;
   const on = networks.flatMap((network) => ["--network", network]);
   const options = ["--detach", "--quiet", "--no-resolve-image", "--name", name, "--replicas", String(replicas)];
@@ -33,14 +33,14 @@ async function make(name: string, replicas: number, networks: readonly string[],
 }
 
 for (const network of ["frontend", "backend"]) await docker("network", "create", "--driver", "overlay", network);
-await make("web", 3, ["frontend"], "--publish", "8081:80", "skein/hello");
-await make("api", 4, ["frontend", "backend"], "skein/hello");
-await make("db", 1, ["backend"], "skein/hello");
-await make("cache", 2, ["backend"], "skein/hello");
+await ensureService("web", 3, ["frontend"], "--publish", "8081:80", "skein/hello");
+await ensureService("api", 4, ["frontend", "backend"], "skein/hello");
+await ensureService("db", 1, ["backend"], "skein/hello");
+await ensureService("cache", 2, ["backend"], "skein/hello");
 const failing = ["--restart-delay", "3s", "skein/box", "sh", "-c", "echo no such table: orders; exit 1"];
-await make("billing", 1, ["backend"], ...failing);
+await ensureService("billing", 1, ["backend"], ...failing);
 const visits = "while :; do curl -s http://api http://web >/dev/null; sleep 0.1; done";
-await make("crawler", 1, ["frontend"], "skein/box", "sh", "-c", visits);
+await ensureService("crawler", 1, ["frontend"], "skein/box", "sh", "-c", visits);
 
 await using server = await consoleFor(socket, true);
 await using team = await teamFor(socket);
@@ -90,7 +90,7 @@ await page.getByText(/runs 4 tasks on/).waitFor();
 await page.getByText(/billing: .*non-zero exit/).waitFor();
 await picture(page, "tasks");
 
-// A team's, at night.
+// The team console, in dark mode.
 await page.emulateMedia({ colorScheme: "dark" });
 await page.goto(`${team.origin}/services/web`);
 await page.getByLabel("Name").fill("anna");

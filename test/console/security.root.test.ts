@@ -1,4 +1,4 @@
-/** Who is kept out of a console, tried from where they are: other pages of the same browser, containers, other hosts. */
+/** Tests the console's access control from other pages in the same browser, from containers and from other hosts. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -30,7 +30,7 @@ after(async () => {
   await lab?.[Symbol.asyncDispose]();
 });
 
-test("no page from elsewhere reaches it: asking, sending, framing, opening, by another name", async (t) => {
+test("other origins cannot read, post to, frame or control the console, and other host names are rejected", async (t) => {
   await using console = await consoleFor(lab.host("manager").socket, true);
   const home = `http://127.0.0.1:${console.port}`;
   const elsewhere = createServer((_, response) => {
@@ -44,9 +44,9 @@ test("no page from elsewhere reaches it: asking, sending, framing, opening, by a
   elsewhere.listen(0, "127.0.0.1");
   await once(elsewhere, "listening");
   const { port } = elsewhere.address() as AddressInfo;
-  // It works once: at the end it still does.
+  // The key works only once, so using it at the end proves that no cross-origin request redeemed it.
   const key = new URL(console.link()).hash.slice(1);
-  // Another port is the same site to a browser, another name another one.
+  // Another port is same-site to a browser; another host name is cross-site.
   for (const origin of [`http://127.0.0.1:${port}`, `http://localhost:${port}`]) {
     const page = await browser.context.newPage();
     await page.goto(origin);
@@ -76,7 +76,7 @@ test("no page from elsewhere reaches it: asking, sending, framing, opening, by a
     assert.match(frame?.url() ?? "", /^chrome-error:/, `framed by ${origin}`);
     await page.evaluate(`Object.assign(document.forms[0], { action: ${JSON.stringify(`${home}/session`)} }).submit()`);
     await page.getByText("cross-origin requests are not allowed").waitFor();
-    // It may open one, as any link does, and has no hold of it.
+    // Another page may open the console, like any link, but gets no handle to it (COOP).
     await page.goto(origin);
     const [opened] = await Promise.all([
       page.waitForEvent("popup"),
@@ -100,7 +100,7 @@ test("neither containers nor other hosts reach it; programs of the host do", asy
   const command = [skein, "console", "--port", "0", "--host", `unix://${socket}`];
   const [nsenter = "", ...args] = inside(hostOf(lab.lab, "manager").state, command);
   const child = spawn(nsenter, args, { stdio: ["pipe", "pipe", "inherit"] });
-  // The lab ends it: it is another process than the one that entered the host.
+  // The lab stops the console, which is not the process that entered the host.
   t.after(() => {
     child.stdin.destroy();
     child.stdout.destroy();
@@ -111,10 +111,10 @@ test("neither containers nor other hosts reach it; programs of the host do", asy
     port = /^http:\/\/127\.0\.0\.1:(\d+)\//.exec(line)?.[1] ?? "";
     if (port) break;
   }
-  assert.ok(port, "it says where it is");
+  assert.ok(port, "it prints its link");
   await lab.ok("manager", "network", "create", "--driver", "overlay", "--attachable", "wide");
-  const ask = `for at in "$@"; do curl -s -m 3 -o /dev/null -H 'Host: 127.0.0.1:${port}' -w '%{http_code} ' http://$at:${port}/; done; true`;
-  const words = ["sh", "-c", ask, "ask"];
+  const probe = `for at in "$@"; do curl -s -m 3 -o /dev/null -H 'Host: 127.0.0.1:${port}' -w '%{http_code} ' http://$at:${port}/; done; true`;
+  const words = ["sh", "-c", probe, "ask"];
   const own: string[] = [];
   for (const device of ["eth0", "docker0", "docker_gwbridge"]) {
     const { stdout } = await lab.in("manager", "ip", "-4", "-brief", "address", "show", device);
@@ -135,7 +135,7 @@ test("neither containers nor other hosts reach it; programs of the host do", asy
   assert.equal(other.stdout.trim(), "000", "another host");
 });
 
-test("a host may refuse terminals to the others, and the page says why", async () => {
+test("a host can disable remote terminals, and the page shows the reason", async () => {
   const { socket, stateDir } = lab.host("worker-1");
   writeFileSync(join(stateDir, "engine.json"), JSON.stringify({ "no-remote-exec": true }));
   await run([skein, "lab", "restart", "--name", LAB, "worker-1"]);
@@ -164,7 +164,7 @@ test("a host may refuse terminals to the others, and the page says why", async (
   await page.close();
 });
 
-test("tabs share a session, and after a restart go on with the next link; what was typed stays", async () => {
+test("tabs share a session, and reconnect with the next link after a restart without losing input", async () => {
   const { socket } = lab.host("manager");
   const first = await consoleFor(socket, false);
   const { port } = first;
@@ -177,7 +177,7 @@ test("tabs share a session, and after a restart go on with the next link; what w
   await two.getByText("No connection: the console is not responding").waitFor();
   await using second = await consoleFor(socket, false, port);
   for (const page of [one, two]) await page.getByText("The session has ended.").waitFor();
-  // In a tab that is there already, as people do: to the browser that is no new page.
+  // Open the link in an existing tab, where only the fragment changes.
   await one.goto(second.link());
   for (const page of [one, two]) await page.getByText("The session has ended.").waitFor({ state: "detached" });
   assert.equal(await two.getByLabel("Search").inputValue(), "half a thou");

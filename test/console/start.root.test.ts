@@ -1,4 +1,4 @@
-/** The last line of `npm start`: a link that opens the lab's console, with the tour's services on it. */
+/** The last line of `npm start` is a link to the lab's console, which shows the demo's services. */
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -9,10 +9,10 @@ import { Browser } from "../support/browser.ts";
 const NAME = "constart";
 const root = join(import.meta.dirname, "../..");
 
-test("npm start ends with a link: the tour's service is there, answers, and can be changed", async () => {
+test("npm start ends with a link: the demo's service is listed, responds, and can be changed", async () => {
   await using cleanup = new AsyncDisposableStack();
   cleanup.defer(async () => void (await down(NAME)));
-  // What npm runs once the machine is set up.
+  // The command that npm runs after setting up the machine.
   const start = [join(root, "src/cli/main.ts"), "start", "--name", NAME, "--subnet", "10.123.0.0/24", "--hosts", "2"];
   const { code, stdout, stderr } = await run([join(root, "bin/node"), ...start], { timeoutMs: 180_000 });
   assert.equal(code, 0, stdout + stderr);

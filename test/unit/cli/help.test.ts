@@ -8,7 +8,7 @@ const skein = (...args: string[]) => execFileSync("bin/skein", args, { encoding:
 
 const completion = skein("completion", "bash");
 
-/** What bash offers after the words of a line, the last of which is being typed. */
+/** Returns bash's completions for the last word of a command line. */
 function complete(...words: string[]): string[] {
   const script = `${completion}
 skein() {
@@ -39,7 +39,7 @@ test("bash completes commands, options and hosts", () => {
   assert.deepEqual(complete("skein", "lab", "images", "--from", "p"), ["packages"]);
 });
 
-test("zsh, which completes with the same script, gives none of its variables a meaning of its own", () => {
+test("the completion script avoids zsh's special variables", () => {
   for (const name of ["path", "status", "argv", "options", "commands", "functions", "signals"])
     assert.doesNotMatch(completion, new RegExp(`\\b${name}=`), name);
 });
@@ -67,7 +67,7 @@ for (const [words, expected] of [
   [["lab", "ssh"], /^skein: missing required argument 'host'\n.*skein lab ssh --help$/],
   [["lab", "up", "--hots"], /^skein: unknown option '--hots'\n\(Did you mean --hosts\?\)\n.*skein lab up --help$/],
 ] as const) {
-  test(`"skein ${words.join(" ")}" is an error that names it and says where the right words are`, () => {
+  test(`"skein ${words.join(" ")}" is a usage error that points to --help`, () => {
     const { status, stderr } = spawnSync("bin/skein", words, { encoding: "utf8" });
     assert.equal(status, 1);
     assert.match(stderr.trimEnd(), expected);

@@ -16,7 +16,7 @@ import type { StatusView } from "../../../src/engine/inspect/types.ts";
 import type { NetworkInfo } from "../../../src/network/inspect/types.ts";
 import { writeCertificates } from "../../support/certificates.ts";
 
-test("the engine is found as docker finds it", () => {
+test("the engine's address is resolved as by docker", () => {
   assert.deepEqual(targetOf(undefined, {}), { kind: "unix", path: "/run/skein/docker.sock" });
   assert.deepEqual(targetOf(undefined, { DOCKER_HOST: "unix:///a/b.sock" }), { kind: "unix", path: "/a/b.sock" });
   assert.deepEqual(targetOf("unix:///c", { DOCKER_HOST: "unix:///a" }), { kind: "unix", path: "/c" });
@@ -33,7 +33,7 @@ test("the engine is found as docker finds it", () => {
   }
 });
 
-test("an engine that is not ours, a word of refusal, and nobody at all", async () => {
+test("errors for a foreign engine, a rejected request and an unreachable engine", async () => {
   const server = createServer((request, response) => {
     const ours = request.url?.startsWith("/ours");
     response.setHeader("Server", ours ? "Skein/0.1.0 (linux)" : "Docker/20.10 (linux)");
@@ -54,7 +54,7 @@ test("an engine that is not ours, a word of refusal, and nobody at all", async (
   await assert.rejects(engineRequest(target, "/ours/well"), /cannot connect to the engine at tcp:/);
 });
 
-test("an engine on TCP is asked with the client's certificate, and only one of our CA is believed", async () => {
+test("TCP connections send the client certificate and verify the server against the CA", async () => {
   const dir = mkdtempSync(join(tmpdir(), "skein-show-"));
   const certificates = async (name: string) => {
     mkdirSync(join(dir, name));
@@ -85,7 +85,7 @@ test("an engine on TCP is asked with the client's certificate, and only one of o
   }
 });
 
-test("tables are as wide as they must be; fields without a value are left out", () => {
+test("columns fit their content; fields without a value are left out", () => {
   assert.equal(
     table(
       ["A", "LONG"],
@@ -200,7 +200,7 @@ const network: NetworkInfo = {
   repairs: [{ at: 1000, namespace: "overlay/n1", difference: "set neighbour 10.0.1.5" }],
 };
 
-test("a network: what is not as planned stands out, and so does who told it", () => {
+test("a network shows its drift and the node that announced each endpoint", () => {
   assert.equal(
     networkText(network, 4000),
     `network    net1  n1
@@ -221,7 +221,7 @@ repairs
   );
 });
 
-test("a service that only the managers know; a port of the mesh with nobody behind it", () => {
+test("a service that only the managers know; a mesh port without backends", () => {
   const text = serviceText({
     id: "s",
     name: "web",

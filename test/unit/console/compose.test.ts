@@ -1,4 +1,6 @@
-/** Compose files both ways: what a file does not say stays, what is not understood is refused by name. */
+/**
+ * Import and export of Compose files: unmentioned settings are preserved, and unsupported keys are rejected by name.
+ */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { readCompose, specFor, writeCompose } from "../../../src/console/compose.ts";
@@ -35,7 +37,7 @@ networks:
 const specOf = (text: string, before?: unknown) =>
   specFor("web", before, { ...stack, file: readCompose(text) }) as Record<string, never>;
 
-test("a file becomes a spec; read again it changes nothing; written out it says the same", () => {
+test("a file converts to a spec, reapplies without change and survives export", () => {
   const spec = specOf(file);
   const { ContainerSpec, Networks, Resources } = (spec as unknown as { TaskTemplate: Record<string, never> })
     .TaskTemplate;
@@ -63,7 +65,7 @@ test("a file becomes a spec; read again it changes nothing; written out it says 
   assert.deepEqual(specOf(writeCompose([spec], stack), spec), spec);
 });
 
-test("what the engine has beyond the file stays; a digest is no other image", () => {
+test("settings that are not in the file are preserved, and a pinned digest is not a change", () => {
   const spec = specOf(file) as unknown as { TaskTemplate: { ContainerSpec: object }; UpdateConfig: object };
   const rich = {
     ...spec,
@@ -86,7 +88,7 @@ test("what the engine has beyond the file stays; a digest is no other image", ()
   assert.match(writeCompose([rich], stack), /^# Not in this file:\n# {3}web: Secrets/);
 });
 
-test("what is not understood is refused by its name", () => {
+test("invalid and unsupported input is rejected by name", () => {
   for (const [text, reason] of [
     ["a: [", /invalid YAML/],
     ["services: 1", /must have a services section/],

@@ -1,4 +1,4 @@
-/** A container's own logs, as the Engine API sends them, cut anywhere on their way. */
+/** Splitting a container's log stream into lines, with arbitrary chunk boundaries. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { OutputCutter } from "../../../src/console/container-logs.ts";
@@ -11,7 +11,7 @@ const frame = (stream: number, text: string) => {
   return Buffer.concat([head, data]);
 };
 
-test("frames and plain text become the same lines, however they are cut", () => {
+test("frames and plain text become the same lines, regardless of chunk boundaries", () => {
   const framed = Buffer.concat([frame(1, "one ü\n"), frame(2, "two\n"), frame(1, "\n")]);
   const plain = Buffer.from("one ü\r\ntwo\r\n\r\n");
   for (let size = 1; size < 20; size++) {

@@ -1,4 +1,4 @@
-/** What the page works out by itself: filters, words. */
+/** The page's pure functions: filters, formatting, forms and layout. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { describeTasks, layoutFor } from "../../../console/task-layout.ts";
@@ -11,7 +11,7 @@ import { add } from "../../../console/log-buffer.ts";
 import { ago, byName, bytes, count, list, number, rate } from "../../../console/format.ts";
 import type { StoredEvent } from "../../../src/engine/inspect/types.ts";
 
-test("one grammar for every list", () => {
+test("the filter syntax", () => {
   const rows = [
     { name: "web", state: "running", node: "worker-1", error: "" },
     { name: "api", state: "failed", node: "worker-2", error: "no such image: x:1" },
@@ -24,12 +24,12 @@ test("one grammar for every list", () => {
   assert.deepEqual(found("-state:failed"), ["web"]);
   assert.deepEqual(found("node:worker -worker-2"), ["web"]);
   assert.deepEqual(found('"no such image"'), ["api"]);
-  assert.deepEqual(found("image:x"), [], "no column has that name: it is a word");
+  assert.deepEqual(found("image:x"), [], "an unknown column is plain text");
   assert.deepEqual(found("x:1"), ["api"]);
   assert.deepEqual(found('-"no such'), ["web"], "while it is being typed");
 });
 
-test("numbers and times as people read them", () => {
+test("numbers and times are formatted for display", () => {
   assert.deepEqual([0, 9_000, 61_000, 3_700_000, 200_000_000].map(ago), ["now", "9 s", "1 min", "1 h", "2 d"]);
   assert.equal(count(1, "task"), "1 task");
   assert.equal(count(1_200, "task"), "1,200 tasks");
@@ -60,15 +60,19 @@ const spec = {
   },
 };
 
-test("a form touches what was typed, and nothing else", () => {
+test("a form changes only the edited fields", () => {
   const typed = Object.fromEntries(fields.map((field) => [field.name, field.read(spec)]));
-  assert.deepEqual(editsBetween(spec, specFrom(spec, typed)), [], "what reads as before is as before");
+  assert.deepEqual(editsBetween(spec, specFrom(spec, typed)), [], "unchanged text changes nothing");
   assert.deepEqual(editsBetween(spec, specFrom(spec, { image: "a:2", memory: "512m" })), [
     { path: ["TaskTemplate", "ContainerSpec", "Image"], from: "a:1", to: "a:2" },
     { path: ["TaskTemplate", "Resources"], from: undefined, to: { Limits: { MemoryBytes: 512 << 20 } } },
   ]);
   const ports = specFrom(spec, { ports: "8080:80\n53:53/udp\n9100:9100 host" }) as typeof spec;
-  assert.equal(ports.EndpointSpec.Ports[0]?.Name, "odd", "a port that stays keeps what the form has no words for");
+  assert.equal(
+    ports.EndpointSpec.Ports[0]?.Name,
+    "odd",
+    "an unchanged port retains fields that the form cannot express",
+  );
   assert.equal(ports.EndpointSpec.Ports.length, 3);
   const wrongs: readonly Readonly<Record<string, string>>[] = [
     { ports: "http" },
@@ -96,7 +100,7 @@ test("a plan in one sentence", () => {
   );
 });
 
-test("lines of several hosts in one order, the last ones kept", () => {
+test("the log buffer sorts lines by time and retains the newest", () => {
   const line = (time: number) =>
     ({ time, stream: "stdout", service: "a", slot: 1, task: "t", node: "n", line: "" }) as const;
   const lines = [line(1), line(5)];
@@ -107,7 +111,7 @@ test("lines of several hosts in one order, the last ones kept", () => {
   );
 });
 
-test("a task that crashes again and again is one entry among the events", () => {
+test("the events of a crash-looping task collapse into one entry", () => {
   const event = (type: string, name: string, at: number): StoredEvent => {
     return { at, type, action: "update", id: `${at}`, attributes: { name } };
   };
@@ -121,7 +125,7 @@ test("a task that crashes again and again is one entry among the events", () => 
   );
 });
 
-test("tiles have names while there is room, and a place for each task however many there are", () => {
+test("tiles have names while they fit, and a dot for every task at any scale", () => {
   assert.ok(layoutFor(1_000, 3, 10).head > 0);
   const many = layoutFor(1_000, 1_000, 30);
   assert.equal(many.head, 0);
@@ -139,7 +143,7 @@ test("tiles have names while there is room, and a place for each task however ma
   assert.deepEqual(layoutFor(1_000, 40, 25), layoutFor(1_000, 40, 30), "a new task moves nothing");
 });
 
-test("what runs on a node in a few words", () => {
+test("a node's tasks are summarized by service", () => {
   const nameOf = (service: number) => ["web", "api", "db", "cache", "mail", "jobs", "cron"][service] ?? "";
   assert.equal(describeTasks([], nameOf), "");
   assert.equal(describeTasks([1], nameOf), "api");

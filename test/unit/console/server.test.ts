@@ -1,4 +1,4 @@
-/** Letting a browser in: each rule that keeps others out, against the server itself with an engine of the test's own. */
+/** Tests the console server's access control and streaming against a fake engine. */
 import assert from "node:assert/strict";
 import { type EventEmitter, once } from "node:events";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -19,15 +19,15 @@ const dir = mkdtempSync(join(tmpdir(), "skein-console-"));
 const files = join(dir, "files");
 const socket = join(dir, "engine.sock");
 const spec = { Name: "web", TaskTemplate: { ContainerSpec: { Env: ["TOKEN=secret=1", "PLAIN"] } } };
-/** What reached the engine. */
-const asked: string[] = [];
+/** The requests that reached the engine. */
+const received: string[] = [];
 let engine: Server;
-let looking: Console;
+let readOnly: Console;
 let changing: Console;
 
 const FLOOD = 400;
 const longLine = `${JSON.stringify({ line: "x".repeat(100_000) })}\n`;
-/** Lines of the last flood that were taken from the engine. */
+/** The number of lines of the last flood that the console read from the engine. */
 let flooded = 0;
 
 function flood(to: Writable): void {
@@ -43,10 +43,10 @@ before(async () => {
     writeFileSync(join(files, name), name);
   writeFileSync(join(files, "page.js.br"), "packed");
   engine = createServer((incoming, response) => {
-    asked.push(`${incoming.method} ${incoming.url}`);
+    received.push(`${incoming.method} ${incoming.url}`);
     if (incoming.url?.startsWith("/skein/v1/watch")) {
       response.write('{"look":"now","at":1,"all":[]}\n');
-      // Somebody who looks at nodes and networks is told much of both.
+      // The topics `nodes` and `networks` get frequent updates.
       if (!/look=(nodes|networks)/.test(incoming.url)) return;
       let at = 1;
       const timer = setInterval(() => response.write(`{"at":${++at},"set":[]}\n`), 10);
@@ -62,12 +62,12 @@ before(async () => {
   });
   await new Promise<void>((resolve) => engine.listen(socket, resolve));
   const options = { target: { kind: "unix", path: socket }, files, port: 0 } as const;
-  looking = await startConsole({ ...options, change: false });
+  readOnly = await startConsole({ ...options, change: false });
   changing = await startConsole({ ...options, change: true });
 });
 
 after(async () => {
-  await looking[Symbol.asyncDispose]();
+  await readOnly[Symbol.asyncDispose]();
   await changing[Symbol.asyncDispose]();
   engine.closeAllConnections();
   engine.close();
@@ -80,8 +80,8 @@ interface Sent {
   readonly body?: unknown;
 }
 
-/** A request as a browser would send it, but for what the test says. */
-function ask(to: Console, path: string, { method = "GET", headers = {}, body }: Sent = {}) {
+/** Sends a request like a browser, with the given overrides. */
+function fetchFrom(to: Console, path: string, { method = "GET", headers = {}, body }: Sent = {}) {
   const all = {
     host: `127.0.0.1:${to.port}`,
     ...(body !== undefined && { "content-type": "application/json" }),
@@ -107,12 +107,12 @@ function ask(to: Console, path: string, { method = "GET", headers = {}, body }: 
 const keyOf = (link: string) => new URL(link).hash.slice(1);
 
 async function sessionOf(console: Console): Promise<string> {
-  const { body } = await ask(console, "/session", { method: "POST", body: { key: keyOf(console.link()) } });
+  const { body } = await fetchFrom(console, "/session", { method: "POST", body: { key: keyOf(console.link()) } });
   return JSON.parse(body).session;
 }
 
-/** The beginning of what a WebSocket's handshake is answered with. */
-function shake(to: Console, path: string, ...headers: string[]): Promise<string> {
+/** Returns the start of the response to a WebSocket handshake. */
+function handshake(to: Console, path: string, ...headers: string[]): Promise<string> {
   return new Promise((resolve, reject) => {
     const upgrade = ["Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13"];
     const key = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==";
@@ -127,13 +127,13 @@ function shake(to: Console, path: string, ...headers: string[]): Promise<string>
   });
 }
 
-/** The next of these events of a WebSocket, which comes soon or not at all. */
-const heard = async (client: EventEmitter, event: "open" | "close" | "message") =>
+/** Waits for the next such WebSocket event, with a timeout. */
+const nextEvent = async (client: EventEmitter, event: "open" | "close" | "message") =>
   (await once(client, event, { signal: AbortSignal.timeout(5_000) }))[0];
 
-test("the host must be ours, by exact comparison", async () => {
-  assert.equal((await ask(looking, "/")).status, 200);
-  const port = looking.port;
+test("the Host header must match exactly", async () => {
+  assert.equal((await fetchFrom(readOnly, "/")).status, 200);
+  const port = readOnly.port;
   for (const host of [
     undefined,
     "127.0.0.1",
@@ -141,61 +141,67 @@ test("the host must be ours, by exact comparison", async () => {
     `127.0.0.1:${port}.other.example`,
     `other.example:${port}`,
   ]) {
-    const { status, body } = await ask(looking, "/", { headers: { host } });
-    // Node itself refuses a request without any.
+    const { status, body } = await fetchFrom(readOnly, "/", { headers: { host } });
+    // Node itself rejects a request without a Host header.
     assert.equal(status, host === undefined ? 400 : 403, host);
     if (host !== undefined) assert.match(body, /only available at http:\/\/127\.0\.0\.1:\d+\//);
   }
 });
 
-test("a page from elsewhere is refused, whatever host it names, and a WebSocket without an origin", async () => {
-  const own = `http://127.0.0.1:${looking.port}`;
-  assert.equal((await ask(looking, "/", { headers: { origin: own } })).status, 200);
-  for (const origin of ["https://other.example", "null", "http://127.0.0.1", `https://127.0.0.1:${looking.port}`]) {
-    assert.equal((await ask(looking, "/", { headers: { origin } })).status, 403, origin);
+test("cross-origin requests and WebSockets without an origin are rejected", async () => {
+  const own = `http://127.0.0.1:${readOnly.port}`;
+  assert.equal((await fetchFrom(readOnly, "/", { headers: { origin: own } })).status, 200);
+  for (const origin of ["https://other.example", "null", "http://127.0.0.1", `https://127.0.0.1:${readOnly.port}`]) {
+    assert.equal((await fetchFrom(readOnly, "/", { headers: { origin } })).status, 403, origin);
     assert.match(
-      await shake(looking, "/live", `Host: 127.0.0.1:${looking.port}`, `Origin: ${origin}`),
+      await handshake(readOnly, "/live", `Host: 127.0.0.1:${readOnly.port}`, `Origin: ${origin}`),
       /^HTTP\/1.1 403/,
     );
   }
-  assert.match(await shake(looking, "/live", `Host: 127.0.0.1:${looking.port}`), /^HTTP\/1.1 403/);
-  assert.match(await shake(looking, "/live", "Host: other.example", "Origin: http://other.example"), /^HTTP\/1.1 403/);
-  assert.match(await shake(looking, "/live", `Host: 127.0.0.1:${looking.port}`, `Origin: ${own}`), /^HTTP\/1.1 101/);
+  assert.match(await handshake(readOnly, "/live", `Host: 127.0.0.1:${readOnly.port}`), /^HTTP\/1.1 403/);
+  assert.match(
+    await handshake(readOnly, "/live", "Host: other.example", "Origin: http://other.example"),
+    /^HTTP\/1.1 403/,
+  );
+  assert.match(
+    await handshake(readOnly, "/live", `Host: 127.0.0.1:${readOnly.port}`, `Origin: ${own}`),
+    /^HTTP\/1.1 101/,
+  );
   const fetched = { "sec-fetch-site": "cross-site", "sec-fetch-mode": "no-cors", "sec-fetch-dest": "image" };
-  assert.equal((await ask(looking, "/icon.svg", { headers: fetched })).status, 403);
+  assert.equal((await fetchFrom(readOnly, "/icon.svg", { headers: fetched })).status, 403);
   const framed = { "sec-fetch-site": "cross-site", "sec-fetch-mode": "navigate", "sec-fetch-dest": "iframe" };
-  assert.equal((await ask(looking, "/", { headers: framed })).status, 403);
+  assert.equal((await fetchFrom(readOnly, "/", { headers: framed })).status, 403);
   const clicked = { ...framed, "sec-fetch-dest": "document" };
   assert.equal(
-    (await ask(looking, "/", { headers: clicked })).status,
+    (await fetchFrom(readOnly, "/", { headers: clicked })).status,
     200,
     "a click on the link in a chat opens the page",
   );
 });
 
-test("a link's key opens one session, once, within five minutes, and is taken from a body alone", async () => {
-  const key = keyOf(looking.link());
+test("a link's key opens one session, once, within five minutes, and is accepted only in a request body", async () => {
+  const key = keyOf(readOnly.link());
   assert.equal(Buffer.from(key, "base64url").length, 32);
-  assert.equal((await ask(looking, `/session?key=${key}`, { method: "POST", body: {} })).status, 401);
-  const plain = await ask(looking, "/session", {
+  assert.equal((await fetchFrom(readOnly, `/session?key=${key}`, { method: "POST", body: {} })).status, 401);
+  const plain = await fetchFrom(readOnly, "/session", {
     method: "POST",
     body: { key },
     headers: { "content-type": "text/plain" },
   });
   assert.equal(plain.status, 400, "a form of another page can send that");
-  assert.equal((await ask(looking, "/session", { method: "POST", body: { key } })).status, 200);
-  const again = await ask(looking, "/session", { method: "POST", body: { key } });
+  assert.equal((await fetchFrom(readOnly, "/session", { method: "POST", body: { key } })).status, 200);
+  const again = await fetchFrom(readOnly, "/session", { method: "POST", body: { key } });
   assert.equal(again.status, 401);
   assert.match(again.body, /has already been used/);
-  const wide = await ask(looking, "/session", { method: "POST", body: { key: "é".repeat(43) } });
+  const wide = await fetchFrom(readOnly, "/session", { method: "POST", body: { key: "é".repeat(43) } });
   assert.equal(wide.status, 401, "as long as a key in characters, and not in bytes");
 
-  const lost = { key: keyOf(looking.link()), by: "a secret of the page" };
-  const { body: first } = await ask(looking, "/session", { method: "POST", body: lost });
-  const { body: repeated } = await ask(looking, "/session", { method: "POST", body: lost });
-  assert.equal(repeated, first, "the page whose answer was lost gets it again");
+  const lost = { key: keyOf(readOnly.link()), by: "a secret of the page" };
+  const { body: first } = await fetchFrom(readOnly, "/session", { method: "POST", body: lost });
+  const { body: repeated } = await fetchFrom(readOnly, "/session", { method: "POST", body: lost });
+  assert.equal(repeated, first, "the page whose response was lost gets it again");
   for (const by of [undefined, "", "another", null, { length: 20 }]) {
-    const { status } = await ask(looking, "/session", { method: "POST", body: { ...lost, by } });
+    const { status } = await fetchFrom(readOnly, "/session", { method: "POST", body: { ...lost, by } });
     assert.equal(status, 401, String(by));
   }
 
@@ -211,9 +217,9 @@ test("a link's key opens one session, once, within five minutes, and is taken fr
   assert.ok(!keys.isSession("") && !keys.isSession(early));
 });
 
-test("no cookies, nothing framed, no markup from text, nothing from elsewhere", async () => {
+test("responses set no cookies and forbid framing, markup injection and external resources", async () => {
   for (const path of ["/", "/services", "/services/web", "/page.js", "/nix", "/api/about"]) {
-    const { headers } = await ask(looking, path);
+    const { headers } = await fetchFrom(readOnly, path);
     assert.equal(headers["set-cookie"], undefined, path);
     const policy = String(headers["content-security-policy"]);
     for (const rule of [
@@ -234,53 +240,60 @@ test("no cookies, nothing framed, no markup from text, nothing from elsewhere", 
   }
 });
 
-test("whoever goes to an address that there is not sees the console; its scripts are told so in words", async () => {
+test("an unknown path returns the page to a navigation and a JSON error to a script", async () => {
   const visit = { accept: "text/html,application/xhtml+xml,*/*;q=0.8" };
   for (const path of ["/networks/frontend", "/api/nothing"]) {
-    const { status, headers, body } = await ask(looking, path, { headers: visit });
+    const { status, headers, body } = await fetchFrom(readOnly, path, { headers: visit });
     assert.deepEqual([status, headers["content-type"], body], [404, "text/html; charset=utf-8", "index.html"], path);
-    const asked = await ask(looking, path, { headers: { accept: "*/*" } });
-    assert.deepEqual([asked.status, JSON.parse(asked.body)], [404, { message: "the console has no such page" }], path);
+    const received = await fetchFrom(readOnly, path, { headers: { accept: "*/*" } });
+    assert.deepEqual(
+      [received.status, JSON.parse(received.body)],
+      [404, { message: "the console has no such page" }],
+      path,
+    );
   }
-  assert.equal((await ask(looking, "/nothing", { headers: { ...visit, host: "other.example" } })).status, 403);
+  assert.equal((await fetchFrom(readOnly, "/nothing", { headers: { ...visit, host: "other.example" } })).status, 403);
 });
 
 test("the terminal's document may style itself, be framed by the page, and reach nothing", async () => {
-  const { headers } = await ask(looking, "/terminal");
+  const { headers } = await fetchFrom(readOnly, "/terminal");
   const policy = String(headers["content-security-policy"]).split("; ");
   for (const rule of ["default-src 'none'", "script-src 'self'", "frame-ancestors 'self'", "form-action 'none'"]) {
     assert.ok(policy.includes(rule), rule);
   }
-  assert.ok(!policy.some((rule) => rule.startsWith("connect-src")), "it asks for nothing");
+  assert.ok(!policy.some((rule) => rule.startsWith("connect-src")), "it can make no requests");
 });
 
 test("every route has a role: without a session only the page's own files, without --change no change", async () => {
-  const session = await sessionOf(looking);
+  const session = await sessionOf(readOnly);
   const authorization = `Bearer ${session}`;
   // @ts-expect-error: a route that says nothing of its role does not compile.
   void (() => route("GET", "/api/secrets", () => json({})));
-  for (const { role, method, pattern } of looking.routes) {
+  for (const { role, method, pattern } of readOnly.routes) {
     const path = pattern.replace(/:\w+/g, "x");
     const body = method === "POST" ? {} : undefined;
     if (role === "anyone") {
       assert.ok(!pattern.startsWith("/api/"), pattern);
       continue;
     }
-    asked.length = 0;
-    assert.equal((await ask(looking, path, { method, body })).status, 401, pattern);
-    assert.equal((await ask(looking, path, { method, body, headers: { authorization: "Bearer x" } })).status, 401);
+    received.length = 0;
+    assert.equal((await fetchFrom(readOnly, path, { method, body })).status, 401, pattern);
+    assert.equal(
+      (await fetchFrom(readOnly, path, { method, body, headers: { authorization: "Bearer x" } })).status,
+      401,
+    );
     if (role === "operate" || role === "own") {
-      const { status, body: words } = await ask(looking, path, { method, body, headers: { authorization } });
+      const { status, body: words } = await fetchFrom(readOnly, path, { method, body, headers: { authorization } });
       assert.equal(status, 403, pattern);
       assert.match(words, /read-only; start it with skein console --change/);
     }
-    assert.deepEqual(asked, [], `${pattern}: nothing reached the engine`);
+    assert.deepEqual(received, [], `${pattern}: nothing reached the engine`);
   }
 });
 
-test("there is no way past the list to the engine", async () => {
+test("only the declared routes reach the engine", async () => {
   const headers = { authorization: `Bearer ${await sessionOf(changing)}` };
-  asked.length = 0;
+  received.length = 0;
   for (const path of [
     "/services",
     "/containers/json",
@@ -290,56 +303,62 @@ test("there is no way past the list to the engine", async () => {
     "/api/services/%2e%2e",
     "/api/services/a%2F..%2F..%2Fcontainers",
   ]) {
-    await ask(changing, path, { headers });
+    await fetchFrom(changing, path, { headers });
   }
-  assert.deepEqual(asked, ["GET /services/a%2F..%2F..%2Fcontainers"], "what is named is an object, and no path");
+  assert.deepEqual(
+    received,
+    ["GET /services/a%2F..%2F..%2Fcontainers"],
+    "a parameter is escaped and cannot traverse paths",
+  );
 });
 
-test("who only looks sees names of variables, and no values", async () => {
+test("a read-only user sees the names of environment variables but not their values", async () => {
   const read = async (console: Console) => {
     const authorization = `Bearer ${await sessionOf(console)}`;
-    return (await ask(console, "/api/services/s", { headers: { authorization } })).body;
+    return (await fetchFrom(console, "/api/services/s", { headers: { authorization } })).body;
   };
-  assert.ok(!(await read(looking)).includes("secret"));
-  assert.ok((await read(looking)).includes("TOKEN=…"));
+  assert.ok(!(await read(readOnly)).includes("secret"));
+  assert.ok((await read(readOnly)).includes("TOKEN=…"));
   assert.ok((await read(changing)).includes("TOKEN=secret=1"));
   assert.deepEqual(withoutValues({ a: [{ Env: ["A=1\n2", "B"] }], n: 1 }), { a: [{ Env: ["A=…", "B"] }], n: 1 });
 });
 
-test("a tab says who it is in its first message, or is closed; then it is told what it shows", async () => {
-  const origin = `http://127.0.0.1:${looking.port}`;
+test("a WebSocket must authenticate in its first message, and then receives its topics", async () => {
+  const origin = `http://127.0.0.1:${readOnly.port}`;
   const talk = async (first: string) => {
     const { WebSocket } = await import("ws");
-    const client = new WebSocket(`ws://127.0.0.1:${looking.port}/live`, { origin });
-    await heard(client, "open");
+    const client = new WebSocket(`ws://127.0.0.1:${readOnly.port}/live`, { origin });
+    await nextEvent(client, "open");
     client.send(first);
     return client;
   };
   const stranger = await talk(JSON.stringify({ session: "x" }));
-  assert.equal(await heard(stranger, "close"), 4401);
-  const known = await talk(JSON.stringify({ session: await sessionOf(looking) }));
+  assert.equal(await nextEvent(stranger, "close"), 4401);
+  const known = await talk(JSON.stringify({ session: await sessionOf(readOnly) }));
   known.send(JSON.stringify({ looks: ["now"] }));
-  const line = await heard(known, "message");
+  const line = await nextEvent(known, "message");
   assert.deepEqual(JSON.parse(String(line)), { look: "now", at: 1, all: [] });
-  asked.length = 0;
+  received.length = 0;
   known.send(JSON.stringify({ channel: "t", open: "terminal", container: "c" }));
-  const refused = await heard(known, "message");
+  const refused = await nextEvent(known, "message");
   assert.match(String(refused), /read-only; start it with skein console --change/);
-  assert.deepEqual(asked, [], "no terminal without --change");
+  assert.deepEqual(received, [], "no terminal without --change");
   known.send("{");
-  assert.equal(await heard(known, "close"), 4400);
-  const curious = await talk(JSON.stringify({ session: await sessionOf(looking), about: true }));
-  const about = JSON.parse(String(await heard(curious, "message"))).about;
+  assert.equal(await nextEvent(known, "close"), 4400);
+  const curious = await talk(JSON.stringify({ session: await sessionOf(readOnly), about: true }));
+  const about = JSON.parse(String(await nextEvent(curious, "message"))).about;
   assert.deepEqual([about.role, about.nodeAddress], ["logs", ""]);
   curious.close();
 });
 
-test("what happens in several tables comes together, a few times a second; to earlier pages one by one", async () => {
+test("updates of several topics are batched, except for older pages", async () => {
   const { WebSocket } = await import("ws");
   const during = async (first: object) => {
-    const client = new WebSocket(`ws://127.0.0.1:${looking.port}/live`, { origin: `http://127.0.0.1:${looking.port}` });
-    await heard(client, "open");
-    client.send(JSON.stringify({ session: await sessionOf(looking), ...first }));
+    const client = new WebSocket(`ws://127.0.0.1:${readOnly.port}/live`, {
+      origin: `http://127.0.0.1:${readOnly.port}`,
+    });
+    await nextEvent(client, "open");
+    client.send(JSON.stringify({ session: await sessionOf(readOnly), ...first }));
     client.send(JSON.stringify({ looks: ["nodes", "networks"] }));
     const messages: { look?: string; at?: number; lines?: { look: string; at: number }[] }[] = [];
     client.on("message", (data) => messages.push(JSON.parse(String(data))));
@@ -361,14 +380,14 @@ test("what happens in several tables comes together, a few times a second; to ea
   assert.ok((await during({})).every(({ look }) => look !== undefined));
 });
 
-test("a shell and logs wait for a tab that does not read, and it gets all; a tab that comes anew is not held up", async () => {
+test("terminals and logs apply backpressure without loss, and a new tab is not blocked by a stalled one", async () => {
   const { WebSocket } = await import("ws");
   const open = async (what: object) => {
     const client = new WebSocket(`ws://127.0.0.1:${changing.port}/live`, {
       origin: `http://127.0.0.1:${changing.port}`,
       perMessageDeflate: false,
     });
-    await heard(client, "open");
+    await nextEvent(client, "open");
     const got = { bytes: 0, lines: 0 };
     const ended = new Promise<typeof got>((resolve) => {
       client.on("message", (data) => {
@@ -387,7 +406,7 @@ test("a shell and logs wait for a tab that does not read, and it gets all; a tab
     const tab = await open(what);
     tab.client.pause();
     for (let before = 0; flooded === 0 || flooded > before; await delay(300)) before = flooded;
-    assert.ok(flooded < FLOOD, "all was taken");
+    assert.ok(flooded < FLOOD, "the console read everything without backpressure");
     return tab;
   };
   const terminal = { open: "terminal", container: "c" };
@@ -403,16 +422,16 @@ test("a shell and logs wait for a tab that does not read, and it gets all; a tab
   lost.client.terminate();
 });
 
-test("it listens on loopback alone, and says when its port is taken", async () => {
-  const taken = startConsole({ target: { kind: "unix", path: socket }, files, port: looking.port, change: false });
+test("it listens only on loopback, and reports a port that is in use", async () => {
+  const taken = startConsole({ target: { kind: "unix", path: socket }, files, port: readOnly.port, change: false });
   await assert.rejects(taken, /port \d+ of 127\.0\.0\.1 is in use/);
   const missing = startConsole({ target: { kind: "unix", path: socket }, files: dir, port: 0, change: false });
   await assert.rejects(missing, /page is not built/);
 });
 
-test("the page's code comes packed to whoever takes it so", async () => {
+test("static files are served compressed to browsers that accept Brotli", async () => {
   const bodyOf = async (accept: string, path: string) => {
-    const { body, headers } = await ask(looking, path, { headers: { "accept-encoding": accept } });
+    const { body, headers } = await fetchFrom(readOnly, path, { headers: { "accept-encoding": accept } });
     return [body, headers["content-encoding"]];
   };
   assert.deepEqual(await bodyOf("gzip, deflate, br", "/page.js"), ["packed", "br"]);

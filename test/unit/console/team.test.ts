@@ -1,4 +1,4 @@
-/** A team's console: who comes in, as what, for how long; each rule against the server itself, with a real OpenID provider. */
+/** Tests the team console's sign-in, roles and session expiry against a real OpenID provider. */
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import { createServer, type Server } from "node:http";
@@ -30,7 +30,7 @@ const spec = {
   Mode: { Replicated: { Replicas: 2 } },
   TaskTemplate: { ContainerSpec: { Image: "a", Env: ["TOKEN=secret"] } },
 };
-/** What changed anything at the engine, with its body. */
+/** The mutating requests that reached the engine, with their bodies. */
 const done: { readonly what: string; readonly body: unknown }[] = [];
 let engine: Server;
 let team: TeamConsole;
@@ -47,7 +47,7 @@ const roster = (more = "") =>
 let written = 0;
 function writeUsers(text: string): void {
   writeFileSync(users, text);
-  // Two writes within a clock's tick of the disk are still two.
+  // Give each write a distinct mtime, regardless of timestamp granularity.
   utimesSync(users, ++written, written);
 }
 
@@ -64,7 +64,7 @@ before(async () => {
     response.end(JSON.stringify({ ID: "s", Version: { Index: 7 }, Spec: spec }));
   });
   await new Promise<void>((resolve) => engine.listen(socket, resolve));
-  // Cheaper than those that people get.
+  // Cheaper scrypt parameters than in production.
   hash = await hashPassword(password, 14, 1);
   const port = await freePort();
   const known = {
@@ -92,14 +92,14 @@ interface Sent {
   readonly body?: unknown;
 }
 
-interface Answered {
+interface Reply {
   readonly status: number;
   readonly body: string;
   readonly cookies: readonly string[];
   readonly location: string;
 }
 
-function ask(path: string, { method = "GET", headers = {}, body }: Sent = {}): Promise<Answered> {
+function fetchPath(path: string, { method = "GET", headers = {}, body }: Sent = {}): Promise<Reply> {
   const { host, port } = new URL(team.origin);
   const all = { host, ...(body !== undefined && { "content-type": "application/json" }), ...headers };
   return new Promise((resolve, reject) => {
@@ -128,44 +128,44 @@ function ask(path: string, { method = "GET", headers = {}, body }: Sent = {}): P
 const pairOf = (cookie = "") => cookie.split(";")[0] ?? "";
 
 async function signIn(name: string, given = password): Promise<string> {
-  const { body, cookies, status } = await ask("/session", { method: "POST", body: { name, password: given } });
+  const { body, cookies, status } = await fetchPath("/session", { method: "POST", body: { name, password: given } });
   assert.equal(status, 200, body);
   return pairOf(cookies[0]);
 }
 
-/** What a browser does between the button and the way back. */
-async function byProvider(name: string): Promise<Answered> {
-  const begun = await ask("/sign-in");
+/** Performs the browser's part of an OIDC sign-in. */
+async function byProvider(name: string): Promise<Reply> {
+  const begun = await fetchPath("/sign-in");
   assert.equal(begun.status, 303, begun.body);
   const back = await authorize(begun.location, name);
-  return ask(back.pathname + back.search, { headers: { cookie: pairOf(begun.cookies[0]) } });
+  return fetchPath(back.pathname + back.search, { headers: { cookie: pairOf(begun.cookies[0]) } });
 }
 
-test("a session is a cookie of this host alone, by TLS, that no script and no other page can use", async () => {
-  const { cookies } = await ask("/session", { method: "POST", body: { name: "look", password } });
+test("the session cookie is host-only, Secure, HttpOnly and unusable from other origins", async () => {
+  const { cookies } = await fetchPath("/session", { method: "POST", body: { name: "look", password } });
   assert.match(cookies[0] ?? "", /^__Host-skein=[\w-]{43}; Path=\/; Secure; HttpOnly; SameSite=Strict$/);
   const cookie = pairOf(cookies[0]);
-  assert.equal((await ask("/api/about")).status, 401);
-  assert.deepEqual(JSON.parse((await ask("/api/about", { headers: { cookie } })).body).role, "look");
+  assert.equal((await fetchPath("/api/about")).status, 401);
+  assert.deepEqual(JSON.parse((await fetchPath("/api/about", { headers: { cookie } })).body).role, "look");
   const foreign: readonly Record<string, string>[] = [
     { cookie, origin: "https://other.example" },
     { cookie, "sec-fetch-site": "same-site", "sec-fetch-mode": "cors", "sec-fetch-dest": "empty" },
     { cookie, host: "other.example" },
   ];
   for (const headers of foreign) {
-    assert.equal((await ask("/api/about", { headers })).status, 403, JSON.stringify(headers));
+    assert.equal((await fetchPath("/api/about", { headers })).status, 403, JSON.stringify(headers));
   }
   const form = { cookie, "content-type": "application/x-www-form-urlencoded" };
-  assert.equal((await ask("/sign-out", { method: "POST", headers: form, body: {} })).status, 400);
-  await ask("/sign-out", { method: "POST", headers: { cookie }, body: {} });
+  assert.equal((await fetchPath("/sign-out", { method: "POST", headers: form, body: {} })).status, 400);
+  await fetchPath("/sign-out", { method: "POST", headers: { cookie }, body: {} });
   assert.equal(
-    (await ask("/api/about", { headers: { cookie } })).status,
+    (await fetchPath("/api/about", { headers: { cookie } })).status,
     401,
-    "signed out is out, whoever has the cookie",
+    "signing out invalidates the cookie",
   );
 });
 
-test("every route, for every role: what takes more is refused, and nothing reaches the engine", async () => {
+test("every route rejects insufficient roles before contacting the engine", async () => {
   for (const role of roles) {
     const cookie = await signIn(role);
     for (const route of team.routes) {
@@ -173,10 +173,10 @@ test("every route, for every role: what takes more is refused, and nothing reach
       done.length = 0;
       const path = route.pattern.replace(/:\w+/g, "x");
       const body = route.method === "POST" ? {} : undefined;
-      const { body: words, status } = await ask(path, { method: route.method, body, headers: { cookie } });
+      const { body: message, status } = await fetchPath(path, { method: route.method, body, headers: { cookie } });
       assert.equal(status, 403, `${role}: ${route.pattern}`);
       assert.match(
-        words,
+        message,
         new RegExp(`${role} has the role ${roleNames[role]}, but this action requires ${roleNames[route.role]}`),
       );
       assert.deepEqual(done, []);
@@ -184,7 +184,7 @@ test("every route, for every role: what takes more is refused, and nothing reach
   }
 });
 
-test("rights are those of the resulting spec, the same for the plan and the change; who did it is kept", async () => {
+test("the required role depends on the resulting spec, for plans and changes alike; changes are audited", async () => {
   const headers = { cookie: await signIn("operate") };
   const edit = (path: readonly string[], from: unknown, to: unknown) => ({
     ...{ method: "POST", headers },
@@ -193,14 +193,14 @@ test("rights are those of the resulting spec, the same for the plan and the chan
   const privileged = edit(["TaskTemplate", "ContainerSpec", "Image"], "a", "b");
   for (const way of ["plan", "apply"]) {
     done.length = 0;
-    assert.equal((await ask(`/api/services/web/${way}`, privileged)).status, 403, way);
+    assert.equal((await fetchPath(`/api/services/web/${way}`, privileged)).status, 403, way);
     // A whole branch that has the number in it is more than the number.
     const branch = edit(["Mode"], spec.Mode, { Global: {} });
-    assert.equal((await ask(`/api/services/web/${way}`, branch)).status, 403, way);
+    assert.equal((await fetchPath(`/api/services/web/${way}`, branch)).status, 403, way);
     assert.deepEqual(done, []);
   }
   const scaled = edit(["Mode", "Replicated", "Replicas"], 2, 5);
-  assert.equal((await ask("/api/services/web/apply", scaled)).status, 200);
+  assert.equal((await fetchPath("/api/services/web/apply", scaled)).status, 200);
   assert.deepEqual(
     done.map(({ what }) => what),
     ["POST /services/s/update?version=7", "POST /skein/v1/events"],
@@ -208,11 +208,13 @@ test("rights are those of the resulting spec, the same for the plan and the chan
   const change = "Mode.Replicated.Replicas 2 → 5";
   const attributes = { name: "web", by: "operate", from: "127.0.0.1", change };
   assert.deepEqual(done[1]?.body, { type: "service", action: "update", id: "s", attributes });
-  assert.ok(!(await ask("/api/services/web", { headers })).body.includes("secret"));
-  assert.ok((await ask("/api/services/web", { headers: { cookie: await signIn("own") } })).body.includes("secret"));
+  assert.ok(!(await fetchPath("/api/services/web", { headers })).body.includes("secret"));
+  assert.ok(
+    (await fetchPath("/api/services/web", { headers: { cookie: await signIn("own") } })).body.includes("secret"),
+  );
 });
 
-test("what a change takes, and what is told of it", () => {
+test("the required role and the audit description of a change", () => {
   assert.equal(roleForSpec("services", spec, { ...spec, Mode: { Replicated: { Replicas: 9 } } }), "operate");
   assert.equal(roleForSpec("services", undefined, spec), "own");
   assert.equal(roleForSpec("services", spec, { ...spec, Name: "other" }), "own");
@@ -231,23 +233,24 @@ test("what a change takes, and what is told of it", () => {
   );
 });
 
-test("a wrong password is not told from a wrong name; after ten of them an address waits", async () => {
-  const wrong = (name: string) => ask("/session", { method: "POST", body: { name, password: "wrong wrong wrong" } });
+test("a wrong password is indistinguishable from a wrong name; ten failures block the address", async () => {
+  const wrong = (name: string) =>
+    fetchPath("/session", { method: "POST", body: { name, password: "wrong wrong wrong" } });
   const [known, unknown] = [await wrong("own"), await wrong("nobody")];
   assert.deepEqual([known.status, unknown.status], [401, 401]);
   assert.equal(known.body, unknown.body);
   for (const name of ["dora@example.org", "__proto__", "constructor", ""])
     assert.equal((await wrong(name)).status, 401, name);
   for (let n = 0; n < 4; n++) await wrong("own");
-  const late = await ask("/session", { method: "POST", body: { name: "own", password } });
+  const late = await fetchPath("/session", { method: "POST", body: { name: "own", password } });
   assert.equal(late.status, 503, "also with the right one");
   assert.match(late.body, /try again in 10 min/);
   clock.advance(10 * 60_000);
   await signIn("own");
 });
 
-test("sessions end: unused, by age, and with the line in the file; a tab that is open is closed", async () => {
-  const status = async (cookie: string) => (await ask("/api/about", { headers: { cookie } })).status;
+test("sessions end on idle timeout, maximum age and removal of the user, which also closes open tabs", async () => {
+  const status = async (cookie: string) => (await fetchPath("/api/about", { headers: { cookie } })).status;
   const hour = 3_600_000;
   const cookie = await signIn("look");
   for (let n = 0; n < 15; n++) {
@@ -255,7 +258,7 @@ test("sessions end: unused, by age, and with the line in the file; a tab that is
     assert.equal(await status(cookie), 200, "use renews it");
   }
   clock.advance(11 * hour);
-  assert.equal(await status(cookie), 401, "seven days are the end");
+  assert.equal(await status(cookie), 401, "a session expires after seven days");
   const idle = await signIn("look");
   clock.advance(12 * hour);
   assert.equal(await status(idle), 401);
@@ -279,10 +282,10 @@ test("sessions end: unused, by age, and with the line in the file; a tab that is
   writeUsers(roster());
 });
 
-test("by the identity provider: a verified address or a group gives the role, nothing else does", async () => {
-  const roleOf = async ({ cookies }: Answered) => {
+test("with OIDC, only a verified address or a group grants a role", async () => {
+  const roleOf = async ({ cookies }: Reply) => {
     const cookie = pairOf(cookies.find((one) => /^__Host-skein=/.test(one)));
-    return JSON.parse((await ask("/api/about", { headers: { cookie } })).body).role;
+    return JSON.parse((await fetchPath("/api/about", { headers: { cookie } })).body).role;
   };
   const dora = await byProvider("dora");
   assert.deepEqual([dora.status, dora.location], [303, "/"]);
@@ -294,8 +297,8 @@ test("by the identity provider: a verified address or a group gives the role, no
   }
 });
 
-test("nobody is signed in by somebody else's link, nor twice by the same one", async () => {
-  const begun = await ask("/sign-in");
+test("an OIDC callback works only once, and only in the browser that started the sign-in", async () => {
+  const begun = await fetchPath("/sign-in");
   const url = new URL(begun.location);
   assert.equal(url.searchParams.get("code_challenge_method"), "S256");
   assert.match(begun.cookies[0] ?? "", /^__Host-skein-signing-in=.*HttpOnly; SameSite=Lax; Max-Age=600$/);
@@ -306,13 +309,13 @@ test("nobody is signed in by somebody else's link, nor twice by the same one", a
     ["code=x&state=other", ticket, /did not sign you in/],
     [`code=x&state=${state}`, ticket, /another browser/],
   ] as const) {
-    const answer = await ask(`/signed-in?${query}`, { headers: { cookie } });
+    const answer = await fetchPath(`/signed-in?${query}`, { headers: { cookie } });
     assert.deepEqual([answer.status, answer.location, answer.cookies], [303, "/", []]);
-    if (why) assert.match(JSON.parse((await ask("/session", { headers: { cookie } })).body).why, why);
+    if (why) assert.match(JSON.parse((await fetchPath("/session", { headers: { cookie } })).body).why, why);
   }
 });
 
-test("claims that people type in themselves are no proof", () => {
+test("user-editable claims grant no role", () => {
   const identity = identityOf({ sub: "17", preferred_username: "own", email: "dora@example.org" }, "groups");
   assert.deepEqual(identity, { by: "oidc", name: "own (17)", names: ["17"], groups: [] });
   const file = parseUsers(roster(), "users.yaml");
@@ -324,7 +327,7 @@ test("claims that people type in themselves are no proof", () => {
   assert.equal(roleIn(file, { by: "password", name: "dora@example.org" }), undefined);
 });
 
-test("the users' file is refused by the place that is wrong", () => {
+test("an invalid users file is rejected with the path of the error", () => {
   for (const [text, why] of [
     ["users: { a: { role: root } }", /users\.a\.role/],
     ["users: { a: { role: own, password: plain } }", /users\.a\.password: .*skein console password/],
@@ -338,23 +341,23 @@ test("the users' file is refused by the place that is wrong", () => {
   }
 });
 
-test("passwords: what scrypt makes of them, in bounds", async () => {
+test("password hashing with scrypt enforces its limits", async () => {
   await assert.rejects(hashPassword("short"), /at least 12/);
   const check = new PasswordCheck();
   assert.match(await hashPassword(password), /^\$scrypt\$ln=16,r=8,p=2\$/);
   assert.ok(await check.fits(password, hash, ""));
   assert.ok(!(await check.fits(`${password} `, hash, "")));
   assert.ok(!(await check.fits(password, undefined, hash)));
-  assert.equal(parseHash(hash.replace("ln=14", "ln=30")), undefined, "no line takes all memory");
+  assert.equal(parseHash(hash.replace("ln=14", "ln=30")), undefined, "a hash cannot demand unbounded memory");
   assert.equal(parseHash(hash.replace("ln=14", "ln=1")), undefined);
   const many = await Promise.allSettled(Array.from({ length: 20 }, () => check.fits("x", undefined, hash)));
   assert.ok(
     many.some(({ status }) => status === "rejected"),
-    "those who wait are bounded",
+    "the queue is bounded",
   );
 });
 
-test("no TLS, no listener but loopback; no guessed address", async () => {
+test("without TLS only loopback is allowed, and a wildcard listener requires --address", async () => {
   const options = { target, files, users, port: 0 };
   await assert.rejects(startTeamConsole({ ...options, host: "0.0.0.0" }), /without TLS .* loopback only/);
   await assert.rejects(startTeamConsole({ ...options, host: "0.0.0.0", tls }), /--address/);

@@ -251,8 +251,8 @@ test("a reload changes what the engine's parts hold, and nothing else", () => {
 /** The tables of docs/settings.md. */
 function tables(): [string, string] {
   const json: Record<Setting["kind"], string> = {
-    ...{ text: "text", list: "list of texts", switch: "true or false", number: "number" },
-    ...{ map: "object", size: "text or number" },
+    ...{ text: "string", list: "list of strings", switch: "true or false", number: "number" },
+    ...{ map: "object", size: "string or number" },
   };
   const rows = settings.map(({ name, short, kind, value, fallback, alias, flagOnly, reloads, help }) => {
     const flag = [short && `\`-${short}\``, `\`--${name}\``, alias && `\`--${alias}\``].filter(Boolean).join(", ");
@@ -267,8 +267,8 @@ function tables(): [string, string] {
     return `| \`${kind === "list" || kind === "map" ? (alias ?? name) : name}\` | ${words || "none"} | ${why} |`;
   });
   return [
-    ["| flag | in the file | default | |", "|---|---|---|---|", ...rows].join("\n"),
-    ["| setting | taken | |", "|---|---|---|", ...fixed].join("\n"),
+    ["| Flag | Key in the file | Default | Description |", "|---|---|---|---|", ...rows].join("\n"),
+    ["| Setting | Accepted values | Reason |", "|---|---|---|", ...fixed].join("\n"),
   ];
 }
 

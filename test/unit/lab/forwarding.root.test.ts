@@ -1,11 +1,11 @@
-/** The machine's forwarding while labs come and go: on a machine of its own, with its own network and its own /run. */
+/** Tests IP forwarding across concurrent labs, in a private network namespace with its own /run. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 
 const source = (path: string) => JSON.stringify(new URL(`../../../src/${path}`, import.meta.url).href);
 
-/** What `steps` print. */
+/** Runs `steps` in the private namespaces and returns their output. */
 function onOwnMachine(steps: string): string {
   const script = `
     import { existsSync } from "node:fs";
@@ -27,12 +27,12 @@ function onOwnMachine(steps: string): string {
   });
 }
 
-test("forwarding stays on until the last lab has gone, also where the last two go at once", () => {
-  const told = onOwnMachine(`
+test("forwarding stays on until the last lab stops, even if the last two stop concurrently", () => {
+  const output = onOwnMachine(`
     for (const name of ["fwda", "fwdb", "fwdc"]) come(name);
     await down("fwda");
     tell();
     await Promise.all([down("fwdb"), down("fwdc")]);
     tell();`);
-  assert.equal(told, "1 true\n0 false\n");
+  assert.equal(output, "1 true\n0 false\n");
 });

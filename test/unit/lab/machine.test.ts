@@ -15,7 +15,7 @@ const refusal = (run: () => void): SkeinError => {
   return assert.fail("nothing was refused");
 };
 
-test("a kernel that lacks a piece: which, why, and the remedy", () => {
+test("a missing kernel feature is reported with its cause and remedy", () => {
   assert.doesNotThrow(() => checkHosts(() => undefined, rooted));
   const lacks = (name: Feature) => (feature: Feature) => (feature === name ? "Operation not supported" : undefined);
   for (const feature of ["bridge", "veth", "vxlan", "nftables"] as const) {
@@ -25,7 +25,7 @@ test("a kernel that lacks a piece: which, why, and the remedy", () => {
   }
 });
 
-test("a chroot is told from a root of one's own", () => {
+test("a chroot is detected", () => {
   const error = refusal(() =>
     checkHosts(
       () => undefined,
@@ -36,7 +36,7 @@ test("a chroot is told from a root of one's own", () => {
   assert.match(error.hint ?? "", /pivot_root/);
 });
 
-test("a disk without room is named before anything is made", () => {
+test("insufficient disk space is reported before anything is created", () => {
   assert.doesNotThrow(() => checkDisk("/var/lib/skein/nosuchlab", () => 5000));
   const error = refusal(() => checkDisk("/tmp/nosuchdir/lab", (dir) => (dir === "/tmp" ? 12.7 : 5000)));
   assert.match(error.message, /not enough disk space for a lab: \/tmp has 12 MB left, 400 MB are needed/);

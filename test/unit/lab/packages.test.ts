@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { librariesIn } from "../../../src/lab/image/packages.ts";
 
-test("a library that the user preloads is none of a program's", async (t) => {
+test("libraries in LD_PRELOAD are not listed as a program's dependencies", async (t) => {
   const { LD_PRELOAD } = process.env;
   t.after(() => {
     if (LD_PRELOAD === undefined) delete process.env.LD_PRELOAD;

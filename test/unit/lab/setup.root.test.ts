@@ -1,7 +1,7 @@
 /**
- * `bin/setup` killed at each of its steps, and run again: it must finish what was begun and leave nothing behind. In a
- * private copy, with /usr/sbin and /usr/local of its own, so that the machine is not touched; package managers and
- * generators are stand-ins that do half of their work, kill the set-up with SIGKILL, and do all of it the next time.
+ * Kills `bin/setup` at each of its steps and checks that a second run completes the work without leftovers. It runs in
+ * a private copy with its own /usr/sbin and /usr/local. Package managers and generators are stubs that do half of their
+ * work, kill the script with SIGKILL, and succeed on the next run.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -25,7 +25,7 @@ import { after, describe, test } from "node:test";
 const repo = new URL("../../..", import.meta.url).pathname;
 const base = mkdtempSync(join(tmpdir(), "skein-setup-"));
 after(() => rmSync(base, { recursive: true, force: true }));
-/** What it installs for every user. */
+/** The packages that the script installs for every user. */
 const packages = /^packages="([^"$]+)"/m.exec(readFileSync(join(repo, "bin/setup"), "utf8"))?.[1] ?? "";
 
 /** Kills the set-up and what it runs in the middle of the named step, once. */
@@ -36,7 +36,7 @@ die_at() {
   kill -9 0
 }
 `;
-/** What stands in for the tools: each keeps in $STATE what a real one keeps in the system. */
+/** Stubs of the tools. Each stores in $STATE what the real tool stores in the system. */
 const tools: Record<string, string> = {
   "dpkg-query": `grep -qx "installed" "$STATE/pkg-$4" 2>/dev/null && echo "install ok installed"; exit 0`,
   dpkg: `case "$1" in
@@ -139,7 +139,7 @@ function setUp(
   });
 }
 
-/** Everything that the set-up makes, whole; and nothing beside it. */
+/** Asserts that the setup is complete and left no extra files. */
 function isWhole({ dir, copy }: Sandbox): void {
   const read = (path: string) => readFileSync(join(copy, path), "utf8").trim();
   assert.equal(read("node_modules/whole"), "whole");
@@ -165,13 +165,13 @@ function isWhole({ dir, copy }: Sandbox): void {
   for (const name of states) assert.equal(readFileSync(join(dir, "state", name), "utf8").trim(), "installed", name);
 }
 
-/** "configure" is reached only by the run after one that was killed in an installation. */
+/** The step "configure" is reached only after a run that was killed during an installation. */
 const steps = ["none", "update", "install", "download", "dpkg-deb", "npm", "buf", "bundle"];
 
 describe("bin/setup", { concurrency: 3 }, () => {
   for (const step of steps) {
     test(
-      step === "none" ? "a set-up that nobody disturbs" : `a set-up killed at ${step} is finished by the next`,
+      step === "none" ? "an uninterrupted set-up" : `a set-up killed at ${step} is finished by the next`,
       async () => {
         const box = sandbox(step);
         const first = await setUp(box, step);
@@ -183,7 +183,7 @@ describe("bin/setup", { concurrency: 3 }, () => {
         } else assert.equal(first.code, 0, first.said);
         isWhole(box);
         if (step === "install") {
-          // Packages were half-installed and so was their repair.
+          // Both the installation and its repair are interrupted.
           const twice = sandbox("configure");
           writeFileSync(join(twice.dir, "state/pkg-runc"), "half\n");
           assert.notEqual((await setUp(twice, "configure")).code, 0);

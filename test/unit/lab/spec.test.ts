@@ -44,7 +44,7 @@ test("host bits of a subnet are dropped", () => {
 
 for (const [what, options] of [
   ["a name with a slash", { name: "../x" }],
-  ["a subnet that is none", { subnet: "10.0.0.0" }],
+  ["an invalid subnet", { subnet: "10.0.0.0" }],
   ["an IPv6 subnet", { subnet: "fd00::/64" }],
   ["a subnet too small", { subnet: "10.0.0.0/30" }],
 ] as const) {
