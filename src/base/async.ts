@@ -1,7 +1,7 @@
-/** Small tools for asynchronous code. */
+/** Concurrency primitives: mutexes, semaphores, batching, an event emitter and a queue. */
 import { pushAll } from "./collections/list.ts";
 
-/** A promise with its handles outside. */
+/** A promise together with the functions that settle it. */
 export interface Deferred<T> {
   readonly promise: Promise<T>;
   resolve(value: T): void;
@@ -37,7 +37,10 @@ export class Mutex {
   }
 }
 
-/** For a job that costs the same for many items as for one: those that come while it is at work are its next batch. */
+/**
+ * Batches calls to a job that costs the same for many items as for one. Items that arrive while it runs form its next
+ * batch.
+ */
 export function coalesce<T>(job: (items: T[]) => Promise<void>): (items: readonly T[]) => Promise<void> {
   const turns = new Mutex();
   let next: { readonly items: T[]; readonly done: Promise<void> } | undefined;
@@ -55,7 +58,10 @@ export function coalesce<T>(job: (items: T[]) => Promise<void>): (items: readonl
   };
 }
 
-/** So many jobs at a time as `limit` gives when one ends or comes; the others wait in their order. */
+/**
+ * Limits the number of concurrent jobs; the others wait in FIFO order. `limit` is evaluated whenever a job arrives or
+ * finishes.
+ */
 export class Semaphore {
   readonly #limit: () => number;
   readonly #waiting: (() => void)[] = [];
@@ -80,21 +86,21 @@ export class Semaphore {
   }
 }
 
-interface Turns {
+interface Limiter {
   run<T>(job: () => Promise<T>): Promise<T>;
 }
 
-/** Turns of their own for each key, forgotten when idle. */
+/** A separate limiter for each key, dropped when it is idle. */
 class Keyed {
-  readonly #make: () => Turns;
-  readonly #keys = new Map<string, { turns: Turns; users: number }>();
+  readonly #create: () => Limiter;
+  readonly #keys = new Map<string, { turns: Limiter; users: number }>();
 
-  constructor(make: () => Turns) {
-    this.#make = make;
+  constructor(make: () => Limiter) {
+    this.#create = make;
   }
 
   async run<T>(key: string, job: () => Promise<T> | T): Promise<T> {
-    const entry = this.#keys.get(key) ?? { turns: this.#make(), users: 0 };
+    const entry = this.#keys.get(key) ?? { turns: this.#create(), users: 0 };
     this.#keys.set(key, entry);
     entry.users++;
     try {
@@ -115,13 +121,13 @@ export class KeyedMutex extends Keyed {
     super(() => new Mutex());
   }
 
-  /** Whether somebody waits for the one who holds this key. */
+  /** Whether another job is waiting for the holder of this key. */
   isAwaited(key: string): boolean {
     return this.users(key) > 1;
   }
 }
 
-/** So many jobs at a time for each key. */
+/** Runs at most `limit` concurrent jobs for each key. */
 export class KeyedSemaphore extends Keyed {
   readonly #limit: number;
 
@@ -130,7 +136,7 @@ export class KeyedSemaphore extends Keyed {
     this.#limit = limit;
   }
 
-  /** Takes all slots of the key: after the jobs that came before, and before those that come later. */
+  /** Runs a job exclusively by taking all slots of the key: after earlier jobs and before later ones. */
   async alone<T>(key: string, job: () => Promise<T>): Promise<T> {
     const [all, done] = [deferred<void>(), deferred<void>()];
     let held = 0;
@@ -149,7 +155,7 @@ export class KeyedSemaphore extends Keyed {
   }
 }
 
-/** Does `job` for each item, `width` at a time; the first error ends it. */
+/** Runs `job` for each item, `width` at a time. No further item is started after the first error. */
 export async function inParallel<T>(
   items: readonly T[],
   width: number,
@@ -171,7 +177,7 @@ export async function inParallel<T>(
   await Promise.all(Array.from({ length: Math.min(width, items.length) }, worker));
 }
 
-/** Listeners of one kind of event. A listener that throws does not hurt the others. */
+/** An emitter of one kind of event. A listener that throws does not affect the others. */
 export class Emitter<T> {
   #listeners = new Set<(event: T) => void>();
   #onError: (error: unknown) => void;
@@ -198,8 +204,8 @@ export class Emitter<T> {
 }
 
 /**
- * A queue read with `for await`. Ends after `end()` when drained, throws after `fail()`.
- * `limit` bounds what a slow reader may leave unread; past it the queue fails.
+ * A queue that is read with `for await`. Once drained, the iteration finishes if `end()` was called and throws if
+ * `fail()` was. The queue fails when more than `limit` items are unread.
  */
 export class AsyncQueue<T> implements AsyncIterable<T> {
   #items: T[] = [];
@@ -212,7 +218,7 @@ export class AsyncQueue<T> implements AsyncIterable<T> {
     this.#limit = limit;
   }
 
-  /** How many wait for the reader. */
+  /** The number of unread items. */
   get length(): number {
     return this.#items.length;
   }

@@ -1,6 +1,6 @@
 import { timingSafeEqual } from "node:crypto";
 
-/** Compares what only some may know in constant time. Nothing is like nothing. */
+/** Compares two secrets in constant time. An empty secret never matches. */
 export function isSameSecret(a: string, b: string): boolean {
   const [one, other] = [Buffer.from(a), Buffer.from(b)];
   return one.length > 0 && one.length === other.length && timingSafeEqual(one, other);

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { hostPlatform, normalPlatform, type Platform } from "./platform.ts";
 
-/** What v2, v3 and v4 each add, by the names in /proc/cpuinfo. */
+/** The CPU flags that v2, v3 and v4 each add, as named in /proc/cpuinfo. */
 const levelFlags = [
   "cx16 lahf_lm pni popcnt sse4_1 sse4_2 ssse3",
   "abm avx avx2 bmi1 bmi2 f16c fma movbe xsave",

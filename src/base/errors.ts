@@ -1,6 +1,6 @@
 /**
- * The error catalogue. Each code has one HTTP status (that of Docker's Engine API) and says
- * whose move it is; the message is Docker's own wherever Docker has one.
+ * The error codes. Each maps to the HTTP status that Docker's Engine API uses for it. Messages are Docker's wherever
+ * Docker has one.
  */
 const catalogue = {
   invalid: 400,
@@ -12,14 +12,14 @@ const catalogue = {
   notModified: 304,
   internal: 500,
   notImplemented: 501,
-  /** Swarm state does not allow it: not a manager, locked, no quorum. */
+  /** The swarm's state prevents the request: this node is not a manager, the swarm is locked, or there is no quorum. */
   unavailable: 503,
 } as const;
 
 export type ErrorCode = keyof typeof catalogue;
 export const errorCodes = Object.keys(catalogue) as readonly ErrorCode[];
 
-/** An error with a place in the catalogue. Throw it wherever a user may read the message. */
+/** An error with an `ErrorCode`. Throw it wherever a user may read the message. */
 export class SkeinError extends Error {
   readonly code: ErrorCode;
   /** What the user can do about it, where the message does not say so. */
@@ -42,10 +42,10 @@ export const notFound = (message: string) => new SkeinError("notFound", message)
 export const conflict = (message: string) => new SkeinError("conflict", message);
 export const forbidden = (message: string) => new SkeinError("forbidden", message);
 export const unavailable = (message: string) => new SkeinError("unavailable", message);
-/** What Docker's CLI can ask for and Skein does not do yet. `what` names the option or call. */
+/** The error for a Docker feature that Skein lacks. `what` names the option or call. */
 export const notImplemented = (what: string) => new SkeinError("notImplemented", `skein does not support ${what} yet`);
 
-/** The text of anything thrown. */
+/** The message of any thrown value. */
 export function messageOf(thrown: unknown): string {
   const error = firstFailure(thrown);
   // Node reports a host whose addresses all failed as an AggregateError without a message.
@@ -53,7 +53,10 @@ export function messageOf(thrown: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** What went wrong first, where clearing up after it failed as well: the error that `using` throws then says nothing. */
+/**
+ * Unwraps the original error from the SuppressedError that `using` throws when disposal fails too, whose own message is
+ * useless.
+ */
 export function firstFailure(error: unknown): unknown {
   return error instanceof SuppressedError ? firstFailure(error.suppressed) : error;
 }

@@ -1,10 +1,10 @@
 /**
- * Decoders for JSON written by Go programs: keys match without regard to case, null and absent are the
- * zero value, unknown keys are ignored, and a value of the wrong kind is refused with Go's words.
+ * Decoders that follow Go's encoding/json: keys are case-insensitive, null and missing fields become the zero value,
+ * unknown keys are ignored, and a type mismatch is rejected with Go's message.
  */
 import { invalid } from "./errors.ts";
 
-/** Turns an unknown JSON value into T or throws `invalid`; `path` names the place for the message. */
+/** Decodes a JSON value or throws `invalid`. `path` names the field in the error message. */
 export type Decoder<T> = (value: unknown, path: string) => T;
 export type Decoded<S> = S extends Decoder<infer T> ? T : never;
 
@@ -29,7 +29,7 @@ export const bool: Decoder<boolean> = (value, path) => {
   return value;
 };
 
-/** An integer that a double holds exactly. */
+/** An integer, represented as a double. */
 export const int: Decoder<number> = (value, path) => {
   if (absent(value)) return 0;
   if (typeof value !== "number") throw mismatch(value, path, "int64");
@@ -43,7 +43,7 @@ export const num: Decoder<number> = (value, path) => {
   return value;
 };
 
-/** Absent and null become undefined instead of the zero value. */
+/** Decodes null and a missing field as undefined instead of the zero value. */
 export function optional<T>(shape: Decoder<T>): Decoder<T | undefined> {
   return (value, path) => (absent(value) ? undefined : shape(value, path));
 }
@@ -70,10 +70,10 @@ export function dict<T>(item: Decoder<T>): Decoder<Record<string, T>> {
 export const strOrList: Decoder<string[]> = (value, path) =>
   typeof value === "string" ? [value] : list(str)(value, path);
 
-/** Kept as it came. */
+/** Passes the value through unchanged. */
 export const anything: Decoder<unknown> = (value) => value;
 
-/** A Go struct: every field present in the result. */
+/** A Go struct. Every field is present in the result. */
 export function struct<F extends Record<string, Decoder<unknown>>>(
   fields: F,
 ): Decoder<{ [K in keyof F]: Decoded<F[K]> }> {

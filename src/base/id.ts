@@ -16,7 +16,7 @@ export function hexId(): string {
   return randomBytes(32).toString("hex");
 }
 
-/** Digits of Docker's short form of an id. */
+/** The length of Docker's short IDs. */
 export const SHORT_ID = 12;
 
 /** Docker's short form of an id. */

@@ -2,7 +2,7 @@
 import { invalid } from "./errors.ts";
 
 export interface Reference {
-  /** Registry host, with port: "docker.io" where none is named. */
+  /** The registry's host and port; "docker.io" by default. */
   readonly domain: string;
   /** Path of the repository: "library/alpine". */
   readonly path: string;
@@ -105,17 +105,17 @@ export function withDefaultTag(text: string): string {
 /** "docker.io/library/alpine" */
 export const repositoryOf = (reference: Reference): string => `${reference.domain}/${reference.path}`;
 
-/** The full form under which an image is kept: with tag "latest" unless a tag or a digest is given. */
+/** The name under which an image is stored. The tag defaults to "latest" unless there is a digest. */
 export function fullName(reference: Reference): string {
   const base = repositoryOf(reference);
   if (reference.digest) return `${base}@${reference.digest}`;
   return `${base}:${reference.tag ?? "latest"}`;
 }
 
-/** From what a user typed to the full form: "alpine" to "docker.io/library/alpine:latest". */
+/** Expands user input to the full name: "alpine" becomes "docker.io/library/alpine:latest". */
 export const normalise = (text: string): string => fullName(parseReference(text));
 
-/** The short form that Docker shows: "docker.io/library/alpine:latest" as "alpine:latest". */
+/** Shortens a name for display, as Docker does: "docker.io/library/alpine:latest" becomes "alpine:latest". */
 export function familiar(full: string): string {
   if (full.startsWith("docker.io/library/")) return full.slice("docker.io/library/".length);
   if (full.startsWith("docker.io/")) return full.slice("docker.io/".length);

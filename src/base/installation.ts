@@ -3,10 +3,10 @@ import { existsSync, readFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 
-/** Sources and bundles are both two directories below it. */
+/** The package's root directory. Both sources and bundles are two levels below it. */
 export const packageRoot = fileURLToPath(new URL("../..", import.meta.url));
 
-/** No package contains the lock file. */
+/** Whether Skein runs from a checkout. Packages do not contain the lock file. */
 export const isCheckout = (): boolean => existsSync(join(packageRoot, "package-lock.json"));
 
 /** How the user runs the command line, for hints. */
@@ -40,7 +40,7 @@ export function commitOf(root: string): string {
     // Filled in by `git archive` and by `npm run package`.
     () => readText(join(root, "packaging/COMMIT")),
     () => headOf(root),
-    // All that an npm install from git has of the repository: see `main` in docs/design.md.
+    // An npm install from git has only this file of the repository: see `main` in docs/design.md.
     () => readText(join(root, ".git/logs/HEAD")).split("\n").at(-1)?.split(" ")[1] ?? "",
   ];
   for (const candidate of candidates) {

@@ -1,6 +1,4 @@
-/**
- * Structured logs: one line per event that matters, `key=value`, no secrets.
- */
+/** Structured logging: one `key=value` line per event. Callers must not log secrets. */
 export type Level = "debug" | "info" | "warn" | "error";
 const rank: Record<Level, number> = { debug: 0, info: 1, warn: 2, error: 3 };
 export type Fields = Record<string, unknown>;
@@ -10,7 +8,7 @@ export interface Logger {
   info(message: string, fields?: Fields): void;
   warn(message: string, fields?: Fields): void;
   error(message: string, fields?: Fields): void;
-  /** A logger whose lines carry these fields too. */
+  /** Returns a logger that adds these fields to every line. */
   with(fields: Fields): Logger;
 }
 
@@ -20,7 +18,10 @@ function text(value: unknown): string {
   return /^[\w.:/@+-]+$/.test(raw) ? raw : JSON.stringify(raw);
 }
 
-/** A logger that hands each finished line (without newline) to `write`. A function gives the level anew for each. */
+/**
+ * Creates a logger that passes each line, without a newline, to `write`. If `level` is a function, it is evaluated for
+ * each line.
+ */
 export function createLogger(
   write: (line: string, level: Level) => void,
   level: Level | (() => Level) = "info",

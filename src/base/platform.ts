@@ -1,10 +1,10 @@
-/** Platforms in the words of images ("linux/arm64/v8"). Every spelling that Docker takes means the same here. Pure. */
+/** Parses and matches OCI platforms such as "linux/arm64/v8", with all the aliases that Docker accepts. */
 import { invalid } from "./errors.ts";
 
 export interface Platform {
   readonly os: string;
   readonly architecture: string;
-  /** "" where the architecture says all. */
+  /** Empty for the architecture's default variant. */
   readonly variant: string;
 }
 
@@ -22,27 +22,27 @@ const architectures = new Map<string, readonly [architecture: string, variant?: 
     arm: ["arm", "v7"],
   } satisfies Record<string, [architecture: string, variant?: string]>),
 );
-/** The first of an architecture's variants is the architecture itself. */
-const usual: Record<string, string> = { amd64: "v1", arm64: "v8" };
+/** The default variants, which are normalized to "". */
+const defaultVariants: Record<string, string> = { amd64: "v1", arm64: "v8" };
 const systems = ["linux", "windows", "darwin", "freebsd"];
 
-/** One of several spellings in the usual one. */
+/** Normalizes aliases such as x86_64 and aarch64. */
 export function normalPlatform(of: { os?: string; architecture?: string; variant?: string | null }): Platform {
   const named = (of.architecture ?? "").toLowerCase();
   const os = (of.os ?? "").toLowerCase();
   const [architecture, implied = ""] = architectures.get(named) ?? [named];
   const given = (of.variant ?? "").toLowerCase().replace(/^(\d)/, "v$1").replace(/\.0$/, "");
-  const variant = given === usual[architecture] ? "" : given || implied;
+  const variant = given === defaultVariants[architecture] ? "" : given || implied;
   return { os: os === "macos" ? "darwin" : os, architecture, variant };
 }
 
-/** This machine. */
+/** The platform of this host. */
 export function hostPlatform(): Platform {
   const names: Partial<Record<NodeJS.Architecture, string>> = { x64: "amd64", ia32: "386" };
   return normalPlatform({ os: "linux", architecture: names[process.arch] ?? process.arch });
 }
 
-/** What users write: "linux/arm64/v8", "arm64" or "linux" alone, the rest being this machine's. */
+/** Parses a platform specifier: "linux/arm64/v8", "arm64" or "linux". Missing parts default to this host's. */
 export function parsePlatform(text: string): Platform {
   const parts = text.split("/");
   if (parts.length > 3 || parts.some((part) => !/^[A-Za-z0-9_.-]+$/.test(part))) {
@@ -58,20 +58,24 @@ export function parsePlatform(text: string): Platform {
 export const formatPlatform = ({ os, architecture, variant }: Platform): string =>
   [os, architecture, variant].filter(Boolean).join("/");
 
-/** How well what there is runs on what is wanted: 0 is the same, less is an older variant; undefined: not at all. */
-function fitness(wanted: Platform, have: Platform): number | undefined {
-  if (wanted.os !== have.os || wanted.architecture !== have.architecture) return undefined;
-  const number = ({ architecture, variant }: Platform) => Number((variant || usual[architecture] || "v0").slice(1));
-  const older = number(wanted) - number(have);
+/**
+ * Ranks an image's platform against the desired one: 0 is an exact match, a negative number an older variant, undefined
+ * incompatible.
+ */
+function fitness(desired: Platform, have: Platform): number | undefined {
+  if (desired.os !== have.os || desired.architecture !== have.architecture) return undefined;
+  const number = ({ architecture, variant }: Platform) =>
+    Number((variant || defaultVariants[architecture] || "v0").slice(1));
+  const older = number(desired) - number(have);
   return older >= 0 ? -older : undefined;
 }
 
-export const runsOn = (wanted: Platform, have: Platform): boolean => fitness(wanted, have) !== undefined;
+export const runsOn = (desired: Platform, have: Platform): boolean => fitness(desired, have) !== undefined;
 
-/** The one of several that suits a platform best. */
-export function bestFor<T>(wanted: Platform, all: readonly T[], platformOf: (one: T) => Platform): T | undefined {
+/** Returns the candidate that best matches the desired platform. */
+export function bestFor<T>(desired: Platform, all: readonly T[], platformOf: (one: T) => Platform): T | undefined {
   const fitting = all.flatMap((one) => {
-    const fits = fitness(wanted, platformOf(one));
+    const fits = fitness(desired, platformOf(one));
     return fits === undefined ? [] : [{ one, fits }];
   });
   return fitting.sort((a, b) => b.fits - a.fits)[0]?.one;
@@ -85,13 +89,13 @@ const narrower: Readonly<Record<string, Omit<Platform, "os">>> = {
 
 /** Like `bestFor`, but falls back to 386 for amd64 and to arm for arm64, as Docker's pull does. */
 export function bestCompatible<T>(
-  wanted: Platform,
+  desired: Platform,
   all: readonly T[],
   platformOf: (one: T) => Platform,
 ): T | undefined {
-  const fallback = narrower[wanted.architecture];
-  return bestFor(wanted, all, platformOf) ?? (fallback && bestFor({ os: wanted.os, ...fallback }, all, platformOf));
+  const fallback = narrower[desired.architecture];
+  return bestFor(desired, all, platformOf) ?? (fallback && bestFor({ os: desired.os, ...fallback }, all, platformOf));
 }
 
-export const isCompatible = (wanted: Platform, have: Platform): boolean =>
-  bestCompatible(wanted, [have], (one) => one) !== undefined;
+export const isCompatible = (desired: Platform, have: Platform): boolean =>
+  bestCompatible(desired, [have], (one) => one) !== undefined;

@@ -1,15 +1,16 @@
 /**
- * Regular expressions that others send us. JavaScript's engine tries all ways to match, and a short pattern can take it
- * longer than anybody lives, with everything else waiting; Go's, for which the patterns are meant, reads the text once.
- * V8 has such an engine too: what it cannot do (look-around, references back), Go's cannot either.
+ * Compiles untrusted regular expressions with V8's linear-time engine. The default engine backtracks, so a short
+ * pattern can block the event loop indefinitely (ReDoS). The patterns are written for Go's RE2, which also lacks
+ * lookaround and backreferences.
  */
 import { setFlagsFromString } from "node:v8";
 
 let isEnabled = false;
 
-/** Throws SyntaxError for what is no such expression. */
+/** Throws SyntaxError for an invalid or unsupported pattern. */
 export function safeRegExp(source: string): RegExp {
-  // Not before it is needed: Node's own modules come compiled for the usual flags, and with others each start compiles them anew.
+  // The flag is set lazily, because non-default flags invalidate the code cache of Node's built-in modules, which slows
+  // every start.
   if (!isEnabled) setFlagsFromString("--enable-experimental-regexp-engine");
   isEnabled = true;
   return new RegExp(source, "l");

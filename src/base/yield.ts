@@ -1,9 +1,10 @@
-/** Work that must not hold the daemon up: every few milliseconds others get their turn. */
+/** Cooperative scheduling: long-running work yields to the event loop every few milliseconds. */
 const SLICE_MS = 8;
 
 /**
- * To be awaited often. It costs nothing but when time is up; throws when `signal` has aborted. Several who share one pause
- * together: one after the other would each take a whole slice before anybody else gets a turn.
+ * Returns a function to await frequently. It yields only when the time slice is used up, and then throws if `signal`
+ * has aborted. Jobs that share a yielder pause together; otherwise each would use a whole slice before the event loop
+ * could run.
  */
 export function createYielder(signal?: AbortSignal): () => Promise<void> | undefined {
   let began = performance.now();
@@ -23,8 +24,8 @@ export function createYielder(signal?: AbortSignal): () => Promise<void> | undef
 }
 
 /**
- * For many jobs that come at once and each work some milliseconds without waiting: who awaits it goes on in a turn of its own, in
- * the order in which they came. Else all of them would be done before anybody else is heard.
+ * Returns a function that resumes each caller in its own event-loop iteration, in FIFO order. Without it, a burst of
+ * jobs that each compute for a few milliseconds would all run before any I/O is handled.
  */
 export function createTickQueue(): () => Promise<void> {
   let last = Promise.resolve();

@@ -2,7 +2,7 @@ import { getSystemErrorName } from "node:util";
 
 /** The symbolic name of an errno value: 17 → "EEXIST". */
 function errnoName(errno: number): string {
-  // libuv calls it ENOTSUP, which Linux has not.
+  // libuv calls it ENOTSUP, a name that the kernel does not use.
   if (errno === 95) return "EOPNOTSUPP";
   try {
     return getSystemErrorName(-errno);
@@ -12,9 +12,9 @@ function errnoName(errno: number): string {
 }
 
 /**
- * A refusal by the kernel (or by libnftables in its name). `code` is the errno's name, as in Node's own
- * system errors, so that `errnoOf` of base reads both; `operation` says what was attempted; `detail` is the
- * kernel's own explanation (netlink extended acknowledgement, nft's message), "" when it gave none.
+ * An error from the kernel or libnftables. `code` is the errno name, as in Node's system errors, so `errnoOf` reads
+ * both. `operation` is what was attempted. `detail` is the netlink extended ACK or nft's message, or "" if there is
+ * none.
  */
 export class KernelError extends Error {
   readonly code: string;

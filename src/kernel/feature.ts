@@ -1,4 +1,4 @@
-/** What this kernel can do, found by doing it in a namespace that nobody sees. */
+/** Detects kernel features by trying each in a scratch network namespace. */
 import { existsSync } from "node:fs";
 import { messageOf } from "../base/errors.ts";
 import { scratchNetNs } from "./netns.ts";
@@ -14,7 +14,7 @@ const probes = {
   bridge: (ns) => tryLink(ns, { kind: "bridge", name: "probe" }),
   veth: (ns) => tryLink(ns, { kind: "veth", name: "probe", peer: { name: "probe1" } }),
   vxlan: (ns) => tryLink(ns, vxlan),
-  /** More than 64 KiB of TCP pass a tunnel in one piece. A kernel that cannot refuses the size. */
+  /** BIG TCP: a tunnel carries more than 64 KiB per GSO packet. A kernel without it rejects the size. */
   bigTcpInVxlan: (ns) => {
     using rtnl = openRtnl(ns);
     rtnl.setLink(rtnl.addLink(vxlan).index, { gsoMax: 128 * 1024 });
@@ -24,13 +24,15 @@ const probes = {
   dummy: (ns) => tryLink(ns, { kind: "dummy", name: "probe" }),
   vlan: (ns) => withLower(ns, (lower) => tryLink(ns, { kind: "vlan", name: "probe", lower, id: 1 })),
   nftables: (ns) => tryNft(ns, "table inet probe { chain c { type nat hook prerouting priority -100; }\n}"),
-  /** Where the loopback device receives. */
+  /** The netdev ingress hook on the loopback device. */
   nftIngress: (ns) =>
     tryNft(
       ns,
       'table netdev probe { chain c { type filter hook ingress device "lo" priority 0; ip daddr 127.0.0.1 udp dport 1 udp dport set 2; }\n}',
     ),
-  /** On which the routing mesh keeps the client's address: the netdev egress hook (Linux 5.16), conntrack zones. */
+  /**
+   * What the routing mesh needs to preserve client addresses: the netdev egress hook (Linux 5.16) and conntrack zones.
+   */
   nftEgress: (ns) =>
     withLower(ns, () => {
       tryNft(ns, 'table netdev probe { chain c { type filter hook egress device "lower" priority 0; }\n}');
@@ -48,12 +50,12 @@ const probes = {
   /** Rules can look up the socket that a packet would be delivered to. */
   nftSocket: (ns) =>
     tryNft(ns, "table ip probe { chain c { type filter hook prerouting priority 0; socket wildcard 0 accept; }\n}"),
-  /** Policies of IPsec, which ciphers may be missing to. */
+  /** IPsec policies. The ciphers may still be missing. */
   xfrm: (ns) => openXfrm(ns)[Symbol.dispose](),
-  /** Encryption of overlay networks as Docker's nodes do it, and the filters that keep plain text out of them. */
+  /** Docker-compatible overlay encryption, and the nftables matches that drop plaintext. */
   esp: (ns) => tryEsp(ns, "192.0.2.1", "192.0.2.2"),
   esp6: (ns) => tryEsp(ns, "2001:db8::1", "2001:db8::2"),
-  /** With addresses of IPv6, by which the hosts are known inside. */
+  /** Includes IPv6, because hosts have IPv6 addresses inside the tunnel. */
   wireguard: (ns) => {
     tryLink(ns, { kind: "wireguard", name: "probe" });
     using wireguard = openWireguard(ns);
@@ -77,7 +79,10 @@ export type Feature = keyof typeof probes;
 
 const known = new Map<Feature, string | undefined>();
 
-/** Why a feature is missing; undefined when it is there. Probed at the first question, about 10 ms each. */
+/**
+ * Returns why a feature is missing, or undefined if it is available. Each is probed on first use, which takes about 10
+ * ms.
+ */
 export function missingFeature(feature: Feature): string | undefined {
   if (!known.has(feature)) known.set(feature, probe(feature));
   return known.get(feature);
@@ -88,7 +93,7 @@ export function hasFeature(feature: Feature): boolean {
 }
 
 function probe(feature: Feature): string | undefined {
-  // A namespace of its own: whatever the probe makes goes with it, without waiting for deletions.
+  // The probe's objects are destroyed with its namespace, so no deletion has to be awaited.
   using ns = scratchNetNs();
   try {
     probes[feature](ns);

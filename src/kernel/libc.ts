@@ -1,6 +1,6 @@
 /**
- * The C library, called in process through koffi. Each function here throws `KernelError` where C gives -1.
- * Numbers are those of Linux on 64-bit little-endian machines (x86-64, arm64: the same for all used here).
+ * Bindings to the C library through the koffi FFI. Each function throws `KernelError` where C returns -1. Constants are
+ * those of 64-bit little-endian Linux; x86-64 and arm64 agree unless noted.
  */
 import koffi from "koffi";
 import { Semaphore } from "../base/async.ts";
@@ -12,7 +12,7 @@ type Call<A extends unknown[]> = ((...args: A) => number) & {
   async(...args: [...A, (error: unknown, result: number) => void]): void;
 };
 
-// koffi 3 knows no ssize_t: intptr_t is its size.
+// koffi 3 has no ssize_t; intptr_t has the same size.
 const raw = {
   setns: lib.func("int setns(int fd, int type)") as Call<[number, number]>,
   unshare: lib.func("int unshare(int flags)") as Call<[number]>,
@@ -54,7 +54,7 @@ const raw = {
 
 const EINTR = 4;
 
-/** Runs a call again while a signal interrupts it; throws on any other failure. */
+/** Retries a call on EINTR and throws on any other failure. */
 function check(operation: string, call: () => number): number {
   for (;;) {
     const result = call();
@@ -67,7 +67,10 @@ function check(operation: string, call: () => number): number {
 /** A `sigset_t`. */
 const allSignals = Buffer.alloc(128, 0xff);
 
-/** For libraries that take an interrupted system call for a failed one. Signals go to another thread meanwhile, or wait. */
+/**
+ * Blocks all signals during a call into a library that treats EINTR as a failure. Signals go to another thread or stay
+ * pending.
+ */
 export function withoutSignals<T>(call: () => T): T {
   const SIG_SETMASK = 2;
   const before = Buffer.allocUnsafe(allSignals.length).fill(0);
@@ -112,7 +115,10 @@ export function umount2(target: string, flags: number): void {
 
 const AT_FDCWD = -100;
 
-/** A bind mount that is nowhere yet. By its number, as the next: C libraries before 2.36 have no function for it. */
+/**
+ * Creates a detached bind mount with open_tree(2). This and move_mount(2) use raw system calls, because glibc before
+ * 2.36 has no wrappers.
+ */
 export function cloneMount(source: string): number {
   const [SYS_OPEN_TREE, OPEN_TREE_CLONE] = [428, 1];
   const call = lib.func("long syscall(long, long, str, long)") as Call<[number, number, string, number]>;
@@ -127,7 +133,10 @@ export function attachMount(mount: number, target: string): void {
   check(`move_mount ${target}`, () => call(SYS_MOVE_MOUNT, mount, "", AT_FDCWD, target, MOVE_MOUNT_F_EMPTY_PATH));
 }
 
-/** Whether the way to a path, as far as there is one, enters no mount. False too where the kernel cannot tell (before 5.6). */
+/**
+ * Whether resolving a path, as far as it exists, crosses no mount point. Also false before Linux 5.6, which lacks
+ * openat2(2).
+ */
 export function staysOnRootMount(path: string): boolean {
   const [SYS_OPENAT2, O_PATH, O_CLOEXEC, RESOLVE_NO_XDEV, ENOENT] = [437, 0o10000000n, 0o2000000n, 1n, 2];
   const how = Buffer.from(new BigUint64Array([O_PATH | O_CLOEXEC, 0n, RESOLVE_NO_XDEV]).buffer);
@@ -137,7 +146,7 @@ export function staysOnRootMount(path: string): boolean {
   return true;
 }
 
-/** A new descriptor; always close-on-exec. */
+/** Creates a socket, always with close-on-exec. */
 export function socket(domain: number, type: number, protocol: number): number {
   return check("socket", () => raw.socket(domain, type | SOCK_CLOEXEC, protocol));
 }
@@ -146,7 +155,7 @@ export function bind(fd: number, address: Buffer, operation = "bind"): void {
   check(operation, () => raw.bind(fd, address, address.length));
 }
 
-/** struct sockaddr_nl: hears these groups; the kernel chooses the port. */
+/** A struct sockaddr_nl that subscribes to these groups. The kernel assigns the port ID. */
 export function sockaddrNl(groups: number): Buffer {
   const address = Buffer.alloc(12);
   address.writeUInt16LE(AF_NETLINK);
@@ -162,7 +171,7 @@ export function listen(fd: number, backlog: number, operation = "listen"): void 
   check(operation, () => raw.listen(fd, backlog));
 }
 
-/** Ends receiving; a listening socket no longer listens but keeps its port. */
+/** Shuts down the receiving side. A listening socket stops listening but keeps its port. */
 export function shutdown(fd: number): void {
   const SHUT_RD = 0;
   check("shutdown", () => raw.shutdown(fd, SHUT_RD));
@@ -183,7 +192,7 @@ export function setsockopt(fd: number, level: number, name: number, value: numbe
   check("setsockopt", () => raw.setsockopt(fd, level, name, bytes, 4));
 }
 
-/** A timeout option (SO_RCVTIMEO, SO_SNDTIMEO): afterwards the call fails with EAGAIN. */
+/** Sets SO_RCVTIMEO or SO_SNDTIMEO. A call that times out fails with EAGAIN. */
 export function setTimeoutOption(fd: number, level: number, name: number, seconds: number): void {
   const timeval = Buffer.alloc(16);
   timeval.writeBigInt64LE(BigInt(seconds));
@@ -194,15 +203,15 @@ export function send(fd: number, data: Buffer): void {
   check("send", () => raw.send(fd, data, data.length, 0));
 }
 
-/** koffi refuses more than 256 calls at a time. */
+/** koffi allows at most 256 concurrent asynchronous calls. */
 const pooled = new Semaphore(() => 64);
 
-/** As `send`, on a pool thread: for requests during which the kernel sleeps. */
+/** Like `send`, on a pool thread, for requests that block in the kernel. */
 export async function sendAsync(fd: number, data: Buffer): Promise<void> {
   await onPool("send", [fd, data, data.length, 0]);
 }
 
-/** As `recv`, on a pool thread: for answers that the kernel makes only when they are read. */
+/** Like `recv`, on a pool thread, for responses that the kernel generates only as they are read. */
 export const recvAsync = (fd: number, buffer: Buffer, flags = 0): Promise<number> =>
   onPool("recv", [fd, buffer, buffer.length, flags]);
 
@@ -211,7 +220,7 @@ const onPool = (call: "send" | "recv", args: [number, Buffer, number, number]): 
     () =>
       new Promise((resolve, reject) => {
         raw[call].async(...args, (error, result) => {
-          // errno belongs to the pool's thread and is lost here; netlink reports errors in its reply anyway.
+          // errno is local to the pool thread and is lost here. Netlink reports errors in its response anyway.
           if (error) reject(error);
           else if (result < 0) reject(new KernelError("EIO", call));
           else resolve(result);
@@ -219,12 +228,12 @@ const onPool = (call: "send" | "recv", args: [number, Buffer, number, number]): 
       }),
   );
 
-/** Receives one datagram into `buffer`; gives its length. MSG_TRUNC makes that the true length. */
+/** Receives one datagram into `buffer` and returns its length. With MSG_TRUNC that is the untruncated length. */
 export function recv(fd: number, buffer: Buffer, flags = 0): number {
   return check("recv", () => raw.recv(fd, buffer, buffer.length, flags));
 }
 
-/** What has `-1` for "would block" besides errors, and is called too often to throw: see `errno`. */
+/** Hot-path calls that return -1 instead of throwing, since EAGAIN is routine for them. Check `errno()` afterwards. */
 export const rawStream = {
   accept4: lib.func("int accept4(int fd, void *address, void *length, int flags)") as Call<
     [number, Buffer, Buffer, number]
@@ -241,7 +250,7 @@ export const rawStream = {
   >,
 } as const;
 
-/** The error of the call before, of this thread. */
+/** The errno of this thread's last call. */
 export const errno = (): number => koffi.errno();
 
 export function epollCreate(): number {
@@ -258,7 +267,7 @@ export function epollChange(epoll: number, operation: number, fd: number, event:
   check("epoll_ctl", () => epollCtl(epoll, operation, fd, event));
 }
 
-/** All that the kernel's log still has; "" for who may not read it. */
+/** Reads the kernel's log ring buffer. Returns "" without permission. */
 export function kernelLog(): string {
   const SYSLOG_ACTION_READ_ALL = 3;
   const SYSLOG_ACTION_SIZE_BUFFER = 10;
@@ -268,21 +277,21 @@ export function kernelLog(): string {
   return buffer.toString("utf8", 0, Math.max(0, klogctl(SYSLOG_ACTION_READ_ALL, buffer, buffer.length)));
 }
 
-/** A counter that wakes whoever polls it: 8 bytes are written to add, 8 read to take. */
+/** Creates an eventfd(2): writing 8 bytes adds to its counter and wakes pollers, and reading 8 bytes resets it. */
 export function eventfd(): number {
   const EFD_CLOEXEC_NONBLOCK = 0x80800;
   const make = lib.func("int eventfd(uint initial, int flags)") as Call<[number, number]>;
   return check("eventfd", () => make(0, EFD_CLOEXEC_NONBLOCK));
 }
 
-/** Another descriptor of the same thing, close-on-exec. */
+/** Duplicates a descriptor, with close-on-exec. */
 export function duplicate(fd: number): number {
   const F_DUPFD_CLOEXEC = 1030;
   const fcntl = lib.func("int fcntl(int fd, int command, int argument)") as Call<[number, number, number]>;
   return check("dup", () => fcntl(fd, F_DUPFD_CLOEXEC, 0));
 }
 
-/** `to` means the same thing as `fd` from now on, close-on-exec. It is free at no moment. */
+/** Atomically makes `to` a duplicate of `fd`, with close-on-exec. The number is never free in between. */
 export function duplicateTo(fd: number, to: number): void {
   check("dup3", () => raw.dup3(fd, to, SOCK_CLOEXEC));
 }
@@ -297,10 +306,10 @@ export function getsockoptBytes(fd: number, level: number, name: number, bytes: 
 export const getsockopt = (fd: number, level: number, name: number): number =>
   getsockoptBytes(fd, level, name, 4).readInt32LE();
 
-/** For structures that point to a buffer, which stays in its place from now on. */
+/** The address of a buffer, for structures that point to it. The buffer does not move afterwards. */
 export const addressOf = (buffer: Buffer): bigint => koffi.address(buffer);
 
-/** The C library has no function for it, and its number is the one that differs between processors. */
+/** Calls bpf(2), which has no libc wrapper and whose number differs between architectures. */
 export function bpf(command: number, attributes: Buffer, operation: string): number {
   const SYS_BPF = process.arch === "arm64" ? 280 : 321;
   return check(operation, () => raw.syscall(SYS_BPF, command, attributes, attributes.length));
@@ -310,7 +319,7 @@ export function ioctl(fd: number, request: number, argument: number): number {
   return check("ioctl", () => raw.ioctl(fd, request, argument));
 }
 
-/** Takes the lock of an open file for this descriptor; false when another holds it. */
+/** Takes an exclusive flock(2) without blocking. Returns false if it is already held. */
 export function flock(fd: number): boolean {
   const LOCK_EX_NB = 2 | 4;
   const EWOULDBLOCK = 11;
@@ -320,25 +329,25 @@ export function flock(fd: number): boolean {
   throw new KernelError(errno, "flock");
 }
 
-/** An unnamed file in memory. */
+/** Creates an anonymous in-memory file. */
 export function memfd(name: string): number {
   const MFD_CLOEXEC = 1;
   return check("memfd_create", () => raw.memfd(name, MFD_CLOEXEC));
 }
 
 export function close(fd: number): void {
-  // After EINTR the descriptor is gone on Linux: never retried.
+  // Never retried: Linux closes the descriptor even on EINTR.
   raw.close(fd);
 }
 
-/** The pages of a mapping that nobody wrote to are let go, and come back from their file when they are needed. */
+/** Drops the pages of an unmodified file mapping. They are read from the file again on demand. */
 export function madviseDontNeed(start: number, length: number): void {
   const MADV_DONTNEED = 4;
   const madvise = lib.func("int madvise(uintptr_t start, size_t length, int advice)") as Call<[number, number, number]>;
   check("madvise", () => madvise(start, length, MADV_DONTNEED));
 }
 
-/** Gives what malloc keeps at hand back to the kernel. glibc only. */
+/** Returns malloc's free memory to the kernel. glibc only. */
 export function mallocTrim(): void {
   (lib.func("int malloc_trim(size_t pad)") as Call<[number]>)(0);
 }

@@ -1,16 +1,18 @@
 /**
- * A lock on a file, held by an open descriptor. It ends with the process, however that ends, and no child inherits it. It is
- * the file's and not the path's: links, bind mounts and other spellings lead to the same lock.
+ * File locks with flock(2). A lock is released when the process exits for any reason, and children do not inherit it.
+ * It belongs to the inode, so links and bind mounts lead to the same lock.
  */
 import { closeSync, constants, ftruncateSync, openSync, readFileSync, writeSync } from "node:fs";
 import { flock } from "./libc.ts";
 
 export interface FileLock extends Disposable {
-  /** Says in the file who holds it. It stays there when the lock ends. */
+  /** Records the holder in the file. The text remains after the lock is released. */
   write(text: string): void;
 }
 
-/** Undefined when somebody else holds the lock; the file's text tells who. Makes the file where there is none. */
+/**
+ * Locks a file, creating it if necessary. Returns undefined if the lock is held; `holderOf` then identifies the holder.
+ */
 export function lockFile(path: string): FileLock | undefined {
   const fd = openSync(path, constants.O_RDWR | constants.O_CREAT | constants.O_NOFOLLOW, 0o600);
   let held = false;
@@ -29,7 +31,7 @@ export function lockFile(path: string): FileLock | undefined {
   };
 }
 
-/** What the holder of a lock said of itself, "" when that cannot be read. */
+/** Returns the text that the lock's holder wrote, or "" if it cannot be read. */
 export function holderOf(path: string): string {
   try {
     return readFileSync(path, "utf8").trim();

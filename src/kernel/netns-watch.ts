@@ -1,6 +1,6 @@
 /**
- * Tells cheaply whether somebody changed a namespace: rtnetlink's own notifications, collected by the kernel and looked
- * at now and then without waiting, and the generation number of nftables, which grows with every transaction.
+ * Detects changes to a network namespace cheaply. It polls queued rtnetlink notifications without blocking, and reads
+ * the nftables generation ID, which every transaction increments.
  */
 import { KernelError } from "./error.ts";
 import * as libc from "./libc.ts";
@@ -22,44 +22,47 @@ const RTPROT_KERNEL = 2;
 const AF_BRIDGE = 7;
 const NUD_PERMANENT = 0x80;
 const NFT_MSG_GETGEN = (10 << 8) | 16;
-/** In the answer: its type; the number of an error; the first attribute's value, NFTA_GEN_ID. */
+/** Offsets in the response: the message type, the error number, and the value of the first attribute, NFTA_GEN_ID. */
 const [TYPE_AT, ERROR_AT, GENERATION_AT] = [4, 16, 24];
-/** In what is told of a link, an address or a neighbour. */
+/** The offset of the interface index in a link, address or neighbour notification. */
 const INDEX_AT = 4;
 const MSG_DONTWAIT = 0x40;
 const EINTR = 4;
 const EAGAIN = 11;
 const ENOBUFS = 105;
-/** So many datagrams are read in one look; a storm is a change whatever it says. */
-const MOST_READ = 256;
+/** The limit of datagrams per poll. A larger burst counts as a change regardless of its content. */
+const MAX_DATAGRAMS = 256;
 
 const noLinks: ReadonlySet<number> = new Set();
 const scratch = Buffer.alloc(1 << 15);
-/** Made once, and without an acknowledgement: each look at each namespace sends it. struct nfgenmsg: any family, version 0. */
-const askGeneration = new MessageBuilder(Buffer.alloc(4)).finish(NFT_MSG_GETGEN, NLM_F_REQUEST, 0);
+/**
+ * Built once and sent without NLM_F_ACK, because every poll of every namespace sends it. struct nfgenmsg: any family,
+ * version 0.
+ */
+const generationRequest = new MessageBuilder(Buffer.alloc(4)).finish(NFT_MSG_GETGEN, NLM_F_REQUEST, 0);
 
-/** What somebody touched since the last look. */
+/** What has changed since the last poll. */
 export interface Touched {
-  /** Links, addresses, routes, rules, permanent neighbours and forwarding entries. */
+  /** Links, addresses, routes, rules, permanent neighbours and FDB entries. */
   readonly routing: boolean;
   readonly tables: boolean;
 }
 
 export interface Seen extends Touched {
-  /** Indexes of the links that were touched, or whose addresses or entries were. "any": more happened than was told. */
+  /** The indexes of links that changed, or whose addresses or entries did. "any" means that notifications were lost. */
   readonly links: ReadonlySet<number> | "any";
 }
 
 export interface KernelWatch extends Disposable {
-  /** What was touched since the last look or `forget`. Never waits. */
+  /** Returns the changes since the last `look` or `forget`. Never blocks. */
   look(): Seen;
-  /** What was touched up to now was our own doing. */
+  /** Discards the changes so far, which the caller made itself. */
   forget(): void;
-  /** How often nftables had been changed at the last look or `forget`. */
+  /** The nftables generation ID at the last `look` or `forget`. */
   readonly generation: number;
   /**
-   * The same number as long as nftables are the same: it grows with every transaction, and with changes of devices that a look has
-   * seen, since a device takes its chains with it. No look: the next one still tells.
+   * A number that is constant while nftables is unchanged. It grows with every transaction, and with every device
+   * change that `look` has seen, because deleting a device deletes its chains. It does not consume pending changes.
    */
   stamp(): number;
 }
@@ -103,16 +106,16 @@ class Watcher implements KernelWatch {
     return this.#readGeneration() + this.#routingChanges;
   }
 
-  /** Undefined where nothing was touched. */
+  /** Reads the queued notifications. Returns undefined if nothing has changed. */
   #drain(): Seen["links"] | undefined {
     let touched: Set<number> | "any" | undefined;
-    for (let i = 0; i < MOST_READ; i++) {
+    for (let i = 0; i < MAX_DATAGRAMS; i++) {
       const length = libc.rawStream.recv(this.#fd, scratch, scratch.length, MSG_DONTWAIT);
       if (length < 0) {
         const errno = libc.errno();
-        // Mostly there is nothing to read: each look at each namespace ends here, and an error would cost more than the look.
+        // The common case: every poll ends here, and throwing an error would cost more than the poll itself.
         if (errno === EAGAIN) return touched;
-        // There was more than the kernel keeps.
+        // Notifications overflowed the socket's buffer.
         if (errno === ENOBUFS) touched = "any";
         else if (errno !== EINTR) throw new KernelError(errno, "recv");
         continue;
@@ -127,8 +130,8 @@ class Watcher implements KernelWatch {
   }
 
   #readGeneration(): number {
-    libc.send(this.#tables, askGeneration);
-    // The answer is there when the request returns.
+    libc.send(this.#tables, generationRequest);
+    // The response is queued before send returns.
     libc.recv(this.#tables, scratch, MSG_DONTWAIT);
     if (scratch.readUInt16LE(TYPE_AT) === NLMSG_ERROR)
       throw new KernelError(-scratch.readInt32LE(ERROR_AT), "generation");
@@ -143,7 +146,7 @@ class Watcher implements KernelWatch {
 
 const isOfLink = (type: number): boolean => type <= RTM_DELADDR || type === RTM_NEWNEIGH || type === RTM_DELNEIGH;
 
-/** Whether a notification is about something that is set, rather than learned or noticed by the kernel itself. */
+/** Whether a notification is about configured state, as opposed to state that the kernel learned or derived. */
 function matters(type: number, body: Buffer): boolean {
   if (type >= RTM_NEWLINK && type <= RTM_DELADDR) return true;
   if (type === RTM_NEWROUTE || type === RTM_DELROUTE) return body.length > 5 && body[5] !== RTPROT_KERNEL;
@@ -151,6 +154,6 @@ function matters(type: number, body: Buffer): boolean {
   if (type !== RTM_NEWNEIGH && type !== RTM_DELNEIGH) return false;
   if (body.length < 12) return false;
   const permanent = (body.readUInt16LE(8) & NUD_PERMANENT) !== 0;
-  // A permanent neighbour that is deleted is announced as failed.
+  // The deletion of a permanent neighbour is reported with the state NUD_FAILED.
   return permanent || (type === RTM_DELNEIGH && body[0] !== AF_BRIDGE);
 }

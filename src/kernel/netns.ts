@@ -1,9 +1,9 @@
 /**
- * Network namespaces. The calling thread is moved into the namespace for the length of a synchronous
- * function and back: 5 µs, no process.
+ * Network namespaces. setns(2) moves the calling thread into a namespace for the duration of a synchronous function,
+ * which takes 5 µs and needs no subprocess.
  *
- * Threads created while inside would stay inside for ever, and libuv creates its pool at the first
- * asynchronous file operation. Hence the pool is made at once when this module is loaded.
+ * A thread created in the meantime would stay in that namespace permanently, and libuv creates its pool on the first
+ * asynchronous file operation. This module therefore triggers one when it loads.
  */
 import { spawnSync } from "node:child_process";
 import { closeSync, fstatSync, mkdirSync, openSync, stat, statfsSync, unlinkSync } from "node:fs";
@@ -17,35 +17,35 @@ import type { NetNs } from "./types.ts";
 
 stat("/", () => {});
 
-/** The thread's own; `self` would be that of the main thread in a Worker. */
+/** The calling thread's namespace. In a Worker, /proc/self would refer to the main thread's. */
 const OWN = "/proc/thread-self/ns/net";
 const NSFS_MAGIC = 0x6e736673;
 const NS_GET_NSTYPE = 0xb703;
 
-/** Where this thread is now: the top of the stack of `run`s. */
+/** This thread's current namespace: that of the innermost `run`. */
 let current = openSync(OWN, "r");
 
-/** Leaves for `enter`'s namespace, runs `fn`, comes back whatever happens. */
+/** Switches namespace with `enter`, runs `fn`, and always switches back. */
 function visit<T>(enter: () => void, fd: number, fn: () => T): T {
   const back = current;
   enter();
   current = fd;
   try {
     const result = fn();
-    if (result instanceof Promise) throw new TypeError("NetNs.run wants a synchronous function");
+    if (result instanceof Promise) throw new TypeError("NetNs.run requires a synchronous function");
     return result;
   } finally {
     current = back;
-    comeBack(back);
+    restoreNamespace(back);
   }
 }
 
-function comeBack(fd: number): void {
+function restoreNamespace(fd: number): void {
   try {
     libc.setns(fd, libc.CLONE_NEWNET);
   } catch (error) {
-    // Every later socket would be made in the wrong place: nothing may go on from here.
-    process.stderr.write(`cannot return to the own network namespace: ${error}\n`);
+    // Every later socket would be created in the wrong namespace, so the process must not continue.
+    process.stderr.write(`failed to return to the original network namespace; aborting: ${error}\n`);
     process.abort();
   }
 }
@@ -77,7 +77,7 @@ function inodeOf(fd: number): number {
   return fstatSync(fd).ino;
 }
 
-/** The eight bytes by which BPF programs know a namespace. No other gets them before the next boot. */
+/** The eight-byte cookie by which BPF programs identify a namespace. It is unique until the next boot. */
 export function cookieOf(ns: NetNs): Buffer {
   const SO_NETNS_COOKIE = 71;
   const fd = ns.run(() => libc.socket(libc.AF_INET, libc.SOCK_DGRAM, 0));
@@ -93,12 +93,12 @@ export function currentNetNs(): NetNs {
   return new Handle(openSync(OWN, "r"));
 }
 
-/** The namespace of a descriptor, whose owner the handle is from now on. */
+/** Wraps a namespace descriptor and takes ownership of it. */
 export function adoptNetNs(fd: number): NetNs {
   return new Handle(fd);
 }
 
-/** The namespace pinned at `path` (or `/proc/<pid>/ns/net`). ENOENT, EINVAL when it is none. */
+/** Opens the namespace pinned at `path`, or `/proc/<pid>/ns/net`. Throws ENOENT or EINVAL if there is none. */
 export function openNetNs(path: string): NetNs {
   let fd: number;
   try {
@@ -114,8 +114,8 @@ export function openNetNs(path: string): NetNs {
 }
 
 /**
- * Creates a namespace with lo up and pins it at `path`, whose directory is made if need be.
- * EEXIST when `path` is a namespace already; a plain file left there (a pin lost by reboot) is used.
+ * Creates a namespace with lo up and pins it at `path`, creating the directory if necessary. Throws EEXIST if `path` is
+ * already a namespace. A plain file that a reboot left there is reused.
  */
 export function createNetNs(path: string): NetNs {
   if (isNetNs(path)) throw new KernelError("EEXIST", `create ${path}`, "is a network namespace already");
@@ -124,7 +124,7 @@ export function createNetNs(path: string): NetNs {
   return newNetNs((own) => bindMount(own, path));
 }
 
-/** A namespace that lives only as long as the handle (and what is open in it): for probes and tests. */
+/** Creates an unpinned namespace for probes and tests. It lives as long as the handle or any socket in it. */
 export function scratchNetNs(): NetNs {
   return newNetNs(() => {});
 }
@@ -142,7 +142,7 @@ function newNetNs(inside: (own: string) => void): NetNs {
   );
 }
 
-/** Unpins the namespace; the kernel frees it with its last user. Nothing there is no error. */
+/** Unpins a namespace, which the kernel frees after its last user. A missing path is not an error. */
 export function destroyNetNs(path: string): void {
   while (isNetNs(path)) unmount(path);
   try {
@@ -154,8 +154,9 @@ export function destroyNetNs(path: string): void {
 }
 
 /**
- * `ip netns add` binds the directory of all pins onto itself, which pins each a second time, out of reach below. In another
- * mount namespace, where that is undone, the file can be removed: the kernel then takes its mounts away everywhere.
+ * Removes a pin that `ip netns add` has duplicated. That command bind-mounts the pin directory onto itself, which hides
+ * the original mounts. Unlinking the file in a separate mount namespace, where the mounts are undone, makes the kernel
+ * detach it everywhere.
  */
 function removeHiddenPin(path: string): void {
   const script = 'while umount -l "$1"; do :; done; while umount -l "$0"; do :; done; exec rm -f "$0"';

@@ -1,4 +1,4 @@
-/** rtnetlink: the objects are in rtnl/, one file each; here they are put together on one socket. */
+/** An rtnetlink client. Each object type has a file in rtnl/; this file combines them on one socket. */
 import { Mutex } from "../base/async.ts";
 import { errnoOf } from "../base/errors.ts";
 import { NETLINK_ROUTE, NetlinkSocket } from "./netlink/socket.ts";
@@ -11,7 +11,7 @@ import * as routes from "./rtnl/routes.ts";
 import * as rules from "./rtnl/rules.ts";
 import type { AddrOptions, Link, LinkChange, NetNs, NewLink, NewRoute, Rtnl, Rule } from "./types.ts";
 
-/** Opens an rtnetlink socket in `ns`, default the thread's own namespace. */
+/** Opens an rtnetlink socket in `ns`, by default the thread's namespace. */
 export function openRtnl(ns?: NetNs): Rtnl {
   const open = () => new NetlinkSocket(NETLINK_ROUTE);
   return new Socket(ns ? ns.run(open) : open(), ns ? ns.run(open) : open());
@@ -19,7 +19,7 @@ export function openRtnl(ns?: NetNs): Rtnl {
 
 class Socket implements Rtnl {
   #socket: NetlinkSocket;
-  /** Deletions sleep in the kernel: they have a socket of their own, used by one at a time. */
+  /** Link deletions block in the kernel, so they have their own socket and are serialized. */
   #slow: NetlinkSocket;
   #deletions = new Mutex();
   #closed = false;
@@ -43,13 +43,13 @@ class Socket implements Rtnl {
     return this.#in(link.ns, (there) => {
       const made = found(there.link(link.name), link.name);
       if (link.alias === undefined) return made;
-      // The kernel takes an alias only in a change.
+      // The kernel ignores an alias at creation, so it is set afterwards.
       there.setLink(made.index, { alias: link.alias });
       return { ...made, alias: link.alias };
     });
   }
 
-  /** What the kernel does not take for a peer at its creation. */
+  /** Applies the settings that the kernel does not accept for a veth peer at creation. */
   #finishPeer(peer: Extract<NewLink, { kind: "veth" }>["peer"]): void {
     const { up, master, alias } = peer;
     if (up === undefined && master === undefined && alias === undefined) return;
@@ -112,12 +112,12 @@ class Socket implements Rtnl {
     if (this.#closed) return;
     this.#closed = true;
     this.#socket[Symbol.dispose]();
-    // A deletion under way still reads its answer.
+    // A deletion in progress still has to read its response.
     void this.#deletions.run(() => this.#slow[Symbol.dispose]());
   }
 }
 
 function found(link: Link | undefined, name: string): Link {
-  if (!link) throw new Error(`link ${name} vanished while it was made`);
+  if (!link) throw new Error(`link ${name} disappeared while it was being created`);
   return link;
 }

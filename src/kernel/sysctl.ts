@@ -1,13 +1,13 @@
 /**
- * Kernel settings by their dotted name. `/proc/sys/net` shows the namespace of the thread that opens the file,
- * hence the visit to the namespace around it.
+ * Reads and writes sysctls by their dotted names. `/proc/sys/net` shows the namespace of the thread that opens the
+ * file, so each access runs inside the namespace.
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { errnoOf } from "../base/errors.ts";
 import { KernelError } from "./error.ts";
 import type { NetNs } from "./types.ts";
 
-/** Dots separate; a device name with dots is written with slashes instead ("net.ipv4.conf.eth0/1.rp_filter"). */
+/** Dots are separators, so dots in a device name are written as slashes ("net.ipv4.conf.eth0/1.rp_filter"). */
 function pathOf(key: string): string {
   const path = key.replaceAll(/[./]/g, (c) => (c === "." ? "/" : "."));
   if (!/^[\w/.@:-]+$/.test(path) || path.split("/").includes("..")) {
@@ -27,7 +27,7 @@ function inside<T>(key: string, ns: NetNs | undefined, fn: (path: string) => T):
   }
 }
 
-/** The value without its newline. ENOENT when the kernel has no such setting. */
+/** Returns the value without its newline. Throws ENOENT if the kernel has no such sysctl. */
 export function readSysctl(key: string, ns?: NetNs): string {
   return inside(key, ns, (path) => readFileSync(path, "utf8").trimEnd());
 }

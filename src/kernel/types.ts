@@ -1,6 +1,6 @@
 /**
- * The door of the kernel room: what the other rooms may ask of Linux. No containers, no policies here.
- * Everything is synchronous unless it returns a promise; synchronous calls take microseconds.
+ * The public interface of the kernel module, which knows nothing of containers or policy. Calls are synchronous and
+ * take microseconds, unless they return a promise.
  */
 
 /** An open handle on a network namespace. Dispose closes the handle, not the namespace. */
@@ -12,7 +12,7 @@ export interface NetNs extends Disposable {
   run<T>(fn: () => T): T;
 }
 
-/** As in `net.FAMILY.conf.DEVICE.NAME`. */
+/** A per-device sysctl, named after `net.FAMILY.conf.DEVICE.NAME`. */
 export type DeviceSetting =
   | "ipv4.route_localnet"
   | "ipv6.disable_ipv6"
@@ -26,7 +26,7 @@ export interface Link {
   readonly kind: string;
   readonly mac: string;
   readonly mtu: number;
-  /** Bytes of TCP that the device takes at once, to be cut into packets later, by family. Linux 6.3 and later. */
+  /** The maximum GSO packet size in bytes, by family. Linux 6.3 and later. */
   readonly gsoMax?: Readonly<Record<4 | 6, number>>;
   readonly up: boolean;
   /** Carrier and operational state up. */
@@ -37,11 +37,13 @@ export interface Link {
   readonly peer: number;
   readonly alias: string;
   readonly promiscuous: boolean;
-  /** Of a port of a bridge. */
+  /** The settings of a bridge port. */
   readonly port?: { hairpin: boolean; isolated: boolean };
-  /** Of a bridge: settings of the device, where the kernel has them. */
+  /** A bridge's sysctls, as far as the kernel has them. */
   readonly settings?: Readonly<Partial<Record<DeviceSetting, string>>>;
-  /** Of a bridge: frames within it pass the filters of IP, too, whatever the whole host's switch says. */
+  /**
+   * Whether bridged frames also traverse the IP netfilter hooks (nf_call_iptables), regardless of the host-wide sysctl.
+   */
   readonly filtersFrames?: boolean;
   readonly vxlan?: {
     vni: number;
@@ -49,7 +51,7 @@ export interface Link {
     local: string | undefined;
     learning: boolean;
     proxy: boolean;
-    /** Source ports; undefined: the kernel's choice. */
+    /** The source port range, or undefined for the kernel's default. */
     sources: PortRange | undefined;
   };
   readonly macvlan?: { mode: string };
@@ -65,7 +67,7 @@ export interface Link {
   };
 }
 
-/** From the first up to but without the last. */
+/** A half-open range: `to` is excluded. */
 export interface PortRange {
   readonly from: number;
   readonly to: number;
@@ -107,12 +109,12 @@ export type NewLink =
 export interface LinkChange {
   readonly name?: string;
   readonly mtu?: number;
-  /** For both families. */
+  /** The maximum GSO packet size for both families. */
   readonly gsoMax?: number;
   readonly mac?: string;
   readonly up?: boolean;
   readonly alias?: string;
-  /** 0 frees the device from its bridge. */
+  /** 0 detaches the device from its bridge. */
   readonly master?: number;
   /** Move to this namespace; may be combined with `name`. */
   readonly ns?: NetNs;
@@ -123,14 +125,17 @@ export interface LinkChange {
 }
 
 export interface AddrOptions {
-  /** IPv6: used at once, without asking whether somebody else has it. */
+  /** Skips IPv6 duplicate address detection, so the address is usable immediately. */
   readonly nodad?: boolean;
   readonly replace?: boolean;
-  /** "link": nobody beyond the device is told of it, nor is it anybody's choice as a source. Default "global". */
+  /**
+   * A "link" address is valid only on its device and is not selected as a source for other destinations. Default:
+   * "global".
+   */
   readonly scope?: "global" | "link";
 }
 
-/** Addresses are textual: "10.0.1.3" and prefix length apart. */
+/** An address in text form, such as "10.0.1.3", with a separate prefix length. */
 export interface Addr {
   readonly link: number;
   readonly family: 4 | 6;
@@ -184,7 +189,7 @@ export interface FdbEntry {
   readonly permanent: boolean;
 }
 
-/** The table of a rule that looks nothing up: `unreachable`, `goto` and the like. */
+/** The table of a rule that performs no lookup, such as `unreachable` or `goto`. */
 export const NO_TABLE = 0;
 
 export interface Rule {
@@ -194,35 +199,37 @@ export interface Rule {
   readonly mask?: number;
   readonly table: number;
   /**
-   * Marked as the kernel's own. Programs that manage a host's rules take away those of strangers (systemd-networkd whenever
-   * it starts), and leave these.
+   * Marks the rule with RTPROT_KERNEL. Network managers remove foreign rules (systemd-networkd on every start), but
+   * keep these.
    */
   readonly asKernel?: boolean;
 }
 
-/** An rtnetlink socket in one namespace. Additions throw `KernelError` with the kernel's own words. */
+/** An rtnetlink socket in one namespace. Failures throw `KernelError` with the kernel's message. */
 export interface Rtnl extends Disposable {
   links(options?: { stats?: boolean }): Link[];
   link(nameOrIndex: string | number): Link | undefined;
   addLink(link: NewLink): Link;
   setLink(index: number, change: LinkChange): void;
-  /** Asynchronous because the kernel waits for RCU grace periods; unknown devices are no error. */
+  /** Asynchronous because the kernel waits for RCU grace periods. A missing device is not an error. */
   delLink(index: number): Promise<void>;
   addrs(): Addr[];
   addAddr(link: number, address: string, prefix: number, options?: AddrOptions): void;
   delAddr(link: number, address: string, prefix: number): void;
-  /** Of all tables, or of one: the main one may hold the whole internet. */
+  /** The routes of all tables, or of one. The main table may hold a full Internet routing table. */
   routes(table?: number): Route[];
-  /** Those of all tables that have an address in common with one of these subnets, default routes too. */
+  /** The routes of all tables that overlap one of these subnets, including default routes. */
   routesMeeting(subnets: readonly string[]): Route[];
   /** Creates or replaces. */
   setRoute(route: NewRoute): void;
   delRoute(route: NewRoute): void;
-  /** The kernel's choice for a destination. */
+  /** The route that the kernel selects for a destination. */
   routeTo(address: string): Route | undefined;
   neighs(): Neigh[];
   setNeigh(link: number, address: string, mac: string): void;
-  /** The kernel sends its question for this address at once, and keeps an entry. */
+  /**
+   * Makes the kernel send an ARP request or neighbour solicitation for this address immediately, and create an entry.
+   */
   askNeigh(link: number, address: string): void;
   delNeigh(link: number, address: string): void;
   fdb(): FdbEntry[];
@@ -233,28 +240,28 @@ export interface Rtnl extends Disposable {
   delRule(rule: Rule): void;
 }
 
-/** An IPsec state: how packets between two addresses with this SPI are encrypted (ESP, AES-GCM with 64 bits to check). */
+/** An IPsec state (security association) between two addresses: ESP with AES-GCM and a 64-bit ICV. */
 export interface XfrmState {
   readonly src: string;
   readonly dst: string;
   readonly spi: number;
-  /** AES key and the four bytes of salt; undefined for states of another make. */
+  /** The AES key followed by four bytes of salt, or undefined for other algorithms. */
   readonly key: Buffer | undefined;
-  /** Whose it is. */
+  /** Identifies the state's owner. */
   readonly reqid: number;
-  /** Number of the last packet that was sent by it. */
+  /** The sequence number of the last packet sent. */
   readonly sent: number;
-  /** Packets that went through it, either way. */
+  /** The number of packets processed, in either direction. */
   readonly packets: number;
 }
 
-/** What happens to UDP packets that this host sends. Of several that match, the one with the lowest priority counts. */
+/** An IPsec policy for outbound UDP packets. If several match, the one with the lowest priority value applies. */
 export interface XfrmPolicy {
   readonly src: string;
   /** One host, or all. */
   readonly dst: string | "any";
   readonly port: number;
-  /** Source ports: those that agree with `value` in the bits of `mask`. */
+  /** Matches source ports that equal `value` in the bits of `mask`. */
   readonly sources: { readonly value: number; readonly mask: number };
   readonly priority: number;
   /** Encrypted by the state with this SPI, or dropped. */
@@ -263,33 +270,33 @@ export interface XfrmPolicy {
 
 /** IPsec in one namespace. */
 export interface Xfrm extends Disposable {
-  /** All, whoever made them. */
+  /** Lists all states, including those of other programs. */
   states(): XfrmState[];
   addState(state: Pick<XfrmState, "src" | "dst" | "spi" | "reqid"> & { readonly key: Buffer }): void;
-  /** One that is not there is no error. */
+  /** A missing state is not an error. */
   delState(state: Pick<XfrmState, "src" | "dst" | "spi">): void;
-  /** Policies of this shape, whoever made them; others are passed over. */
+  /** Lists the policies that `XfrmPolicy` can represent, including those of other programs. */
   policies(): XfrmPolicy[];
-  /** Creates it, or replaces the one that selects the same, without a moment in between. */
+  /** Creates a policy, or atomically replaces the one with the same selector. */
   setPolicy(policy: XfrmPolicy): void;
-  /** One that is not there is no error. */
+  /** A missing policy is not an error. */
   delPolicy(policy: XfrmPolicy): void;
-  /** Whether somebody changed states or policies since the last question, this socket's owner included. Never waits. */
+  /** Whether states or policies have changed since the last call, including through this socket. Never blocks. */
   touched(): boolean;
 }
 
-/** Another host that a WireGuard device speaks with. Keys are in base64, as `wg` shows them. */
+/** A peer of a WireGuard device. Keys are in base64, as `wg` shows them. */
 export interface WireguardPeer {
   readonly publicKey: string;
-  /** Where it was heard last, or else is said to be. */
+  /** The source of the peer's last packet, or else the configured endpoint. */
   readonly endpoint: { readonly address: string; readonly port: number } | undefined;
-  /** Seconds after which something is sent whatever there is to say; 0 for never. */
+  /** The persistent keepalive interval in seconds; 0 disables it. */
   readonly keepalive: number;
-  /** Plain addresses that it may send from, and that are sent to it. */
+  /** The allowed IPs, as plain addresses: the peer may send from them, and packets for them are sent to it. */
   readonly addresses: readonly string[];
-  /** Of the last one, in seconds since the epoch; 0 for none. */
+  /** The time of the last handshake in seconds since the epoch, or 0 if there was none. */
   readonly handshake: number;
-  /** Bytes. */
+  /** Byte counters. */
   readonly received: number;
   readonly sent: number;
 }
@@ -302,19 +309,19 @@ export interface WireguardDevice {
 
 /** The WireGuard devices of one namespace. */
 export interface Wireguard extends Disposable {
-  /** Undefined where there is none of that name. */
+  /** Returns undefined if the device does not exist. */
   device(name: string): WireguardDevice | undefined;
   configure(name: string, own: { readonly privateKey: Buffer; readonly port: number }): void;
-  /** Adds them, or changes those that are there; one without an endpoint keeps what it has. */
+  /** Adds or updates peers. A peer without an endpoint keeps its current one. */
   setPeers(
     name: string,
     peers: readonly Pick<WireguardPeer, "publicKey" | "endpoint" | "keepalive" | "addresses">[],
   ): void;
-  /** One that is not there is no error. */
+  /** A missing peer is not an error. */
   delPeers(name: string, publicKeys: readonly string[]): void;
 }
 
-/** In a table of nftables of the family `ip` or `ip6`. */
+/** Identifies an nftables table of the family `ip` or `ip6`. */
 export interface InTable {
   readonly family: 4 | 6;
   readonly table: string;
@@ -322,11 +329,14 @@ export interface InTable {
 
 export interface AddressElement {
   readonly key: string;
-  /** In a map. */
+  /** Only map elements have a value. */
   readonly value: string | undefined;
 }
 
-/** Of a set of addresses, or a map from addresses to addresses. The kernel checks no rule for it, however many the table has. */
+/**
+ * A change to a set of addresses or an address-to-address map. The kernel revalidates no rules for it, so the table's
+ * size does not matter.
+ */
 export interface AddressesChange extends InTable {
   readonly set: string;
   readonly gone: readonly AddressElement[];
@@ -335,17 +345,17 @@ export interface AddressesChange extends InTable {
 
 export type TableChange = AddressesChange | RandomDnat;
 
-/** A chain of nftables that sends each new connection to one of these addresses, of one family, at random. */
+/** An nftables chain that DNATs each new connection to a random one of these addresses, which are of one family. */
 export interface RandomDnat extends InTable {
   readonly chain: string;
   readonly addresses: readonly string[];
-  /** Those of now. Where they are many, the map of the chain's name has each under its place in this list. */
+  /** The current backends. If there are many, the map named after the chain holds each under its index in this list. */
   readonly before: readonly string[];
 }
 
 /**
- * Up to so many addresses have a rule each, more are in a map. For each map that comes the kernel goes through all others of the
- * table, and for each change through all rules.
+ * Up to this many backends get one rule each; more go into a map. Adding a map makes the kernel scan the table's other
+ * maps, and every change makes it scan all rules.
  */
 export const MAX_INLINE_BACKENDS = 8;
 
@@ -353,18 +363,21 @@ export const MAX_INLINE_BACKENDS = 8;
 export interface Nft extends Disposable {
   /** Runs a script as one atomic transaction; throws `KernelError` with nft's own message. */
   run(script: string): void;
-  /** Changes sets and chains that are there, in one transaction, for a tenth of what a script takes. */
+  /** Updates existing sets and chains in one transaction, in a tenth of the time that a script takes. */
   change(changes: readonly TableChange[]): void;
   /**
-   * As `run`, on a pool thread: for scripts of thousands of elements, which take tens of milliseconds. One
-   * after another, in the order of the calls; `run` meanwhile goes ahead of those that wait.
+   * Like `run`, on a pool thread, for scripts with thousands of elements, which take tens of milliseconds. Calls run in
+   * FIFO order, but `run` overtakes those that are queued.
    */
   runAsync(script: string): Promise<void>;
   /** `nft -j list …`, parsed. Undefined when what is listed does not exist. */
   list(what: string): unknown[] | undefined;
-  /** As `list`, as nft's own text without counters, and on a pool thread: for tables of thousands of elements. */
+  /**
+   * Like `list`, but returns nft's text without counters and runs on a pool thread, for tables with thousands of
+   * elements.
+   */
   textAsync(what: string): Promise<string | undefined>;
-  /** All tables; the kernel is asked for nothing that is in them. `handle`: another one for each table that is made. */
+  /** Lists all tables without reading their contents. A recreated table has a different `handle`. */
   tables(): { family: string; name: string; handle: number }[];
 }
 
@@ -374,12 +387,12 @@ export interface ConntrackFilter {
   readonly origSrc?: string;
   readonly origDst?: string;
   readonly origDstPorts?: ReadonlySet<number>;
-  /** One address, or any of several: a listing each would walk the machine's whole table each time. */
+  /** One address or any of several. Separate dumps would each walk the host's whole conntrack table. */
   readonly replySrc?: string | readonly string[];
   readonly mark?: { value: number; mask: number };
 }
 
-/** A connection as whoever began it sees it. */
+/** A connection's original tuple, as its initiator sees it. */
 export interface ConntrackFlow {
   readonly protocol: number;
   readonly src: string;
@@ -387,28 +400,28 @@ export interface ConntrackFlow {
   /** 0 where the protocol has no ports. */
   readonly srcPort: number;
   readonly dstPort: number;
-  /** The other side has answered. */
+  /** Whether a reply has been seen (IPS_SEEN_REPLY). */
   readonly answered: boolean;
 }
 
 export interface Conntrack extends Disposable {
-  /** Deletes the entries that match; gives their number. Nothing else may be asked of this handle meanwhile. */
+  /** Deletes the matching entries and returns their number. The handle must not be used until it settles. */
   flush(filter: ConntrackFilter): Promise<number>;
-  /** The same; gives what they were. */
+  /** Like `flush`, but returns the deleted entries. */
   take(filter: ConntrackFilter): Promise<ConntrackFlow[]>;
   count(): number;
   losses(): ConntrackDrops;
 }
 
-/** What a namespace's table could not keep, since the namespace was made. */
+/** The drops caused by a full conntrack table since the namespace was created. */
 export interface ConntrackDrops {
   /** Packets of new connections that were dropped because the table was full. */
   readonly refused: number;
-  /** Connections nobody had answered yet, forgotten to make room. */
+  /** Unreplied connections that were evicted to free an entry (early_drop). */
   readonly displaced: number;
 }
 
-/** A TCP connection as its one end has it. */
+/** A TCP connection, as one endpoint sees it. */
 export interface TcpConnection {
   readonly src: string;
   readonly srcPort: number;
@@ -421,15 +434,15 @@ export interface TcpSocket {
   /** `closing`: at least one side has sent its FIN, and the connection is not in TIME_WAIT yet. */
   readonly state: "listen" | "connected" | "closing";
   readonly localPort: number;
-  /** Plain address of the other side; of a listener nobody's. */
+  /** The peer's plain address; the unspecified address for a listener. */
   readonly remote: string;
   /** Bound to, or reached by, a loopback address. */
   readonly loopback: boolean;
-  /** Bytes that the program has not read yet; of a listener: connections not accepted yet. */
+  /** The bytes that the program has not read yet. For a listener, the connections not accepted yet. */
   readonly receiveQueue: number;
-  /** Bytes that the other side has not confirmed yet. */
+  /** The bytes that the peer has not acknowledged yet. */
   readonly sendQueue: number;
-  /** Milliseconds since data last went out, or came in. */
+  /** Milliseconds since data was last sent or received. */
   readonly sentMsAgo: number;
   readonly receivedMsAgo: number;
   /** Milliseconds since an ACK came in, with or without data. All three times have the resolution of a kernel tick. */

@@ -339,7 +339,7 @@ test("lists are filtered as Docker filters them", async () => {
 
 test("published ports by labels: at some addresses, or where a task is; what is wrong with a label is refused", async () => {
   const wrong: [string, RegExp][] = [
-    ["skein.publish.address=localhost", /'localhost' is no IP address or subnet/],
+    ["skein.publish.address=localhost", /'localhost' is not an IP address or subnet/],
     ["skein.publish.80.address=127.0.0.1", /the service does not publish port 80/],
     ["skein.publish.adress=127.0.0.1", /invalid label skein\.publish\.adress/],
     ["skein.publish.policy=near", /'near': must be mesh or local/],

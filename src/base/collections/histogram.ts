@@ -1,10 +1,10 @@
-/** How long things took, in seconds, counted by limits as Prometheus has them: to look at it costs nothing. */
+/** A Prometheus-style histogram of durations in seconds. Observations are counted per bucket, so reading is cheap. */
 
-/** Those of Prometheus' own clients. */
+/** The default buckets of the Prometheus client libraries. */
 const secondsLimits = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 
 export class Histogram {
-  /** Up to each of the limits, not cumulated; the last is for what is beyond. */
+  /** The count of each bucket, not cumulative. The last is the +Inf bucket. */
   readonly #counts: number[];
   readonly limits: readonly number[];
   sum = 0;
@@ -23,7 +23,7 @@ export class Histogram {
     this.count++;
   }
 
-  /** How many took no longer than each limit. */
+  /** The cumulative count for each bucket limit. */
   cumulated(): number[] {
     let sum = 0;
     return this.limits.map((_, index) => {

@@ -1,7 +1,7 @@
-/** The entries of a long list by their keys, for a list that changes a little at a time. */
+/** An index by key over a long list, updated incrementally as the list changes. */
 import { changesBetween, type ListChanges, sameList } from "./list.ts";
 
-/** Entries never change, and none is in the list twice. A group is the same object for as long as it has the same entries. */
+/** Entries must be immutable and unique in the list. A group keeps its identity while its entries are unchanged. */
 export class IncrementalIndex<T> {
   readonly #keysOf: (entry: T) => readonly string[];
   readonly #groups = new Map<string, readonly T[]>();
@@ -11,12 +11,15 @@ export class IncrementalIndex<T> {
     this.#keysOf = keysOf;
   }
 
-  /** In the order of the list. */
+  /** Returns the entries with this key, in list order. */
   get(key: string): readonly T[] | undefined {
     return this.#groups.get(key);
   }
 
-  /** This is the list now. Gives what `changesBetween` finds, and costs as much as that and the groups that it touches. */
+  /**
+   * Updates the index to a new version of the list and returns the changes. It costs one `changesBetween` plus the
+   * affected groups.
+   */
   follow(list: readonly T[]): ListChanges<T> {
     const { gone, came } = changesBetween(this.#list, list);
     this.#list = list;
@@ -36,7 +39,7 @@ export class IncrementalIndex<T> {
     }
     for (const [key, group] of touched) {
       if (group.length === 0) this.#groups.delete(key);
-      // A list that was pushed to has room for sixteen more, and most groups have one entry.
+      // The copy saves memory: after a push V8 reserves space for 16 more entries, and most groups have one.
       else if (!sameList(group, this.#groups.get(key) ?? [])) this.#groups.set(key, group.slice());
     }
     return { gone, came };

@@ -1,4 +1,6 @@
-/** Long lists. None is spread into a call: its entries would go onto the stack, which ends at some 120,000. */
+/**
+ * Helpers for long lists. They avoid spreading a list into a call, which overflows the stack at about 120,000 entries.
+ */
 
 export function pushAll<T>(list: T[], more: Iterable<T>): void {
   for (const one of more) list.push(one);
@@ -16,14 +18,14 @@ export function minOf(numbers: Iterable<number>, most = Number.POSITIVE_INFINITY
   return min;
 }
 
-/** How many entries two lists begin with alike. */
+/** The length of the common prefix of two lists. */
 export function commonStart<T>(from: readonly T[], to: readonly T[]): number {
   let n = 0;
   while (n < from.length && n < to.length && from[n] === to[n]) n++;
   return n;
 }
 
-/** How many they end with alike. */
+/** The length of the common suffix of two lists. */
 export function commonEnd<T>(from: readonly T[], to: readonly T[]): number {
   let n = 0;
   while (n < from.length && n < to.length && from[from.length - 1 - n] === to[to.length - 1 - n]) n++;
@@ -39,8 +41,9 @@ export interface ListChanges<T> {
 }
 
 /**
- * What makes one list of another: `now` is `before` without `gone`, and then `came`. Entries count by identity. Both are short where
- * entries go anywhere and come at the end, as those of a map do; what follows one that came in the middle is in both.
+ * Diffs two lists by identity, such that `now` is `before` without `gone`, followed by `came`. The diff is small if
+ * entries are only removed or appended, as in a Map. After an insertion in the middle, all later entries appear in both
+ * results.
  */
 export function changesBetween<T>(before: readonly T[], now: readonly T[]): ListChanges<T> {
   if (before === now) return { gone: [], came: [] };

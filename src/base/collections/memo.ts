@@ -1,6 +1,6 @@
 import { sameList } from "./list.ts";
 
-/** `work` once for each object, for objects that never change: what it gave is kept as long as the object is. */
+/** Memoizes `work` for immutable objects. A result is cached for the lifetime of its key. */
 export function memoize<K extends object, V>(work: (key: K) => V): (key: K) => V {
   const known = new WeakMap<K, V>();
   return (key) => {
@@ -12,7 +12,10 @@ export function memoize<K extends object, V>(work: (key: K) => V): (key: K) => V
   };
 }
 
-/** Likewise for what depends on more than the object: the last result is kept as long as the other arguments are the same. */
+/**
+ * Like `memoize`, with further arguments. Only the last result for each key is cached, and reused if those arguments
+ * are the same.
+ */
 export function memoizeLast<K extends object, A extends readonly unknown[], V>(
   work: (key: K, ...more: A) => V,
 ): (key: K, ...more: A) => V {
@@ -26,7 +29,9 @@ export function memoizeLast<K extends object, A extends readonly unknown[], V>(
   };
 }
 
-/** Likewise for lists that are made anew of the same objects: kept as long as the first of them is, and begins no other list. */
+/**
+ * Like `memoize`, for lists that are rebuilt from the same objects. The cache holds one list for each first element.
+ */
 export function memoizeList<K extends object, V>(work: (list: readonly K[]) => V): (list: readonly K[]) => V {
   const known = new WeakMap<K, { readonly list: readonly K[]; readonly made: V }>();
   return (list) => {

@@ -1,7 +1,8 @@
 /**
- * One grpc-js client and its watchdog. grpc-js has no deadline for a handshake and can miss the end of a connection; its calls
- * then wait for ever, or all time out. HTTP/2 pings would not cover the handshake, and Go servers disconnect a client that pings
- * more often than every five minutes, so the watchdog makes an ordinary call. Any response will do, including UNIMPLEMENTED.
+ * A grpc-js client with a watchdog. grpc-js has no handshake deadline and can miss that a connection has closed; its
+ * calls then hang or all time out. HTTP/2 pings would not cover the handshake, and Go servers disconnect a client that
+ * pings more often than every five minutes, so the watchdog probes with an ordinary call. Any response counts,
+ * including UNIMPLEMENTED.
  */
 import type { Socket } from "node:net";
 import * as grpc from "@grpc/grpc-js";
@@ -14,7 +15,7 @@ const UNRESPONSIVE = "the server did not respond; the connection was closed";
 export interface WatchdogTimeouts {
   /** The server is probed when calls are open and none has succeeded for this long, and immediately when one times out. */
   readonly quietMs: number;
-  /** The connection is given up when the probe takes this long. */
+  /** The connection is closed when the probe takes this long. */
   readonly probeMs: number;
 }
 
@@ -79,7 +80,7 @@ export class WatchedConnection {
     this.#scheduleCheck();
   }
 
-  /** Finds out whether the connection is dead, unless that is already in progress. */
+  /** Probes whether the connection is dead, unless a probe is already in progress. */
   probe(): void {
     if (this.#cancelProbe || this.#state === "closed") return;
     const same = (bytes: Buffer) => bytes;
@@ -96,7 +97,7 @@ export class WatchedConnection {
     };
   }
 
-  /** Calls that have reached the server run to their end, still watched. */
+  /** Closes gracefully: calls that have reached the server run to completion, still under the watchdog. */
   close(): void {
     if (this.#state !== "open") return;
     if (this.#calls.size > 0 && this.isReady) this.#state = "draining";

@@ -1,6 +1,7 @@
 /**
- * gRPC's client side on a connection that is there already, which grpc-js cannot do: BuildKit's clients serve on connections
- * that they have opened themselves. One call is one HTTP/2 stream; each message has five bytes before it.
+ * A gRPC client over an existing connection, which grpc-js does not support. BuildKit's clients need it, because they
+ * serve on connections that they opened themselves. Each call is one HTTP/2 stream, and each message has a five-byte
+ * prefix.
  */
 
 import {
@@ -17,34 +18,35 @@ import { deferred } from "../async.ts";
 import { GrpcError, pathOf, status } from "./grpc.ts";
 
 const WINDOW = 4 * 1024 * 1024;
-const HEAD = 5;
-/** So much is taken from the connection before somebody has taken what came earlier. */
-const AHEAD = 512 * 1024;
+const PREFIX_BYTES = 5;
+/** Backpressure: the stream is paused when this many received bytes are unconsumed. */
+const READ_AHEAD_BYTES = 512 * 1024;
 
 export interface DuplexCallOptions {
   readonly signal?: AbortSignal;
-  /** Several values of one name are several lines. */
+  /** A list of values is sent as repeated headers. */
   readonly metadata?: Readonly<Record<string, string | readonly string[]>>;
 }
 
-/** A stream of messages in both directions. */
+/** A bidirectional stream of messages. */
 export interface DuplexCall {
-  /** Resolves when there is room for more. */
+  /** Resolves when the stream can accept more data. */
   write(message: Uint8Array): Promise<void>;
   end(): void;
   /**
-   * Messages as they come, those of one read together; throws a `GrpcError` when the call fails. With `lent` they are good until
-   * the next are asked for: for much data, as each new buffer brings the next garbage collection nearer.
+   * Yields the received messages, one batch per read, and throws a `GrpcError` if the call fails. With `lent`, messages
+   * share a reused buffer and are valid only until the next batch is requested, which reduces garbage collection in
+   * bulk transfers.
    */
   received(options?: { readonly lent?: boolean }): AsyncGenerator<Buffer[], void, undefined>;
-  /** Ends the call whatever it does. */
+  /** Cancels the call in any state. */
   cancel(): void;
 }
 
 export class DuplexChannel {
   readonly #session: ClientHttp2Session;
-  readonly #gone = new AbortController();
-  /** Resolves when the other side has begun to serve, or has gone. */
+  readonly #closed = new AbortController();
+  /** Resolves when the peer has sent its HTTP/2 settings or has disconnected. */
   readonly answered: Promise<void>;
 
   constructor(socket: Duplex) {
@@ -54,23 +56,23 @@ export class DuplexChannel {
     });
     this.#session.on("connect", () => this.#session.setLocalWindowSize(4 * WINDOW));
     this.#session.on("error", () => {});
-    const leave = () => this.#gone.abort(new GrpcError(status.UNAVAILABLE, "the client went away"));
+    const leave = () => this.#closed.abort(new GrpcError(status.UNAVAILABLE, "the client disconnected"));
     this.#session.on("close", leave);
     socket.on("close", leave);
     this.answered = new Promise((resolve) => {
       this.#session.once("remoteSettings", () => resolve());
-      this.#gone.signal.addEventListener("abort", () => resolve(), { once: true });
+      this.#closed.signal.addEventListener("abort", () => resolve(), { once: true });
     });
   }
 
-  /** Aborted when the connection has ended. */
+  /** Aborted when the connection closes. */
   get signal(): AbortSignal {
-    return this.#gone.signal;
+    return this.#closed.signal;
   }
 
   call(path: string, { signal, metadata = {} }: DuplexCallOptions = {}): DuplexCall {
     signal?.throwIfAborted();
-    this.#gone.signal.throwIfAborted();
+    this.#closed.signal.throwIfAborted();
     const stream = this.#session.request({
       ":method": "POST",
       ":path": path,
@@ -84,31 +86,32 @@ export class DuplexChannel {
     signal?.addEventListener("abort", cancel, { once: true });
     const outcome = outcomeOf(stream, signal).finally(() => signal?.removeEventListener("abort", cancel));
     outcome.catch(() => {});
-    let [underway, room] = [0, deferred<void>()];
-    stream.on("close", () => room.resolve());
+    let [buffered, drained] = [0, deferred<void>()];
+    stream.on("close", () => drained.resolve());
     return {
       async write(message) {
         if (stream.destroyed || stream.writableEnded) return;
-        const head = Buffer.allocUnsafe(HEAD);
+        const head = Buffer.allocUnsafe(PREFIX_BYTES);
         head[0] = 0;
         head.writeUInt32BE(message.length, 1);
         stream.cork();
         stream.write(head);
-        underway += message.length;
+        buffered += message.length;
         stream.write(message, () => {
-          underway -= message.length;
-          if (underway <= WINDOW / 2) room.resolve();
+          buffered -= message.length;
+          if (buffered <= WINDOW / 2) drained.resolve();
         });
         stream.uncork();
-        // More than the stream itself would hold: waiting for each message to be gone costs a turn of both sides.
-        if (underway <= WINDOW || stream.destroyed) return;
-        room = deferred();
-        await room.promise;
+        // Buffers up to a whole window, beyond the stream's high-water mark. Waiting for each message would cost an
+        // event-loop iteration on both sides.
+        if (buffered <= WINDOW || stream.destroyed) return;
+        drained = deferred();
+        await drained.promise;
       },
       end: () => stream.end(),
       async *received({ lent = false } = {}) {
         const frames = new Frames(lent);
-        for await (const chunks of arriving(stream)) {
+        for await (const chunks of receivedChunks(stream)) {
           const messages = frames.add(chunks);
           if (messages.length > 0) yield messages;
         }
@@ -118,7 +121,7 @@ export class DuplexChannel {
     };
   }
 
-  /** A call with one message each way. */
+  /** Makes a unary call. */
   async unary<M extends DescMethod>(
     method: M,
     request: MessageInitShape<M["input"]>,
@@ -132,10 +135,10 @@ export class DuplexChannel {
       ),
     );
     call.end();
-    let answer: Buffer | undefined;
-    for await (const messages of call.received()) answer ??= messages[0];
-    if (!answer) throw new GrpcError(status.INTERNAL, `${method.name}: no answer`);
-    return fromBinary(method.output, answer) as MessageShape<M["output"]>;
+    let response: Buffer | undefined;
+    for await (const messages of call.received()) response ??= messages[0];
+    if (!response) throw new GrpcError(status.INTERNAL, `${method.name}: no response`);
+    return fromBinary(method.output, response) as MessageShape<M["output"]>;
   }
 
   close(): void {
@@ -143,28 +146,30 @@ export class DuplexChannel {
   }
 }
 
-/** What has come since the last time, as it came: a stream's own iterator joins it in one more buffer. */
-async function* arriving(stream: ClientHttp2Stream): AsyncGenerator<Buffer[]> {
+/**
+ * Yields the chunks received since the last iteration. The stream's own iterator would copy them into one more buffer.
+ */
+async function* receivedChunks(stream: ClientHttp2Stream): AsyncGenerator<Buffer[]> {
   let chunks: Buffer[] = [];
-  let [size, over, news] = [0, false, deferred<void>()];
+  let [size, over, readable] = [0, false, deferred<void>()];
   const end = () => {
     over = true;
-    news.resolve();
+    readable.resolve();
   };
   stream.on("data", (chunk: Buffer) => {
     chunks.push(chunk);
     size += chunk.length;
-    if (size >= AHEAD) stream.pause();
-    news.resolve();
+    if (size >= READ_AHEAD_BYTES) stream.pause();
+    readable.resolve();
   });
   stream.on("end", end).on("close", end);
   try {
     for (;;) {
-      await news.promise;
+      await readable.promise;
       if (chunks.length === 0 && over) return;
       const come = chunks;
       [chunks, size] = [[], 0];
-      if (!over) news = deferred();
+      if (!over) readable = deferred();
       if (stream.isPaused()) stream.resume();
       yield come;
     }
@@ -173,17 +178,17 @@ async function* arriving(stream: ClientHttp2Stream): AsyncGenerator<Buffer[]> {
   }
 }
 
-/** Cuts what arrives into messages. */
+/** Splits the byte stream into length-prefixed messages. */
 class Frames {
-  /** Where messages are put together that came in pieces, over and over. */
-  readonly #lent: Buffer | undefined;
+  /** A reused buffer in which fragmented messages are reassembled. */
+  readonly #reused: Buffer | undefined;
   #used = 0;
   #parts: Buffer[] = [];
   #have = 0;
-  #need = HEAD;
+  #need = PREFIX_BYTES;
 
   constructor(lent: boolean) {
-    if (lent) this.#lent = Buffer.allocUnsafeSlow(2 * AHEAD);
+    if (lent) this.#reused = Buffer.allocUnsafeSlow(2 * READ_AHEAD_BYTES);
   }
 
   add(chunks: readonly Buffer[]): Buffer[] {
@@ -193,14 +198,14 @@ class Frames {
       this.#parts.push(chunk);
       this.#have += chunk.length;
       while (this.#have >= this.#need) {
-        if (this.#need === HEAD) {
+        if (this.#need === PREFIX_BYTES) {
           const head = this.#peek();
-          if (head[0] !== 0) throw new GrpcError(status.UNIMPLEMENTED, "compressed messages are not understood");
+          if (head[0] !== 0) throw new GrpcError(status.UNIMPLEMENTED, "compressed messages are not supported");
           this.#need += head.readUInt32BE(1);
           if (this.#have < this.#need) break;
         }
-        messages.push(this.#take(this.#need).subarray(HEAD));
-        this.#need = HEAD;
+        messages.push(this.#take(this.#need).subarray(PREFIX_BYTES));
+        this.#need = PREFIX_BYTES;
       }
     }
     return messages;
@@ -208,7 +213,7 @@ class Frames {
 
   #peek(): Buffer {
     const [first] = this.#parts;
-    return first && first.length >= HEAD ? first : Buffer.concat(this.#parts, HEAD);
+    return first && first.length >= PREFIX_BYTES ? first : Buffer.concat(this.#parts, PREFIX_BYTES);
   }
 
   #take(size: number): Buffer {
@@ -218,11 +223,11 @@ class Frames {
       this.#parts = first.length > size ? [first.subarray(size), ...more] : more;
       return first.subarray(0, size);
     }
-    const whole = this.#room(size);
+    const whole = this.#allocate(size);
     let at = 0;
     while (at < size) {
       const part = this.#parts[0];
-      if (!part) throw new Error("fewer bytes than counted");
+      if (!part) throw new Error("gRPC message is shorter than its length prefix");
       const taken = part.copy(whole, at);
       at += taken;
       if (taken === part.length) this.#parts.shift();
@@ -231,15 +236,15 @@ class Frames {
     return whole;
   }
 
-  #room(size: number): Buffer {
-    const lent = this.#lent?.subarray(this.#used, this.#used + size);
+  #allocate(size: number): Buffer {
+    const lent = this.#reused?.subarray(this.#used, this.#used + size);
     if (lent?.length !== size) return Buffer.allocUnsafe(size);
     this.#used += size;
     return lent;
   }
 }
 
-/** Resolves when the other side said OK, rejects with what it said else. */
+/** Resolves on status OK and rejects with any other status. */
 function outcomeOf(stream: ClientHttp2Stream, signal: AbortSignal | undefined): Promise<void> {
   return new Promise((resolve, reject) => {
     const read = (headers: IncomingHttpHeaders) => {
@@ -255,7 +260,7 @@ function outcomeOf(stream: ClientHttp2Stream, signal: AbortSignal | undefined): 
     stream.on("trailers", read);
     stream.on("error", () => {});
     stream.on("close", () => {
-      reject(signal?.aborted ? signal.reason : new GrpcError(status.UNAVAILABLE, "the client went away"));
+      reject(signal?.aborted ? signal.reason : new GrpcError(status.UNAVAILABLE, "the client disconnected"));
     });
   });
 }

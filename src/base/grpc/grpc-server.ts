@@ -1,6 +1,6 @@
 /**
- * The serving side of gRPC: handlers from a service description. Messages are read here and not by grpc-js, so that broken
- * ones fail like handlers do: with a status, and in the log of whoever serves.
+ * Typed gRPC handlers from a service descriptor. Requests are decoded here instead of in grpc-js, so that a malformed
+ * one fails like a handler error: with a status and an entry in the server's log.
  */
 import {
   create,
@@ -27,10 +27,10 @@ import {
 
 export { Server, ServerCredentials } from "@grpc/grpc-js";
 
-/** Who called and how to notice that it went away. */
+/** The caller's identity and the call's cancellation signal. */
 export interface CallContext {
   readonly metadata: grpc.Metadata;
-  /** Aborted when the caller cancels or the connection ends. */
+  /** Aborted when the caller cancels or the connection closes. */
   readonly signal: AbortSignal;
   /** The caller's address, `ip:port`. */
   readonly peer: string;
@@ -62,36 +62,42 @@ interface RawCall {
   on(event: "cancelled", fn: () => void): unknown;
 }
 
-/** One for all: grpc-js says "cancelled" at the end of every call, and a new error is a twentieth of a heartbeat. */
-const wentAway = new GrpcError(grpc.status.CANCELLED, "the caller went away");
+/**
+ * Shared by all calls: grpc-js emits "cancelled" after every call, and creating an Error would be 5 % of a heartbeat's
+ * cost.
+ */
+const cancelledByCaller = new GrpcError(grpc.status.CANCELLED, "the caller disconnected");
 
 function contextOf(call: RawCall): CallContext {
   const abort = new AbortController();
-  call.on("cancelled", () => abort.abort(wentAway));
+  call.on("cancelled", () => abort.abort(cancelledByCaller));
   return { metadata: call.metadata, signal: abort.signal, peer: call.getPeer(), call };
 }
 
-/** What callers are told is at most this long: it may quote what they sent. */
-const MAX_TOLD = 1024;
+/** Status messages are truncated to this length, because they may quote the request. */
+const MAX_STATUS_LENGTH = 1024;
 
-/** A call that a handler, or what the caller sent, made fail. */
+/** A call that failed because its handler threw or its request was malformed. */
 export interface Failure {
   /** `/package.Service/Method`. */
   readonly path: string;
   readonly context: CallContext;
   readonly code: grpc.status;
-  /** What the caller is told. */
+  /** The status message sent to the caller. */
   readonly message: string;
-  /** What was thrown. */
+  /** The thrown value. */
   readonly error: unknown;
 }
 
-/** Errors that were made for others are told as they are; of any other one the caller learns nothing. */
-function told(error: unknown): Pick<Failure, "code" | "message" | "error"> {
+/**
+ * Converts an error to a status. gRPC errors and `SkeinError`s keep their message; any other message is hidden from the
+ * caller.
+ */
+function statusOf(error: unknown): Pick<Failure, "code" | "message" | "error"> {
   const code = grpcCodeOf(error);
-  const meant = code !== undefined || error instanceof SkeinError;
-  const message = meant ? grpcMessageOf(error) : "internal error";
-  return { code: code ?? grpc.status.UNKNOWN, message: message.slice(0, MAX_TOLD), error };
+  const isPublic = code !== undefined || error instanceof SkeinError;
+  const message = isPublic ? grpcMessageOf(error) : "internal error";
+  return { code: code ?? grpc.status.UNKNOWN, message: message.slice(0, MAX_STATUS_LENGTH), error };
 }
 
 function serverError({ code, message, error }: Pick<Failure, "code" | "message" | "error">): grpc.ServerErrorResponse {
@@ -102,10 +108,10 @@ function serverError({ code, message, error }: Pick<Failure, "code" | "message" 
   return Object.assign(new Error(message), { code, details: message, metadata });
 }
 
-/** A handler of any method: a message or an iterable of them in, and out. */
+/** A handler of any method kind. Its input and output are each a message or an iterable of messages. */
 export type AnyHandler = (request: unknown, context: CallContext) => unknown;
 
-/** One method as it is served: messages come as bytes and are read here, so that broken ones fail like handlers do. */
+/** A method as the server runs it, with its own decoding and error handling. */
 interface Served {
   readonly kind: DescMethod["methodKind"];
   readonly handler: AnyHandler;
@@ -114,7 +120,7 @@ interface Served {
   readonly fail: (error: unknown, context: CallContext) => grpc.ServerErrorResponse;
 }
 
-/** Reads a request of `method`; a broken one throws INTERNAL, as Go's server answers. */
+/** Decodes a request. A malformed one throws INTERNAL, as in Go's server. */
 export function readRequest(method: DescMethod, bytes: Uint8Array): MessageShape<DescMessage> {
   try {
     return fromBinary(method.input, bytes);
@@ -123,7 +129,7 @@ export function readRequest(method: DescMethod, bytes: Uint8Array): MessageShape
   }
 }
 
-/** An answer of `method` from what its handler gave. */
+/** Builds the response message from a handler's result. */
 export function answerOf(method: DescMethod, message: unknown): MessageShape<DescMessage> {
   return create(method.output, message as MessageInitShape<DescMessage>);
 }
@@ -131,8 +137,8 @@ export function answerOf(method: DescMethod, message: unknown): MessageShape<Des
 type OnFailure = (failure: Failure) => void;
 
 /**
- * Serves `service` on a grpc-js server. A handler that throws a `GrpcError` ends the call with that status. `onFailure`
- * is told of every call that fails while its caller is there.
+ * Serves `service` on a grpc-js server. A handler that throws a `GrpcError` fails the call with that status.
+ * `onFailure` is called for every failure of a call that has not been cancelled.
  */
 export function addService<S extends DescService>(
   server: grpc.Server,
@@ -152,7 +158,7 @@ export function addService<S extends DescService>(
   });
 }
 
-/** The same with handlers whose messages, both ways, are the bytes of the wire. */
+/** Like `addService`, for handlers that receive and return serialized messages. */
 export function addRawService(
   server: grpc.Server,
   service: DescService,
@@ -192,7 +198,7 @@ function add(
     implementation[method.name] = serve({
       ...{ kind, ...served },
       fail: (error, context) => {
-        const what = told(error);
+        const what = statusOf(error);
         if (!context.signal.aborted) onFailure({ ...what, path: pathOf(method), context });
         return serverError(what);
       },

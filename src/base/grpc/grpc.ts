@@ -1,7 +1,7 @@
 /**
- * gRPC with protobuf-es types over grpc-js: typed clients from a service description, several of them on one connection,
- * and what they have in common with the serving side (`grpc-server.ts`).
- * Unary calls are promises, streams are async iterables, cancellation is an `AbortSignal`.
+ * Typed gRPC clients over grpc-js with protobuf-es messages, and the parts shared with the server (`grpc-server.ts`).
+ * Several clients can share a connection. Unary calls are promises, streams are async iterables, and cancellation is an
+ * `AbortSignal`.
  */
 import {
   create,
@@ -22,7 +22,7 @@ export { type ChannelCredentials, credentials, Metadata, status } from "@grpc/gr
 /** An error with a gRPC status code, to be thrown by handlers; clients get grpc-js's ServiceError. */
 export class GrpcError extends Error {
   readonly code: grpc.status;
-  /** A `google.rpc.Status`, where more than code and message is told. */
+  /** A serialized `google.rpc.Status`, for errors with details beyond code and message. */
   readonly status: Uint8Array | undefined;
 
   constructor(code: grpc.status, message: string, status?: Uint8Array) {
@@ -39,7 +39,7 @@ export function grpcCodeOf(error: unknown): grpc.status | undefined {
   return undefined;
 }
 
-/** The status message that the other side sent, without grpc-js's prefix. */
+/** The peer's status message, without grpc-js's prefix. */
 export function grpcMessageOf(error: unknown): string {
   if (error instanceof Error && "details" in error && typeof error.details === "string" && error.details) {
     return error.details;
@@ -53,13 +53,13 @@ export type ServiceMethods<S> = S extends GenService<infer M> ? M : never;
 /** `/package.Service/Method`. */
 export const pathOf = (method: DescMethod) => `/${method.parent.typeName}/${method.name}`;
 
-/** A message's bytes as grpc-js takes them, not copied. */
+/** Serializes a message to the Buffer that grpc-js expects, without an extra copy. */
 export function bytesOf<T extends DescMessage>(type: T, message: MessageShape<T>): Buffer {
   const { buffer, byteOffset, byteLength } = toBinary(type, message);
   return Buffer.from(buffer, byteOffset, byteLength);
 }
 
-/** How the messages of a method become bytes and back. */
+/** The serializers and deserializers of a method. */
 export function codec(method: DescMethod) {
   return {
     path: pathOf(method),
@@ -70,24 +70,24 @@ export function codec(method: DescMethod) {
   };
 }
 
-/** A message that is, and stays, the bytes of the wire. */
+/** The identity codec, for messages that stay serialized. */
 export const same = (bytes: Buffer) => bytes;
 
 const settling = ["drain", "close", "error", "status"] as const;
 type Settling = (typeof settling)[number];
 
-/** A stream of messages on its way out. Callers' streams say "status" when the call is over; then nobody drains them. */
+/** An outgoing message stream. A client stream emits "status" when the call finishes, and never drains after that. */
 export interface Writable {
   write(message: unknown): boolean;
   on(event: Settling, fn: () => void): unknown;
   off(event: Settling, fn: () => void): unknown;
 }
 
-/** Resolves when there is room for the next message, or when nobody takes it any more. */
+/** Writes with backpressure: resolves when the stream can accept the next message or has finished. */
 export function writeTo(call: Writable, message: unknown): Promise<void> {
   if (call.write(message)) return Promise.resolve();
   return new Promise((resolve) => {
-    // Streams live for weeks: none of the listeners may stay when another event came.
+    // Streams live for weeks, so the first event must remove all of the listeners.
     const settle = () => {
       for (const event of settling) call.off(event, settle);
       resolve();
@@ -103,15 +103,15 @@ export interface CallOptions {
   timeoutMs?: number;
 }
 
-/** What a client-streaming call gives: write, end, then await the response. */
+/** A client-streaming call: write the requests, call `end`, then await the response. */
 export interface ClientStream<I extends DescMessage, O extends DescMessage> {
-  /** Resolves when there is room for the next message, or when the call is over: `response` tells why. */
+  /** Resolves when the stream can accept the next message or the call has finished; `response` has the outcome. */
   write(message: MessageInitShape<I>): Promise<void>;
   end(): void;
   readonly response: Promise<MessageShape<O>>;
 }
 
-/** A bidirectional stream of messages that are the bytes of the wire. */
+/** A bidirectional stream of serialized messages. */
 export interface BytesStream extends AsyncIterable<Uint8Array> {
   write(message: Uint8Array): Promise<void>;
   end(): void;
@@ -140,8 +140,8 @@ type MethodClient<M> = M extends { methodKind: infer K; input: infer I; output: 
 /** A typed client: one function per method of the service. */
 export type GrpcClient<S> = { [K in keyof ServiceMethods<S>]: MethodClient<ServiceMethods<S>[K]> };
 
-/** How one method of a client writes and reads its messages. */
-interface Form {
+/** How a client method encodes requests and decodes responses. */
+interface MethodCodec {
   readonly encode: (message: unknown) => Buffer;
   readonly decode: (bytes: Buffer) => unknown;
 }
@@ -156,8 +156,8 @@ function toMetadata(options: CallOptions | undefined, waitForReady: boolean): gr
   return metadata;
 }
 
-/** A stream fails for whoever reads it; one that nobody reads any more must not end the process with its error. */
-function unread(call: { on(event: "error", fn: () => void): unknown }): void {
+/** Keeps the error of an abandoned stream from crashing the process. A reader still receives the error. */
+function ignoreErrors(call: { on(event: "error", fn: () => void): unknown }): void {
   call.on("error", () => {});
 }
 
@@ -171,7 +171,7 @@ function cancelOn(call: { cancel(): void; on(event: "status", fn: () => void): u
   }
 }
 
-/** Writes as long as the call lasts; afterwards what is written is dropped, and the call itself tells why. */
+/** Returns a write function that drops messages once the call has finished. The call itself reports why it finished. */
 function writerOf(call: Writable): (message: unknown) => Promise<void> {
   let over = false;
   call.on("status", () => {
@@ -191,21 +191,21 @@ export class Channel {
   readonly #connect: (probeFactor: number) => WatchedConnection;
   #connection: WatchedConnection;
   #closed = false;
-  readonly #patienceMs: number;
-  /** The server has answered, and has not been waited for in vain since. */
+  readonly #reconnectTimeoutMs: number;
+  /** Whether calls should wait for a reconnection: the server has been connected, and no wait has timed out since. */
   #isExpected = false;
-  /** While it is waited for: whether it came back. */
-  #back: Promise<boolean> | undefined;
+  /** The pending wait for a reconnection, which resolves to whether it succeeded. */
+  #reconnection: Promise<boolean> | undefined;
 
-  /** `patienceMs`: so long calls wait for a server that was there and has gone, as one that is being started again. */
+  /** `reconnectTimeoutMs` is how long calls wait for a previously connected server, which may be restarting. */
   constructor(
     address: string,
     channelCredentials: grpc.ChannelCredentials,
     options: grpc.ClientOptions = {},
-    patienceMs = 0,
+    reconnectTimeoutMs = 0,
     watchdog = defaultWatchdog,
   ) {
-    this.#patienceMs = patienceMs;
+    this.#reconnectTimeoutMs = reconnectTimeoutMs;
     const all = {
       "grpc.max_receive_message_length": -1,
       "grpc.max_send_message_length": -1,
@@ -240,13 +240,13 @@ export class Channel {
     return client as GrpcClient<S>;
   }
 
-  /** One method of a client whose messages, both ways, are the bytes of the wire. */
+  /** Returns a client method that sends and receives serialized messages. */
   passing(method: DescMethod): (...given: unknown[]) => unknown {
     const form = { encode: same as (bytes: unknown) => Buffer, decode: same };
     return this.#method(method, form) as (...given: unknown[]) => unknown;
   }
 
-  #method(method: DescMethod, { decode, encode }: Form): unknown {
+  #method(method: DescMethod, { decode, encode }: MethodCodec): unknown {
     const path = pathOf(method);
     switch (method.methodKind) {
       case "unary":
@@ -266,7 +266,7 @@ export class Channel {
           const call = this.#begin(options, (...how) =>
             this.raw.makeServerStreamRequest(path, encode, decode, request, ...how),
           );
-          unread(call);
+          ignoreErrors(call);
           return call;
         };
       case "client_streaming":
@@ -286,7 +286,7 @@ export class Channel {
       case "bidi_streaming":
         return (options?: CallOptions) => {
           const call = this.#begin(options, (...how) => this.raw.makeBidiStreamRequest(path, encode, decode, ...how));
-          unread(call);
+          ignoreErrors(call);
           return {
             write: writerOf(call),
             end: () => call.end(),
@@ -301,34 +301,36 @@ export class Channel {
     make: (metadata: grpc.Metadata, options: grpc.CallOptions) => C,
   ): C {
     if (this.#closed) throw new Error("Channel has been shut down");
-    const back = this.#comingBack();
-    const call = make(toMetadata(options, back !== undefined), callOptions(options));
+    const reconnection = this.#awaitReconnection();
+    const call = make(toMetadata(options, reconnection !== undefined), callOptions(options));
     this.#connection.watch(call);
     cancelOn(call, options?.signal);
-    // gRPC would let it wait for ever.
-    void back?.then((came) => {
-      if (came) return;
-      const why = `${this.raw.getChannel().getTarget()} has gone and not come back`;
+    // With waitForReady, gRPC would wait indefinitely.
+    void reconnection?.then((reconnected) => {
+      if (reconnected) return;
+      const why = `${this.raw.getChannel().getTarget()} disconnected and did not reconnect in time`;
       call.call?.cancelWithStatus(grpc.status.UNAVAILABLE, why);
     });
     return call;
   }
 
-  /** Undefined where a call is to be made, or to fail, at once. */
-  #comingBack(): Promise<boolean> | undefined {
-    if (this.#patienceMs === 0) return undefined;
-    const isThere = this.#connection.isReady;
-    this.#isExpected ||= isThere;
-    if (isThere || !this.#isExpected) return undefined;
-    this.#back ??= this.ready(this.#patienceMs).then((came) => {
-      this.#isExpected = came;
-      this.#back = undefined;
-      return came;
+  /**
+   * Returns the reconnection that a call must wait for, or undefined if the call should be sent or fail immediately.
+   */
+  #awaitReconnection(): Promise<boolean> | undefined {
+    if (this.#reconnectTimeoutMs === 0) return undefined;
+    const isConnected = this.#connection.isReady;
+    this.#isExpected ||= isConnected;
+    if (isConnected || !this.#isExpected) return undefined;
+    this.#reconnection ??= this.ready(this.#reconnectTimeoutMs).then((reconnected) => {
+      this.#isExpected = reconnected;
+      this.#reconnection = undefined;
+      return reconnected;
     });
-    return this.#back;
+    return this.#reconnection;
   }
 
-  /** Connects if need be; false when that is not done within `timeoutMs`. */
+  /** Connects if necessary. Resolves to false if that takes longer than `timeoutMs`. */
   ready(timeoutMs: number): Promise<boolean> {
     if (this.#closed) return Promise.resolve(false);
     const connection = this.#connection;

@@ -1,8 +1,8 @@
-/** The failure of a gRPC call as Go prints it: scripts and libraries match on these texts of dockerd's. */
+/** Formats gRPC errors as Go prints them, because scripts and libraries match these dockerd messages. */
 import { messageOf } from "../errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "./grpc.ts";
 
-/** Go's words for a connection that could not be made. */
+/** Go's messages for failed connection attempts. */
 const dialErrors: Record<string, string> = {
   ECONNREFUSED: "connection refused",
   EHOSTUNREACH: "no route to host",
@@ -10,17 +10,20 @@ const dialErrors: Record<string, string> = {
   ETIMEDOUT: "connection timed out",
 };
 
-/** `code` by its name in Go: "InvalidArgument". */
+/** `code` is the Go name of the status, such as "InvalidArgument". */
 export const rpcText = (code: string, description: string): string => `rpc error: code = ${code} desc = ${description}`;
 
-/** "rpc error: code = NotFound desc = network x not found"; errors without a gRPC code by their message. */
+/**
+ * Returns a text such as "rpc error: code = NotFound desc = network x not found", or the plain message if the error has
+ * no gRPC code.
+ */
 export function rpcErrorText(error: unknown): string {
   const code = grpcCodeOf(error);
   const name = code === undefined ? undefined : status[code];
   return name === undefined ? messageOf(error) : rpcText(goName(name), description(grpcMessageOf(error)));
 }
 
-/** INVALID_ARGUMENT is InvalidArgument in Go; one code is spelt otherwise there. */
+/** Converts INVALID_ARGUMENT to InvalidArgument. Go spells one code differently. */
 function goName(name: string): string {
   if (name === "CANCELLED") return "Canceled";
   return name
@@ -33,7 +36,7 @@ function description(text: string): string {
   const lost = /Last error: (?:Error: )?(.*?)\. Resolution note/.exec(text)?.[1];
   if (lost === undefined) return text;
   const [, code = "", addr] = /^connect (E[A-Z]+) (\S+)/.exec(lost) ?? [];
-  const words = dialErrors[code];
-  const reason = words && addr ? `transport: Error while dialing: dial tcp ${addr}: connect: ${words}` : lost;
+  const dialError = dialErrors[code];
+  const reason = dialError && addr ? `transport: Error while dialing: dial tcp ${addr}: connect: ${dialError}` : lost;
   return `connection error: desc = "${reason}"`;
 }

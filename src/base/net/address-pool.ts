@@ -1,7 +1,7 @@
 /**
- * Who has which addresses of a range, and which rest. An address that was given back is not given out again for a while,
- * because others still take it for its former owner's: the kernel remembers a MAC address for 45 seconds and doubts it for
- * five more. When nothing else is left, the one that has rested longest goes first.
+ * Allocates IP addresses from a range. A released address is quarantined, because peers still associate it with its
+ * previous owner: the kernel caches a MAC address for 45 seconds and waits five more before it probes. If only
+ * quarantined addresses are left, the oldest is allocated first.
  */
 import { lastOf, type Subnet } from "./address.ts";
 
@@ -10,26 +10,26 @@ export const ADDRESS_QUARANTINE_MS = 60_000;
 export class AddressPool {
   readonly #first: bigint;
   readonly #last: bigint;
-  readonly #restMs: number;
+  readonly #quarantineMs: number;
   readonly #owners = new Map<bigint, string>();
-  /** Oldest first, as far as they were given back here. */
+  /** Release times. Addresses released through this pool are ordered oldest first. */
   readonly #freedAt = new Map<bigint, number>();
-  /** Addresses that may be given out and have no owner. */
+  /** The number of unowned addresses in the range. */
   #free: bigint;
 
-  /** Only addresses from `first` to `last` are chosen; others can be taken by name. */
-  constructor(first: bigint, last: bigint, restMs: number = ADDRESS_QUARANTINE_MS) {
+  /** `next` allocates only from `first` to `last`. Other addresses can be taken explicitly. */
+  constructor(first: bigint, last: bigint, quarantineMs: number = ADDRESS_QUARANTINE_MS) {
     this.#first = first;
     this.#last = last;
-    this.#restMs = restMs;
+    this.#quarantineMs = quarantineMs;
     this.#free = last < first ? 0n : last - first + 1n;
   }
 
-  static of(range: Subnet, restMs?: number): AddressPool {
-    return new AddressPool(range.base, lastOf(range), restMs);
+  static of(range: Subnet, quarantineMs?: number): AddressPool {
+    return new AddressPool(range.base, lastOf(range), quarantineMs);
   }
 
-  /** How many may still be given out, those that rest among them. */
+  /** The number of available addresses, including quarantined ones. */
   get free(): number {
     return Number(this.#free);
   }
@@ -42,36 +42,39 @@ export class AddressPool {
     return this.#owners;
   }
 
-  /** When addresses were given back that nobody has had since. */
+  /** The release time of each address that has not been reallocated. */
   freed(): ReadonlyMap<bigint, number> {
     return this.#freedAt;
   }
 
-  /** For an address without an owner, be it one that rests. */
+  /** Assigns an unowned address, even if it is quarantined. */
   take(address: bigint, owner: string): void {
     this.#owners.set(address, owner);
     this.#freedAt.delete(address);
-    if (this.#isChosen(address)) this.#free--;
+    if (this.#isInRange(address)) this.#free--;
   }
 
   giveBack(address: bigint, now: number): void {
     if (!this.#owners.delete(address)) return;
     this.#freedAt.set(address, now);
-    if (this.#isChosen(address)) this.#free++;
+    if (this.#isInRange(address)) this.#free++;
   }
 
-  /** An address that was given back at that time, as others remember it. Nothing where it has an owner. */
+  /**
+   * Quarantines an address with a release time that was recorded outside this pool. Does nothing if the address has an
+   * owner.
+   */
   rest(address: bigint, freedAt: number): void {
     if (!this.#owners.has(address)) this.#freedAt.set(address, Math.max(freedAt, this.#freedAt.get(address) ?? 0));
   }
 
   /**
-   * The first address from `from` on, and around, that has no owner and does not rest; undefined when all have one. `spared` ones
-   * go last of all.
+   * Returns the first unowned, unquarantined address from `from` on, wrapping around, or undefined if all are owned.
+   * Addresses in `spared` are the last resort.
    */
   next(now: number, from = this.#first, spared?: ReadonlySet<bigint>): bigint | undefined {
     if (this.#free <= 0n) return undefined;
-    const start = this.#isChosen(from) ? from : this.#first;
+    const start = this.#isInRange(from) ? from : this.#first;
     let oldest: bigint | undefined;
     let last: bigint | undefined;
     let value = start;
@@ -79,7 +82,7 @@ export class AddressPool {
       if (!this.#owners.has(value) && spared?.has(value)) last = value;
       else if (!this.#owners.has(value)) {
         const freed = this.#freedAt.get(value);
-        if (freed === undefined || now - freed >= this.#restMs) return value;
+        if (freed === undefined || now - freed >= this.#quarantineMs) return value;
         if (oldest === undefined || freed < (this.#freedAt.get(oldest) ?? 0)) oldest = value;
       }
       value = value === this.#last ? this.#first : value + 1n;
@@ -87,7 +90,7 @@ export class AddressPool {
     return oldest ?? last;
   }
 
-  #isChosen(address: bigint): boolean {
+  #isInRange(address: bigint): boolean {
     return address >= this.#first && address <= this.#last;
   }
 }

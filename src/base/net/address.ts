@@ -36,7 +36,7 @@ export function formatIp(ip: Ip): string {
   return fromBytes(bytes);
 }
 
-/** The one spelling of an address that has many; an IPv4 address in the form of IPv6 (::ffff:a.b.c.d) is that of IPv4. */
+/** Returns the canonical form of an address. An IPv4-mapped address (::ffff:a.b.c.d) becomes plain IPv4. */
 export function canonicalIp(text: string): string | undefined {
   const ip = parseIp(text);
   if (!ip) return undefined;
@@ -44,7 +44,7 @@ export function canonicalIp(text: string): string | undefined {
   return formatIp(isMapped ? { family: 4, value: ip.value & 0xffff_ffffn } : ip);
 }
 
-/** Parses "address/prefix" into the address and the subnet it lies in. */
+/** Parses "address/prefix" into the address and its subnet. */
 export function parseCidr(text: string): { ip: Ip; subnet: Subnet } | undefined {
   const slash = text.indexOf("/");
   if (slash < 0) return undefined;
@@ -68,12 +68,12 @@ export function parseIpv4(text: string): Ip | undefined {
   return ip?.family === 4 ? ip : undefined;
 }
 
-/** The address behind a subnet's own: its gateway, where none was named. */
+/** The first host address of a subnet, which is its default gateway. */
 export function firstIn(subnet: Subnet): Ip {
   return { family: subnet.family, value: subnet.base + 1n };
 }
 
-/** The subnet of `prefix` bits around an address. */
+/** The subnet with this prefix length that contains the address. */
 export function subnetOf(ip: Ip, prefix: number): Subnet {
   const hostBits = BigInt(width(ip.family) - prefix);
   return { family: ip.family, base: (ip.value >> hostBits) << hostBits, prefix };
@@ -125,7 +125,7 @@ export function isMac(text: string): boolean {
   return /^[0-9a-f]{2}(:[0-9a-f]{2}){5}$/i.test(text);
 }
 
-/** The one spelling of a MAC address that users may also write 02-42-AC-11-00-02 or 0242.ac11.0002, as Docker lets them. */
+/** Returns the canonical form of a MAC address. Like Docker, it also accepts 02-42-AC-11-00-02 and 0242.ac11.0002. */
 export function canonicalMac(text: string): string | undefined {
   if (!/^(?:[0-9a-f]{2}([:-])[0-9a-f]{2}(?:\1[0-9a-f]{2}){4}|[0-9a-f]{4}(?:\.[0-9a-f]{4}){2})$/i.test(text))
     return undefined;

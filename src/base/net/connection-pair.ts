@@ -1,4 +1,4 @@
-/** A connection within this process, for what speaks to connections only. */
+/** An in-process equivalent of socketpair(2), for code that accepts only connections. */
 import { Duplex, finished } from "node:stream";
 
 class End extends Duplex {
@@ -16,7 +16,8 @@ class End extends Duplex {
       done();
       return;
     }
-    // Before the push: who reads may ask for more within it. Node's own `duplexPair` sets it afterwards, and then stands still.
+    // The callback must be set before the push, during which the reader may request more. Node's `duplexPair` sets it
+    // afterwards and then stalls.
     this.other.#taken = done;
     this.other.push(chunk);
   }
@@ -27,7 +28,10 @@ class End extends Duplex {
     this.other.push(null);
   }
 
-  /** Before all that it had to say was read, it breaks the other end off. Afterwards what that still says is dropped. */
+  /**
+   * Destroys the other end too, unless that end has read everything up to EOF. In that case its further writes are
+   * discarded.
+   */
   override _destroy(error: Error | null, done: (error: Error | null) => void): void {
     if (!this.other?.readableEnded) this.other?.destroy();
     this._read();
@@ -35,7 +39,7 @@ class End extends Duplex {
   }
 }
 
-/** The two ends of a connection within this process. Errors of one that is broken off are nobody's. */
+/** Returns the two ends of an in-process connection. An error on either end does not crash the process. */
 export function connectionPair(): [Duplex, Duplex] {
   const [here, there] = [new End(), new End()];
   [here.other, there.other] = [there, here];

@@ -1,15 +1,15 @@
 /**
- * IPv6 on overlay networks: an endpoint's IPv6 address is its IPv4 address said again in the network's IPv6 subnet,
- * 10.0.1.5 of 10.0.1.0/24 is fd00:1::5 of fd00:1::/64. So there is one pool and one word of gossip for both, Docker's
- * records stay as they are, and every node can tell the one from the other.
+ * IPv6 on overlay networks. An endpoint's IPv6 address has the same offset in its subnet as its IPv4 address: 10.0.1.5
+ * in 10.0.1.0/24 maps to fd00:1::5 in fd00:1::/64. One pool and one gossip record therefore serve both families,
+ * Docker's records are unchanged, and every node can derive either address from the other.
  */
 import { contains, formatIp, type Ip, lastOf, parseCidr, parseIp, plainIp, type Subnet } from "./address.ts";
 
-/** A network's IPv4 subnet and where its addresses lie in IPv6. */
+/** A network's IPv4 subnet and the IPv6 range that it maps to. */
 export interface DualStack {
   readonly v4: Subnet;
   readonly v6: Subnet;
-  /** The part of `v6` in which endpoints lie: all of it, or the range that was asked for. */
+  /** The part of `v6` that endpoints use: the requested IP range, or else the whole subnet. */
   readonly within: Subnet;
 }
 
@@ -18,7 +18,7 @@ export interface DualStackPool {
   readonly ipRange?: string;
 }
 
-/** Undefined for networks of one family, and where the IPv6 subnet has no room for all of the IPv4 one. */
+/** Returns undefined for a single-stack network, and if the IPv6 range is smaller than the IPv4 subnet. */
 export function dualStackOf(pools: readonly DualStackPool[]): DualStack | undefined {
   let v4: Subnet | undefined;
   let v6: Subnet | undefined;
@@ -34,13 +34,13 @@ export function dualStackOf(pools: readonly DualStackPool[]): DualStack | undefi
   return { v4, v6, within };
 }
 
-/** The IPv6 address (plain) that belongs to an IPv4 address, plain or CIDR; undefined for one outside of the subnet. */
+/** Maps an IPv4 address, plain or CIDR, to its plain IPv6 address. Returns undefined if it is outside the subnet. */
 export function toIpv6({ v4, within }: DualStack, address: string): string | undefined {
   const ip = parseIp(plainIp(address));
   return ip && contains(v4, ip) ? formatIp({ family: 6, value: within.base + (ip.value - v4.base) }) : undefined;
 }
 
-/** The IPv4 address (plain) that belongs to an IPv6 address, plain or CIDR; undefined where none does. */
+/** Maps an IPv6 address, plain or CIDR, to its plain IPv4 address. Returns undefined if it has none. */
 export function toIpv4({ v4, within }: DualStack, address: string): string | undefined {
   const ip = parseIp(plainIp(address));
   if (ip?.family !== 6) return undefined;

@@ -1,10 +1,13 @@
-/** IP addresses between text and bytes in network order. Text is canonical (RFC 5952 for IPv6). */
+/**
+ * Converts IP addresses between text and bytes in network order. The text produced is canonical (RFC 5952 for IPv6).
+ */
 
 const ZERO = 0x30;
 
-/** Of an address that is known to be one. */
+/** Converts an address that has already been validated. */
 export function ipv4Bytes(address: string): Buffer {
-  // Without lists in between: a container on a wide network is told ten thousands.
+  // Avoids intermediate arrays, because a container on a large network is configured with tens of thousands of
+  // addresses.
   const bytes = Buffer.allocUnsafe(4);
   for (let index = 0, at = 0; index < 4; index++, at++) {
     let value = 0;
@@ -14,7 +17,7 @@ export function ipv4Bytes(address: string): Buffer {
   return bytes;
 }
 
-/** The same; a zone is left out. */
+/** Converts an address that has already been validated. A zone is ignored. */
 export function ipv6Bytes(address: string): Buffer {
   let text = address.split("%")[0] ?? "";
   const dotted = /^(.*:)(\d+\.\d+\.\d+\.\d+)$/.exec(text);

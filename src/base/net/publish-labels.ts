@@ -1,28 +1,28 @@
 /**
- * How a service's published ports are answered, by labels of the service. Docker's tools and managers carry them along
- * as they carry any label; nodes of ours act on them.
+ * Parses the service labels that configure published ports. Docker's tools and managers pass them along like any label,
+ * and Skein nodes act on them.
  *
- *   skein.publish.OPTION                   of every port
- *   skein.publish.PORT[/PROTOCOL].OPTION   of one published port; goes before the other
+ * - `skein.publish.OPTION` applies to every port.
+ * - `skein.publish.PORT[/PROTOCOL].OPTION` applies to one published port and takes precedence.
  *
- * OPTION is `address` (addresses and subnets of hosts, by commas), `policy` (`mesh` or `local`) or `proxy` (`none` or
- * `v2`). Labels that cannot be understood close the port: whoever asked for 127.0.0.1 and mistyped is not opened to the
- * world. (Managers of ours refuse such labels; others cannot.)
+ * OPTION is `address` (comma-separated host addresses and subnets), `policy` (`mesh` or `local`) or `proxy` (`none` or
+ * `v2`). An invalid label closes the port, so that a mistyped 127.0.0.1 does not expose it publicly. Skein's managers
+ * reject invalid labels, but Docker's do not.
  */
 import { containsSubnet, formatSubnet, parseCidr, parseIp, type Subnet, subnetOf } from "./address.ts";
 
 export interface PublishOptions {
-  /** Subnets of host addresses at which the port is published, CIDR; none: nowhere. Undefined: at all addresses. */
+  /** The host subnets (CIDR) on which the port is published. Empty means none; undefined means all addresses. */
   readonly bound?: readonly string[] | undefined;
-  /** Answered only where a task runs. */
+  /** Whether the port is served only on nodes that run a task. */
   readonly local?: boolean | undefined;
-  /** Tasks are told the client's address by the PROXY protocol, version 2. */
+  /** Whether tasks receive the client's address through the PROXY protocol, version 2. */
   readonly proxy?: boolean | undefined;
 }
 
 export interface PublishedPortSpec {
   readonly protocol: "tcp" | "udp" | "sctp";
-  /** 0: the managers choose. */
+  /** 0 lets the managers choose the port. */
   readonly publishedPort: number;
   readonly mode: "ingress" | "host";
 }
@@ -43,10 +43,10 @@ interface Entry {
 
 type Labels = Readonly<Record<string, string>>;
 
-/** Whether a service has labels of this kind at all. */
+/** Whether a service has any publish labels. */
 export const hasPublishLabels = (labels: Labels): boolean => Object.keys(labels).some((one) => one.startsWith(PREFIX));
 
-/** The labels of this kind alone, in order: what tasks have to be made anew for when it changes. */
+/** The publish labels, sorted. Tasks must be recreated when these change. */
 export function publishLabels(labels: Labels): [string, string][] {
   return Object.entries(labels)
     .filter(([label]) => label.startsWith(PREFIX))
@@ -71,7 +71,7 @@ export function publishOptions(labels: Labels, port: Omit<PublishedPortSpec, "mo
   return { ...(bound && { bound }), ...(local && { local }), ...(proxy && { proxy }) };
 }
 
-/** What is wrong with the labels of a service with these ports, in words for its user. */
+/** Validates a service's publish labels against its ports. Returns an error message, or undefined if they are valid. */
 export function publishProblem(labels: Labels, ports: readonly PublishedPortSpec[]): string | undefined {
   for (const [label, value] of publishLabels(labels)) {
     const entry = parseLabel(label, value);
@@ -86,7 +86,7 @@ export function publishProblem(labels: Labels, ports: readonly PublishedPortSpec
     const name = `port ${port.publishedPort || "chosen by the managers"}/${port.protocol}`;
     if (proxy && port.mode === "host") return `${name}: skein does not support the PROXY protocol in mode host yet`;
     if (proxy && port.protocol !== "tcp") {
-      return `${name}: the PROXY protocol is for TCP; name the ports that are to have it: ${PREFIX}PORT.proxy=v2`;
+      return `${name}: the PROXY protocol is for TCP only; enable it per port with ${PREFIX}PORT.proxy=v2`;
     }
     if (port.protocol === "sctp" && bound?.some((one) => one.includes(":"))) {
       return `${name}: SCTP is published at IPv4 addresses only`;
@@ -97,10 +97,12 @@ export function publishProblem(labels: Labels, ports: readonly PublishedPortSpec
   return undefined;
 }
 
-/** Addresses for a socket, in the words of `docker run -p`: only for lists without subnets. */
+/** Converts to bind addresses, as `docker run -p` takes them. The list must contain only single addresses. */
 export const hostAddresses = (bound: readonly string[]): string[] => bound.map((one) => one.split("/")[0] ?? "");
 
-/** Subnets of one family, without those that lie in another: a set of the kernel takes none that overlap. */
+/**
+ * The subnets of one family, without those contained in another, because an nftables set rejects overlapping intervals.
+ */
 export function subnetsOf(bound: readonly string[], family: 4 | 6): string[] {
   const parsed = bound.flatMap((text) => parseCidr(text)?.subnet ?? []).filter((one) => one.family === family);
   const distinct = [...new Map(parsed.map((one) => [formatSubnet(one), one])).values()];
@@ -111,7 +113,7 @@ export function subnetsOf(bound: readonly string[], family: 4 | 6): string[] {
 const everywhere = new Set(["0.0.0.0/0", "::/0"]);
 const isHost = (cidr: string): boolean => cidr.endsWith(cidr.includes(":") ? "/128" : "/32");
 
-/** A label, or what is wrong with it. */
+/** Returns the parsed label or an error message. */
 function parseLabel(label: string, value: string): Entry | string {
   const [, port, protocol, option] = key.exec(label.slice(PREFIX.length)) ?? [];
   if (option === undefined) return `invalid label ${label}: options of published ports are address, policy and proxy`;
@@ -129,15 +131,15 @@ function parseLabel(label: string, value: string): Entry | string {
   }
   const bound: string[] = [];
   for (const part of value.split(",")) {
-    const subnet = parsePlace(part.trim());
-    if (!subnet) return `invalid value of label ${label}: '${part.trim()}' is no IP address or subnet`;
+    const subnet = parseAddressOrSubnet(part.trim());
+    if (!subnet) return `invalid value of label ${label}: '${part.trim()}' is not an IP address or subnet`;
     bound.push(formatSubnet(subnet));
   }
   return entry({ bound });
 }
 
-/** 0.0.0.0 and :: are all addresses of their family, as with `docker run -p`. */
-function parsePlace(text: string): Subnet | undefined {
+/** Parses an address or subnet. 0.0.0.0 and :: mean all addresses of their family, as with `docker run -p`. */
+function parseAddressOrSubnet(text: string): Subnet | undefined {
   const ip = parseIp(text);
   if (!ip) return parseCidr(text)?.subnet;
   return subnetOf(ip, ip.value === 0n ? 0 : ip.family === 4 ? 32 : 128);

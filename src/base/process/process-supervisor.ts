@@ -1,6 +1,6 @@
 /**
- * A program that this daemon keeps running beside it (containerd, etcd). It has a session of its own and outlives a crash of
- * ours: the next start adopts it. When it ends by itself it is started again, after pauses that grow.
+ * Supervises a helper daemon (containerd, etcd). The process runs in its own session and survives a crash of this
+ * daemon, whose next run adopts it. If it exits unexpectedly, it is restarted with exponential backoff.
  */
 import { backoffDelay } from "../time/backoff.ts";
 import { type Clock, sleep } from "../time/clock.ts";
@@ -9,30 +9,30 @@ import type { Logger } from "../log.ts";
 import { terminate, isAlive, type ProcessRef, processRef, signal, spawnDetached } from "./process.ts";
 
 const restartBackoff = { firstMs: 100, maxMs: 5_000 };
-/** One that ran for so long is started again after the first pause. */
-const SOUND_MS = 60_000;
-/** An adopted process is nobody's child: its end is noticed by looking. */
+/** The backoff is reset if the process ran for this long. */
+const STABLE_UPTIME_MS = 60_000;
+/** An adopted process is not our child, so its exit is detected by polling. */
 const ADOPTED_POLL_MS = 1_000;
 
 export interface ProcessSupervisorOptions {
-  /** For the log. */
+  /** The name in log messages. */
   readonly name: string;
-  /** After so long SIGTERM is followed by SIGKILL. */
+  /** The grace period between SIGTERM and SIGKILL. */
   readonly stopTimeoutMs: number;
   readonly clock: Clock;
   readonly log: Logger;
-  /** One attempt to start it, by `launch`. When this throws, what was launched is ended. */
+  /** Makes one attempt to start the process, using `launch`. If it throws, the launched process is terminated. */
   readonly start: (signal: AbortSignal) => Promise<void> | void;
-  /** Asked when it ended by itself: false when it is of no use to start it again. */
+  /** Called after an unexpected exit. Returning false prevents the restart. */
   readonly worthwhile?: () => boolean;
-  /** It had ended and is back. */
+  /** Called after a successful restart. */
   readonly restarted?: () => void;
 }
 
-/** What a launched process has come to. */
+/** The state of a launched process. */
 export interface Launched {
   readonly pid: number | undefined;
-  /** Why it could not be started, or ended. */
+  /** Why it failed to start or exited. */
   readonly failure: Error | undefined;
 }
 
@@ -54,33 +54,36 @@ export class ProcessSupervisor {
     return this.#process?.pid;
   }
 
-  /** Goes on with a process that an earlier daemon started. */
+  /** Takes over a process that an earlier daemon started. */
   adopt(process: ProcessRef): void {
     const { name, clock, log } = this.#options;
-    log.info(`${name} was running already and is used on`, { pid: process.pid });
+    log.info(`${name} is already running; adopting it`, { pid: process.pid });
     this.#process = process;
     this.#startedAt = clock.steady();
     this.#stopWatch = clock.every(ADOPTED_POLL_MS, () => {
-      if (!isAlive(process)) this.#ended(process, "exit code unknown");
+      if (!isAlive(process)) this.#onExit(process, "exit code unknown");
     });
   }
 
-  /** Starts it. Throws what the attempt throws, with nothing left running. */
+  /** Starts the process. If the attempt fails, throws its error and leaves nothing running. */
   async start(signal?: AbortSignal): Promise<void> {
     this.#attempting = true;
     try {
       const stopped = this.#stopped.signal;
       await this.#options.start(signal ? AbortSignal.any([signal, stopped]) : stopped);
-      if (!isAlive(this.#process)) throw unavailable(`${this.#options.name} ended as soon as it was started`);
+      if (!isAlive(this.#process)) throw unavailable(`${this.#options.name} exited immediately after it was started`);
     } catch (error) {
-      await this.#end();
+      await this.#terminate();
       throw error;
     } finally {
       this.#attempting = false;
     }
   }
 
-  /** For `start` of the options: begins the process. `remember` writes down what finds it again after a crash of ours. */
+  /**
+   * Spawns the process, from within the `start` option. `remember` persists its reference, for adoption after a crash
+   * of this daemon.
+   */
   launch(
     command: readonly string[],
     options: { logFile: string; cwd?: string; env?: NodeJS.ProcessEnv },
@@ -96,13 +99,13 @@ export class ProcessSupervisor {
     const process = processRef(child.pid) ?? { pid: child.pid, startTime: "" };
     child.on("exit", (code, killedBy) => {
       const how = killedBy ?? `exit code ${code}`;
-      launched.failure = new Error(`${this.#options.name} ended: ${how}`);
-      this.#ended(process, how);
+      launched.failure = new Error(`${this.#options.name} exited: ${how}`);
+      this.#onExit(process, how);
     });
     try {
       remember(process);
     } catch (error) {
-      // One that could not be found again after a crash would be in its successor's way.
+      // A process that cannot be adopted after a crash would conflict with its successor.
       signal(process, "SIGKILL");
       throw error;
     }
@@ -111,59 +114,59 @@ export class ProcessSupervisor {
     return launched;
   }
 
-  /** Ends it and starts it again, with whatever `start` of the options gives it by now. */
+  /** Terminates the process and calls the `start` option again, which may use a new configuration. */
   restart(): Promise<void> {
-    this.#restarting ??= this.#end()
-      .then(() => this.#startAgain(0))
+    this.#restarting ??= this.#terminate()
+      .then(() => this.#retryStart(0))
       .finally(() => {
         this.#restarting = undefined;
       });
     return this.#restarting;
   }
 
-  /** Ends it for good; resolves when it is gone. */
+  /** Stops the process permanently. Resolves when it has exited. */
   async stop(): Promise<void> {
     this.#stopped.abort();
     await this.#restarting;
-    await this.#end();
+    await this.#terminate();
   }
 
-  async #end(): Promise<void> {
+  async #terminate(): Promise<void> {
     const process = this.#process;
     this.#process = undefined;
     this.#stopWatch();
     if (process) await terminateThenKill(process, this.#options.stopTimeoutMs, this.#options.clock);
   }
 
-  #ended(process: ProcessRef, how: string): void {
-    // Ended by us, or an attempt to start it sees for itself.
+  #onExit(process: ProcessRef, how: string): void {
+    // The exit was requested, or the start attempt in progress handles it.
     if (process !== this.#process || this.#attempting) return;
     this.#process = undefined;
     this.#stopWatch();
     const { name, clock, log, worthwhile } = this.#options;
     if (worthwhile?.() === false) return;
-    log.error(`${name} ended by itself and is started again`, { pid: process.pid, how });
-    if (clock.steady() - this.#startedAt > SOUND_MS) this.#restarts = 0;
-    this.#restarting ??= this.#startAgain(this.#nextPause()).finally(() => {
+    log.error(`${name} exited unexpectedly; restarting it`, { pid: process.pid, how });
+    if (clock.steady() - this.#startedAt > STABLE_UPTIME_MS) this.#restarts = 0;
+    this.#restarting ??= this.#retryStart(this.#nextDelay()).finally(() => {
       this.#restarting = undefined;
     });
   }
 
-  #nextPause(): number {
+  #nextDelay(): number {
     return backoffDelay(restartBackoff, this.#restarts++, this.#options.clock.random);
   }
 
-  /** Tries until it is there or not wanted. */
-  async #startAgain(afterMs: number): Promise<void> {
+  /** Retries until the process has started or the supervisor is stopped. */
+  async #retryStart(afterMs: number): Promise<void> {
     const { name, clock, log, restarted } = this.#options;
     const { signal } = this.#stopped;
-    for (let wait = afterMs; !signal.aborted; wait = this.#nextPause()) {
+    for (let wait = afterMs; !signal.aborted; wait = this.#nextDelay()) {
       await sleep(clock, wait, signal).catch(() => {});
       if (signal.aborted) return;
       try {
         await this.start();
       } catch (error) {
-        if (!signal.aborted) log.error(`${name} could not be started again, trying on`, { error: messageOf(error) });
+        if (!signal.aborted) log.error(`failed to restart ${name}; retrying`, { error: messageOf(error) });
         continue;
       }
       restarted?.();
@@ -172,7 +175,7 @@ export class ProcessSupervisor {
   }
 }
 
-/** Ends a process, by force when it does not go by itself. */
+/** Sends SIGTERM, then SIGKILL after the timeout, and waits for the process to exit. */
 export async function terminateThenKill(process: ProcessRef, timeoutMs: number, clock: Clock): Promise<void> {
   if (await terminate(process, "SIGTERM", timeoutMs, clock)) return;
   while (!(await terminate(process, "SIGKILL", 1_000, clock)));

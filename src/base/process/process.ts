@@ -1,6 +1,6 @@
 /**
- * Processes of the host, known by pid and start time: a stranger that got the same pid later is never taken for the process
- * that was remembered, nor signalled.
+ * Host processes, identified by pid and start time, so that a process that reuses a pid is never mistaken for the
+ * original or signalled.
  */
 import { type ChildProcess, type SpawnOptions, spawn } from "node:child_process";
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
@@ -23,7 +23,7 @@ function statFields(pid: number): string[] | undefined {
   }
 }
 
-/** Undefined for one that is gone, or only waits to be reaped. */
+/** Returns undefined if the process does not exist or is a zombie. */
 export function processRef(pid: number): ProcessRef | undefined {
   const fields = statFields(pid);
   return fields && fields[0] !== "Z" && fields[0] !== "X" ? { pid, startTime: fields[19] ?? "" } : undefined;
@@ -33,7 +33,7 @@ export function isAlive(ref: ProcessRef | undefined): boolean {
   return ref !== undefined && processRef(ref.pid)?.startTime === ref.startTime;
 }
 
-/** Whether SIGSTOP holds it. */
+/** Whether the process is stopped by a signal such as SIGSTOP. */
 export const isStopped = (ref: ProcessRef): boolean => statFields(ref.pid)?.[0] === "T";
 
 /** Whether any of its threads is running, waiting for a CPU or waiting for the disk. */
@@ -45,7 +45,7 @@ export function isBusy(pid: number): boolean {
   }
 }
 
-/** Sends a signal if the process is still the one that was remembered. */
+/** Sends a signal unless the process has exited or its pid was reused. */
 export function signal(ref: ProcessRef, name: NodeJS.Signals): void {
   if (!isAlive(ref)) return;
   try {
@@ -55,7 +55,7 @@ export function signal(ref: ProcessRef, name: NodeJS.Signals): void {
   }
 }
 
-/** Signals, and waits until the process is gone; false when it is still there after that time. */
+/** Sends a signal and waits for the process to exit. Returns false on timeout. */
 export async function terminate(
   ref: ProcessRef,
   name: NodeJS.Signals,
@@ -97,7 +97,7 @@ export function spawnDetached(
   const log = openSync(logFile, "a", logMode);
   try {
     const child = spawn(file, args, { ...options, detached: true, stdio: ["ignore", log, log] });
-    // Somebody must listen, or a program that is not there ends this process.
+    // Without a listener, a missing program would crash this process.
     child.on("error", () => {});
     child.unref();
     return child;
@@ -106,10 +106,10 @@ export function spawnDetached(
   }
 }
 
-/** As `spawnDetached`, for one that is looked after by its pid and start time only. */
+/** Like `spawnDetached`, for a process that is tracked only by pid and start time. */
 export function startDetached(command: readonly string[], logFile: string, options: SpawnOptions = {}): ProcessRef {
   const { pid } = spawnDetached(command, logFile, options, 0o640);
   const ref = pid === undefined ? undefined : processRef(pid);
-  if (!ref) throw new SkeinError("internal", `cannot start ${command[0]}: see ${logFile}`);
+  if (!ref) throw new SkeinError("internal", `failed to start ${command[0]}; see ${logFile}`);
   return ref;
 }

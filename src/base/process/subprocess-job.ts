@@ -1,6 +1,7 @@
 /**
- * One job in a process of its own, for what may wait for a file server. One that does not answer holds its caller for minutes, or for
- * good: one of Node's four threads would be missed, and would keep this process from ending.
+ * Runs a job in a subprocess, for work that may block on a network file system. An unresponsive server blocks its
+ * caller for minutes or indefinitely, which would tie up one of libuv's four pool threads and keep this process from
+ * exiting.
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -12,20 +13,22 @@ import { type ErrorCode, messageOf, SkeinError } from "../errors.ts";
 
 export interface JobStreams {
   readonly input?: Readable;
-  /** Is not ended. */
+  /** Left open when the job finishes. */
   readonly output?: Writable;
 }
 
 type Outcome = { readonly value?: unknown } | { readonly failure: string; readonly code?: ErrorCode };
 
-/** The descriptor that the job has for `fd` of `runInSubprocess`. */
+/** The descriptor under which the job inherits the `fd` passed to `runInSubprocess`. */
 export const INHERITED_FD = 4;
 
-/** The program `name` beside the module at `url`, as a source or as a bundle. */
+/** The path of the program `name` in the directory of the module at `url`, whether source or bundle. */
 export const siblingProgram = (url: string, name: string): string =>
   fileURLToPath(new URL(`./${name}.${url.endsWith(".ts") ? "ts" : "js"}`, url));
 
-/** Settles only when the process has ended: until then it may work on what its caller would take away. */
+/**
+ * Settles only after the subprocess has exited, because until then it may still use files that the caller would remove.
+ */
 export async function runInSubprocess(
   program: string,
   job: object,
@@ -38,12 +41,12 @@ export async function runInSubprocess(
   await once(child, "spawn");
   const { stdin, stdout, stderr } = child;
   let outcome: Outcome | undefined;
-  /** Of the caller's streams. To the job that looks like their end. */
+  /** The first error of the caller's streams. The job sees it only as EOF. */
   let broken: unknown;
   child.on("message", (message: Outcome) => {
     outcome = message;
   });
-  // Not as arguments, which everybody may read: a job may have passwords.
+  // The job is sent over IPC because it may contain passwords, and arguments are readable by all users.
   child.send(job, () => {});
   if (input && stdin) {
     input.pipe(stdin.on("error", () => {}));
@@ -58,18 +61,22 @@ export async function runInSubprocess(
     pipeline(stdout, output, { end: false }).catch((error) => {
       broken ??= error;
     });
-  const [words, [, signal]] = await Promise.all([stderr ? text(stderr) : "", once(child, "close"), passed]);
+  const [errorOutput, [, signal]] = await Promise.all([stderr ? text(stderr) : "", once(child, "close"), passed]);
   const failure = broken;
   input?.destroy();
   if (failure) throw failure;
-  if (!outcome) throw new Error(words.trim() || `its process was ended by ${signal}`);
+  if (!outcome) throw new Error(errorOutput.trim() || `the subprocess was killed by ${signal}`);
   if (!("failure" in outcome)) return outcome.value;
   throw outcome.code ? new SkeinError(outcome.code, outcome.failure) : new Error(outcome.failure);
 }
 
-/** All that the program of `runInSubprocess` does. It ends with its caller, whose successor may begin the same job anew. */
+/**
+ * The main function of a program for `runInSubprocess`. It exits with its parent, whose successor may start the same
+ * job again.
+ */
 export function serveSubprocessJob<Job>(work: (job: Job) => unknown): void {
-  // An upgrade has put this program under a daemon that hands jobs over in another way. To end well would tell it that all is done.
+  // An upgrade has replaced this program under a daemon that passes jobs differently. Exit code 0 would falsely report
+  // success.
   if (!process.send) {
     process.stderr.write("skeind's files were replaced while it runs: restart it\n");
     process.exit(1);
@@ -82,7 +89,7 @@ export function serveSubprocessJob<Job>(work: (job: Job) => unknown): void {
     } catch (error) {
       outcome = { failure: messageOf(error), ...(error instanceof SkeinError && { code: error.code }) };
     }
-    // Behind all of its output.
+    // The outcome is sent after all output has been flushed.
     process.stdout.write("", () => process.send?.(outcome, () => process.exit()));
   });
 }

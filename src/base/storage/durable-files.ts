@@ -1,24 +1,24 @@
 /**
- * Files that must outlive a power cut, written while others go on. A disk that somebody keeps busy takes a second to flush, and the
- * daemon's thread also answers names and sends heartbeats.
+ * Atomic, durable file writes that do not block the event loop. An fsync can take a second on a busy disk, and the
+ * event loop also serves DNS and sends heartbeats.
  */
 import { closeSync, fsync, mkdirSync, openSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
 import { Semaphore } from "../async.ts";
 import { PendingFile } from "./file.ts";
 
-/** Node has four threads for all that waits: lookups of names, packing and large files keep two. */
+/** Uses two of libuv's four pool threads, which leaves two for DNS lookups, compression and large files. */
 const flushes = new Semaphore(() => 2);
 
 const flush = (fd: number): Promise<void> =>
   new Promise((resolve, reject) => fsync(fd, (error) => (error ? reject(error) : resolve())));
 
-/** When it resolves, names that came into the directory or went are so after power loss, too. */
+/** Syncs a directory, so that created and removed entries survive a power loss. */
 export function flushDirectory(dir: string): Promise<void> {
-  return flushes.run(() => flushNames(dir));
+  return flushes.run(() => syncEntries(dir));
 }
 
-async function flushNames(dir: string): Promise<void> {
+async function syncEntries(dir: string): Promise<void> {
   const fd = openSync(dir, "r");
   try {
     await flush(fd);
@@ -29,20 +29,20 @@ async function flushNames(dir: string): Promise<void> {
 
 interface Write {
   text: string;
-  /** What it writes is fixed: later texts come after it. */
+  /** Once the write has begun, its text is fixed and a later text needs a new write. */
   hasBegun: boolean;
   readonly done: Promise<void>;
-  /** Shared by the writes of one path that follow each other. */
+  /** Shared by consecutive writes to one path. */
   readonly file: { isWanted: boolean };
 }
 
 export class DurableFiles {
-  /** The last write of each path, until it is over. */
+  /** The latest pending write for each path. */
   readonly #last = new Map<string, Write>();
 
   /**
-   * Resolves when this text, or a later one, is on the disk. Whenever the power goes, the file is whole, old or new. Of texts that
-   * wait for their turn only the last is written.
+   * Resolves when this text, or a later one, is on disk. After a power loss the file has either the old or the new
+   * content. Queued writes to one path are coalesced, so only the last is written.
    */
   write(path: string, text: string): Promise<void> {
     const before = this.#last.get(path);
@@ -60,7 +60,7 @@ export class DurableFiles {
     return done;
   }
 
-  /** Resolves when the writes of that path that are under way have ended, well or not. */
+  /** Resolves when the pending writes to this path have succeeded or failed. */
   async written(path: string): Promise<void> {
     await this.#last.get(path)?.done.catch(() => {});
   }
@@ -69,7 +69,7 @@ export class DurableFiles {
     await Promise.all([...this.#last.keys()].map((path) => this.written(path)));
   }
 
-  /** For who removes the file: no write that is under way brings it back. */
+  /** Cancels the pending writes to a path, so that they do not recreate a file that the caller is removing. */
   giveUp(path: string): void {
     const write = this.#last.get(path);
     if (write) write.file.isWanted = false;
@@ -87,5 +87,5 @@ async function replace(path: string, write: Write): Promise<void> {
   await flush(pending.fd);
   if (!file.isWanted) return;
   pending.commit();
-  await flushNames(dirname(path));
+  await syncEntries(dirname(path));
 }

@@ -19,20 +19,23 @@ import {
 import { dirname } from "node:path";
 import { errnoOf } from "../errors.ts";
 
-/** Makes a directory with exactly this mode; one that is there gets it. */
+/** Creates a directory with exactly this mode, or sets the mode of an existing one. */
 export function makeDirectory(path: string, mode: number): void {
   mkdirSync(path, { recursive: true, mode });
   chmodSync(path, mode);
 }
 
-/** Of a directory, but for one name. Only its first names are read: users' may have millions. */
+/**
+ * Whether a directory is empty, ignoring the entry `but`. Reads only the first entries, since a user's directory may
+ * have millions.
+ */
 export function isEmptyDirectory(path: string, but?: string): boolean {
   using dir = opendirSync(path, { bufferSize: 2 });
   try {
     for (let entry = dir.readSync(); entry; entry = dir.readSync()) if (entry.name !== but) return false;
     return true;
   } catch (error) {
-    // Where the file system does not tell an entry's kind Node looks at it, and finds none whose name is not UTF-8.
+    // If the file system reports no d_type, Node calls lstat on the entry, which fails for a name that is not UTF-8.
     if (errnoOf(error) === "ENOENT") return false;
     throw error;
   }
@@ -104,7 +107,7 @@ export function writeFileAtomic(path: string, content: string | Uint8Array, mode
   syncDirectory(dirname(path));
 }
 
-/** When it returns, names that came into the directory or went are so after power loss, too. */
+/** Syncs a directory, so that created and removed entries survive a power loss. */
 export function syncDirectory(dir: string): void {
   const fd = openSync(dir, "r");
   try {
@@ -114,10 +117,13 @@ export function syncDirectory(dir: string): void {
   }
 }
 
-/** Bytes of a file that takes the kernel longer to free than a turn: a gigabyte takes a second. */
+/** Freeing a file above this size would block the event loop noticeably: a gigabyte takes a second. */
 const LARGE_FILE = 16 * 1024 * 1024;
 
-/** Closes a file that may have been removed. Its last user frees it: a large one on another thread, which need not be waited for. */
+/**
+ * Closes a file that may have been unlinked. The last close frees its blocks, so a large file is closed on a pool
+ * thread. The caller need not await that.
+ */
 export function closeLast(fd: number): Promise<void> | undefined {
   const { nlink, size } = fstatSync(fd);
   if (nlink === 0 && size > LARGE_FILE) return new Promise((resolve) => close(fd, () => resolve()));
@@ -125,7 +131,7 @@ export function closeLast(fd: number): Promise<void> | undefined {
   return undefined;
 }
 
-/** The file's text, or undefined when it is not there. */
+/** Returns the file's text, or undefined if it does not exist. */
 export function readFileIfAny(path: string): string | undefined {
   try {
     return readFileSync(path, "utf8");
@@ -135,7 +141,7 @@ export function readFileIfAny(path: string): string | undefined {
   }
 }
 
-/** Whether two paths lead to one file or directory: a link or a mount is another spelling of the same place. */
+/** Whether two paths refer to the same inode, for example through a link or a bind mount. */
 export function isSameFile(a: string, b: string): boolean {
   try {
     const [one, other] = [statSync(a), statSync(b)];
@@ -146,8 +152,8 @@ export function isSameFile(a: string, b: string): boolean {
 }
 
 /**
- * A directory for unix sockets, however long its path is: a socket's address holds 107 bytes, and an open directory has a
- * short name. Listeners must be closed before it is, because they remove their socket by that name.
+ * Gives short paths to unix sockets in a directory of any path length, through /proc/self/fd; a socket address holds
+ * only 107 bytes. Close listeners before disposing of it, because they unlink their socket by that path.
  */
 export class SocketDirectory implements Disposable {
   readonly #fd: number;
@@ -167,7 +173,7 @@ export class SocketDirectory implements Disposable {
 
 const BLOCK = 256 * 1024;
 
-/** The bytes of an open file. It stays open, which a stream of Node's does not promise when something fails. */
+/** Reads an open file in blocks and leaves it open, which a Node stream does not guarantee after an error. */
 export function* blocksOf(fd: number): Generator<Buffer> {
   for (let at = 0; ; ) {
     const block = Buffer.allocUnsafe(BLOCK);

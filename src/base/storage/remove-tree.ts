@@ -1,8 +1,8 @@
 /**
- * The only recursive removal of the house (a test holds that). It never follows a link and never crosses a mount point,
- * bind mounts of the same file system included: what is mounted below a tree belongs to somebody else. `rm` cannot promise
- * that, since between its look at a path and its removal the path may come to mean something else. Here the way to the
- * tree is resolved once, and from there every step starts at an open directory whose mount is known.
+ * The only recursive removal in the code base, as a test enforces. It never follows a symlink and never crosses a mount
+ * point, not even a bind mount of the same file system, because mounted data has another owner. `rm` cannot guarantee
+ * that, since a path can change between its check and its removal (TOCTOU). Here the path to the tree is resolved once,
+ * and every later step is relative to an open directory whose mount is known.
  */
 import {
   closeSync,
@@ -22,19 +22,20 @@ import { createYielder } from "../yield.ts";
 import { errnoOf, messageOf, SkeinError } from "../errors.ts";
 import { closeLast } from "./file.ts";
 
-/** Opens no more than the name: neither rights to read nor a living file server are needed. Node has no name for it. */
+/** Node has no constant for O_PATH. It needs neither read permission nor a responsive network file system. */
 const O_PATH = 0o10000000;
-/** How often a directory is emptied again that somebody fills meanwhile. */
-const AGAIN = 10;
-/** Bytes of a directory whose listing takes longer than a turn: some ten thousand names. */
+/** How often a directory is emptied again if another process keeps filling it. */
+const MAX_RETRIES = 10;
+/** Listing a directory above this size, about ten thousand entries, would block the event loop noticeably. */
 const LARGE_DIRECTORY = 256 * 1024;
 
 /**
- * Removes a tree, or a file, or a link (not what it points to). No error when nothing is there. What cannot go stays,
- * with the directories above it, the rest goes; then it throws and says what was in the way. A path in bytes is absolute.
+ * Removes a tree, a file or a symlink (not its target). A missing path is not an error. Entries that cannot be removed
+ * remain, with their parents; the rest is removed, and then an error lists the obstacles. A path given as a Buffer must
+ * be absolute.
  */
 export function removeTree(path: string | Buffer): void {
-  // Most are one file, or not there: one step, in which the way cannot change.
+  // Fast path: most paths are a single file or missing, and one unlink has no race.
   const failure = attempt(() => unlinkNow(typeof path === "string" ? resolve(path) : path));
   if (!failure || errnoOf(failure) === "ENOENT") return;
   const walk = removal(path);
@@ -47,8 +48,8 @@ export function removeTree(path: string | Buffer): void {
 }
 
 /**
- * Takes a file's name and gives the file, which is freed when that is closed. Its size is asked only then: what has the name may
- * be a mount, whose server may be silent.
+ * Unlinks a file and returns a descriptor whose close frees it. The caller checks the size only afterwards, because the
+ * path may be the mount point of an unresponsive server.
  */
 function unlinkHeld(path: PathLike): number {
   const held = openSync(path, O_PATH | constants.O_NOFOLLOW);
@@ -64,14 +65,15 @@ function unlinkHeld(path: PathLike): number {
 const unlinkNow = (path: PathLike): void => void closeLast(unlinkHeld(path));
 
 /**
- * The same for trees of any size: others get their turn every few milliseconds, and what is large is listed and freed on another
- * thread. Not what is small: on a busy machine each would wait for its turn there and back, a hundred files a second.
+ * Like `removeTree`, for trees of any size. It yields to the event loop every few milliseconds, and lists and frees
+ * large entries on a pool thread. Small entries are handled inline: on a busy host the round trip to the pool would
+ * limit it to a hundred files a second.
  */
 export async function removeTreeLater(path: string): Promise<void> {
   const walk = removal(path);
-  const breath = createYielder();
+  const maybeYield = createYielder();
   for (let step = walk.next(); !step.done; ) {
-    await breath();
+    await maybeYield();
     let failure: unknown;
     try {
       const job = step.value;
@@ -86,20 +88,23 @@ export async function removeTreeLater(path: string): Promise<void> {
   }
 }
 
-/** What takes its time. Names are bytes, since a container may use any: here strings with one character for each. */
+/**
+ * A step that may be slow. Names are latin1 strings, one character per byte, because a container may use any bytes in
+ * them.
+ */
 type Job = { readonly unlink: PathLike } | { readonly list: PathLike; readonly take: (names: string[]) => void };
 
-/** A directory on the way down. */
+/** A directory on the path from the root of the tree to the current position. */
 interface Level {
   readonly name: Buffer;
   readonly identity: string;
   todo: string[];
-  /** Something in it stays. */
+  /** Whether an entry in it could not be removed. */
   kept: boolean;
   again: number;
 }
 
-/** Yields what is to be done, and wants to hear what came of it. Holds one directory open, however deep the tree is. */
+/** Yields each step and receives its error, if any. Keeps only one directory open at any depth. */
 function* removal(tree: string | Buffer): Generator<Job, void, unknown> {
   const whole = typeof tree === "string" ? Buffer.from(resolve(tree)) : tree;
   const path = whole.toString();
@@ -127,9 +132,9 @@ function* removal(tree: string | Buffer): Generator<Job, void, unknown> {
         if (current.kept) parent.kept = true;
         else {
           const failure = attempt(() => rmdirSync(at(current.name)));
-          if (errnoOf(failure) === "ENOTEMPTY" && parent.again++ < AGAIN)
+          if (errnoOf(failure) === "ENOTEMPTY" && parent.again++ < MAX_RETRIES)
             parent.todo.push(current.name.toString("latin1"));
-          else if (failure && errnoOf(failure) !== "ENOENT") keep(parent, current.name, wordsOf(failure));
+          else if (failure && errnoOf(failure) !== "ENOENT") keep(parent, current.name, reasonOf(failure));
         }
         continue;
       }
@@ -137,13 +142,13 @@ function* removal(tree: string | Buffer): Generator<Job, void, unknown> {
       const failure = yield { unlink: at(name) };
       if (!failure || errnoOf(failure) === "ENOENT") continue;
       if (errnoOf(failure) !== "EISDIR") {
-        keep(current, name, wordsOf(failure));
+        keep(current, name, reasonOf(failure));
         continue;
       }
       const below = openDirectory(at(name), constants.O_NOFOLLOW);
       if (below === undefined) {
-        // No directory any more.
-        if (current.again++ < AGAIN) current.todo.push(text);
+        // The entry is no longer a directory.
+        if (current.again++ < MAX_RETRIES) current.todo.push(text);
       } else if (mountOf(below) !== mount) {
         closeSync(below);
         keep(current, name, "something is mounted there");
@@ -158,7 +163,7 @@ function* removal(tree: string | Buffer): Generator<Job, void, unknown> {
         const unlisted = yield { list: `/proc/self/fd/${here}/`, take };
         if (unlisted) {
           next.kept = true;
-          left.push(`${levels.map((each) => each.name).join("/")}: ${wordsOf(unlisted)}`);
+          left.push(`${levels.map((each) => each.name).join("/")}: ${reasonOf(unlisted)}`);
         }
       }
     }
@@ -178,7 +183,7 @@ const level = (name: Buffer, fd: number): Level => ({
   again: 0,
 });
 
-/** Back to the directory above, which must be the one that we came from: the tree may have been moved meanwhile. */
+/** Ascends to the parent directory and verifies its identity, because the tree may have been moved meanwhile. */
 function leave(here: number, parent: Level, path: string): number {
   const above = openSync(`/proc/self/fd/${here}/..`, O_PATH | constants.O_DIRECTORY);
   if (identityOf(above) !== parent.identity) {
@@ -198,14 +203,17 @@ function openDirectory(path: PathLike, flags: number): number | undefined {
   }
 }
 
-/** The kernel's number of the mount in which an open file lies. No other mount gets it while the file is open. */
+/** The mount ID of an open file. The kernel does not reuse it while the file is open. */
 function mountOf(fd: number): string {
   const id = /^mnt_id:\s*(\d+)/m.exec(readFileSync(`/proc/self/fdinfo/${fd}`, "utf8"))?.[1];
-  if (id === undefined) throw new SkeinError("internal", "the kernel does not tell in which mount a file lies");
+  if (id === undefined) throw new SkeinError("internal", "the kernel does not report mount IDs in /proc/self/fdinfo");
   return id;
 }
 
-/** Of an entry of the open directory `dir`. The kernel refuses to remove one only where the mount is of the caller's namespace. */
+/**
+ * Whether an entry of the open directory `dir` is a mount point. The kernel refuses to remove one only if the mount is
+ * in the caller's namespace.
+ */
 export function isMountPoint(entry: PathLike, dir: number): boolean {
   const fd = openSync(entry, O_PATH | constants.O_NOFOLLOW);
   try {
@@ -229,7 +237,7 @@ function attempt(action: () => void): unknown {
   return undefined;
 }
 
-const wordsOf = (error: unknown): string =>
+const reasonOf = (error: unknown): string =>
   errnoOf(error) === "EBUSY"
     ? "something is mounted there"
     : (/^\w+: ([^,]+)/.exec(messageOf(error))?.[1] ?? messageOf(error));

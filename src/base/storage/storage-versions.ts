@@ -1,7 +1,7 @@
 /**
- * Versions of the JSON documents on disk (docs/protocols.md has the rule). Fields may be added without a new one, because who
- * does not know them keeps them. A change that an earlier version would misread raises the document's `format`: that version
- * then leaves it alone instead. Without the field it is the first.
+ * Format versions of the JSON documents on disk; docs/protocols.md has the rule. Adding a field needs no new version,
+ * because readers preserve unknown fields. A change that an earlier version would misread raises the document's
+ * `format`, and that version then leaves the document untouched. A missing `format` means 1.
  */
 export const formats = {
   container: 1,
@@ -12,7 +12,7 @@ export const formats = {
   "unsent log": 1,
 } as const;
 
-/** What is written in a document of this kind. Throws for one of a later format. */
+/** Parses a stored document. Throws if its format is newer than this version supports. */
 export function parseDocument(kind: keyof typeof formats, text: string): unknown {
   const value: unknown = JSON.parse(text);
   const format = typeof value === "object" && value !== null && "format" in value ? value.format : 1;

@@ -1,12 +1,12 @@
 /**
- * What a later version wrote into a document beside what this one knows. It is kept apart from what is read, and put back
- * when the document is written: a version that knows it finds it again.
+ * Preserves fields that a later version wrote into a stored document. They are set aside on reading and merged back on
+ * writing, so they survive a downgrade.
  */
 interface Rest {
-  /** Keys that were not read, with their values. */
+  /** The unknown keys and their values. */
   readonly keys: Readonly<Record<string, unknown>>;
   readonly within: ReadonlyMap<string, Rest>;
-  /** Of a list's items, which are found again by what is known of them. */
+  /** The unknown fields of list items. An item is identified by the JSON of its known fields. */
   readonly items: readonly (readonly [item: string, rest: Rest])[];
 }
 
@@ -15,7 +15,7 @@ export type { Rest };
 type Node = Readonly<Record<string, unknown>>;
 const isNode = (value: unknown): value is Node => typeof value === "object" && value !== null && !Array.isArray(value);
 
-/** What is in `written` and not in `read`, which was made from it; undefined when that is nothing. */
+/** Returns the fields of `written` that are missing from `read`, its parsed form, or undefined if there are none. */
 export function unknownFieldsOf(written: unknown, read: unknown): Rest | undefined {
   if (Array.isArray(written) && Array.isArray(read) && written.length === read.length) {
     const items = written.flatMap((item: unknown, index) => {
@@ -35,7 +35,7 @@ export function unknownFieldsOf(written: unknown, read: unknown): Rest | undefin
   return within.size > 0 || Object.keys(keys).length > 0 ? { keys, within, items: [] } : undefined;
 }
 
-/** `value` with the rest in its places, as far as these are still there. */
+/** Merges the unknown fields back into `value`, wherever their parent objects still exist. */
 export function withUnknownFields(value: unknown, rest: Rest | undefined): unknown {
   if (!rest) return value;
   if (Array.isArray(value)) {

@@ -1,6 +1,7 @@
 /**
- * Stored documents that this version cannot read: written by a later one, or damaged. They stay as they are, word for word,
- * and so does what they tell of; their names and ids stay taken, and they are told of until a version opens them that can.
+ * Stored documents that this version cannot read, because they are damaged or a later version wrote them. They and the
+ * objects they describe are left untouched, their names and IDs stay reserved, and they are reported until a version
+ * can read them.
  */
 import { errnoOf, messageOf } from "../errors.ts";
 
@@ -8,14 +9,14 @@ export interface UnreadableRecord {
   /** "container", "network", … */
   readonly kind: string;
   readonly id: string;
-  /** "" where not even that can be made out. */
+  /** Empty if the name cannot be extracted. */
   readonly name: string;
   readonly path: string;
   readonly reason: string;
   readonly text: string;
 }
 
-/** `text` undefined: the file itself cannot be read. */
+/** `text` is undefined if the file itself cannot be read. */
 export function unreadableRecord(
   kind: string,
   id: string,
@@ -26,7 +27,7 @@ export function unreadableRecord(
   return { kind, id, name: nameIn(text ?? ""), path, reason: reasonOf(error), text: text ?? "" };
 }
 
-/** A parser's long complaint in one line. */
+/** Reduces a parser's error to one line. */
 function reasonOf(error: unknown): string {
   if (errnoOf(error) !== undefined) return messageOf(error);
   const issues = (error as { issues?: readonly { path?: readonly PropertyKey[]; message?: string }[] }).issues;
@@ -34,7 +35,7 @@ function reasonOf(error: unknown): string {
   return first ? `${first.path?.map(String).join(".")}: ${first.message}` : (messageOf(error).split("\n")[0] ?? "");
 }
 
-/** The document's own name: it comes before any other one in all that is stored. */
+/** Extracts the document's own name, which is the first "name" field in every stored format. */
 function nameIn(text: string): string {
   const [, quoted] = /"name":\s*("(?:[^"\\]|\\.)*")/.exec(text) ?? [];
   try {
@@ -44,11 +45,11 @@ function nameIn(text: string): string {
   }
 }
 
-/** Whether the document may be about this name or id: it stands in it, wherever that is, or may have stood in a damaged one. */
+/** Whether the document may refer to this name or ID: it contains the string anywhere, or is not valid JSON. */
 export const mentions = ({ text }: UnreadableRecord, word: string): boolean =>
-  text.includes(JSON.stringify(word)) || !isWhole(text);
+  text.includes(JSON.stringify(word)) || !isValidJson(text);
 
-function isWhole(text: string): boolean {
+function isValidJson(text: string): boolean {
   try {
     JSON.parse(text);
     return true;
@@ -57,6 +58,6 @@ function isWhole(text: string): boolean {
   }
 }
 
-/** One line for people. */
+/** A one-line description for users. */
 export const describeUnreadable = ({ kind, id, name, path, reason }: UnreadableRecord): string =>
   `${kind} ${name || id} is left as it is: this version cannot read ${path} (${reason})`;

@@ -1,25 +1,28 @@
-/** The functions that every template has, and what SwarmKit adds: `join`. */
+/** Go's built-in template functions, and SwarmKit's `join`. */
 import { sprintf } from "./printf.ts";
 import { GoMap, GoSlice, GoStruct, isTrue, quote, sprint, type TemplateValue, typeOf } from "./values.ts";
 
-/** `string`: every argument must be one. `most` is Infinity where there may be any number. */
+/**
+ * `takes: "string"` requires every argument to be a string. `least` and `most` bound the argument count; `most` is
+ * Infinity for a variadic function.
+ */
 export interface TemplateFunction {
   readonly takes: "any" | "string";
-  /** How many of the first ones are strings, whatever the others. */
+  /** The number of leading arguments that must be strings. */
   readonly strings?: number;
   readonly least: number;
   readonly most: number;
   readonly call: (args: readonly TemplateValue[]) => TemplateValue;
 }
 
-/** What a function says that it cannot do. */
+/** An error returned by a template function. */
 export class CallError extends Error {}
 
 const any = (least: number, most: number, call: TemplateFunction["call"], strings = 0): TemplateFunction => ({
   ...{ takes: "any", least, most, call, strings },
 });
 
-/** A function of strings. */
+/** Wraps a function that takes `count` strings. */
 export const ofStrings = (count: number, call: (...args: string[]) => TemplateValue): TemplateFunction => ({
   ...{ takes: "string", least: count, most: count, call: (args) => call(...args.map(String)) },
 });
@@ -110,7 +113,7 @@ function less(a: TemplateValue, b: TemplateValue): boolean {
   }
   if (typeof a !== typeof b) throw new CallError("incompatible types for comparison");
   if (typeof a === "boolean") throw new CallError("invalid type for comparison");
-  // Strings by their bytes.
+  // Go compares strings bytewise.
   if (typeof a === "string" && typeof b === "string") return Buffer.compare(bytes(a), bytes(b)) < 0;
   return (a as bigint) < (b as bigint);
 }
@@ -142,7 +145,7 @@ const inJs = (char: string) => {
     (code < 0x20 || quote(char) !== `"${char}"` ? `\\u${code.toString(16).toUpperCase().padStart(4, "0")}` : char)
   );
 };
-/** As a part of an address: blanks are plus signs. */
+/** Escapes like Go's url.QueryEscape, in which a space becomes a plus sign. */
 const inQuery = (text: string) =>
   encodeURIComponent(text.toWellFormed())
     .replace(/[!'()*]/g, (char) => `%${char.charCodeAt(0).toString(16).toUpperCase()}`)
@@ -153,7 +156,7 @@ export const builtins: Readonly<Record<string, TemplateFunction>> = {
   slice: any(1, MANY, ([item = null, ...bounds]) => slice(item, bounds)),
   len: any(1, 1, ([item = null]) => length(item)),
   not: any(1, 1, ([value = null]) => !isTrue(value)),
-  // The evaluator stops at the first that decides.
+  // The evaluator short-circuits these two.
   and: any(1, MANY, (args) => args.find((value) => !isTrue(value)) ?? args.at(-1) ?? null),
   or: any(1, MANY, (args) => args.find(isTrue) ?? args.at(-1) ?? null),
   call: any(1, MANY, ([fn = null]) => {

@@ -1,4 +1,4 @@
-/** Runs a template's tree over data, with the rules and words of Go's text/template. */
+/** Evaluates a parsed template, with the rules and error messages of Go's text/template. */
 import { invalid, messageOf, SkeinError } from "../errors.ts";
 import { builtins, CallError, type TemplateFunction } from "./builtins.ts";
 import { parse } from "./parse.ts";
@@ -15,14 +15,14 @@ import { GoMap, GoStruct, isTrue, quote, show, type TemplateValue, typeOf } from
 
 export type TemplateFunctions = Readonly<Record<string, TemplateFunction>>;
 
-/** Nodes of a tree that are looked at, at most: a template can be made to run for ever. */
+/** The maximum number of evaluated nodes, because a template can be written to run indefinitely. */
 const MAX_STEPS = 200_000;
-/** Characters of any text that comes up; a config holds no more either. */
+/** The maximum length of the output and of any intermediate string, which equals the size limit of a config. */
 const MAX_TEXT = 1_000 << 10;
-/** Templates in templates. */
+/** The maximum depth of nested template calls. */
 const MAX_CALLS = 100;
 
-/** "No value yet", which is not nil. */
+/** Marks that a pipeline has no value yet, as distinct from nil. */
 const missing = Symbol("missing");
 type Final = TemplateValue | typeof missing;
 type Jump = "break" | "continue" | undefined;
@@ -31,7 +31,7 @@ interface Variable {
   value: TemplateValue;
 }
 
-/** @throws invalid in Go's words, with the place. */
+/** @throws invalid with Go's message and the position. */
 export function expand(source: string, data: TemplateValue, functions: TemplateFunctions = {}): string {
   const known = (name: string) => Object.hasOwn(functions, name) || Object.hasOwn(builtins, name);
   return new Run(source, parse(source, known), functions).run(data);
@@ -47,7 +47,7 @@ class Run {
   #steps = 0;
   #calls = 0;
   #variables: Variable[] = [];
-  /** What is being looked at. */
+  /** The node being evaluated, for error messages. */
   #node: { at: number; said: () => string } = { at: 0, said: () => "" };
 
   constructor(source: string, parsed: ParsedTemplate, functions: TemplateFunctions) {
@@ -323,7 +323,7 @@ class Run {
   }
 }
 
-/** As errors say what they are about. */
+/** Formats a node for an error message. */
 function said(node: Operand | TemplateCommand | Statement): string {
   if (!("kind" in node)) return text(node);
   switch (node.kind) {

@@ -1,4 +1,4 @@
-/** The tokens of a template, as Go's text/template cuts them. */
+/** Splits a template into tokens, as Go's text/template does. */
 import { quote, unicodeOf } from "./values.ts";
 
 export type TokenKind =
@@ -27,13 +27,13 @@ export type TokenKind =
 export interface Token {
   readonly kind: TokenKind;
   readonly text: string;
-  /** Where it begins, in UTF-16 units. */
+  /** The start offset, in UTF-16 code units. */
   readonly at: number;
-  /** From 1. */
+  /** The line number, starting at 1. */
   readonly line: number;
 }
 
-/** As errors name it. */
+/** Formats a token for an error message. */
 export function describe({ kind, text }: Token): string {
   if (kind === "eof") return "EOF";
   if (kind === "error") return text;
@@ -57,7 +57,7 @@ class Lexer {
   readonly #out: Token[] = [];
   #at = 0;
   #line = 1;
-  /** Where a line was last counted. */
+  /** The offset up to which lines have been counted. */
   #counted = 0;
   #depth = 0;
 
@@ -85,7 +85,7 @@ class Lexer {
     return false;
   }
 
-  /** Text up to the next action; false at the end. */
+  /** Scans the text up to the next action. Returns false at EOF. */
   #text(): boolean {
     const from = this.#at;
     const open = this.#source.indexOf("{{", from);
@@ -98,12 +98,12 @@ class Lexer {
     return false;
   }
 
-  /** A "-" that eats the space before an action, which must have a space behind it. */
+  /** Whether a left trim marker starts here: "-" followed by whitespace. */
   #trims(at: number): boolean {
     return this.#source[at] === "-" && SPACE.includes(this.#source[at + 1] ?? "x");
   }
 
-  /** Whether the action ends here: 2 characters, 4 with a " -" before them that eats the space behind. */
+  /** The length of the closing delimiter here: 2, 4 with a right trim marker, or 0 if there is none. */
   #closes(at = this.#at): number {
     if (this.#source.startsWith("}}", at)) return 2;
     return SPACE.includes(this.#source[at] ?? "x") && this.#source.startsWith("-}}", at + 1) ? 4 : 0;
@@ -205,7 +205,7 @@ class Lexer {
     while (this.#at < this.#source.length && wordPattern.test(this.#char())) this.#at += this.#char().length;
   }
 
-  /** What may follow a word. */
+  /** Whether the next character may follow an identifier. */
   #terminates(): boolean {
     return this.#at >= this.#source.length || " \t\r\n.,|:)(".includes(this.#char()) || this.#closes() > 0;
   }

@@ -1,4 +1,4 @@
-/** Constants of a template: numbers, characters, quoted strings. */
+/** Parses template literals: numbers, characters and quoted strings. */
 import { quote } from "./values.ts";
 
 const charEscapes = new Map([
@@ -13,7 +13,7 @@ const charEscapes = new Map([
 ]);
 const escapeSequence = /\\(?:([abfnrtv\\"'])|x([\da-fA-F]{2})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|([0-7]{3})|([\s\S]?))/g;
 
-/** What a quoted string says; undefined where Go cannot read it. */
+/** Unquotes a string literal. Returns undefined if Go would reject it. */
 export function unquote(text: string): string | undefined {
   const inner = text.slice(1, -1);
   if (text.startsWith("`")) return inner.replaceAll("\r", "");
@@ -42,7 +42,7 @@ const intPattern =
   /^([+-]?)(?:0[xX](?<hex>[\da-fA-F]+)|0[oO](?<octal>[0-7]+)|0[bB](?<bits>[01]+)|(?<old>0[0-7]+)|(?<plain>0|[1-9]\d*))$/;
 const floatPattern = /^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$/;
 
-/** The value of a number or a character constant, or why it is none. */
+/** Returns the value of a number or character literal, or an error message. */
 export function numberOf(text: string): { value: bigint | number } | { error: string } {
   if (text.startsWith("'")) {
     const char = unquote(text);
@@ -57,12 +57,12 @@ export function numberOf(text: string): { value: bigint | number } | { error: st
       hex ? `0x${hex}` : octal ? `0o${octal}` : bits ? `0b${bits}` : old ? `0o${old.slice(1)}` : (decimal ?? "0"),
     );
     const value = match[1] === "-" ? -size : size;
-    // What an int cannot hold, but an unsigned one could, fails where it is used.
+    // A value that fits uint64 but not int fails only when it is used.
     if (value >= -(1n << 63n) && value < 1n << 64n) return { value };
     return { error: `integer overflow: ${quote(text)}` };
   }
   const float = floatPattern.test(plain) ? Number(plain) : Number.NaN;
   if (!Number.isFinite(float)) return { error: `illegal number syntax: ${quote(text)}` };
-  // What is whole without a fraction said is an int to Go's functions: 1e3 stays a float.
+  // Any other syntax gives a float, even if the value is integral, as in 1e3.
   return { value: float };
 }

@@ -1,4 +1,4 @@
-/** From tokens to a tree, with the rules and words of Go's text/template/parse. */
+/** Parses tokens into a tree, with the rules and error messages of Go's text/template/parse. */
 import { invalid } from "../errors.ts";
 import { describe, type TokenKind, type Token, tokensOf } from "./lex.ts";
 import { numberOf, unquote } from "./literals.ts";
@@ -12,10 +12,10 @@ import {
 } from "./tree.ts";
 import { quote } from "./values.ts";
 
-/** Deeper than this nobody nests. */
+/** The nesting limit, far beyond any real template. */
 const MAX_DEPTH = 200;
 
-/** @throws invalid with Go's words for what is wrong, and the line. `known`: whether there is a function of that name. */
+/** @throws invalid with Go's message and the line. `known` reports whether a function name is defined. */
 export function parse(source: string, known: (name: string) => boolean): ParsedTemplate {
   return new Parser(source, known).run();
 }
@@ -142,7 +142,7 @@ class Parser {
     }
   }
 
-  /** What is between here and the branch's end. */
+  /** Parses statements up to the next `end` or `else`. */
   #list(): { list: Statement[]; end: End } {
     const list: Statement[] = [];
     while (this.#skipSpace().kind !== "eof") {

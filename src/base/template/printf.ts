@@ -13,13 +13,13 @@ import {
 } from "./values.ts";
 
 const directive = /%([-+# 0]*)(\d+|\*)?(?:\.(\d+|\*)?)?(?:\[(\d+)\])?([\s\S]|$)/gu;
-/** As Go: wider is refused. */
+/** Go rejects larger widths too. */
 const MAX_WIDTH = 1_000_000;
 
 interface Flags {
   readonly flags: string;
   readonly width: number;
-  /** -1: not said. */
+  /** -1 if unspecified. */
   readonly precision: number;
 }
 
@@ -146,7 +146,7 @@ function ofInt(verb: string, value: bigint, how: Flags): string | undefined {
   const sharp = how.flags.includes("#");
   const prefix =
     verb === "O" ? "0o" : !sharp ? "" : base === 16 ? `0${verb}` : base === 2 ? "0b" : base === 8 ? "0" : "";
-  // Zeros stand between what is before the digits and them.
+  // Zero padding goes between the sign or prefix and the digits.
   if (how.precision < 0 && how.flags.includes("0") && !how.flags.includes("-")) {
     digits = digits.padStart(how.width - sign.length - (prefix === "0b" ? 0 : 0), "0");
   }
@@ -183,7 +183,7 @@ function fixed(value: number, digits: number): string {
   return BigInt(value).toString() + (digits > 0 ? `.${"0".repeat(digits)}` : "");
 }
 
-/** `%g` with so many significant digits; what is nothing but zeros at the end is not said. */
+/** `%g` with this many significant digits, without trailing zeros. */
 function general(value: number, digits: number): string {
   const precise = Math.min(Math.max(digits, 1), 100);
   const power = value === 0 ? 0 : Number(value.toExponential(precise - 1).split("e")[1]);

@@ -1,6 +1,6 @@
-/** What a template is made of, and how errors say a part of it. */
+/** The syntax tree of a template, and how its nodes are formatted in error messages. */
 
-/** `at`: where errors say that it stands. */
+/** `at` is the source offset that errors report. */
 interface Place {
   readonly at: number;
 }
@@ -40,7 +40,7 @@ export interface ParsedTemplate {
   readonly defined: ReadonlyMap<string, readonly Statement[]>;
 }
 
-/** How the tree says an operand or a pipeline in an error. */
+/** Formats an operand or pipeline for an error message. */
 export function text(node: Operand | TemplateCommand): string {
   if (!("kind" in node))
     return node.args.map((arg) => (arg.kind === "pipeline" ? `(${text(arg)})` : text(arg))).join(" ");

@@ -1,9 +1,9 @@
-/** Go's values, as far as templates see them, and what `fmt` makes of them. */
+/** The Go values that templates operate on, and how `fmt` formats them. */
 
 /** `map[string]string`. */
 export class GoMap {
   readonly entries: ReadonlyMap<string, string>;
-  /** What `.key` gives for a key that is not there; undefined makes that an error. */
+  /** The value of `.key` for a missing key. If undefined, a missing key is an error. */
   readonly missing: string | undefined;
 
   constructor(entries: Readonly<Record<string, string>>, missing?: string) {
@@ -22,7 +22,7 @@ export class GoSlice {
 }
 
 export class GoStruct {
-  /** As Go's errors call it. A pointer to a struct begins with "*". */
+  /** The type name in Go's error messages. A pointer type begins with "*". */
   readonly type: string;
   readonly fields: Readonly<Record<string, TemplateValue>>;
 
@@ -52,7 +52,7 @@ export function typeOf(value: TemplateValue): string {
   }
 }
 
-/** What `if`, `and`, `or` and `not` take for true: what is not its type's zero value; a struct is. */
+/** Truth as `if`, `and`, `or` and `not` define it: any value but its type's zero value. A struct is always true. */
 export function isTrue(value: TemplateValue): boolean {
   if (value === null) return false;
   if (value instanceof GoMap) return value.entries.size > 0;
@@ -73,7 +73,7 @@ export function show(value: TemplateValue): string {
   return typeof value === "number" ? showFloat(value) : String(value);
 }
 
-/** The shortest digits that say this number; with an exponent below 1e-4 and from 1e6 on. */
+/** The shortest representation that round-trips, with an exponent below 1e-4 and from 1e6 on. */
 export function showFloat(value: number): string {
   if (Number.isNaN(value)) return "NaN";
   if (!Number.isFinite(value)) return value > 0 ? "+Inf" : "-Inf";
@@ -82,10 +82,10 @@ export function showFloat(value: number): string {
   return Object.is(value, -0) ? "-0" : String(value);
 }
 
-/** Two digits of an exponent at least, as Go writes it. */
+/** Pads the exponent to two digits, as Go does. */
 export const exponent = (text: string): string => text.replace(/e([+-])(\d)$/, "e$10$2");
 
-/** `%q`: a string as Go's source has it; `plain`: in ASCII. */
+/** `%q`: a Go string literal. `plain` escapes non-ASCII characters. */
 export function quote(text: string, plain = false): string {
   let out = '"';
   for (const char of text) {
@@ -118,7 +118,7 @@ export function unicodeOf(char: string): string {
   return /[\p{L}\p{M}\p{N}\p{P}\p{S} ]/u.test(char) ? `U+${code} '${char}'` : `U+${code}`;
 }
 
-/** `fmt.Sprint`: a space between two that are both no strings. */
+/** `fmt.Sprint`, which puts a space between two operands if neither is a string. */
 export function sprint(values: readonly TemplateValue[]): string {
   let out = "";
   for (const [at, value] of values.entries()) {

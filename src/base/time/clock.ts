@@ -1,10 +1,11 @@
-/**
- * Time comes from outside, so that a test can run an hour in a second.
- */
+/** An injectable clock, so that tests can simulate an hour in a second. */
 export interface Clock {
-  /** Wall time, milliseconds since the epoch: for stamps and validities. It may be set, by an hour and in both directions. */
+  /**
+   * Wall time in milliseconds since the epoch, for timestamps and validity periods. It can jump in either direction,
+   * even by hours.
+   */
   now(): number;
-  /** Milliseconds that only ever go by, from no particular moment: for how long something took or has to wait. */
+  /** Monotonic time in milliseconds from an arbitrary origin, for durations and timeouts. */
   steady(): number;
   /** Calls `fn` once after `ms`; the returned function cancels. */
   after(ms: number, fn: () => void): () => void;
@@ -14,7 +15,7 @@ export interface Clock {
   readonly random?: () => number;
 }
 
-/** The machine's clock. A timer that is not cancelled keeps the process alive. */
+/** The system clock. A pending timer keeps the process alive. */
 export const systemClock: Clock = {
   now: () => Date.now(),
   random: Math.random,
@@ -48,7 +49,10 @@ export function sleep(clock: Clock, ms: number, signal?: AbortSignal): Promise<v
   });
 }
 
-/** As `sleep`, but no longer than `holds`, which is asked at once and at every change. `onChange` gives how to stop listening. */
+/**
+ * Like `sleep`, but returns early once `holds` is false. `holds` is checked initially and on every change; `onChange`
+ * returns a function that unsubscribes.
+ */
 export async function sleepWhile(
   clock: Clock,
   ms: number,
@@ -68,7 +72,7 @@ export async function sleepWhile(
   }
 }
 
-/** A signal that ends after `ms` as Go's contexts do, or with `outer`. */
+/** Returns a signal that aborts after `ms`, with the message of Go's context.WithTimeout, or when `outer` aborts. */
 export function timeLimit(
   clock: Clock,
   ms: number,

@@ -1,6 +1,6 @@
-/** As much of BPF's instruction set (RFC 9669) as programs without loops need that leave early or run to their end. Pure. */
+/** A small eBPF assembler (RFC 9669) for loop-free programs whose only jumps go to the exit. */
 
-/** 0: what a call or the program gives; 1 to 5: arguments, lost in a call; 6 to 9: kept; 10: the top of the stack. */
+/** r0: return value; r1 to r5: arguments, clobbered by calls; r6 to r9: callee-saved; r10: frame pointer. */
 type Register = 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7 | 8 | 9 | 10;
 export const STACK = 10;
 
@@ -8,19 +8,19 @@ interface Instruction {
   readonly code: number;
   readonly to?: Register;
   readonly from?: Register;
-  /** "end": a jump to the program's last part. */
+  /** "end" jumps to the program's epilogue. */
   readonly offset?: number | "end";
   readonly value?: number;
 }
 
 export type Code = Instruction | readonly Code[];
 
-/** The kernel's functions, by their numbers. */
+/** The IDs of BPF helper functions. */
 const helpers = { mapLookup: 1, random: 7, netnsCookie: 122 } as const;
-/** In place of a register: the number is a map's descriptor. */
+/** BPF_PSEUDO_MAP_FD: in the source register field, it marks the immediate as a map's descriptor. */
 const MAP_DESCRIPTOR = 1;
 
-/** Loads and stores are of 32 bits where their names do not say more. */
+/** Loads and stores are 32 bits wide unless their name gives a width. */
 export const op = {
   copy: (to: Register, from: Register): Code => ({ code: 0xbf, to, from }),
   set: (to: Register, value: number): Code => ({ code: 0xb7, to, value }),
@@ -38,7 +38,7 @@ export const op = {
 
 const flat = (code: Code): Instruction[] => ("code" in code ? [code] : code.flatMap(flat));
 
-/** A program that gives `result` wherever it ends. */
+/** Assembles a program that returns `result` on every path. */
 export function assemble(body: Code, result: number): Buffer {
   const end = flat(body).length;
   const all = flat([body, op.set(0, result), { code: 0x95 }]);

@@ -1,6 +1,6 @@
 /**
- * BPF: hash maps, and programs that a cgroup's sockets pass at `connect()`. Nothing is pinned: map, program and its place go
- * with their descriptors, and so with this process.
+ * BPF hash maps, and cgroup programs that run on `connect()`. Nothing is pinned, so maps, programs and links are
+ * released with their descriptors, at the latest when this process exits.
  */
 import { closeSync, openSync } from "node:fs";
 import { errnoOf } from "../../base/errors.ts";
@@ -16,7 +16,7 @@ const INSTRUCTION_BYTES = 8;
 const NAME_BYTES = 15;
 const LOG_BYTES = 64 * 1024;
 
-/** `union bpf_attr`, as far as it is used here. A buffer among the fields stands for its address. */
+/** Calls bpf(2) with `union bpf_attr` fields given by offset. A Buffer is passed as its address. */
 function call(command: number, operation: string, fields: Record<number, number | string | Buffer>): number {
   const attributes = Buffer.alloc(80);
   for (const [offset, value] of Object.entries(fields)) {
@@ -28,11 +28,11 @@ function call(command: number, operation: string, fields: Record<number, number 
 }
 
 export interface BpfMapOptions {
-  /** As `bpftool` shows it: 15 letters, digits and `_` at most. */
+  /** The name that `bpftool` shows: at most 15 letters, digits and underscores. */
   readonly name: string;
   readonly keyBytes: number;
   readonly valueBytes: number;
-  /** Each takes 16 bytes from the start, and its own size when it is there. */
+  /** The capacity. Each entry takes 16 bytes up front, and its own size once it is inserted. */
   readonly entries: number;
 }
 
@@ -50,14 +50,14 @@ export class BpfMap implements Disposable {
     this.fd = call(MAP_CREATE, `create the map ${name}`, fields);
   }
 
-  /** A program sees the old value or the new one, whole. What is shorter than the map's is filled with zeros. E2BIG: it is full. */
+  /** Updates an entry atomically. Short keys and values are padded with zeros. Throws E2BIG if the map is full. */
   set(key: Buffer, value: Buffer): void {
     key.copy(this.#key.fill(0));
     value.copy(this.#value.fill(0));
     call(MAP_UPDATE_ELEM, `write to the map ${this.#name}`, { 0: this.fd, 8: this.#key, 16: this.#value });
   }
 
-  /** Nothing there is no error. */
+  /** A missing key is not an error. */
   delete(key: Buffer): void {
     key.copy(this.#key.fill(0));
     try {
@@ -74,13 +74,13 @@ export class BpfMap implements Disposable {
 
 export interface ConnectProgram {
   readonly name: string;
-  /** Of the sockets that pass it. */
+  /** The address family of the sockets that it applies to. */
   readonly family: 4 | 6;
   /** From `bpf-code.ts`. */
   readonly code: Buffer;
 }
 
-/** For all sockets of the cgroup in this directory and below, beside whatever programs others have there. */
+/** Attaches a program to all sockets of this cgroup and its descendants, alongside any other programs. */
 export function attachAtConnect(cgroup: string, program: ConnectProgram): Disposable {
   using held = new DisposableStack();
   const directory = held.adopt(openSync(cgroup, "r"), closeSync);
@@ -92,7 +92,7 @@ export function attachAtConnect(cgroup: string, program: ConnectProgram): Dispos
 
 function load({ name, family, code }: ConnectProgram): number {
   const operation = `load the program ${name}`;
-  // No function that it calls asks for a licence.
+  // The license is empty, because the program calls no GPL-only helper.
   const [license, log] = [Buffer.alloc(1), Buffer.alloc(LOG_BYTES)];
   try {
     return call(PROG_LOAD, operation, {
@@ -100,7 +100,7 @@ function load({ name, family, code }: ConnectProgram): number {
       ...{ 24: 1, 28: LOG_BYTES, 32: log, 48: name, 68: attachTypes[family] },
     });
   } catch (error) {
-    // The verifier's last line counts what it looked at; the one before says what it refuses.
+    // The verifier's last line has statistics; the one before has the reason for the rejection.
     const reason = log.toString("utf8", 0, log.indexOf(0)).trimEnd().split("\n").at(-2);
     throw error instanceof KernelError && reason ? new KernelError(error.code, operation, reason) : error;
   }

@@ -1,6 +1,6 @@
 /**
- * WireGuard devices (generic netlink "wireguard"): a device's own key and port, and whom it speaks with by which key. The
- * device itself is made as any other (`kernel/rtnl.ts`).
+ * Configures a WireGuard device's key, port and peers over generic netlink. The device itself is created like any other
+ * link (`kernel/rtnl.ts`).
  */
 import { KernelError } from "../error.ts";
 import { fromBytes, sockaddr, toBytes } from "../sockets/inet.ts";
@@ -17,17 +17,17 @@ const CTRL_ATTR_FAMILY_NAME = 2;
 const WG_CMD_GET_DEVICE = 0;
 const WG_CMD_SET_DEVICE = 1;
 
-/** Numbers of attributes (linux/wireguard.h). */
+/** Attribute types from linux/wireguard.h. */
 const ofDevice = { name: 2, privateKey: 3, publicKey: 4, port: 6, peers: 8 } as const;
 const ofPeer = { publicKey: 1, flags: 3, endpoint: 4, keepalive: 5, handshake: 6, rx: 7, tx: 8, addresses: 9 } as const;
 const ofAddress = { family: 1, address: 2, prefix: 3 } as const;
 const REMOVE_PEER = 1;
 const REPLACE_ADDRESSES = 2;
 
-/** An attribute with all peers in it has a length of 16 bits. */
-const PEERS_AT_ONCE = 200;
+/** Peers are sent in batches, because the length field of the attribute that holds them has 16 bits. */
+const PEERS_PER_MESSAGE = 200;
 
-/** Opened in `ns`, default the thread's own namespace. Throws ENOENT where the kernel has no WireGuard. */
+/** Opens a socket in `ns`, by default the thread's namespace. Throws ENOENT if the kernel lacks WireGuard. */
 export function openWireguard(ns?: NetNs): Wireguard {
   return ns ? ns.run(() => new Socket()) : new Socket();
 }
@@ -64,8 +64,8 @@ function parsePeer([, value]: readonly [number, Buffer]): WireguardPeer[] {
   ];
 }
 
-/** One at whose addresses a message ended goes on in the next, with its key and the other addresses. */
-function whole(parts: readonly WireguardPeer[]): WireguardPeer[] {
+/** Merges peers that were split across messages. A continuation has the same key and the remaining addresses. */
+function mergePeers(parts: readonly WireguardPeer[]): WireguardPeer[] {
   const peers = new Map<string, WireguardPeer>();
   for (const part of parts) {
     const begun = peers.get(part.publicKey);
@@ -80,9 +80,9 @@ class Socket implements Wireguard {
 
   constructor() {
     try {
-      const asked = command(CTRL_CMD_GETFAMILY).text(CTRL_ATTR_FAMILY_NAME, "wireguard");
-      const [answer] = this.#socket.request("find WireGuard", GENL_ID_CTRL, 0, asked);
-      const family = answer && u16Of(attributes(answer.body, 4), CTRL_ATTR_FAMILY_ID);
+      const request = command(CTRL_CMD_GETFAMILY).text(CTRL_ATTR_FAMILY_NAME, "wireguard");
+      const [response] = this.#socket.request("find WireGuard", GENL_ID_CTRL, 0, request);
+      const family = response && u16Of(attributes(response.body, 4), CTRL_ATTR_FAMILY_ID);
       if (family === undefined) throw new KernelError("ENOENT", "find WireGuard");
       this.#family = family;
     } catch (error) {
@@ -92,11 +92,11 @@ class Socket implements Wireguard {
   }
 
   device(name: string): WireguardDevice | undefined {
-    const asked = command(WG_CMD_GET_DEVICE).text(ofDevice.name, name);
+    const request = command(WG_CMD_GET_DEVICE).text(ofDevice.name, name);
     try {
-      // One with many peers comes in several messages.
+      // A device with many peers spans several messages.
       const parts = this.#socket
-        .dump(`read WireGuard device ${name}`, this.#family, asked)
+        .dump(`read WireGuard device ${name}`, this.#family, request)
         .map(({ body }) => attributes(body, 4));
       const [first] = parts;
       const key = first?.get(ofDevice.privateKey);
@@ -105,7 +105,7 @@ class Socket implements Wireguard {
       return {
         ...(key && publicKey && { key: { private: Buffer.from(key), public: publicKey.toString("base64") } }),
         port: u16Of(first, ofDevice.port) ?? 0,
-        peers: whole(parts.flatMap((part) => attributeList(part.get(ofDevice.peers) ?? none).flatMap(parsePeer))),
+        peers: mergePeers(parts.flatMap((part) => attributeList(part.get(ofDevice.peers) ?? none).flatMap(parsePeer))),
       };
     } catch (error) {
       if (error instanceof KernelError && error.code === "ENODEV") return undefined;
@@ -142,10 +142,10 @@ class Socket implements Wireguard {
   }
 
   #each<T>(name: string, items: readonly T[], write: (message: MessageBuilder, item: T) => void): void {
-    for (let at = 0; at < items.length; at += PEERS_AT_ONCE) {
+    for (let at = 0; at < items.length; at += PEERS_PER_MESSAGE) {
       this.#set(name, (message) =>
         message.nest(ofDevice.peers, (list) => {
-          for (const item of items.slice(at, at + PEERS_AT_ONCE)) list.nest(0, (one) => write(one, item));
+          for (const item of items.slice(at, at + PEERS_PER_MESSAGE)) list.nest(0, (one) => write(one, item));
         }),
       );
     }

@@ -1,6 +1,6 @@
 /**
- * IPsec (XFRM): states, which hold keys, and policies, which say what must be encrypted by which of them. Only of the shape
- * that overlay networks need: ESP in transport mode with AES-GCM, policies for UDP that leaves this host.
+ * IPsec (XFRM) states, which hold keys, and policies, which select the packets that a state must encrypt. Only what
+ * overlay networks need is supported: ESP in transport mode with AES-GCM, and outbound policies for UDP.
  */
 import { constants } from "node:os";
 import { KernelError } from "../error.ts";
@@ -28,7 +28,7 @@ const POLICY_OUT = 1;
 const ACTION_BLOCK = 1;
 const ALGORITHM = "rfc4106(gcm(aes))";
 const ICV_BITS = 64;
-/** RTMGRP-like bits of the groups that tell of changed states and policies. */
+/** The bitmask of the multicast groups XFRMNLGRP_SA and XFRMNLGRP_POLICY. */
 const GROUPS = (1 << 2) | (1 << 3);
 const MSG_DONTWAIT = 0x40;
 
@@ -38,15 +38,15 @@ const usersa = { id: 56, saddr: 80, lifetime: 96, packets: 168, reqid: 208, fami
 const userpolicy = { lifetime: 56, priority: 152, dir: 160, action: 161, size: 168 } as const;
 const template = { family: 24, saddr: 28, reqid: 44, algorithms: 52, size: 64 } as const;
 
-/** Opened in `ns`, default the thread's own namespace. Throws EPROTONOSUPPORT where the kernel knows no IPsec. */
+/** Opens a socket in `ns`, by default the thread's namespace. Throws EPROTONOSUPPORT if the kernel lacks IPsec. */
 export function openXfrm(ns?: NetNs): Xfrm {
   return ns ? ns.run(() => new Socket()) : new Socket();
 }
 
 const kernelFamily = (address: string) => (familyOf(address) === 4 ? libc.AF_INET : libc.AF_INET6);
 
-/** struct xfrm_lifetime_cfg: no end by bytes or packets; by time none is zero. */
-function endless(bytes: Buffer, at: number): void {
+/** Writes a struct xfrm_lifetime_cfg without limits: infinite bytes and packets, and zero for the times. */
+function writeUnlimitedLifetime(bytes: Buffer, at: number): void {
   for (let limit = 0; limit < 4; limit++) bytes.writeBigUInt64LE(0xffffffffffffffffn, at + limit * 8);
 }
 
@@ -59,11 +59,11 @@ function writeId(bytes: Buffer, at: number, dst: string, spi: number): void {
 
 function stateMessage({ src, dst, spi, reqid, key }: Parameters<Xfrm["addState"]>[0]): MessageBuilder {
   const info = Buffer.alloc(usersa.size);
-  // The selector stays empty: whatever the policy leads here.
+  // The selector is empty, so the state accepts any packet that a policy directs to it.
   info.writeUInt16LE(kernelFamily(dst), selector.family);
   writeId(info, usersa.id, dst, spi);
   toBytes(src).copy(info, usersa.saddr);
-  endless(info, usersa.lifetime);
+  writeUnlimitedLifetime(info, usersa.lifetime);
   info.writeUInt32LE(reqid, usersa.reqid);
   info.writeUInt16LE(kernelFamily(dst), usersa.family);
   const aead = Buffer.alloc(72 + key.length);
@@ -113,7 +113,7 @@ function writeSelector(bytes: Buffer, { src, dst, port, sources }: XfrmPolicy): 
 function policyMessage(policy: XfrmPolicy): MessageBuilder {
   const info = Buffer.alloc(userpolicy.size);
   writeSelector(info, policy);
-  endless(info, userpolicy.lifetime);
+  writeUnlimitedLifetime(info, userpolicy.lifetime);
   info.writeUInt32LE(policy.priority, userpolicy.priority);
   info.writeUInt8(POLICY_OUT, userpolicy.dir);
   const { src, dst, action } = policy;
@@ -121,15 +121,16 @@ function policyMessage(policy: XfrmPolicy): MessageBuilder {
     info.writeUInt8(ACTION_BLOCK, userpolicy.action);
     return new MessageBuilder(info);
   }
-  if (dst === "any") throw new KernelError("EINVAL", "set IPsec policy", "one state serves one host");
-  const way = Buffer.alloc(template.size);
-  writeId(way, 0, dst, action.spi);
-  way.writeUInt16LE(kernelFamily(dst), template.family);
-  toBytes(src).copy(way, template.saddr);
-  way.writeUInt32LE(action.reqid, template.reqid);
-  // Any algorithm: the state decides.
-  way.fill(0xff, template.algorithms, template.size);
-  return new MessageBuilder(info).attr(XFRMA_TMPL, way);
+  if (dst === "any")
+    throw new KernelError("EINVAL", "set IPsec policy", "a policy that encrypts needs a single destination");
+  const tmpl = Buffer.alloc(template.size);
+  writeId(tmpl, 0, dst, action.spi);
+  tmpl.writeUInt16LE(kernelFamily(dst), template.family);
+  toBytes(src).copy(tmpl, template.saddr);
+  tmpl.writeUInt32LE(action.reqid, template.reqid);
+  // Allow any algorithm; the state determines it.
+  tmpl.fill(0xff, template.algorithms, template.size);
+  return new MessageBuilder(info).attr(XFRMA_TMPL, tmpl);
 }
 
 function parsePolicy({ type, body }: NetlinkMessage): XfrmPolicy[] {
@@ -137,17 +138,17 @@ function parsePolicy({ type, body }: NetlinkMessage): XfrmPolicy[] {
   const family = body.readUInt16LE(selector.family);
   const bits = family === libc.AF_INET ? 32 : 128;
   const toAll = body.readUInt8(selector.prefixes) === 0;
-  const shaped =
+  const isSupported =
     body.readUInt8(userpolicy.dir) === POLICY_OUT &&
     body.readUInt8(selector.proto) === IPPROTO_UDP &&
     body.readUInt16BE(selector.dport + 2) === 0xffff &&
     (toAll || body.readUInt8(selector.prefixes) === bits) &&
     body.readUInt8(selector.prefixes + 1) === bits;
-  if (!shaped) return [];
+  if (!isSupported) return [];
   const address = addressOf(family);
-  const way = attributes(body, userpolicy.size).get(XFRMA_TMPL);
+  const tmpl = attributes(body, userpolicy.size).get(XFRMA_TMPL);
   const blocks = body.readUInt8(userpolicy.action) === ACTION_BLOCK;
-  if (!blocks && way?.length !== template.size) return [];
+  if (!blocks && tmpl?.length !== template.size) return [];
   return [
     {
       src: address(body, selector.saddr),
@@ -155,7 +156,7 @@ function parsePolicy({ type, body }: NetlinkMessage): XfrmPolicy[] {
       port: body.readUInt16BE(selector.dport),
       sources: { value: body.readUInt16BE(selector.sport), mask: body.readUInt16BE(selector.sport + 2) },
       priority: body.readUInt32LE(userpolicy.priority),
-      action: blocks || !way ? "block" : { spi: way.readUInt32BE(16), reqid: way.readUInt32LE(template.reqid) },
+      action: blocks || !tmpl ? "block" : { spi: tmpl.readUInt32BE(16), reqid: tmpl.readUInt32LE(template.reqid) },
     },
   ];
 }
@@ -221,7 +222,7 @@ class Socket implements Xfrm {
       if (libc.rawStream.recv(this.#watch, byte, 1, MSG_DONTWAIT) >= 0) continue;
       const errno = libc.errno();
       if (errno === constants.errno.EAGAIN) return touched;
-      // There was more than the kernel keeps.
+      // ENOBUFS means that notifications overflowed the socket's buffer, which also counts as a change.
       if (errno !== constants.errno.ENOBUFS) throw new KernelError(errno, "recv");
     }
   }

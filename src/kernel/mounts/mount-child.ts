@@ -1,4 +1,4 @@
-/** The process of `mount-process.ts`. */
+/** The subprocess that performs mounts for `mount-process.ts`. */
 import { INHERITED_FD, serveSubprocessJob } from "../../base/process/subprocess-job.ts";
 import { mountWith, replaceMounts, unmountAll } from "./mount.ts";
 import type { MountJob } from "./mount-process.ts";

@@ -1,4 +1,4 @@
-/** Mounts of disks and file servers, and those in other namespaces, made and ended by a process of their own. */
+/** Uses a subprocess for mounts that may block (disks, network file systems) and for mounts in other namespaces. */
 import { closeSync, openSync, readFileSync, realpathSync } from "node:fs";
 import { siblingProgram, runInSubprocess } from "../../base/process/subprocess-job.ts";
 import { hasNetworkFs } from "./network-fs.ts";
@@ -8,17 +8,17 @@ import { type MountLine, mountsOfFormer } from "./mount-table.ts";
 export interface FileSystem {
   readonly type: string;
   readonly source: string;
-  /** As `mountWith` takes them. */
+  /** Options in the form that `mountWith` takes. */
   readonly options: readonly string[];
 }
 
 export type MountJob =
-  /** Without `wanted`, what is there is unmounted. */
+  /** Without `wanted`, the target is unmounted. */
   | { readonly target: string; readonly wanted?: FileSystem }
-  /** In the namespace that is handed over. */
+  /** Replaces mounts in the namespace whose descriptor the subprocess inherits. */
   | { readonly source: string; readonly places: readonly MountLine[] };
 
-/** Memory, and another view of a disk that is mounted already. */
+/** Whether the mount cannot block: a tmpfs, or a bind mount on a host without network file systems. */
 const isInKernel = ({ type, options }: FileSystem): boolean =>
   type === "tmpfs" || ((options.includes("bind") || options.includes("rbind")) && !hasNetworkFs());
 
@@ -27,18 +27,18 @@ export async function mountInSubprocess(wanted: FileSystem, target: string): Pro
   else await inChild({ target, wanted });
 }
 
-/** `target`: its path without links. */
+/** `target` must not contain symlinks. */
 export async function unmountInSubprocess(there: FileSystem, target: string): Promise<void> {
   if (isInKernel(there)) unmountAll(target);
   else if (isMounted(target)) await inChild({ target });
 }
 
-/** Where a process has a file mounted that once had this path, it gets the one that has it now. */
+/** Updates a process's bind mounts of a file that has since been replaced, so that they show the file now at `path`. */
 export async function remount(path: string, pid: number): Promise<void> {
   const source = realpathSync(path);
   const tableOf = (of: number | "self") => readFileSync(`/proc/${of}/mountinfo`, "utf8");
   const theirs = tableOf(pid);
-  // Ours grows with the containers, and hardly one has such a mount.
+  // Our own mount table grows with the containers and few have such a mount, so it is read only when needed.
   const places = theirs.includes("//deleted ") ? mountsOfFormer(source, tableOf("self"), theirs) : [];
   if (places.length === 0) return;
   using held = new DisposableStack();

@@ -1,14 +1,14 @@
-/** The kernel's list of mounts, /proc/PID/mountinfo. */
+/** Parses the mount table in /proc/PID/mountinfo. */
 import { posix } from "node:path";
 
 export interface MountLine {
-  /** Of its file system: "8:1". */
+  /** The file system's device number, such as "8:1". */
   readonly device: string;
-  /** What of that file system is mounted; "//deleted" follows the name of what has none any more. */
+  /** The mounted path within that file system. It ends in "//deleted" if it has been unlinked. */
   readonly root: string;
   readonly at: string;
   readonly isReadOnly: boolean;
-  /** The optional ones: "shared:1 master:2". */
+  /** The optional fields, such as "shared:1 master:2". */
   readonly fields: string;
 }
 
@@ -27,18 +27,21 @@ function parseMounts(table: string): MountLine[] {
     });
 }
 
-/** The mount that a path without links lies on. */
+/** Returns the mount that contains a path. The path must not contain symlinks. */
 export function mountHolding(path: string, table: string): MountLine | undefined {
   let best: MountLine | undefined;
   for (const mount of parseMounts(table)) {
     const holds = mount.at === "/" || `${path}/`.startsWith(`${mount.at}/`);
-    // The last of equals is the one on top.
+    // Of several mounts at one point, the last is on top.
     if (holds && mount.at.length >= (best?.at.length ?? 0)) best = mount;
   }
   return best;
 }
 
-/** The mounts in `theirs` of a file that once had this path. `ours`: the list of who knows it by that path. */
+/**
+ * Finds the mounts in the table `theirs` of an unlinked file that had this path. `ours` is the table of the namespace
+ * that the path belongs to.
+ */
 export function mountsOfFormer(path: string, ours: string, theirs: string): MountLine[] {
   const holder = mountHolding(path, ours);
   if (!holder) return [];

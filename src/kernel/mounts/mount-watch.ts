@@ -1,4 +1,4 @@
-/** Tells by one system call whether anything was mounted or unmounted: the kernel wakes whoever polls the list of mounts. */
+/** Detects mounts and unmounts with one system call, by polling /proc/self/mountinfo with epoll. */
 import { closeSync, openSync, readFileSync } from "node:fs";
 import { Epoll, EPOLLET, EPOLLIN } from "../sockets/epoll.ts";
 
@@ -11,7 +11,7 @@ export class MountWatch implements Disposable {
     this.#epoll.add(this.#list, EPOLLIN + EPOLLET);
   }
 
-  /** Since the last call; true at the first. Never waits. */
+  /** Whether the table has changed since the last call; true on the first. Never blocks. */
   touched(): boolean {
     let touched = false;
     this.#epoll.wait(0, () => {
@@ -20,7 +20,10 @@ export class MountWatch implements Disposable {
     return touched;
   }
 
-  /** The list, read again only after a change: with each container it takes longer. For a while only: a rename is not told. */
+  /**
+   * The mount table, cached until it changes, because reading it gets slower with every container. For short-lived use
+   * only: a rename causes no notification.
+   */
   table(): string {
     if (this.touched()) this.#table = readFileSync("/proc/self/mountinfo", "utf8");
     return this.#table;

@@ -1,4 +1,4 @@
-/** Mounts, by the system call itself. */
+/** Mounts and unmounts with direct system calls. */
 import { closeSync, openSync, readFileSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { errnoOf } from "../../base/errors.ts";
@@ -29,7 +29,10 @@ const flagOf: Readonly<Record<string, number>> = {
 };
 const defaults = new Set(["rw", "suid", "dev", "exec", "async", "atime", "diratime", "defaults"]);
 
-/** As mount(8) takes its `-o`: words that are flags become flags, the rest is the file system's own. */
+/**
+ * Mounts with options like those of `mount -o`. Generic options become flags, and the rest are passed to the file
+ * system.
+ */
 export function mountWith(type: string, source: string, target: string, options: readonly string[]): void {
   let flags = 0;
   const data: string[] = [];
@@ -39,7 +42,7 @@ export function mountWith(type: string, source: string, target: string, options:
     else if (!defaults.has(option)) data.push(option);
   }
   libc.mount(source, target, type, flags, data.join(","));
-  // The kernel ignores all other flags of a bind mount until it is mounted again.
+  // The kernel ignores the other flags of a bind mount until it is remounted.
   if (flags & MS_BIND && flags & MS_RDONLY) libc.mount("", target, "", flags | MS_REMOUNT, "");
 }
 
@@ -50,12 +53,12 @@ export function bindMount(source: string, target: string, options: { recursive?:
   if (options.readOnly) makeReadOnly(target);
 }
 
-/** For those who reach a mount by this path; the file system itself stays as it is. */
+/** Makes this mount read-only. Other mounts of the file system are unaffected. */
 export function makeReadOnly(target: string): void {
   libc.mount("", target, "", MS_BIND | MS_REMOUNT | MS_RDONLY, "");
 }
 
-/** Moves a mount to another directory; impossible below a shared mount, where it is bound there instead. */
+/** Moves a mount. Below a shared mount the kernel forbids that, so it is bind-mounted and unmounted instead. */
 export function moveMount(from: string, to: string): void {
   try {
     libc.mount(from, to, "", MS_MOVE, "");
@@ -67,8 +70,9 @@ export function moveMount(from: string, to: string): void {
 }
 
 /**
- * Detaches whatever is mounted at `target`, with what is mounted below; nothing there is no error. Where mounts are shared, as
- * systemd has them, the kernel would detach the latter at the source of a bind mount too: somebody's disk.
+ * Lazily unmounts `target` and its submounts; it is not an error if nothing is mounted. The mounts are made private
+ * first. Under shared propagation, systemd's default, the kernel would otherwise also detach the submounts at a bind
+ * mount's source, such as a user's disk.
  */
 export function unmount(target: string): void {
   try {
@@ -82,21 +86,22 @@ export function unmount(target: string): void {
 }
 
 /**
- * The same for a directory whose file system ends with this mount, which is waited for on another thread: an overlay that can be
- * written to first flushes the whole disk below it, whoever wrote there.
+ * Like `unmount`, for a file system's last mount, whose teardown runs on a pool thread. A writable overlay first syncs
+ * the whole underlying file system, including other processes' writes.
  */
 export async function unmountAside(target: string): Promise<void> {
-  // The last who has it ends it.
+  // The teardown happens when the last reference is closed, which is this one.
   await using _held = await open(target, "r").catch(() => undefined);
   unmount(target);
 }
 
 /**
- * Where something is mounted, at a directory or below it. `dir` is its path without links, as the kernel names it: so no
- * file server is asked, which may be the one that does not answer. What is mounted twice is there twice.
+ * Lists the mount points at or below a directory; stacked mounts appear once each. `dir` must not contain symlinks,
+ * because it is only compared with the table, so that an unresponsive network file system is never accessed.
  */
 export function mountPointsIn(dir: string, table = readFileSync("/proc/self/mountinfo", "utf8")): string[] {
-  // Of the thousands of lines of a crowded host few are worth taking apart. The kernel writes blanks and backslashes otherwise.
+  // A busy host has thousands of lines, so a substring filters them before parsing. It avoids whitespace and
+  // backslashes, which the kernel escapes.
   const plain = dir.split(/[ \t\n\\]/).reduce((a, b) => (b.length > a.length ? b : a));
   return table
     .split("\n")
@@ -105,25 +110,25 @@ export function mountPointsIn(dir: string, table = readFileSync("/proc/self/moun
     .filter((at) => at === dir || at.startsWith(`${dir}/`));
 }
 
-/** `path` without links, as above. */
+/** `path` must not contain symlinks. */
 export const isMounted = (path: string): boolean => mountPointsIn(path).includes(path);
 
-/** Unmounts until nothing is mounted at `target` itself: one thing may be mounted over another. */
+/** Unmounts all mounts that are stacked at `target`. */
 export function unmountAll(target: string): void {
   for (const at of mountPointsIn(target)) if (at === target) unmount(at);
 }
 
 /**
- * Mounts `source` in the place of what is mounted at each of `places` of another mount namespace. The calling thread stays in that
- * namespace: for a process that does nothing else.
+ * Replaces the mounts at `places` in another mount namespace with `source`. The calling thread stays in that namespace,
+ * so this is only for a dedicated subprocess.
  */
 export function replaceMounts(source: string, namespace: number, places: readonly MountLine[]): void {
   const copies = places.map((place) => ({ ...place, copy: libc.cloneMount(source) }));
-  // A thread that shares its root with others may not go.
+  // setns(2) refuses a thread that shares its root directory with other threads.
   libc.unshare(libc.CLONE_FS);
   libc.setns(namespace, libc.CLONE_NEWNS);
   for (const { at, isReadOnly, copy } of copies) {
-    // Nothing can be mounted on a file that has lost its name.
+    // An unlinked file cannot be a mount point, so the old mount is detached first.
     libc.umount2(at, MNT_DETACH);
     libc.attachMount(copy, at);
     libc.mount("", at, "", MS_PRIVATE, "");
@@ -131,14 +136,14 @@ export function replaceMounts(source: string, namespace: number, places: readonl
   }
 }
 
-/** Creates an empty file to mount on, if it is not there. */
+/** Creates an empty file as a mount point, unless it exists. */
 export function touch(path: string): void {
   closeSync(openSync(path, "a", 0o444));
 }
 
 /**
- * Runs `fn` with the root of a process at a path. Its mount namespace is held meanwhile: with the last process the kernel would
- * take the mounts apart, and who walks on would find their empty places.
+ * Runs `fn` with a path to a process's root directory. It holds the mount namespace open; otherwise the kernel would
+ * tear down the mounts when the last process exits, and `fn` would see empty mount points.
  */
 export async function withRootOf<T>(pid: number, fn: (path: string) => Promise<T>): Promise<T> {
   using held = new DisposableStack();

@@ -1,6 +1,6 @@
 /**
- * Paths that users name may lead to a file server, and whoever touches one that is silent waits for it, for good where it is mounted
- * `hard`. So another process asks first.
+ * Guards against unresponsive network file systems. A user's path may lead to one, and any access then blocks,
+ * indefinitely with a `hard` mount. A subprocess therefore accesses the path first.
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -9,25 +9,27 @@ import { dirname } from "node:path";
 import { staysOnRootMount } from "../libc.ts";
 import { mountPointsIn } from "./mount.ts";
 
-/** In a line of /proc/self/mountinfo: a file system that has a server behind it, or may get one. */
-const served =
+/** Matches, in /proc/self/mountinfo, the file system types that depend on a server or may mount one that does. */
+const networkFsPattern =
   / - (?:nfs4?|cifs|smb3|ceph|9p|virtiofs|afs|lustre|beegfs|gpfs|gfs2|ocfs2|autofs|fuse(?:blk)?(?:\.\S+)?) /g;
 
-/** Their lines, up to the type. Not systemd's own below /proc. */
-const servedIn = (table: string): string[] =>
-  [...table.matchAll(served)]
+/** The lines of network file systems, up to the type. systemd's automounts below /proc are excluded. */
+const networkFsLines = (table: string): string[] =>
+  [...table.matchAll(networkFsPattern)]
     .map(({ index }) => table.slice(table.lastIndexOf("\n", index) + 1, index))
     .filter((line) => !line.split(" ")[4]?.startsWith("/proc/"));
 
-/** On the host as a whole: a link may lead there from anywhere. */
+/** Whether the host has any network file system. A symlink may lead to it from anywhere. */
 export const hasNetworkFs = (table = readFileSync("/proc/self/mountinfo", "utf8")): boolean =>
-  servedIn(table).length > 0;
+  networkFsLines(table).length > 0;
 
-/** At a directory or below it. `dir`: its path without links. */
+/** Whether one is mounted at or below `dir`, which must not contain symlinks. */
 export const hasNetworkFsIn = (dir: string, table = readFileSync("/proc/self/mountinfo", "utf8")): boolean =>
-  mountPointsIn(dir, servedIn(table).join("\n")).length > 0;
+  mountPointsIn(dir, networkFsLines(table).join("\n")).length > 0;
 
-/** Among all that a process sees, whoever has mounted it. Of one that has just ended nobody can tell. */
+/**
+ * Whether a process's mount namespace has one. True if the table cannot be read, as when the process has just exited.
+ */
 export function maySeeNetworkFs(pid: number): boolean {
   try {
     return hasNetworkFs(readFileSync(`/proc/${pid}/mountinfo`, "utf8"));
@@ -36,13 +38,13 @@ export function maySeeNetworkFs(pid: number): boolean {
   }
 }
 
-/** Resolves when whatever serves these paths, and the directories above them, has answered; if only that there is no such file. */
+/** Resolves when the file systems of these paths and their ancestors have responded, even if with ENOENT. */
 export async function untilServed(paths: readonly string[]): Promise<void> {
-  // The list of mounts grows with each container: 10 ms for four hundred.
+  // The cheap check comes first, because reading the mount table takes 10 ms with 400 containers.
   if (paths.every(staysOnRootMount) || !hasNetworkFs()) return;
   const all = new Set<string>();
   for (const path of paths) for (let at = path; !all.has(at); at = dirname(at)) all.add(at);
-  // For the size of the file system, which no cache knows.
+  // statfs(2) reaches the server, because its result is not cached.
   const child = spawn("xargs", ["-0", "stat", "--file-system", "--"], { stdio: ["pipe", "ignore", "ignore"] });
   await once(child, "spawn");
   child.stdin.on("error", () => {}).end([...all].join("\0"));

@@ -1,6 +1,6 @@
 /**
- * The connection table (ctnetlink). Changing a map of backends does not move live connections: they follow
- * their entry here until it is deleted.
+ * The conntrack table, over ctnetlink. Changing a service's backends does not move established connections: they follow
+ * their conntrack entry until it is deleted.
  */
 import { closeSync, openSync, readSync } from "node:fs";
 import { Mutex } from "../../base/async.ts";
@@ -45,25 +45,28 @@ const CTA_STATS_GLOBAL_ENTRIES = 1;
 const CTA_STATS_DROP = 10;
 const CTA_STATS_EARLY_DROP = 11;
 
-/** Deletions per system call: their acknowledgements must fit the socket's buffer. */
+/** Deletions per system call. Their acknowledgements must fit into the socket's buffer. */
 const BATCH = 100;
 
 /**
- * A listing walks the table of the whole machine, all namespaces' connections: ten milliseconds where it is empty. One at a time,
- * so that the pool has threads for files.
+ * Serializes dumps, so that pool threads remain for file I/O. A dump walks the hash table that all namespaces share,
+ * which takes 10 ms even when it is empty.
  */
-const walks = new Mutex();
+const dumps = new Mutex();
 
 /** struct nfgenmsg */
 const header = (family: number) => Buffer.from([family, 0, 0, 0]);
 
-/** Opens the connection table of `ns`, default the thread's own namespace. */
+/** Opens the conntrack table of `ns`, by default the thread's namespace. */
 export function openConntrack(ns?: NetNs): Conntrack {
   const open = () => new Table(new NetlinkSocket(NETLINK_NETFILTER), openCount());
   return ns ? ns.run(open) : open();
 }
 
-/** Whoever asks by netlink waits for any walk that is under way. Undefined while the kernel has not loaded its module. */
+/**
+ * Opens the sysctl with the entry count, because a netlink query would wait for any running dump. Returns undefined if
+ * the module is not loaded.
+ */
 function openCount(): number | undefined {
   try {
     return openSync("/proc/sys/net/netfilter/nf_conntrack_count", "r");
@@ -88,11 +91,11 @@ class Table implements Conntrack {
   async take(filter: ConntrackFilter): Promise<ConntrackFlow[]> {
     if (this.count() === 0) return [];
     const family = filter.family === 4 ? AF_INET : AF_INET6;
-    const found = await walks.run(() => this.#search(family, filter));
-    const breath = createYielder();
+    const found = await dumps.run(() => this.#search(family, filter));
+    const maybeYield = createYielder();
     const deleted: ConntrackFlow[] = [];
     for (let at = 0; at < found.length; at += BATCH) {
-      await breath();
+      await maybeYield();
       const batch = found.slice(at, at + BATCH).map(entryOf);
       const errors = this.#socket.batch(
         "delete connections",
@@ -101,14 +104,14 @@ class Table implements Conntrack {
       for (const [index, error] of errors.entries()) {
         const entry = batch[index];
         if (!error && entry) deleted.push(flowOf(entry));
-        // Gone by itself in between.
+        // ENOENT: the entry has expired since the dump.
         else if (error && error.code !== "ENOENT") throw error;
       }
     }
     return deleted;
   }
 
-  /** Kernels before 5.8 ignore or refuse the filter: what comes is always matched here again. */
+  /** Kernels before 5.8 ignore or reject the filter, so the results are always matched again here. */
   async #search(family: number, filter: ConntrackFilter): Promise<NetlinkMessage[]> {
     const matches = matcher(filter);
     const search = (request: MessageBuilder) =>
@@ -166,8 +169,9 @@ function flowOf(entry: NetlinkAttributes): ConntrackFlow {
 }
 
 /**
- * By the answers' tuple, so that a client that has used its port again since the listing, and was led elsewhere, is left alone. The
- * id cannot tell the two apart: it is a hash of the original tuple and the entry's place in memory, which the new one often inherits.
+ * Deletes by the reply tuple, which spares a client that has reused its port since the dump and reached another
+ * backend. The ID cannot distinguish the two: it is a hash of the original tuple and the entry's memory address, which
+ * the new entry often reuses.
  */
 function deletion(family: number, entry: NetlinkAttributes): MessageBuilder {
   const builder = new MessageBuilder(header(family));
@@ -180,7 +184,7 @@ function deletion(family: number, entry: NetlinkAttributes): MessageBuilder {
   return builder;
 }
 
-/** A request for the entries that the kernel can pick itself: by one address, protocol and port. */
+/** Builds a dump request with the part of the filter that the kernel can apply: single addresses, protocol and port. */
 function filtered(family: number, filter: ConntrackFilter): MessageBuilder {
   const [src, dst] = filter.family === 4 ? [CTA_IP_V4_SRC, CTA_IP_V4_DST] : [CTA_IP_V6_SRC, CTA_IP_V6_DST];
   const builder = new MessageBuilder(header(family));

@@ -1,10 +1,11 @@
 /**
- * The forward chain of iptables' own table (`ip filter FORWARD`, `ip6 filter FORWARD`), whose policy ufw and Docker set to
- * DROP. A drop in any table is final whatever others accept, so devices whose packets are filtered in a table of their
- * owner's get two rules at its end, behind whatever the operator wrote there: his rules have their say, the policy
- * does not. They are of the form that `iptables` itself reads and lists (`-i DEVICE -j ACCEPT`), one device each: iptables
- * lists a set of devices as if it matched everything, and a `ct` expression makes the table "incompatible" to every later
- * call of iptables, ufw's own among them.
+ * Accept rules in iptables' FORWARD chain (`ip filter`, `ip6 filter`), whose policy ufw and Docker set to DROP. A drop
+ * in any table is final, so each device that Skein filters in its own table gets two accept rules at the end of this
+ * chain. The operator's rules still apply, but the policy does not.
+ *
+ * The rules have a form that `iptables` can list (`-i DEVICE -j ACCEPT`), one device each. iptables lists a set of
+ * devices as if it matched everything, and a `ct` expression makes the table "incompatible" for every later iptables
+ * call, including ufw's.
  */
 import { KernelError } from "../error.ts";
 import type { Nft } from "../types.ts";
@@ -12,7 +13,7 @@ import type { Nft } from "../types.ts";
 export type PolicyFamily = "ip" | "ip6";
 export type Direction = "iifname" | "oifname";
 
-/** A rule that lets a device's packets pass. */
+/** A rule that accepts a device's packets. */
 export interface ForwardRule {
   readonly family: PolicyFamily;
   readonly direction: Direction;
@@ -21,9 +22,9 @@ export interface ForwardRule {
 
 export interface ForwardPolicy {
   readonly family: PolicyFamily;
-  /** Whether what no rule decides is dropped. */
+  /** Whether the chain's policy is DROP. */
   readonly drops: boolean;
-  /** Rules of the given mark, with the kernel's handle. */
+  /** The rules with the given mark, and their handles. */
   readonly passages: readonly (ForwardRule & { readonly handle: number })[];
 }
 
@@ -32,21 +33,21 @@ interface Item {
   readonly rule?: { readonly handle: number; readonly comment?: string; readonly expr: readonly unknown[] };
 }
 
-/** The chains as they are; only those that exist. `mark` is the comment of the rules that are told. */
+/** Reads the FORWARD chains that exist. Only rules whose comment is `mark` are returned. */
 export function forwardPolicies(nft: Pick<Nft, "list">, mark: string): ForwardPolicy[] {
   return (["ip", "ip6"] as const).flatMap((family) => {
     const listed = listOf(nft, `chain ${family} filter FORWARD`);
     if (!listed) return [];
     const drops = listed.some(({ chain }) => chain?.hook === "forward" && chain.policy === "drop");
     const passages = listed.flatMap(({ rule }) => {
-      const passage = rule?.comment === mark ? passageOf(rule.expr) : undefined;
-      return rule && passage ? [{ family, ...passage, handle: rule.handle }] : [];
+      const accept = rule?.comment === mark ? parseAcceptRule(rule.expr) : undefined;
+      return rule && accept ? [{ family, ...accept, handle: rule.handle }] : [];
     });
     return [{ family, drops, passages }];
   });
 }
 
-/** Somebody else's chain: one that cannot be read is left alone, and no reason to fail. */
+/** The chain belongs to other software, so an unreadable one is skipped instead of causing a failure. */
 function listOf(nft: Pick<Nft, "list">, what: string): Item[] | undefined {
   try {
     return nft.list(what) as Item[] | undefined;
@@ -56,7 +57,7 @@ function listOf(nft: Pick<Nft, "list">, what: string): Item[] | undefined {
   }
 }
 
-function passageOf(expressions: readonly unknown[]): Omit<ForwardRule, "family"> | undefined {
+function parseAcceptRule(expressions: readonly unknown[]): Omit<ForwardRule, "family"> | undefined {
   const { match } = (expressions[0] ?? {}) as { match?: { left?: { meta?: { key?: string } }; right?: unknown } };
   const key = match?.left?.meta?.key;
   if ((key !== "iifname" && key !== "oifname") || typeof match?.right !== "string") return undefined;
@@ -69,11 +70,14 @@ export const forwardAcceptRule = ({ family, direction, device }: ForwardRule, ma
 export const closeRule = ({ family, handle }: { family: PolicyFamily; handle: number }): string =>
   `delete rule ${family} filter FORWARD handle ${handle}\n`;
 
-/** Makes the chain as `iptables` would, where there is none. */
+/** A script that sets the policy, and creates the chain as `iptables` would if it is missing. */
 export const policyScript = (family: PolicyFamily, policy: "drop" | "accept"): string =>
   `add table ${family} filter\nadd chain ${family} filter FORWARD { type filter hook forward priority filter; policy ${policy}; }\n`;
 
-/** What is to be added and deleted so that exactly these devices pass wherever the policy drops, and no rule is left where not. */
+/**
+ * Plans the changes after which exactly these devices are accepted in chains whose policy is DROP, and other chains
+ * have no rules of ours.
+ */
 export function forwardRuleChanges(
   policies: readonly ForwardPolicy[],
   devices: readonly string[],
@@ -87,9 +91,9 @@ export function forwardRuleChanges(
         missing.set(`${direction} ${device}`, { family, direction, device });
       }
     }
-    // One of each: what is there twice goes, too.
-    for (const passage of passages) {
-      if (!missing.delete(`${passage.direction} ${passage.device}`)) remove.push(passage);
+    // Duplicates are removed too.
+    for (const accept of passages) {
+      if (!missing.delete(`${accept.direction} ${accept.device}`)) remove.push(accept);
     }
     add.push(...missing.values());
   }

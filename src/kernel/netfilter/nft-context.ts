@@ -1,9 +1,10 @@
 /**
- * A context of libnftables that works in whichever namespace a socket is lent to it from.
+ * A libnftables context that can be switched between network namespaces by swapping its netlink socket.
  *
- * The library makes a socket for each context, and waits on it with select(): with a descriptor of 1024 or more the C library ends
- * the process. So there are two contexts only, made before the process has many descriptors, and the socket of the namespace is put
- * under that number. That also spares each change of a namespace a new context, and the wait for its socket to close.
+ * The library creates a socket for each context and waits on it with select(), and glibc aborts the process if the
+ * descriptor is 1024 or more. So only two contexts exist, created while the process has few descriptors, and each
+ * namespace's socket is duplicated onto that number. This also saves creating a context, and waiting for its socket to
+ * close, on every namespace switch.
  */
 import koffi from "koffi";
 import { KernelError } from "../error.ts";
@@ -13,8 +14,8 @@ import { NETLINK_NETFILTER } from "../netlink/socket.ts";
 const FD_SETSIZE = 1024;
 const [SO_PROTOCOL, SO_DOMAIN] = [38, 39];
 const [SOL_NETLINK, NETLINK_EXT_ACK] = [270, 11];
-/** Other threads open files, too, and may take the number that was free. */
-const TRIES = 100;
+/** Another thread may take the free descriptor number first. */
+const MAX_ATTEMPTS = 100;
 
 type RunScript = ((ctx: unknown, script: string) => number) & {
   async(ctx: unknown, script: string, done: (error: unknown, status: number) => void): void;
@@ -43,7 +44,7 @@ export function loadNftLibrary() {
   };
 }
 
-/** A socket of the thread's namespace, as the library makes its own. */
+/** Creates a socket like the library's own, in the thread's namespace. */
 export function nftSocket(): number {
   const fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW | libc.SOCK_NONBLOCK, NETLINK_NETFILTER);
   libc.setsockopt(fd, SOL_NETLINK, NETLINK_EXT_ACK, 1);
@@ -52,7 +53,7 @@ export function nftSocket(): number {
 
 export interface NftResult {
   readonly output: string;
-  /** Undefined where the script was taken. */
+  /** The error message, or undefined on success. */
   readonly problem: string | undefined;
 }
 
@@ -61,20 +62,20 @@ export class NftContext {
   readonly #context: unknown;
   /** The descriptor that the library uses. */
   readonly #slot: number;
-  /** What is there while nothing is lent: the number must not be free for a moment. */
-  readonly #own: number;
+  /** A placeholder socket that occupies the slot while none is lent, because the number must never be free. */
+  readonly #placeholder: number;
   #lent: number | undefined;
 
   constructor(lib: NftLibrary) {
     this.#lib = lib;
     [this.#context, this.#slot] = createAtKnownNumber(lib);
-    this.#own = libc.duplicate(this.#slot);
-    libc.duplicateTo(this.#own, this.#slot);
+    this.#placeholder = libc.duplicate(this.#slot);
+    libc.duplicateTo(this.#placeholder, this.#slot);
     lib.bufferOutput(this.#context);
     lib.bufferError(this.#context);
   }
 
-  /** Scripts go through this socket from now on. It is to be taken back before it is closed. */
+  /** Sends later scripts through this socket. Call `takeBack` before closing it. */
   lend(socket: number): void {
     if (this.#lent === socket) return;
     this.takeBack(this.#lent);
@@ -84,54 +85,58 @@ export class NftContext {
 
   takeBack(socket: number | undefined): void {
     if (socket === undefined || this.#lent !== socket) return;
-    this.#forget();
-    libc.duplicateTo(this.#own, this.#slot);
+    this.#flushCache();
+    libc.duplicateTo(this.#placeholder, this.#slot);
     this.#lent = undefined;
   }
 
   run(script: string, flags: number): NftResult {
     this.#lib.setFlags(this.#context, flags);
-    // A child that ends while libnftables looks for the kernel's answer would fail a transaction that is done.
-    return this.#answer(libc.withoutSignals(() => this.#lib.run(this.#context, script)));
+    // A SIGCHLD while libnftables waits for the kernel's response would make it report a committed transaction as
+    // failed.
+    return this.#result(libc.withoutSignals(() => this.#lib.run(this.#context, script)));
   }
 
-  /** On a pool thread: nothing else is to be asked of this context meanwhile. */
+  /** Runs on a pool thread. The context must not be used until it settles. */
   async runAsync(script: string, flags: number): Promise<NftResult> {
     this.#lib.setFlags(this.#context, flags);
     const { promise, resolve, reject } = Promise.withResolvers<number>();
     this.#lib.run.async(this.#context, script, (error, status) => (error ? reject(error) : resolve(status)));
-    return this.#answer(await promise);
+    return this.#result(await promise);
   }
 
-  /** What would come of the script in a file; nothing is changed. */
+  /** Dry-runs the script in a file. */
   check(path: string): NftResult {
     this.#lib.setDryRun(this.#context, true);
     try {
-      return this.#answer(this.#lib.runFile(this.#context, path));
+      return this.#result(this.#lib.runFile(this.#context, path));
     } finally {
       this.#lib.setDryRun(this.#context, false);
-      this.#forget();
+      this.#flushCache();
     }
   }
 
   /**
-   * The library believes what it has read of the kernel while the number of changes is the same: as it may be in another namespace,
-   * and is after a check. It forgets all after a script that fails.
+   * Flushes the library's cache by running an invalid script. The cache stays valid while the generation ID is
+   * unchanged, which is the case after a dry run and may be in another namespace.
    */
-  #forget(): void {
+  #flushCache(): void {
     this.run("nonsense", 0);
   }
 
-  #answer(status: number): NftResult {
+  #result(status: number): NftResult {
     const output = this.#lib.output(this.#context) ?? "";
     const problem = (this.#lib.error(this.#context) ?? "").trim();
     return { output, problem: status === 0 ? undefined : problem };
   }
 }
 
-/** The library does not tell its descriptor; a new one has the lowest number that is free. */
+/**
+ * Creates a context and finds its descriptor, which the library does not expose. A new descriptor gets the lowest free
+ * number.
+ */
 function createAtKnownNumber(lib: NftLibrary): [context: unknown, fd: number] {
-  for (let tries = 0; tries < TRIES; tries++) {
+  for (let tries = 0; tries < MAX_ATTEMPTS; tries++) {
     const free = libc.memfd("free");
     libc.close(free);
     if (free >= FD_SETSIZE) break;

@@ -1,6 +1,6 @@
 /**
- * nftables through libnftables, in process: a transaction costs half a millisecond per hundred elements,
- * a process would cost twenty.
+ * nftables through libnftables, in process. A transaction takes 0.5 ms per hundred elements, whereas running `nft`
+ * would take 20 ms.
  */
 
 import { writeSync } from "node:fs";
@@ -19,15 +19,17 @@ const FLAG_NUMERIC_PRIORITY = 1 << 8;
 
 interface Contexts {
   readonly here: NftContext;
-  /** What pool threads work with, one at a time. */
+  /** The context for pool threads, which use it one at a time. */
   readonly pooled: NftContext;
   readonly turns: Mutex;
 }
 
-/** Made at first use: a machine without libnftables can run what needs none. */
+/** Created on first use, so that code without nftables runs on a host without libnftables. */
 let contexts: Contexts | undefined;
 
-/** Opens nftables of `ns`, default the thread's own namespace. The first call is to come before a thousand files are open. */
+/**
+ * Opens nftables in `ns`, by default the thread's namespace. The first call must come before 1024 descriptors are open.
+ */
 export function openNft(ns?: NetNs): Nft {
   if (!contexts) {
     const library = loadNftLibrary();
@@ -45,7 +47,7 @@ class Tables implements Nft {
   readonly #contexts: Contexts;
   readonly #ns: NetNs | undefined;
   #isClosed = false;
-  /** For libnftables. */
+  /** The socket that libnftables uses. */
   #socket: number | undefined;
   #netlink: NetlinkSocket | undefined;
 
@@ -115,7 +117,7 @@ class Tables implements Nft {
     changeTables(this.#direct(), changes);
   }
 
-  /** For what libnftables takes too long for. */
+  /** A raw netlink socket, for operations that are too slow through libnftables. */
   #direct(): NetlinkSocket {
     this.#checkOpen();
     this.#netlink ??= this.#inside(() => new NetlinkSocket(NETLINK_NETFILTER));
@@ -139,8 +141,8 @@ class Tables implements Nft {
   }
 
   /**
-   * nft's message for a script in memory quotes the script's first line whatever line is at fault. For a file it
-   * gives the number: so the refused script is checked (not run) again as one.
+   * Finds the line of an error by dry-running the rejected script from a file. For a script in memory, nft always
+   * quotes the first line.
    */
   #locate(script: string): string | undefined {
     if (!script.trimEnd().includes("\n")) return undefined;
@@ -166,7 +168,7 @@ function isMetainfo(item: unknown): boolean {
   return typeof item === "object" && item !== null && "metainfo" in item;
 }
 
-/** nft tells errno only as text. */
+/** nft reports errno only as text. */
 const messages: [string, string][] = [
   ["No such file or directory", "ENOENT"],
   ["File exists", "EEXIST"],

@@ -1,6 +1,6 @@
 /**
- * The bytes of netlink: headers of 16 bytes, attributes (length, type, value) padded to 4.
- * Host byte order, which is little-endian on every machine that Node runs on here.
+ * The netlink wire format: 16-byte headers, and attributes (length, type, value) padded to 4 bytes. It uses host byte
+ * order, which is little-endian on all supported architectures.
  */
 
 export const NLMSG_ERROR = 2;
@@ -37,7 +37,7 @@ export class MessageBuilder {
     this.#buffer = larger;
   }
 
-  /** Bytes as they are, padded. */
+  /** Appends raw bytes and padding. */
   raw(bytes: Buffer): this {
     const size = align(bytes.length);
     this.#reserve(size);
@@ -62,7 +62,7 @@ export class MessageBuilder {
     return this.attr(type, u16(value));
   }
 
-  /** In network order. */
+  /** A 16-bit attribute in network byte order. */
   be16(type: number, value: number): this {
     return this.attr(type, Buffer.from([value >> 8, value & 0xff]));
   }
@@ -71,7 +71,7 @@ export class MessageBuilder {
     return this.attr(type, u32(value));
   }
 
-  /** With the closing zero. */
+  /** A NUL-terminated string attribute. */
   text(type: number, value: string): this {
     return this.attr(type, Buffer.from(`${value}\0`));
   }
@@ -86,7 +86,7 @@ export class MessageBuilder {
     return this;
   }
 
-  /** The finished message. */
+  /** Fills in the header and returns the message. */
   finish(type: number, flags: number, seq: number): Buffer {
     const message = this.#buffer.subarray(0, this.#length);
     message.writeUInt32LE(this.#length, 0);
@@ -114,11 +114,11 @@ export interface NetlinkMessage {
   readonly type: number;
   readonly flags: number;
   readonly seq: number;
-  /** What follows the netlink header. */
+  /** The payload after the netlink header. */
   readonly body: Buffer;
 }
 
-/** The messages of one datagram. A length that lies ends the walk. */
+/** Yields the messages of one datagram, and stops at an invalid length. */
 export function* messages(datagram: Buffer): Generator<NetlinkMessage> {
   let at = 0;
   while (at + HEADER <= datagram.length) {
@@ -134,54 +134,57 @@ export function* messages(datagram: Buffer): Generator<NetlinkMessage> {
   }
 }
 
-/** Attributes by type; of repeated ones the last. A value is cut out when it is asked for: of a link's fifty a dozen are. */
+/**
+ * Attributes by type; the last of a repeated type wins. Values are sliced lazily, since only a dozen of a link's fifty
+ * are read.
+ */
 export class NetlinkAttributes {
   readonly #bytes: Buffer;
-  readonly #places: number[];
+  readonly #offsets: number[];
   readonly #types: number[];
 
   constructor(bytes: Buffer, from: number) {
     this.#bytes = bytes;
-    this.#places = placesIn(bytes, from);
-    this.#types = this.#places.map((at) => typeAt(bytes, at));
+    this.#offsets = offsetsIn(bytes, from);
+    this.#types = this.#offsets.map((at) => typeAt(bytes, at));
   }
 
   get size(): number {
-    return this.#places.length;
+    return this.#offsets.length;
   }
 
   get(type: number): Buffer | undefined {
     const index = this.#types.lastIndexOf(type);
-    return index < 0 ? undefined : valueAt(this.#bytes, this.#places[index] ?? 0);
+    return index < 0 ? undefined : valueAt(this.#bytes, this.#offsets[index] ?? 0);
   }
 }
 
-/** Without the checks of `readUInt16LE`, which take most of its time. */
+/** Like `readUInt16LE` without its argument checks, which take most of its time. */
 const u16At = (bytes: Buffer, at: number): number => (bytes[at] ?? 0) | ((bytes[at + 1] ?? 0) << 8);
 const typeAt = (bytes: Buffer, at: number): number => u16At(bytes, at + 2) & NLA_TYPE_MASK;
 const valueAt = (bytes: Buffer, at: number): Buffer => bytes.subarray(at + 4, at + u16At(bytes, at));
 
-/** Where each attribute begins. A length that lies ends the walk. */
-function placesIn(bytes: Buffer, from: number): number[] {
-  const places: number[] = [];
+/** The offset of each attribute, up to the first invalid length. */
+function offsetsIn(bytes: Buffer, from: number): number[] {
+  const offsets: number[] = [];
   const end = bytes.length;
   for (let at = from; at + 4 <= end; ) {
     const length = u16At(bytes, at);
     if (length < 4 || at + length > end) break;
-    places.push(at);
+    offsets.push(at);
     at += align(length);
   }
-  return places;
+  return offsets;
 }
 
 export const attributes = (bytes: Buffer, from = 0): NetlinkAttributes => new NetlinkAttributes(bytes, from);
 const noAttributes = attributes(Buffer.alloc(0));
 
-/** All of them with their types, as they come. */
+/** All attributes with their types, in message order. */
 export const attributeList = (bytes: Buffer, from = 0): [number, Buffer][] =>
-  placesIn(bytes, from).map((at) => [typeAt(bytes, at), valueAt(bytes, at)]);
+  offsetsIn(bytes, from).map((at) => [typeAt(bytes, at), valueAt(bytes, at)]);
 
-/** The attributes inside an attribute; none when it is absent. */
+/** The attributes nested in an attribute; empty if it is absent. */
 export function nested(attrs: NetlinkAttributes, type: number): NetlinkAttributes {
   const value = attrs.get(type);
   return value ? attributes(value) : noAttributes;

@@ -1,6 +1,7 @@
 /**
- * Changes of nftables by the kernel's own messages. libnftables, which can write anything, reads all chains and sets and clears
- * megabytes for each script: 0.5 to 4 ms, for every container that calls a service, whenever one of its tasks comes or goes.
+ * Updates nftables with raw netlink messages. For each script libnftables reads all chains and sets and zeroes
+ * megabytes, which takes 0.5 to 4 ms. That would be paid for every client container of a service whenever one of its
+ * tasks starts or stops.
  */
 import { memoize } from "../../base/collections/memo.ts";
 import { toBytes } from "../sockets/inet.ts";
@@ -9,12 +10,12 @@ import { randomDnatRequests } from "./nft-dnat.ts";
 import { batchBounds, elementRequests, type RawElement } from "./nft-messages.ts";
 import type { NetlinkRequest, NetlinkSocket } from "./socket.ts";
 
-/** All at once, or none. */
+/** Applies the changes in one atomic transaction. */
 export function changeTables(socket: NetlinkSocket, changes: readonly TableChange[]): void {
   socket.transaction("change tables", batchBounds.begin, requestsOf(changes), batchBounds.end);
 }
 
-/** The same go to each container of a network. */
+/** Memoized, because every container of a network gets the same changes. */
 const requestsOf = memoize((changes: readonly TableChange[]) =>
   changes.flatMap((change) => ("chain" in change ? randomDnatRequests(change) : addressRequests(change))),
 );

@@ -1,9 +1,10 @@
 /**
- * Rules that deal connections to one of several addresses at random, by the kernel's own messages.
+ * Load-balancing rules that DNAT each connection to a random backend, encoded as raw netlink messages.
  *
- * What is written is what libnftables writes, and `nft` shows it so. For few addresses: `numgen random mod 2 0 dnat to 10.0.0.2` and
- * `dnat to 10.0.0.3`. For many: `dnat to numgen random mod 9 map @name` and `dnat to 10.0.0.2`, and of the map only the elements that
- * differ. The second rule is for a connection that is on its way while this is written, and draws a number that has just gone.
+ * The rules are the same as libnftables would write. With few backends: `numgen random mod 2 0 dnat to 10.0.0.2` and
+ * `dnat to 10.0.0.3`. With many: `dnat to numgen random mod 9 map @name` and `dnat to 10.0.0.2`, and only the changed
+ * map elements are written. That second rule catches a connection that arrives during an update and draws a slot that
+ * was just removed.
  */
 import { toBytes } from "../sockets/inet.ts";
 import { type RandomDnat, MAX_INLINE_BACKENDS } from "../types.ts";
@@ -20,17 +21,17 @@ const rule = { chain: 2, expressions: 4 } as const;
 const REGISTER = 1;
 const RANDOM = 1;
 const EQUAL = 0;
-/** What a NAT changes. */
+/** NFT_NAT_DNAT. */
 const DESTINATION = 1;
 
 const be32 = (value: number) => u32(value).swap32();
 
-/** They make a chain deal anew. */
-export function randomDnatRequests(deal: RandomDnat): NetlinkRequest[] {
-  const { family, chain, addresses, before } = deal;
-  const message = () => messageAbout(deal);
+/** The requests that replace a chain's rules for a new list of backends. */
+export function randomDnatRequests(dnat: RandomDnat): NetlinkRequest[] {
+  const { family, chain, addresses, before } = dnat;
+  const message = () => messageAbout(dnat);
   const flush = { type: DELETE_RULE, flags: 0, builder: message().text(rule.chain, chain) };
-  /** A rule that changes the destination to what `choose` leaves in the register. */
+  /** A rule that DNATs to the address that `choose` leaves in the register. */
   const translate = (choose: (list: MessageBuilder) => void): NetlinkRequest => {
     const builder = message().text(rule.chain, chain);
     builder.nest(rule.expressions, (list) => {
@@ -39,7 +40,7 @@ export function randomDnatRequests(deal: RandomDnat): NetlinkRequest[] {
     });
     return { type: NEW_RULE, flags: NLM_F_CREATE | APPEND, builder };
   };
-  /** To this address, for one connection of so many. */
+  /** A rule that DNATs one in `oneOf` connections to this address. */
   const to = (address: string, oneOf = 1) =>
     translate((list) => {
       if (oneOf > 1) {
@@ -59,18 +60,18 @@ export function randomDnatRequests(deal: RandomDnat): NetlinkRequest[] {
     expression(list, "numgen", (part) => numbers(part, REGISTER, addresses.length, RANDOM, 0));
     expression(list, "lookup", (part) => part.attr(2, be32(REGISTER)).attr(3, be32(REGISTER)).text(1, chain));
   });
-  /** The slots of `these` that `others` have not, or fill otherwise. */
+  /** The slots of `these` that are missing or different in `others`. */
   const slots = (these: readonly string[], others: readonly string[]) =>
     these.flatMap((address, slot) => (address === others[slot] ? [] : { key: u32(slot), value: toBytes(address) }));
   return [
     flush,
-    ...elementRequests(deal, chain, slots(before, addresses), slots(addresses, before)),
+    ...elementRequests(dnat, chain, slots(before, addresses), slots(addresses, before)),
     oneOfThem,
     to(addresses[0] ?? ""),
   ];
 }
 
-/** The first attributes, in their order. */
+/** Writes the values as attributes 1, 2, and so on. */
 function numbers(part: MessageBuilder, ...values: readonly number[]): void {
   for (const [at, value] of values.entries()) part.attr(at + 1, be32(value));
 }

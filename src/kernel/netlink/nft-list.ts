@@ -1,14 +1,14 @@
-/** Tables of nftables by the kernel's own messages: libnftables reads all that is in them to tell their names. */
+/** Lists nftables tables over raw netlink. libnftables would read their entire contents just to list their names. */
 import { attributes, MessageBuilder, textOf } from "./codec.ts";
 import type { NetlinkSocket } from "./socket.ts";
 
 const GET_TABLE = (10 << 8) | 1;
 const NAME = 1;
 const HANDLE = 4;
-/** struct nfgenmsg: of all families. */
+/** A struct nfgenmsg that selects all families. */
 const header = Buffer.alloc(4);
 
-/** Numbers of `NFPROTO_…`, by nft's words. */
+/** nft's names for the `NFPROTO_…` numbers. */
 const families = new Map([
   [1, "inet"],
   [2, "ip"],

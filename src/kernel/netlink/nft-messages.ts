@@ -1,4 +1,4 @@
-/** What the messages that change nftables have in common, and those for the elements of sets and maps. */
+/** The common parts of nftables netlink messages, and the messages for set and map elements. */
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import type { InTable } from "../types.ts";
 import { MessageBuilder, NLM_F_CREATE } from "./codec.ts";
@@ -12,8 +12,8 @@ const TABLE = 1;
 export const LIST_ELEMENT = 1;
 export const DATA_VALUE = 1;
 const elements = { set: 2, list: 3, key: 1, data: 2 } as const;
-/** Elements in one message: a list of them is no longer than 64 KiB. */
-const MOST = 1_000;
+/** Keeps the element list of a message within the 64 KiB limit of an attribute. */
+const MAX_ELEMENTS = 1_000;
 
 export const families = { 4: AF_INET, 6: AF_INET6 } as const;
 
@@ -28,11 +28,11 @@ export const messageAbout = ({ family, table }: InTable): MessageBuilder =>
 
 export interface RawElement {
   readonly key: Buffer;
-  /** In a map. */
+  /** Only map elements have a value. */
   readonly value: Buffer | undefined;
 }
 
-/** A key that gets another value goes and comes. */
+/** To change a key's value, list it in both `gone` and `came`. */
 export function elementRequests(
   place: InTable,
   set: string,
@@ -40,10 +40,10 @@ export function elementRequests(
   came: readonly RawElement[],
 ): NetlinkRequest[] {
   const requests = (type: number, flags: number, all: readonly RawElement[]) =>
-    Array.from({ length: Math.ceil(all.length / MOST) }, (_, part) => {
+    Array.from({ length: Math.ceil(all.length / MAX_ELEMENTS) }, (_, part) => {
       const builder = messageAbout(place).text(elements.set, set);
       builder.nest(elements.list, (list) => {
-        for (const { key, value } of all.slice(part * MOST, (part + 1) * MOST)) {
+        for (const { key, value } of all.slice(part * MAX_ELEMENTS, (part + 1) * MAX_ELEMENTS)) {
           list.nest(LIST_ELEMENT, (element) => {
             element.nest(elements.key, (data) => void data.attr(DATA_VALUE, key));
             if (value && type === NEW_SET_ELEMENTS)

@@ -1,4 +1,4 @@
-/** A netlink socket: one request, its answers, the kernel's explanation when it refuses. */
+/** A netlink socket with requests, dumps, batches and extended ACK error messages. */
 import { close } from "node:fs";
 import { errnoOf } from "../../base/errors.ts";
 import { KernelError } from "../error.ts";
@@ -34,19 +34,19 @@ const NLM_F_CAPPED = 0x100;
 const NLM_F_ACK_TLVS = 0x200;
 const MSG_TRUNC = 0x20;
 
-const ANSWER_SECONDS = 5;
-/** Room for the acknowledgements of a whole batch. */
+const RESPONSE_TIMEOUT_S = 5;
+/** Large enough for the acknowledgements of a whole batch. */
 const RECEIVE_BUFFER = 1 << 20;
-/** A transaction is one datagram, and none may be larger than this. Nothing is set aside for it. */
+/** The size limit of a transaction, which is one datagram. The memory is not preallocated. */
 const SEND_BUFFER = 1 << 26;
 
-/** Dumps that keep being interrupted by changes are given as they came after this many attempts. */
+/** After this many interrupted attempts (NLM_F_DUMP_INTR), a dump is returned as it is. */
 const DUMP_ATTEMPTS = 10;
 
-/** The most that the kernel puts into one part of a dump. */
+/** The maximum size of one datagram of a dump. */
 const DUMP_PART = 1 << 15;
 
-/** Reading on this thread copies what it keeps, so one buffer serves every socket. */
+/** All sockets share this buffer, because synchronous reads copy the data out. */
 const scratch = Buffer.alloc(1 << 18);
 
 export interface NetlinkRequest {
@@ -57,7 +57,7 @@ export interface NetlinkRequest {
 
 export type DumpFilter = (message: NetlinkMessage) => boolean;
 
-/** Opened in the namespace that the calling thread is in. */
+/** The socket belongs to the network namespace of the thread that creates it. */
 export class NetlinkSocket implements Disposable {
   #fd: number;
   readonly #protocol: number;
@@ -66,31 +66,32 @@ export class NetlinkSocket implements Disposable {
   constructor(protocol: number) {
     this.#protocol = protocol;
     this.#fd = libc.socket(libc.AF_NETLINK, libc.SOCK_RAW, protocol);
-    // An answer is there when the request returns. Were one lost, the whole process would wait for it for ever.
-    libc.setTimeoutOption(this.#fd, libc.SOL_SOCKET, SO_RCVTIMEO, ANSWER_SECONDS);
+    // The response is normally queued before send returns. The timeout keeps a lost one from blocking the process
+    // indefinitely.
+    libc.setTimeoutOption(this.#fd, libc.SOL_SOCKET, SO_RCVTIMEO, RESPONSE_TIMEOUT_S);
     libc.setsockopt(this.#fd, libc.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER);
     if (protocol === NETLINK_NETFILTER) libc.setsockopt(this.#fd, libc.SOL_SOCKET, SO_SNDBUFFORCE, SEND_BUFFER);
-    // Without CAP_ACK the explanation would sit behind an echo of the whole request.
+    // Without CAP_ACK, an error would echo the whole request before the extended ACK.
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_CAP_ACK, 1);
     libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_EXT_ACK, 1);
     if (protocol === NETLINK_ROUTE) libc.setsockopt(this.#fd, SOL_NETLINK, NETLINK_GET_STRICT_CHK, 1);
   }
 
-  /** Sends a request and gives the messages that came before the acknowledgement. */
+  /** Sends a request and returns the messages that precede the acknowledgement. */
   request(operation: string, type: number, flags: number, builder: MessageBuilder): NetlinkMessage[] {
     const seq = this.#next();
     libc.send(this.#fd, builder.finish(type, NLM_F_REQUEST | NLM_F_ACK | flags, seq));
     return this.#collect(operation, seq).messages;
   }
 
-  /** As `request`; a pool thread does the sending, for requests during which the kernel sleeps. */
+  /** Like `request`, but sends on a pool thread, for requests that block in the kernel. */
   async requestAsync(operation: string, type: number, flags: number, builder: MessageBuilder): Promise<void> {
     const seq = this.#next();
     await libc.sendAsync(this.#fd, builder.finish(type, NLM_F_REQUEST | NLM_F_ACK | flags, seq));
     this.#collect(operation, seq);
   }
 
-  /** Many acknowledged requests in one system call; gives the error of each, or undefined. */
+  /** Sends many requests in one system call and returns each one's error, or undefined. */
   batch(operation: string, requests: readonly NetlinkRequest[]): (KernelError | undefined)[] {
     const start = this.#seq + 1;
     const parts = requests.map(({ type, flags, builder }) =>
@@ -108,7 +109,7 @@ export class NetlinkSocket implements Disposable {
     });
   }
 
-  /** Requests that take effect together or not at all, between the messages by which nftables know where they begin and end. */
+  /** Sends an atomic nftables transaction: the requests, between the batch's begin and end messages. */
   transaction(
     operation: string,
     begin: NetlinkRequest,
@@ -119,7 +120,7 @@ export class NetlinkSocket implements Disposable {
       builder.finish(type, NLM_F_REQUEST | flags | more, this.#next());
     const first = finish(begin, 0);
     const began = this.#seq;
-    // Refusals come unasked.
+    // Only the last request needs an ACK, because errors are always reported.
     const parts = requests.map((request, index) => finish(request, index === requests.length - 1 ? NLM_F_ACK : 0));
     const last = this.#seq;
     libc.send(this.#fd, Buffer.concat([first, ...parts, finish(end, 0)]));
@@ -129,14 +130,14 @@ export class NetlinkSocket implements Disposable {
       if (message?.type !== NLMSG_ERROR || (message.seq - began) >>> 0 > (last - began) >>> 0) continue;
       const errno = -message.body.readInt32LE();
       if (errno !== 0) problem ??= new KernelError(errno, operation, explanation(message));
-      // That is about all of them, and no answer may follow.
+      // An error for the begin message applies to the whole batch, and no further response may follow.
       if (errno !== 0 && message.seq === began) break;
       seq = message.seq;
     }
     if (problem) throw problem;
   }
 
-  /** A complete listing, or what is `wanted` of it; begun anew when something changed under it. */
+  /** Dumps all objects, or those that pass `wanted`. Restarts if a concurrent change interrupts the dump. */
   dump(operation: string, type: number, builder: MessageBuilder, wanted?: DumpFilter): NetlinkMessage[] {
     for (let attempt = 1; ; attempt++) {
       const seq = this.#next();
@@ -147,8 +148,8 @@ export class NetlinkSocket implements Disposable {
   }
 
   /**
-   * A listing for which the kernel works long, on a pool thread, and not begun anew. Gives the messages that are `wanted`; the
-   * others are not kept. Nothing else may be asked of this socket meanwhile.
+   * Runs a slow dump on a pool thread, without restarting it, and keeps only the messages that pass `wanted`. The
+   * socket must not be used until it settles.
    */
   async search(
     operation: string,
@@ -173,7 +174,7 @@ export class NetlinkSocket implements Disposable {
 
   #pending: NetlinkMessage[] = [];
 
-  /** Reads up to the end of the answer to `seq`. What belongs to later requests of a batch is kept. */
+  /** Reads the whole response to `seq`. Responses to later requests of a batch stay queued. */
   #collect(operation: string, seq: number, wanted?: DumpFilter): { messages: NetlinkMessage[]; interrupted: boolean } {
     const found: NetlinkMessage[] = [];
     let interrupted = false;
@@ -198,7 +199,7 @@ export class NetlinkSocket implements Disposable {
       return libc.recv(this.#fd, scratch, MSG_TRUNC);
     } catch (error) {
       const code = errnoOf(error) ?? "EIO";
-      throw new KernelError(code === "EAGAIN" ? "ETIMEDOUT" : code, operation, "no answer from the kernel");
+      throw new KernelError(code === "EAGAIN" ? "ETIMEDOUT" : code, operation, "no response from the kernel");
     }
   }
 
@@ -216,14 +217,14 @@ export class NetlinkSocket implements Disposable {
 }
 
 /**
- * On a pool thread: the kernel first finishes whatever has been deleted of nftables, through whichever socket, and that waits for an
- * RCU grace period (tens of milliseconds).
+ * Closes on a pool thread, because the kernel first completes all pending nftables deletions, from any socket. That
+ * waits for an RCU grace period of tens of milliseconds.
  */
 export function closeNetfilter(fd: number): void {
   close(fd, () => {});
 }
 
-/** Whether an answer ends with this message; throws where that is a refusal. */
+/** Whether this message terminates a response. Throws if it reports an error. */
 function isEnd(operation: string, message: NetlinkMessage): boolean {
   if (message.type !== NLMSG_ERROR && message.type !== NLMSG_DONE) return false;
   const errno = message.body.length >= 4 ? -message.body.readInt32LE() : 0;
@@ -234,7 +235,7 @@ function isEnd(operation: string, message: NetlinkMessage): boolean {
 /** The text of the extended acknowledgement. */
 function explanation({ type, flags, body }: NetlinkMessage): string {
   if (!(flags & NLM_F_ACK_TLVS) && type === NLMSG_ERROR) return "";
-  // errno, then (in errors) the header of the refused request, with its body unless capped.
+  // The payload is the errno and, for errors, the rejected request's header, with its body unless capped.
   let at = 4;
   if (type === NLMSG_ERROR) at += flags & NLM_F_CAPPED ? 16 : body.readUInt32LE(4);
   return textOf(attributes(body, at), NLMSGERR_ATTR_MSG) ?? "";

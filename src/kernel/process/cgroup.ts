@@ -1,18 +1,18 @@
-/** Where containers' cgroups lie and what they tell; cgroup v1 (each controller its own tree) and v2. */
+/** Locates, reads and removes containers' cgroups, for cgroup v1 (one hierarchy per controller) and v2. */
 import { existsSync, readdirSync, readFileSync, rmdirSync, statfsSync, writeFileSync } from "node:fs";
 import { errnoOf } from "../../base/errors.ts";
 import { readFileIfAny } from "../../base/storage/file.ts";
 
-/** The directories that one cgroup path has: of the unified tree, or of each controller's. */
+/** The cgroup hierarchies that are mounted on this host. */
 export interface CgroupTrees {
   readonly unified: boolean;
-  /** Mount point per v1 controller, or the one of the unified tree under "". */
+  /** The mount point of each v1 controller, or that of the unified hierarchy under the key "". */
   readonly mounts: ReadonlyMap<string, string>;
-  /** Every tree there is: runc makes a cgroup in each, also in a unified one beside v1. */
+  /** All hierarchies. runc creates a cgroup in each, including the unified one in hybrid mode. */
   readonly roots: readonly string[];
 }
 
-/** Reads /proc/self/mountinfo. With v1 controllers mounted, a unified tree beside them (hybrid) holds nothing. */
+/** Parses /proc/self/mountinfo. Hybrid mode counts as v1, because its unified hierarchy has no controllers. */
 export function parseTrees(mountinfo: string): CgroupTrees {
   const v1 = new Map<string, string>();
   let unified: string | undefined;
@@ -39,7 +39,7 @@ export function cgroupTrees(): CgroupTrees {
   return trees;
 }
 
-/** Whether controllers of both versions are in use: a unified tree that has some, beside those of version 1. */
+/** Whether controllers are split between v1 hierarchies and the unified one. */
 export function hasMixedControllers(mountinfo = readFileSync("/proc/self/mountinfo", "utf8")): boolean {
   const { unified, roots, mounts } = parseTrees(mountinfo);
   if (unified) return false;
@@ -47,7 +47,7 @@ export function hasMixedControllers(mountinfo = readFileSync("/proc/self/mountin
   return beside.some((root) => (readFileIfAny(`${root}/cgroup.controllers`) ?? "").trim() !== "");
 }
 
-/** Where the tree of version 2 is mounted, alone or beside those of version 1, and no other mount covers it. */
+/** The mount point of the cgroup v2 hierarchy, in unified or hybrid mode, unless another mount covers it. */
 export function unifiedRoot(): string | undefined {
   const CGROUP2_MAGIC = 0x63677270;
   const places = [...readFileSync("/proc/self/mounts", "utf8").matchAll(/^\S+ (\S+) cgroup2 /gm)];
@@ -56,17 +56,20 @@ export function unifiedRoot(): string | undefined {
     .find((place) => existsSync(place) && statfsSync(place).type === CGROUP2_MAGIC);
 }
 
-/** As `docker info` tells it: "2" only where the unified tree has the controllers. */
+/** The version that `docker info` reports: "2" only if the unified hierarchy has the controllers. */
 export const cgroupVersion = (): "1" | "2" => (cgroupTrees().unified ? "2" : "1");
 
-/** The directory of `path` for a controller, where that is mounted. */
+/** The directory of the cgroup `path` for a controller, or undefined if the controller is not mounted. */
 export function cgroupDir(path: string, controller: string): string | undefined {
   const { unified, mounts } = cgroupTrees();
   const mountPoint = mounts.get(unified ? "" : controller);
   return mountPoint === undefined ? undefined : `${mountPoint}${path}`;
 }
 
-/** How often the kernel killed for want of memory in this cgroup. Never throws: a container has ended whatever can be read of it. */
+/**
+ * The number of OOM kills in this cgroup. Never throws, because a container's exit must be handled even if the file is
+ * unreadable.
+ */
 export function oomKills(path: string): number {
   const dir = cgroupDir(path, "memory");
   if (!dir) return 0;
@@ -90,7 +93,10 @@ export function liftCpuQuota(path: string): void {
   else writeFileSync(`${dir}/cpu.cfs_quota_us`, "-1");
 }
 
-/** Removes an empty cgroup, in all trees; with `deep` those below it first. What still has processes stays. */
+/**
+ * Removes an empty cgroup from all hierarchies; with `deep`, its descendants first. Cgroups that still have processes
+ * remain.
+ */
 export function removeCgroups(path: string, options: { deep?: boolean } = {}): void {
   for (const mountPoint of cgroupTrees().roots) {
     removeTree(`${mountPoint}${path}`, options.deep ?? false);

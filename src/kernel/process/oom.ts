@@ -1,12 +1,12 @@
 /**
- * Whom the kernel has ended for want of memory, as its log tells. A cgroup's own count is gone with the cgroup, and systemd removes
- * that as soon as it is empty.
+ * Finds OOM kills in the kernel log. A cgroup's own counter disappears with the cgroup, which systemd removes as soon
+ * as it is empty.
  */
 import * as libc from "../libc.ts";
 
 interface Kill {
   readonly pid: number;
-  /** The last part of its cgroup's path; not there when many are ended at a time. */
+  /** The last component of the cgroup's path. Empty when many processes are killed together. */
   readonly cgroup: string;
 }
 
@@ -24,20 +24,20 @@ const keyOf = ({ pid, cgroup }: Kill): string => `${cgroup}:${pid}`;
 
 export class OomLog {
   #read: () => string;
-  /** Of what the log still has: what was told before, or was there before this one. */
-  #told: Set<string>;
+  /** The kills still in the log that were already reported or predate this object. */
+  #reported: Set<string>;
 
   constructor(read: () => string = libc.kernelLog) {
     this.#read = read;
-    this.#told = new Set(killsIn(read()).map(keyOf));
+    this.#reported = new Set(killsIn(read()).map(keyOf));
   }
 
-  /** Whether this process, or another one in this cgroup, was ended since this was asked for the cgroup. */
+  /** Whether this process, or another in this cgroup, was killed since the last call for the cgroup. */
   wasKilled(cgroup: string, pid: number): boolean {
     const kills = killsIn(this.#read());
     const own = kills.filter((kill) => kill.cgroup === cgroup || (kill.cgroup === "" && kill.pid === pid)).map(keyOf);
-    const isNew = own.some((key) => !this.#told.has(key));
-    this.#told = new Set([...kills.map(keyOf).filter((key) => this.#told.has(key)), ...own]);
+    const isNew = own.some((key) => !this.#reported.has(key));
+    this.#reported = new Set([...kills.map(keyOf).filter((key) => this.#reported.has(key)), ...own]);
     return isNew;
   }
 }

@@ -1,4 +1,4 @@
-/** Addresses of devices. */
+/** Lists, adds and deletes the IP addresses of links. */
 import { fromBytes, parseCidr, toBytes } from "../sockets/inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import {

@@ -1,4 +1,4 @@
-/** Forwarding entries of bridges and VXLAN devices. */
+/** The forwarding database (FDB) of bridges and VXLAN devices. */
 import { KernelError } from "../error.ts";
 import { fromBytes, macFromBytes, macToBytes, toBytes } from "../sockets/inet.ts";
 import { AF_BRIDGE } from "../libc.ts";
@@ -34,7 +34,7 @@ function parse({ type, body }: NetlinkMessage): FdbEntry | undefined {
   };
 }
 
-/** One VTEP per MAC: a replacement, so that an endpoint that moved has no second way. */
+/** Replaces any existing entry, so that an endpoint that has moved has only one VTEP. */
 export function set(socket: NetlinkSocket, link: number, mac: string, dst: string): void {
   const builder = new MessageBuilder(header(AF_BRIDGE, link, NUD_PERMANENT, NTF_SELF))
     .attr(NDA_LLADDR, macToBytes(mac))
@@ -42,7 +42,7 @@ export function set(socket: NetlinkSocket, link: number, mac: string, dst: strin
   socket.request(`set forwarding ${mac} to ${dst}`, RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, builder);
 }
 
-/** An entry that is not there is no error. */
+/** A missing entry is not an error. */
 export function del(
   socket: NetlinkSocket,
   link: number,

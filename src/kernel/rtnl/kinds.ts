@@ -1,4 +1,4 @@
-/** What each kind of device has of its own (IFLA_INFO_DATA, IFLA_PROTINFO). */
+/** The attributes specific to each kind of link (IFLA_INFO_DATA, IFLA_PROTINFO). */
 import { familyOf, toBytes } from "../sockets/inet.ts";
 import { type MessageBuilder, type NetlinkAttributes, u8Of } from "../netlink/codec.ts";
 import type { Link, LinkChange, NewLink } from "../types.ts";
@@ -41,7 +41,7 @@ export function linkData(data: MessageBuilder, link: Exclude<NewLink, { kind: "v
     case "bridge":
       if (link.vlanDefaultPvid !== undefined) data.u16(IFLA_BR_VLAN_DEFAULT_PVID, link.vlanDefaultPvid);
       if (link.stp !== undefined) data.u32(IFLA_BR_STP_STATE, link.stp ? 1 : 0);
-      // Seconds here, hundredths there.
+      // The kernel expects hundredths of a second.
       if (link.ageingTime !== undefined) data.u32(IFLA_BR_AGEING_TIME, link.ageingTime * 100);
       return;
     case "vxlan":
@@ -78,7 +78,7 @@ export const portOf = (data: NetlinkAttributes): NonNullable<Link["port"]> => ({
   isolated: u8Of(data, IFLA_BRPORT_ISOLATED) === 1,
 });
 
-/** A kernel without br_netfilter tells nothing of it. */
+/** A kernel without br_netfilter omits the attribute. */
 export const doesFilterFrames = (data: NetlinkAttributes): boolean => u8Of(data, IFLA_BR_NF_CALL_IPTABLES) === 1;
 
 export function frameFilter(data: MessageBuilder, on: boolean): void {

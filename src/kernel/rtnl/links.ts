@@ -1,4 +1,4 @@
-/** Network devices: listing, creating, changing. */
+/** Lists, creates and changes network devices. */
 import { KernelError } from "../error.ts";
 import { fromBytes, macFromBytes, macToBytes } from "../sockets/inet.ts";
 import { AF_BRIDGE, AF_INET, AF_INET6 } from "../libc.ts";
@@ -118,13 +118,16 @@ function gsoMaxOf(attrs: NetlinkAttributes): Pick<Link, "gsoMax"> {
 
 const IFLA_INET_CONF = 1;
 const IFLA_INET6_CONF = 2;
-/** Places in the kernel's lists of 32-bit numbers (`IPV4_DEVCONF_ROUTE_LOCALNET` less one, `DEVCONF_…`). */
+/** Indexes into the kernel's devconf arrays of 32-bit values (`IPV4_DEVCONF_ROUTE_LOCALNET` minus one, `DEVCONF_…`). */
 const ROUTE_LOCALNET = 25;
 const DAD_TRANSMITS = 6;
 const ROUTER_SOLICITATION_DELAY = 9;
 const DISABLE_IPV6 = 26;
 
-/** A listing brings them along: reading the files of a thousand devices takes as many calls. */
+/**
+ * Extracts per-device sysctls from a link dump. Reading them from /proc would take system calls for each of a thousand
+ * devices.
+ */
 function settingsOf(attrs: NetlinkAttributes): Partial<Record<DeviceSetting, string>> {
   const families = nested(attrs, IFLA_AF_SPEC);
   const ipv4 = nested(families, AF_INET).get(IFLA_INET_CONF);
@@ -135,7 +138,7 @@ function settingsOf(attrs: NetlinkAttributes): Partial<Record<DeviceSetting, str
     ...(ipv6 && {
       "ipv6.disable_ipv6": String(at(ipv6, DISABLE_IPV6)),
       "ipv6.dad_transmits": String(at(ipv6, DAD_TRANSMITS)),
-      // In milliseconds, where the setting counts seconds.
+      // Netlink reports milliseconds, but the sysctl is in seconds.
       "ipv6.router_solicitation_delay": String(at(ipv6, ROUTER_SOLICITATION_DELAY) / 1000),
     }),
   };
@@ -178,11 +181,11 @@ function statsOf(attrs: NetlinkAttributes): Pick<Link, "stats"> {
   };
 }
 
-/** The kernel takes 255 bytes with the final zero, and names of networks have no limit. */
+/** The kernel allows 255 bytes including the NUL, while network names have no length limit. */
 const MAX_ALIAS = 254;
 
-/** As many whole characters of a text as fit into so many bytes. */
-function whole(text: string, bytes: number): string {
+/** Truncates a text to this many bytes at a character boundary. */
+function truncate(text: string, bytes: number): string {
   const { read } = new TextEncoder().encodeInto(text, new Uint8Array(bytes));
   return text.slice(0, read);
 }
@@ -193,7 +196,7 @@ function common(builder: MessageBuilder, link: Common): void {
   if (link.name !== undefined) builder.text(IFLA_IFNAME, link.name);
   if (link.mtu !== undefined) builder.u32(IFLA_MTU, link.mtu);
   if (link.mac !== undefined) builder.attr(IFLA_ADDRESS, macToBytes(link.mac));
-  if (link.alias !== undefined) builder.text(IFLA_IFALIAS, whole(link.alias, MAX_ALIAS));
+  if (link.alias !== undefined) builder.text(IFLA_IFALIAS, truncate(link.alias, MAX_ALIAS));
   if (link.master !== undefined) builder.u32(IFLA_MASTER, link.master);
   if (link.ns !== undefined) builder.u32(IFLA_NET_NS_FD, link.ns.fd);
 }
@@ -212,7 +215,8 @@ export function add(socket: NetlinkSocket, link: NewLink): void {
       info.nest(IFLA_INFO_DATA, (data) => {
         data.nest(1, (inner) => {
           inner.raw(header());
-          // The kernel refuses to bring up half a pair and ignores the rest: `finishPeer` does it.
+          // The kernel refuses to bring up half a pair and ignores the peer's other settings; `finishPeer` applies
+          // them.
           common(inner, { name: peer.name, mtu: peer.mtu, mac: peer.mac, ns: peer.ns });
         });
       });

@@ -1,4 +1,4 @@
-/** Neighbour entries (ARP and its IPv6 kin). */
+/** Neighbour entries (ARP and NDP). */
 import { KernelError } from "../error.ts";
 import { fromBytes, macFromBytes, macToBytes, toBytes } from "../sockets/inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
@@ -65,17 +65,17 @@ function message(link: number, address: string, state: number, flags = 0): Messa
   return new MessageBuilder(header(bytes.length === 4 ? AF_INET : AF_INET6, link, state, flags)).attr(NDA_DST, bytes);
 }
 
-/** Permanent; replaces what is there. */
+/** Adds or replaces a permanent entry. */
 export function set(socket: NetlinkSocket, link: number, address: string, mac: string): void {
   const builder = message(link, address, NUD_PERMANENT).attr(NDA_LLADDR, macToBytes(mac));
   socket.request(`set neighbour ${address}`, RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, builder);
 }
 
 export function solicit(socket: NetlinkSocket, link: number, address: string): void {
-  socket.request(`ask for neighbour ${address}`, RTM_NEWNEIGH, NLM_F_CREATE, message(link, address, 0, NTF_USE));
+  socket.request(`solicit neighbour ${address}`, RTM_NEWNEIGH, NLM_F_CREATE, message(link, address, 0, NTF_USE));
 }
 
-/** An entry that is not there is no error. */
+/** A missing entry is not an error. */
 export function del(socket: NetlinkSocket, link: number, address: string): void {
   try {
     socket.request(`delete neighbour ${address}`, RTM_DELNEIGH, 0, message(link, address, 0));

@@ -1,4 +1,4 @@
-/** Routes. */
+/** Lists, sets, deletes and looks up routes. */
 import { KernelError } from "../error.ts";
 import { familyOf, fromBytes, parseCidr, toBytes } from "../sockets/inet.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
@@ -66,27 +66,30 @@ function header(h: Header): Buffer {
   return bytes;
 }
 
-/** Every table, `local` included, or one. */
+/** Lists the routes of one table, or of all tables including `local`. */
 export const list = (socket: NetlinkSocket, table?: number): Route[] =>
   [AF_INET, AF_INET6].flatMap((family) => listed(socket, family, table));
 
-/** The others are passed over as bytes, which takes a fifth of the time. */
+/**
+ * Lists the routes that overlap these subnets. Other routes are skipped without parsing, which takes a fifth of the
+ * time.
+ */
 export function overlapping(socket: NetlinkSocket, subnets: readonly string[]): Route[] {
   const all = subnets.map(parseCidr).map(({ address, prefix }) => ({ bytes: toBytes(address), prefix }));
   return [...Map.groupBy(all, ({ bytes }) => (bytes.length === 4 ? AF_INET : AF_INET6))].flatMap(([family, some]) =>
     listed(socket, family, undefined, ({ body }) => {
       const dst = attributes(body, 12).get(RTA_DST);
-      return !dst || some.some(({ bytes, prefix }) => beginAlike(dst, bytes, Math.min(prefix, body.readUInt8(1))));
+      return !dst || some.some(({ bytes, prefix }) => sharePrefix(dst, bytes, Math.min(prefix, body.readUInt8(1))));
     }),
   );
 }
 
-function beginAlike(one: Buffer, other: Buffer, bits: number): boolean {
+function sharePrefix(one: Buffer, other: Buffer, bits: number): boolean {
   for (let at = 0; at * 8 < bits; at++) if (((one[at] ?? 0) ^ (other[at] ?? 0)) & maskOf(bits, at)) return false;
   return true;
 }
 
-/** The kernel's cached clones left out. */
+/** Omits cloned routes from the kernel's cache. */
 function listed(socket: NetlinkSocket, family: number, table: number | undefined, wanted?: DumpFilter): Route[] {
   const builder = new MessageBuilder(header({ family, prefix: 0, ...(table !== undefined && { table }) }));
   if (table !== undefined) builder.u32(RTA_TABLE, table);
@@ -96,7 +99,7 @@ function listed(socket: NetlinkSocket, family: number, table: number | undefined
       return route && !(message.body.readUInt32LE(8) & RTM_F_CLONED) ? [route] : [];
     });
   } catch (error) {
-    // A table without routes is not there, and a kernel without IPv6 has no such dump.
+    // An empty table does not exist, and a kernel without IPv6 does not support that dump.
     if (table !== undefined && error instanceof KernelError && error.code === "ENOENT") return [];
     if (family === AF_INET6 && error instanceof KernelError && error.code === "EOPNOTSUPP") return [];
     throw error;
@@ -127,7 +130,7 @@ function parse({ type, body }: NetlinkMessage): Route | undefined {
   };
 }
 
-/** Routes over several ways are given by their first. */
+/** A multipath route is represented by its first next hop. */
 function firstNexthop(bytes: Buffer | undefined): { link: number; gateway: Buffer | undefined } | undefined {
   if (!bytes || bytes.length < 8) return undefined;
   const attrs = attributes(bytes.subarray(0, bytes.readUInt16LE()), 8);
@@ -161,7 +164,7 @@ function message(route: NewRoute, remove: boolean): MessageBuilder {
 
 const hostOf = (cidr: string) => cidr.split("/")[0] ?? "";
 
-/** What a prefix covers of an address's byte. */
+/** The netmask byte at index `at` for a prefix length. */
 const maskOf = (prefix: number, at: number): number => 0xff00 >> Math.min(8, Math.max(0, prefix - at * 8));
 
 /** The kernel refuses destinations with bits beyond the prefix. */
@@ -175,7 +178,7 @@ export function set(socket: NetlinkSocket, route: NewRoute): void {
   socket.request(`set ${describe(route)}`, RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, message(route, false));
 }
 
-/** A route that is not there is no error. */
+/** A missing route is not an error. */
 export function del(socket: NetlinkSocket, route: NewRoute): void {
   try {
     socket.request(`delete ${describe(route)}`, RTM_DELROUTE, 0, message(route, true));

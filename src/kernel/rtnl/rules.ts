@@ -1,4 +1,4 @@
-/** Policy rules: which routing table a marked packet uses. */
+/** Policy routing rules, which select a routing table by firewall mark. */
 import { KernelError } from "../error.ts";
 import { AF_INET, AF_INET6 } from "../libc.ts";
 import {
@@ -39,7 +39,7 @@ export function list(socket: NetlinkSocket): Rule[] {
         return rule ? [rule] : [];
       });
     } catch (error) {
-      // A kernel without rules for a family has none to list.
+      // The kernel does not support policy routing for this family.
       if (error instanceof KernelError && (error.code === "EOPNOTSUPP" || error.code === "EAFNOSUPPORT")) return [];
       throw error;
     }
@@ -76,7 +76,7 @@ export function add(socket: NetlinkSocket, rule: Rule): void {
   socket.request(`add rule ${rule.priority}`, RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL, message(rule));
 }
 
-/** A rule that is not there is no error. */
+/** A missing rule is not an error. */
 export function del(socket: NetlinkSocket, rule: Rule): void {
   try {
     socket.request(`delete rule ${rule.priority}`, RTM_DELRULE, 0, message(rule));

@@ -1,22 +1,25 @@
 /**
- * Node accepts one connection in each turn. A busy daemon's turns take ten milliseconds and more, and each command of `docker` is a
- * new connection: the last of a hundred would wait a second before it is heard.
+ * Accepts connections in batches. Node accepts one per event-loop iteration, which takes 10 ms or more in a busy
+ * daemon. Each `docker` command opens a new connection, so the last of a hundred would wait a second.
  */
 import net from "node:net";
 import { accept } from "./epoll.ts";
 import { descriptorOf } from "./socket.ts";
 
-/** Not all that wait: their requests are begun in one turn, in which no name is answered. */
-const IN_ONE_TURN = 16;
+/** The batch is limited because its requests all start in one iteration, during which no DNS query is served. */
+const BATCH_SIZE = 16;
 
-/** For a server that listens on a unix socket. The further connections may be half-open, and its `close` does not wait for them. */
+/**
+ * For a server on a unix socket. The additional connections allow half-open, and the server's `close` does not wait for
+ * them.
+ */
 export function acceptBatch(server: net.Server): void {
   let isAccepting = false;
   server.on("connection", () => {
     if (isAccepting) return;
     isAccepting = true;
     try {
-      for (let count = 1; count < IN_ONE_TURN; count++) {
+      for (let count = 1; count < BATCH_SIZE; count++) {
         const fd = next(server);
         if (fd === undefined) return;
         server.emit("connection", new net.Socket({ fd, allowHalfOpen: true }));
@@ -32,7 +35,7 @@ function next(server: net.Server): number | undefined {
   try {
     return listener === undefined ? undefined : accept(listener)?.fd;
   } catch {
-    // Node meets the same in its next turn, and knows what to do when no descriptor is left.
+    // Node gets the same error in its next iteration, and handles running out of descriptors.
     return undefined;
   }
 }

@@ -1,6 +1,6 @@
 /**
- * epoll, and stream sockets that do not wait: what a thread needs that carries bytes for others and does nothing else. Calls
- * that may "not now" say so by a number instead of an error; they are made hundreds of thousands of times a second.
+ * epoll and non-blocking stream sockets for the userland proxy's thread. Calls that would block return a sentinel
+ * instead of throwing, because they run hundreds of thousands of times a second.
  */
 import { readSync, writeSync } from "node:fs";
 import { isIP } from "node:net";
@@ -21,12 +21,12 @@ const DELETE = 2;
 
 /** struct epoll_event is packed on x86-64 only. */
 const [EVENT_SIZE, DATA_AT] = process.arch === "x64" ? [12, 4] : [16, 8];
-const MOST_EVENTS = 256;
+const MAX_EVENTS = 256;
 
-/** Watches descriptors; one thread's. */
+/** An epoll instance, for use by a single thread. */
 export class Epoll implements Disposable {
   readonly #fd = libc.epollCreate();
-  readonly #events = Buffer.alloc(MOST_EVENTS * EVENT_SIZE);
+  readonly #events = Buffer.alloc(MAX_EVENTS * EVENT_SIZE);
   readonly #event = Buffer.alloc(EVENT_SIZE);
 
   add(fd: number, events: number): void {
@@ -39,9 +39,12 @@ export class Epoll implements Disposable {
     libc.epollChange(this.#fd, DELETE, fd, this.#event);
   }
 
-  /** Calls `ready` for each descriptor with events; waits for one at most so long, -1 for ever. */
+  /**
+   * Calls `ready` for each descriptor with events. Waits up to `timeoutMs` for the first, or indefinitely if that is
+   * -1.
+   */
   wait(timeoutMs: number, ready: (fd: number, events: number) => void): void {
-    const count = raw.epollWait(this.#fd, this.#events, MOST_EVENTS, timeoutMs);
+    const count = raw.epollWait(this.#fd, this.#events, MAX_EVENTS, timeoutMs);
     for (let at = 0; at < count * EVENT_SIZE; at += EVENT_SIZE) {
       ready(this.#events.readUInt32LE(at + DATA_AT), this.#events.readUInt32LE(at));
     }
@@ -52,9 +55,9 @@ export class Epoll implements Disposable {
   }
 }
 
-/** Not now: wait for the event. */
+/** The call would block (EAGAIN); wait for the next event. */
 export const AGAIN = -1;
-/** Broken: the connection is over. */
+/** The connection has failed. */
 export const BROKEN = -2;
 
 const EINTR = 4;
@@ -62,7 +65,7 @@ const EAGAIN = 11;
 const EINPROGRESS = 115;
 const MSG_NOSIGNAL = 0x4000;
 
-/** At most `most` bytes into `buffer`: how many came, 0 at the end of the stream. */
+/** Reads up to `most` bytes into `buffer`. Returns the count, or 0 at EOF. */
 export function receive(fd: number, buffer: Buffer, most: number): number {
   for (;;) {
     const count = raw.recv(fd, buffer, most, 0);
@@ -72,7 +75,7 @@ export function receive(fd: number, buffer: Buffer, most: number): number {
   }
 }
 
-/** The first `length` bytes of `buffer`: how many went. */
+/** Sends the first `length` bytes of `buffer`. Returns how many were sent. */
 export function transmit(fd: number, buffer: Buffer, length: number): number {
   for (;;) {
     const count = raw.send(fd, buffer, length, MSG_NOSIGNAL);
@@ -100,10 +103,10 @@ function endOf(sockaddr: Buffer): End {
   return { address, port: sockaddr.readUInt16BE(2) };
 }
 
-/** How many may wait in a listener's queue; the kernel holds it to net.core.somaxconn. */
+/** The listen backlog. The kernel caps it at net.core.somaxconn. */
 export const BACKLOG = 4096;
 
-/** The next connection of a listener; undefined where none waits. Throws what keeps it from being had: EMFILE. */
+/** Accepts a connection, or returns undefined if none is pending. Throws on errors such as EMFILE. */
 export function accept(listener: number): Accepted | undefined {
   for (;;) {
     length.writeUInt32LE(name.length);
@@ -112,12 +115,12 @@ export function accept(listener: number): Accepted | undefined {
     const errno = libc.errno();
     if (errno === EAGAIN) return undefined;
     const failure = new KernelError(errno, "accept");
-    // It gave up while it waited; the next one counts.
+    // ECONNABORTED: the client disconnected while queued, so try the next one.
     if (errno !== EINTR && failure.code !== "ECONNABORTED") throw failure;
   }
 }
 
-/** A connection being made, from the thread's present namespace. Throws where it cannot even be begun. */
+/** Starts a non-blocking connect in the thread's current namespace. Throws if it fails immediately. */
 export function beginConnection(address: string, port: number): number {
   const family = isIP(address) === 6 ? libc.AF_INET6 : libc.AF_INET;
   const fd = libc.socket(family, libc.SOCK_STREAM | libc.SOCK_NONBLOCK, 0);
@@ -134,31 +137,31 @@ export function beginConnection(address: string, port: number): number {
 
 const value = Buffer.alloc(4);
 
-/** Whether the socket has failed; it is told once. */
+/** Whether the socket has a pending error. Reading SO_ERROR clears it. */
 export function hasFailed(fd: number): boolean {
   const SO_ERROR = 4;
   length.writeUInt32LE(4);
   return raw.getsockopt(fd, libc.SOL_SOCKET, SO_ERROR, value, length) < 0 || value.readInt32LE(0) !== 0;
 }
 
-/** No more is sent; what was sent still arrives, and the other direction stays open. */
+/** Half-closes the connection: data already sent is delivered, and receiving continues. */
 export function endSending(fd: number): void {
   const SHUT_WR = 1;
   raw.shutdown(fd, SHUT_WR);
 }
 
-/** Closes with a reset instead of an end. */
+/** Closes with an RST instead of a FIN. */
 export function resetAndClose(fd: number): void {
   const SO_LINGER = 13;
-  const atOnce = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0]);
-  raw.setsockopt(fd, libc.SOL_SOCKET, SO_LINGER, atOnce, atOnce.length);
+  const zeroLinger = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0]);
+  raw.setsockopt(fd, libc.SOL_SOCKET, SO_LINGER, zeroLinger, zeroLinger.length);
   libc.close(fd);
 }
 
-/** After so long without a word an end is asked whether it is still there: nobody else would notice. */
+/** The idle time before TCP keepalive probes start. Nothing else would detect a dead peer. */
 const KEEPALIVE_S = 60;
 
-/** No delay for small segments, and no dead end is waited for. What a listener accepts has this of it. */
+/** Enables TCP_NODELAY and keepalive. Accepted sockets inherit both from their listener. */
 export function prepareStream(fd: number): void {
   const IPPROTO_TCP = 6;
   const [TCP_NODELAY, TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT, SO_KEEPALIVE] = [1, 4, 5, 6, 9];
@@ -169,10 +172,10 @@ export function prepareStream(fd: number): void {
   libc.setsockopt(fd, IPPROTO_TCP, TCP_KEEPCNT, 10);
 }
 
-/** The socket's own end. */
+/** The socket's local address. */
 export const localEnd = (fd: number): End => endOf(libc.getsockname(fd));
 
-/** The other one; undefined when it has gone. */
+/** The peer's address, or undefined if it has disconnected. */
 export function remoteEnd(fd: number): End | undefined {
   length.writeUInt32LE(name.length);
   return raw.getpeername(fd, name, length) < 0 ? undefined : endOf(name);
@@ -180,12 +183,12 @@ export function remoteEnd(fd: number): End | undefined {
 
 const one = Buffer.from([1, 0, 0, 0, 0, 0, 0, 0]);
 
-/** Counts an eventfd up. */
+/** Increments an eventfd. */
 export function wake(fd: number): void {
   writeSync(fd, one);
 }
 
-/** Takes its count back. */
+/** Resets an eventfd. */
 export function takeWake(fd: number): void {
   readSync(fd, Buffer.alloc(8));
 }

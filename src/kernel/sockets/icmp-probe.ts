@@ -1,6 +1,6 @@
 /**
- * ICMP echoes of a chosen size that may not be fragmented: whether packets of that size reach another host. Path MTU
- * discovery's memory is neither asked nor fed (IP_PMTUDISC_PROBE), so that a path which has grown is seen again.
+ * Sends unfragmented ICMP echo requests of a given size, to test whether such packets reach a host. IP_PMTUDISC_PROBE
+ * bypasses the kernel's path MTU cache, so that an increased MTU is detected.
  */
 
 import { type Clock, sleep } from "../../base/time/clock.ts";
@@ -25,18 +25,18 @@ const pollBackoff = { firstMs: 1, maxMs: 20 };
 export interface EchoOptions {
   readonly from: string;
   readonly to: string;
-  /** Of the whole IP packet, bytes. */
+  /** The size of the whole IP packet in bytes. */
   readonly size: number;
   readonly timeoutMs: number;
   readonly clock: Clock;
-  /** Where to send from; default the process's namespace. */
+  /** The namespace to send from; by default the process's. */
   readonly ns?: NetNs;
   readonly signal?: AbortSignal;
 }
 
 let sequence = 0;
 
-/** True when the other host answered in time, false when it did not or the packet is too big to be sent. */
+/** Resolves to true if the host replied in time, and to false if it did not or the packet is too big to send. */
 export async function echo(options: EchoOptions): Promise<boolean> {
   const family = familyOf(options.to);
   const fd = options.ns ? options.ns.run(() => open(options)) : open(options);
@@ -48,7 +48,7 @@ export async function echo(options: EchoOptions): Promise<boolean> {
       if (["EMSGSIZE", "EHOSTUNREACH", "ENETUNREACH", "ENOBUFS", "EPERM"].includes(errnoOf(error) ?? "")) return false;
       throw error;
     }
-    return await answered(fd, family, packet, options);
+    return await awaitReply(fd, family, packet, options);
   } finally {
     libc.close(fd);
   }
@@ -62,7 +62,7 @@ function open({ from, to }: EchoOptions): number {
     if (v4) libc.setsockopt(fd, IPPROTO_IP, IP_MTU_DISCOVER, PMTUDISC_PROBE);
     else libc.setsockopt(fd, IPPROTO_IPV6, IPV6_MTU_DISCOVER, PMTUDISC_PROBE);
     libc.bind(fd, sockaddr(from, 0), `bind ${from}`);
-    // From now on only what this host sends is received.
+    // Connecting restricts the raw socket to packets from that host.
     libc.connect(fd, sockaddr(to, 0), `connect ${to}`);
     return fd;
   } catch (error) {
@@ -71,7 +71,7 @@ function open({ from, to }: EchoOptions): number {
   }
 }
 
-/** ICMP header and zeros; for IPv6 the kernel fills in the checksum. */
+/** Builds an ICMP header padded with zeros. For IPv6 the kernel fills in the checksum. */
 function request(family: 4 | 6, size: number): Buffer {
   const packet = Buffer.alloc(Math.max(ICMP_HEADER, size - headers[family]));
   packet.writeUInt8(types[family].request, 0);
@@ -86,13 +86,13 @@ function request(family: 4 | 6, size: number): Buffer {
   return packet;
 }
 
-async function answered(fd: number, family: 4 | 6, sent: Buffer, options: EchoOptions): Promise<boolean> {
+async function awaitReply(fd: number, family: 4 | 6, sent: Buffer, options: EchoOptions): Promise<boolean> {
   const { clock, timeoutMs, signal } = options;
   const until = clock.steady() + timeoutMs;
   const buffer = Buffer.alloc(1 << 16);
   for (let attempt = 0; ; attempt++) {
     for (let length = received(fd, buffer); length >= 0; length = received(fd, buffer)) {
-      // Raw sockets of IPv4 give the IP header along.
+      // Raw IPv4 sockets include the IP header.
       const at = family === 4 ? ((buffer[0] ?? 0) & 15) * 4 : 0;
       if (length < at + ICMP_HEADER || buffer[at] !== types[family].reply) continue;
       if (buffer.compare(sent, 4, ICMP_HEADER, at + 4, at + ICMP_HEADER) === 0) return true;
@@ -103,7 +103,7 @@ async function answered(fd: number, family: 4 | 6, sent: Buffer, options: EchoOp
   }
 }
 
-/** -1 when nothing is there. What ICMP says against the path (EMSGSIZE, unreachable) is an answer that will not come. */
+/** Returns -1 if nothing is queued. An ICMP error (EMSGSIZE, unreachable) is treated as a missing reply. */
 function received(fd: number, buffer: Buffer): number {
   try {
     return libc.recv(fd, buffer);

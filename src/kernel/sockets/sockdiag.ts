@@ -1,4 +1,4 @@
-/** TCP sockets of a namespace (sock_diag): who listens, what its connections are doing, and their end. */
+/** Lists and aborts the TCP sockets of a namespace with sock_diag. */
 
 import { endianness } from "node:os";
 import { readFileIfAny } from "../../base/storage/file.ts";
@@ -23,7 +23,10 @@ const CLOSE_WAIT = 8;
 const LAST_ACK = 9;
 const LISTEN = 10;
 const CLOSING = 11;
-/** Sets of states. To look for connections, the kernel goes through a table for those of all namespaces: milliseconds. */
+/**
+ * State bitmasks. Listing connections takes milliseconds, because the kernel walks a hash table shared by all
+ * namespaces.
+ */
 const LISTENING = 1 << LISTEN;
 const CONNECTED = (1 << ESTABLISHED) | (1 << SYN_RECV);
 /** The peer's FIN has arrived, and with it all its data. */
@@ -41,7 +44,7 @@ const fieldOffsets = {
   sendQueue: 60,
   attributes: 72,
 } as const;
-/** Offsets in struct tcp_info: three times in milliseconds ago, then two counts of segments with data. */
+/** Offsets in struct tcp_info: three ages in milliseconds, then two counts of data segments. */
 const infoOffsets = { sent: 44, received: 52, acked: 56, segmentsIn: 152, segmentsOut: 156 } as const;
 
 /** Offsets of the socket's id in struct inet_diag_req_v2. */
@@ -55,7 +58,10 @@ export function tcpSockets(ns: NetNs): TcpSocket[] {
   return families.flatMap((family) => listed(socket, family, LISTENING | CONNECTED));
 }
 
-/** Listening sockets alone. Who waits for the first one asks often, and mostly there is no socket at all. */
+/**
+ * Lists only listening sockets. It is optimized for a caller that polls for the first one, when there is usually no
+ * socket at all.
+ */
 export function tcpListeners(ns: NetNs): TcpSocket[] {
   const used = tcpInUse(ns);
   if (used.length === 0) return [];
@@ -63,7 +69,10 @@ export function tcpListeners(ns: NetNs): TcpSocket[] {
   return used.flatMap(({ family }) => listed(socket, family, LISTENING));
 }
 
-/** Listening sockets, and the connections, half-closed ones included, of each family in which one of them can be reached from outside. */
+/**
+ * Lists the listening sockets, plus the open and half-closed connections of each family that has a non-loopback
+ * listener.
+ */
 export function servingTcpSockets(ns: NetNs): TcpSocket[] {
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
   return families.flatMap((family) => {
@@ -75,8 +84,8 @@ export function servingTcpSockets(ns: NetNs): TcpSocket[] {
 }
 
 function listed(socket: NetlinkSocket, family: number, states: number): TcpSocket[] {
-  const asked = new MessageBuilder(request(family, states));
-  return socket.dump("list sockets", SOCK_DIAG_BY_FAMILY, asked).flatMap(({ body }) => {
+  const query = new MessageBuilder(request(family, states));
+  return socket.dump("list sockets", SOCK_DIAG_BY_FAMILY, query).flatMap(({ body }) => {
     if (body.length < fieldOffsets.attributes) return [];
     const info = attributes(body, fieldOffsets.attributes).get(INET_DIAG_INFO);
     const state = body.readUInt8(fieldOffsets.state);
@@ -100,11 +109,11 @@ function listed(socket: NetlinkSocket, family: number, states: number): TcpSocke
 }
 
 /**
- * The families of which `ns` has sockets, and how many, by a number that the kernel keeps: listening ones, those that call, and those
- * that were accepted. For each family that it lists, the kernel goes through the sockets of the whole machine.
+ * The number of TCP sockets (listening, outgoing and accepted) for each family that has any, from the kernel's counter.
+ * Callers use it to avoid dumps, each of which walks the sockets of the whole host.
  */
 function tcpInUse(ns: NetNs): { family: number; sockets: number }[] {
-  // The second is not there where the kernel has no IPv6.
+  // sockstat6 is missing if the kernel has no IPv6.
   const read = (family: number) =>
     readFileIfAny(`/proc/thread-self/net/sockstat${family === AF_INET ? "" : "6"}`) ?? "";
   const all = ns.run(() =>
@@ -113,7 +122,9 @@ function tcpInUse(ns: NetNs): { family: number; sockets: number }[] {
   return all.filter(({ sockets }) => sockets > 0);
 }
 
-/** Connections of `ns` to any of these addresses, answered or not, each as its socket sees it. */
+/**
+ * Lists the connections from `ns` to any of these addresses, including those in SYN_SENT, as their sockets see them.
+ */
 export function tcpConnectionsTo(ns: NetNs, addresses: ReadonlySet<string>): TcpConnection[] {
   const used = tcpInUse(ns);
   if (used.length === 0) return [];
@@ -138,7 +149,7 @@ export function tcpConnectionsTo(ns: NetNs, addresses: ReadonlySet<string>): Tcp
   );
 }
 
-/** IPv4 of sockets for both families is told as what it is. */
+/** An IPv4-mapped address of a dual-stack socket is returned as plain IPv4. */
 function addressAt(family: number, body: Buffer, at: number): string {
   if (family === AF_INET) return fromBytes(body.subarray(at, at + 4));
   const address = body.subarray(at, at + 16);
@@ -146,14 +157,14 @@ function addressAt(family: number, body: Buffer, at: number): string {
 }
 
 /**
- * Ends connections of `ns` as if they had failed: their programs are told at once (ECONNABORTED), the other side gets a
- * reset. Gives their number; what is no socket here (any more) is none. Kernels without INET_DIAG_DESTROY end none.
- * A connection that the peer has closed is left alone: its program may still be reading a complete response.
+ * Aborts connections in `ns`: their programs get ECONNABORTED immediately, and the peer gets a reset. Returns the
+ * number aborted, which excludes those without a socket here and is 0 on kernels without INET_DIAG_DESTROY. A
+ * connection that the peer has closed is skipped, because its program may still be reading a complete response.
  */
 export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): number {
   if (connections.length === 0) return 0;
   using socket = ns.run(() => new NetlinkSocket(NETLINK_SOCK_DIAG));
-  let ended = 0;
+  let aborted = 0;
   for (const { src, srcPort, dst, dstPort } of connections) {
     const [local, remote] = [toBytes(src), toBytes(dst)];
     const bytes = request(local.length === 4 ? AF_INET : AF_INET6);
@@ -165,18 +176,21 @@ export function abortTcp(ns: NetNs, connections: readonly TcpConnection[]): numb
     try {
       const [found] = socket.request("find a connection", SOCK_DIAG_BY_FAMILY, 0, new MessageBuilder(bytes));
       if (found && (1 << found.body.readUInt8(fieldOffsets.state)) & PEER_CLOSED) continue;
-      socket.request("end a connection", SOCK_DESTROY, 0, new MessageBuilder(bytes));
-      ended++;
+      socket.request("abort a connection", SOCK_DESTROY, 0, new MessageBuilder(bytes));
+      aborted++;
     } catch (error) {
       if (!(error instanceof KernelError)) throw error;
-      if (error.code === "EOPNOTSUPP") return ended;
+      if (error.code === "EOPNOTSUPP") return aborted;
       if (error.code !== "ENOENT") throw error;
     }
   }
-  return ended;
+  return aborted;
 }
 
-/** Whether `ns` has an unconnected UDP socket that others can reach. From /proc: sock_diag for UDP is a separate module. */
+/**
+ * Whether `ns` has an unconnected UDP socket on a non-loopback address. Reads /proc, because sock_diag for UDP is a
+ * separate module.
+ */
 export function hasUdpServer(ns: NetNs): boolean {
   const tables = ns.run(() => ["udp", "udp6"].map((name) => readFileIfAny(`/proc/thread-self/net/${name}`) ?? ""));
   return [...tables.join("").matchAll(/^ *\d+: ([0-9A-F]+):[0-9A-F]{4} 0+:0000 /gm)].some(([, hex = ""]) => {

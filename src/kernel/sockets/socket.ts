@@ -1,6 +1,6 @@
 /**
- * Sockets of other namespaces, handed to Node by descriptor: a socket belongs for ever to the namespace in
- * which it was made, while Node makes its own later, outside.
+ * Creates sockets in other network namespaces and passes them to Node by descriptor. A socket stays in the namespace
+ * where it was created, and Node would create its own asynchronously, after the thread has left.
  */
 import dgram from "node:dgram";
 import net from "node:net";
@@ -20,11 +20,11 @@ const IPPROTO_SCTP = 132;
 
 interface BindOptions {
   readonly reuse?: boolean;
-  /** The address may be one that the namespace has not yet. */
+  /** Allows an address that the namespace does not have yet (IP_FREEBIND). */
   readonly early?: boolean;
 }
 
-/** A bound descriptor, made in the thread's present namespace. */
+/** Creates a bound socket in the thread's current namespace. */
 function bound(type: number, protocol: number, address: string, port: number, options: BindOptions = {}): number {
   const family = familyOf(address);
   const fd = libc.socket(family === 4 ? libc.AF_INET : libc.AF_INET6, type | libc.SOCK_NONBLOCK, protocol);
@@ -44,7 +44,7 @@ function bound(type: number, protocol: number, address: string, port: number, op
 export async function udpSocketIn(ns: NetNs, address: string, port: number): Promise<dgram.Socket> {
   const fd = ns.run(() => bound(libc.SOCK_DGRAM, 0, address, port));
   const family = familyOf(address);
-  // Node would ask its resolver for each datagram's address, and send a tick later.
+  // By default Node resolves the address of each datagram and sends it a tick later.
   const socket = dgram.createSocket({ type: `udp${family}`, lookup: (to, _, found) => found(null, to, family) });
   const ready = Promise.withResolvers<void>();
   socket.once("error", ready.reject);
@@ -60,8 +60,8 @@ export async function udpSocketIn(ns: NetNs, address: string, port: number): Pro
 }
 
 /**
- * A listening TCP server of `ns`; port 0 lets the kernel choose. Connections may be half-open: end them
- * yourself. The caller closes it. `early`: the address may come later.
+ * Creates a TCP server in `ns`; port 0 lets the kernel choose. The caller closes the server, and ends its connections,
+ * which allow half-open. With `early`, the address need not exist yet.
  */
 export async function tcpListenerIn(
   ns: NetNs,
@@ -84,7 +84,7 @@ export async function tcpListenerIn(
   return server;
 }
 
-/** A TCP connection from inside `ns`, being made: as `net.connect`, it tells by events. */
+/** Starts a TCP connection from `ns`. The socket emits the same events as one from `net.connect`. */
 export function tcpConnectIn(
   ns: NetNs,
   address: string,
@@ -96,8 +96,8 @@ export function tcpConnectIn(
 }
 
 /**
- * A descriptor for Node to listen on (TCP) or to receive on (UDP), in the thread's present namespace, without the
- * detour through name resolution: an address that is taken is told at once. Whoever gets it closes it.
+ * Creates a listening TCP or bound UDP descriptor for Node in the thread's current namespace. It skips name resolution,
+ * so EADDRINUSE is thrown synchronously. The caller closes it.
  */
 export function hostSocket(
   protocol: "tcp" | "udp",
@@ -116,20 +116,20 @@ export function hostSocket(
   }
 }
 
-/** A descriptor that listens (TCP) in `ns`, at an address that may come later; port 0 lets the kernel choose. */
+/** Creates a listening TCP descriptor in `ns`, on an address that need not exist yet. Port 0 lets the kernel choose. */
 export function listeningSocketIn(ns: NetNs, address: string, port: number): { fd: number; port: number } {
   return ns.run(() => hostSocket("tcp", address, port, { early: true }));
 }
 
-/** A port kept from everybody else until disposed. */
+/** A port that stays reserved until this object is disposed of. */
 export interface PortReservation extends Disposable {
   readonly port: number;
 }
 
 /**
- * Reserves a port at once: EADDRINUSE when somebody has it, EADDRNOTAVAIL when the address is not this host's.
- * `address` "" means all addresses of both families; port 0 lets the kernel choose. Nothing listens:
- * what is not translated away before it comes here is refused.
+ * Reserves a port synchronously. Throws EADDRINUSE if it is taken and EADDRNOTAVAIL if the address is not local. An
+ * empty `address` means all addresses of both families, and port 0 lets the kernel choose. Nothing listens, so a
+ * connection that is not DNATed first is refused.
  */
 export function bindHostPort(
   protocol: "tcp" | "udp" | "sctp",
@@ -149,7 +149,7 @@ export function bindHostPort(
         fds.push(fd);
         chosen = libc.getsockname(fd).readUInt16BE(2);
       } catch (error) {
-        // A host without IPv6 has no IPv6 port to keep.
+        // A host without IPv6 has no IPv6 port to reserve.
         if (address === "" && one === "::" && withoutIpv6(error)) continue;
         throw error;
       }
@@ -169,8 +169,8 @@ function reserveOne(protocol: "tcp" | "udp" | "sctp", address: string, port: num
   if (protocol === "udp") return bound(libc.SOCK_DGRAM, 0, address, port);
   const fd = bound(libc.SOCK_STREAM, protocol === "sctp" ? IPPROTO_SCTP : 0, address, port, { reuse: true });
   try {
-    // SO_REUSEADDR gets past lingering TIME_WAIT; then it is listening that finds out a rival. After that the
-    // socket only keeps the port, without reuse, and refuses who comes here after all instead of letting him wait.
+    // SO_REUSEADDR lets the bind succeed despite TIME_WAIT sockets, and listen then detects a real conflict. Afterwards
+    // the socket only holds the port, without reuse, and refuses connections instead of leaving them queued.
     libc.listen(fd, 1, `listen ${address}:${port}`);
     libc.shutdown(fd);
     libc.setsockopt(fd, libc.SOL_SOCKET, SO_REUSEADDR, 0);
@@ -185,7 +185,7 @@ function withoutIpv6(error: unknown): boolean {
   return error instanceof KernelError && ["EAFNOSUPPORT", "EADDRNOTAVAIL"].includes(errnoOf(error) ?? "");
 }
 
-/** Of a connection or a listener that Node has made; it has no other word for it. */
+/** The descriptor of a Node socket or server. Node has no public API for it. */
 export function descriptorOf(socket: net.Socket | net.Server): number | undefined {
   const { _handle: handle } = socket as { readonly _handle?: { readonly fd?: unknown } | null };
   return typeof handle?.fd === "number" && handle.fd >= 0 ? handle.fd : undefined;

@@ -1,18 +1,18 @@
-/** Datagrams to a unix socket, such as the system's own log: Node has no sockets of that kind. */
+/** Unix datagram sockets, such as syslog's, which Node does not support. */
 import { KernelError } from "../error.ts";
 import * as libc from "../libc.ts";
 
 const AF_UNIX = 1;
-/** Of sockaddr_un, its ending zero included. */
+/** The size of sun_path, including the terminating NUL. */
 const PATH_MAX = 108;
 
 export interface UnixDatagrams extends Disposable {
-  /** Throws EAGAIN where the receiver is behind. */
+  /** Throws EAGAIN if the receiver's queue is full. */
   send(data: Buffer): void;
 }
 
 export function connectUnixDatagrams(path: string): UnixDatagrams {
-  // An abstract name begins with a zero, which people and systemd write as @.
+  // An abstract name begins with a NUL, which is conventionally written as @.
   const name = Buffer.from(path.startsWith("@") ? `\0${path.slice(1)}` : `${path}\0`);
   if (name.length > PATH_MAX) throw new KernelError("ENAMETOOLONG", `connect ${path}`);
   const address = Buffer.concat([Buffer.from([AF_UNIX, 0]), name]);

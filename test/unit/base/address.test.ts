@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { canonicalMac } from "../../../src/base/net/address.ts";
 
-test("a MAC address has three spellings, which do not mix", () => {
+test("a MAC address has three notations, which cannot be mixed", () => {
   for (const text of ["02:42:AC:11:00:0a", "02-42-ac-11-00-0A", "0242.ac11.000a"]) {
     assert.equal(canonicalMac(text), "02:42:ac:11:00:0a");
   }

@@ -12,7 +12,7 @@ import { runInSubprocess } from "../../../src/base/process/subprocess-job.ts";
 import { conflict } from "../../../src/base/errors.ts";
 import { isAlive, processRef } from "../../../src/base/process/process.ts";
 
-const dir = mkdtempSync(join(tmpdir(), "skein-apart-"));
+const dir = mkdtempSync(join(tmpdir(), "skein-subprocess-"));
 after(() => rmSync(dir, { recursive: true }));
 const base = (name: string) => JSON.stringify(import.meta.resolve(`../../../src/base/${name}.ts`));
 const program = join(dir, "job.mjs");
@@ -20,7 +20,7 @@ writeFileSync(
   program,
   `import { text } from "node:stream/consumers";
 import { pipeline } from "node:stream/promises";
-import { serveApart } from ${base("apart")};
+import { serveSubprocessJob } from ${base("process/subprocess-job")};
 import { notFound } from ${base("errors")};
 const jobs = {
   count: async () => (await text(process.stdin)).length,
@@ -30,10 +30,10 @@ const jobs = {
   die: () => process.kill(process.pid, "SIGKILL"),
   stay: () => new Promise(() => { console.log(process.pid); setInterval(() => {}, 1000); }),
 };
-serveApart((job) => jobs[job.kind](job));`,
+serveSubprocessJob((job) => jobs[job.kind](job));`,
 );
 
-test("a job gets its input, and gives its value and all of its output", async () => {
+test("a job reads its input and returns its value and all of its output", async () => {
   const input = Readable.from([Buffer.alloc(3_000_000)]);
   assert.equal(await runInSubprocess(program, { kind: "count" }, { input }), 3_000_000);
   const output = new PassThrough();
@@ -43,7 +43,7 @@ test("a job gets its input, and gives its value and all of its output", async ()
   assert.equal((await said).length, 3_000_000);
 });
 
-test("its refusal keeps status and words, also while input still comes; its death is named", async () => {
+test("a job's error keeps its code and message, even with input pending, and a fatal signal is reported", async () => {
   const input = new PassThrough();
   input.write(Buffer.alloc(3_000_000));
   await assert.rejects(runInSubprocess(program, { kind: "refuse" }, { input }), {
@@ -51,10 +51,10 @@ test("its refusal keeps status and words, also while input still comes; its deat
     message: "no such thing",
   });
   assert.ok(input.destroyed);
-  await assert.rejects(runInSubprocess(program, { kind: "die" }), /ended by SIGKILL/);
+  await assert.rejects(runInSubprocess(program, { kind: "die" }), /killed by SIGKILL/);
 });
 
-test("input that breaks off is no success, and a reader that leaves ends the job", async () => {
+test("an input error fails the job, and so does a reader that closes", async () => {
   const input = new PassThrough();
   input.write("half");
   const counted = runInSubprocess(program, { kind: "count" }, { input });
@@ -65,9 +65,9 @@ test("input that breaks off is no success, and a reader that leaves ends the job
   await assert.rejects(runInSubprocess(program, { kind: "flood" }, { output }), /Premature close/);
 });
 
-test("a job ends with a caller that is killed", async (t) => {
-  const script = `import { runApart } from ${base("apart")};
-await runApart(${JSON.stringify(program)}, { kind: "stay" }, { output: process.stdout });`;
+test("a job exits when its parent is killed", async (t) => {
+  const script = `import { runInSubprocess } from ${base("process/subprocess-job")};
+await runInSubprocess(${JSON.stringify(program)}, { kind: "stay" }, { output: process.stdout });`;
   const caller = spawn(process.execPath, ["--input-type=module", "-e", script], {
     stdio: ["ignore", "pipe", "inherit"],
   });
@@ -75,10 +75,11 @@ await runApart(${JSON.stringify(program)}, { kind: "stay" }, { output: process.s
   assert.ok(job);
   t.after(() => isAlive(job) && process.kill(job.pid));
   caller.kill("SIGKILL");
-  for (let waited = 0; isAlive(job); waited += await delay(20, 20)) assert.ok(waited < 10_000, "it lives on");
+  for (let waited = 0; isAlive(job); waited += await delay(20, 20))
+    assert.ok(waited < 10_000, "the job is still running");
 });
 
-test("a program that is handed no job fails", () => {
+test("a job program that is started without an IPC channel fails", () => {
   const { status, stderr } = spawnSync(process.execPath, [program], { input: "{}", encoding: "utf8" });
   assert.deepEqual([status, /restart it/.test(stderr)], [1, true]);
 });

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { AsyncQueue, Emitter, coalesce, KeyedMutex, Mutex } from "../../../src/base/async.ts";
 
-test("a mutex runs jobs one after another, past failures", async () => {
+test("a mutex runs jobs serially, even after a failure", async () => {
   const mutex = new Mutex();
   const seen: string[] = [];
   const slow = mutex.run(async () => {
@@ -27,7 +27,7 @@ test("different keys do not wait for each other", async () => {
   assert.deepEqual(seen, ["b", "a"]);
 });
 
-test("a listener that throws does not hurt the others", () => {
+test("a listener that throws does not affect the others", () => {
   const errors: unknown[] = [];
   const emitter = new Emitter<number>((error) => errors.push(error));
   const seen: number[] = [];
@@ -42,7 +42,7 @@ test("a listener that throws does not hurt the others", () => {
   assert.equal(errors.length, 2);
 });
 
-test("a queue gives what was pushed before and after the reader came, then ends", async () => {
+test("a queue yields items pushed before and after reading starts, then finishes", async () => {
   const queue = new AsyncQueue<number>();
   queue.push(1);
   setImmediate(() => {
@@ -53,13 +53,13 @@ test("a queue gives what was pushed before and after the reader came, then ends"
   assert.deepEqual(await Array.fromAsync(queue), [1, 2]);
 });
 
-test("a queue that nobody reads fails at its limit instead of growing", async () => {
+test("an unread queue fails at its limit instead of growing", async () => {
   const queue = new AsyncQueue<number>(2);
   for (let i = 0; i < 3; i++) queue.push(i);
   await assert.rejects(Array.fromAsync(queue), /too slow/);
 });
 
-test("what comes while a batch is at work is the next one, and hears only of that", async () => {
+test("items that arrive during a batch form the next batch and get only its result", async () => {
   const batches: number[][] = [];
   const first = Promise.withResolvers<void>();
   const add = coalesce<number>(async (items) => {

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { inParallel } from "../../../src/base/async.ts";
 import { createYielder, createTickQueue } from "../../../src/base/yield.ts";
 
-test("several who work side by side leave others their turn together, not one after the other", async () => {
+test("jobs that share a yielder pause together", async () => {
   const breathe = createYielder();
   let turns = 0;
   const timer = setInterval(() => turns++, 1);
@@ -13,10 +13,10 @@ test("several who work side by side leave others their turn together, not one af
     while (performance.now() < end);
   });
   clearInterval(timer);
-  assert.ok(turns >= 12, `${turns} turns in 400 ms`);
+  assert.ok(turns >= 12, `${turns} event-loop iterations in 400 ms`);
 });
 
-test("a signal ends the work of all", async () => {
+test("an abort stops all jobs that share a yielder", async () => {
   const given = new AbortController();
   const breathe = createYielder(given.signal);
   given.abort(new Error("enough"));
@@ -24,7 +24,7 @@ test("a signal ends the work of all", async () => {
   await assert.rejects(work, /enough/);
 });
 
-test("jobs that come at once go through a turnstile one by one, and timers are heard in between", async () => {
+test("a tick queue resumes jobs one at a time, and timers fire in between", async () => {
   const turn = createTickQueue();
   const heard: string[] = [];
   await Promise.all(

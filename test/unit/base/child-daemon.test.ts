@@ -1,4 +1,4 @@
-/** A program that is kept running: started again, adopted, ended by force, never left behind. */
+/** The process supervisor restarts, adopts and kills its process, and never leaks it. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -21,8 +21,8 @@ const until = async (what: string, is: () => boolean) => {
   }
 };
 
-/** Keeps a command running; `started` lists every process that it began. */
-function keep(command: readonly string[], more: Partial<ProcessSupervisorOptions> = {}) {
+/** Supervises a command. `started` lists every process that was launched. */
+function supervise(command: readonly string[], more: Partial<ProcessSupervisorOptions> = {}) {
   const started: ProcessRef[] = [];
   const daemon: ProcessSupervisor = new ProcessSupervisor({
     ...{ name: "it", stopTimeoutMs: 300, clock: systemClock, log: nullLogger },
@@ -32,15 +32,15 @@ function keep(command: readonly string[], more: Partial<ProcessSupervisorOptions
   return { daemon, started, [Symbol.asyncDispose]: () => daemon.stop() };
 }
 
-test("what ends by itself is started again, until it is stopped", async () => {
+test("a process that exits is restarted until the supervisor stops", async () => {
   let back = 0;
-  await using one = keep(["sleep", "100"], { restarted: () => back++ });
+  await using one = supervise(["sleep", "100"], { restarted: () => back++ });
   await one.daemon.start();
   for (const round of [1, 2]) {
     const [process] = one.started.slice(-1);
     assert.ok(process && one.daemon.pid === process.pid);
     signal(process, "SIGKILL");
-    await until("it is back", () => back === round);
+    await until("it has restarted", () => back === round);
   }
   await one.daemon.stop();
   await sleep(systemClock, 500);
@@ -48,18 +48,18 @@ test("what ends by itself is started again, until it is stopped", async () => {
   assert.deepEqual(one.started.map(isAlive), [false, false, false]);
 });
 
-test("what cannot come back is left alone", async () => {
+test("a process is not restarted if the owner declines", async () => {
   let asked = 0;
-  await using one = keep(["sleep", "0.05"], { worthwhile: () => ++asked === 0 });
+  await using one = supervise(["sleep", "0.05"], { worthwhile: () => ++asked === 0 });
   await one.daemon.start();
-  await until("its end is noticed", () => asked === 1);
+  await until("its exit is detected", () => asked === 1);
   await sleep(systemClock, 300);
   assert.equal(one.started.length, 1);
   assert.equal(one.daemon.pid, undefined);
 });
 
-test("an adopted process is replaced when it ends; a restart takes another one", async () => {
-  await using one = keep(["sleep", "100"]);
+test("an adopted process is replaced when it exits, and restart launches a new one", async () => {
+  await using one = supervise(["sleep", "100"]);
   const earlier = startDetached(["sleep", "100"], logFile);
   one.daemon.adopt(earlier);
   assert.equal(one.daemon.pid, earlier.pid);
@@ -69,20 +69,20 @@ test("an adopted process is replaced when it ends; a restart takes another one",
   assert.deepEqual(one.started.map(isAlive), [false, true]);
 });
 
-test("one that does not mind SIGTERM is killed", async () => {
-  await using one = keep(["sh", "-c", "trap '' TERM; echo ready; while :; do sleep 0.1; done"]);
+test("a process that ignores SIGTERM is killed", async () => {
+  await using one = supervise(["sh", "-c", "trap '' TERM; echo ready; while :; do sleep 0.1; done"]);
   await one.daemon.start();
   await sleep(systemClock, 100);
   await one.daemon.stop();
   assert.deepEqual(one.started.map(isAlive), [false]);
 });
 
-test("a start that fails leaves nothing running, and says why", async () => {
+test("a failed start leaves nothing running and reports the cause", async () => {
   const refuse = () => {
     throw new Error("it does not answer");
   };
   let process: ProcessRef | undefined;
-  await using one: { daemon: ProcessSupervisor } & AsyncDisposable = keep([], {
+  await using one: { daemon: ProcessSupervisor } & AsyncDisposable = supervise([], {
     start: () => {
       const { pid } = one.daemon.launch(["sleep", "100"], { logFile }, () => {});
       process = processRef(pid ?? 0);
@@ -92,10 +92,10 @@ test("a start that fails leaves nothing running, and says why", async () => {
   await assert.rejects(one.daemon.start(), /it does not answer/);
   assert.ok(process && !isAlive(process));
 
-  await using lost: { daemon: ProcessSupervisor } & AsyncDisposable = keep([], {
+  await using lost: { daemon: ProcessSupervisor } & AsyncDisposable = supervise([], {
     start: () => void lost.daemon.launch(["sleep", "100"], { logFile }, refuse),
   });
   await assert.rejects(lost.daemon.start(), /it does not answer/);
-  await using missing = keep(["/no/such/program"]);
-  await assert.rejects(missing.daemon.start(), /it ended as soon as it was started/);
+  await using missing = supervise(["/no/such/program"]);
+  await assert.rejects(missing.daemon.start(), /it exited immediately after it was started/);
 });

@@ -16,7 +16,7 @@ test("timers fire in order of time, then of creation", () => {
   assert.equal(clock.now(), 20);
 });
 
-test("a period goes on until cancelled, and a timer may set another within the same step", () => {
+test("an interval repeats until it is cancelled, and a timer may set another within the same step", () => {
   const clock = new VirtualClock(1000);
   let ticks = 0;
   const cancel = clock.every(10, () => ticks++);
@@ -28,7 +28,7 @@ test("a period goes on until cancelled, and a timer may set another within the s
   assert.equal(ticks, 4);
 });
 
-test("sleep ends with time, or with the signal's reason", async () => {
+test("sleep resolves after its delay or rejects with the signal's reason", async () => {
   const clock = new VirtualClock();
   let done = false;
   const first = sleep(clock, 50).then(() => {

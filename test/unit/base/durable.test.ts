@@ -1,4 +1,4 @@
-/** Files that are written while others go on. */
+/** Durable file writes that do not block the event loop. */
 import assert from "node:assert/strict";
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,7 +16,7 @@ function place(t: TestContext) {
   return { dir, path, files: new DurableFiles(), read: () => readFileSync(path, "utf8") };
 }
 
-test("a text gets the name when it is on the disk; of those that wait behind it only the last is written", async (t) => {
+test("a file is renamed only after fsync, and queued writes are coalesced", async (t) => {
   const { dir, path, files, read } = place(t);
   using disk = new SlowDisk();
   const writes = [files.write(path, "first")];
@@ -29,7 +29,7 @@ test("a text gets the name when it is on the disk; of those that wait behind it 
   assert.deepEqual(readdirSync(dir), ["record"]);
 });
 
-test("a flush that fails leaves the old file, and the next write works", async (t) => {
+test("a failed fsync leaves the old file, and the next write works", async (t) => {
   const { dir, path, files, read } = place(t);
   using disk = new SlowDisk();
   const refused = assert.rejects(files.write(path, "new"), /no space/);
@@ -40,7 +40,7 @@ test("a flush that fails leaves the old file, and the next write works", async (
   assert.equal(read(), "newer");
 });
 
-test("what is removed is not brought back by writes that were under way", async (t) => {
+test("pending writes do not recreate a removed file", async (t) => {
   for (const what of ["file", "directory"]) {
     const { dir, files } = place(t);
     const path = join(dir, "below/record");

@@ -10,7 +10,7 @@ interface Entry {
 }
 const KEYS = ["a", "b", "c", "d", "e", "f"];
 
-test("however a list changes, its groups are as if made anew, and those that stay are the same objects", () => {
+test("incremental updates match a rebuilt index, and unchanged groups keep their identity", () => {
   for (let seed = 1; seed <= 50; seed++) {
     const below = random(seed);
     const grouped = new IncrementalIndex<Entry>(({ keys }) => keys);
@@ -36,7 +36,7 @@ test("however a list changes, its groups are as if made anew, and those that sta
   }
 });
 
-test("of entries that stay where they are no key is asked for", () => {
+test("keys are not recomputed for unchanged entries", () => {
   const asked: number[] = [];
   const grouped = new IncrementalIndex<number>((n) => [String(asked.push(n) && n % 10)]);
   const list = Array.from({ length: 1_000 }, (_, n) => n);
@@ -47,7 +47,7 @@ test("of entries that stay where they are no key is asked for", () => {
   assert.deepEqual(changesBetween([1, 2, 3], [1, 9, 2, 3]), { gone: [2, 3], came: [9, 2, 3] });
 });
 
-test("a kept result is given again for the same arguments, or the same entries, and for no others", () => {
+test("a memoized result is reused only for the same arguments or entries", () => {
   const [a, b] = [{}, {}];
   const ofOne = memoizeLast((_: object, n: number) => [n]);
   assert.equal(ofOne(a, 1), ofOne(a, 1));

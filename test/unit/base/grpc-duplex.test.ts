@@ -1,4 +1,4 @@
-/** gRPC's client side on a connection that is there already, with Node's own HTTP/2 as the other side. */
+/** The gRPC client over an existing connection, against Node's own HTTP/2 server. */
 import assert from "node:assert/strict";
 import { performServerHandshake, type ServerHttp2Stream } from "node:http2";
 import { test } from "node:test";
@@ -27,7 +27,7 @@ const messages = [0, 1, 4, 16_379, 16_384, 32_768, 700_000, 5, 0, 1_200_000, 3].
 );
 
 for (const lent of [false, true]) {
-  test(`messages are whole however they are cut${lent ? ", also where they are only lent" : ""}`, async () => {
+  test(`fragmented messages are reassembled${lent ? " in a reused buffer" : ""}`, async () => {
     const all = Buffer.concat(messages.map(framed));
     const channel = served((stream) => {
       stream.on("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
@@ -49,7 +49,7 @@ for (const lent of [false, true]) {
   });
 }
 
-test("what the other side says at the end is thrown, and so is a connection that breaks", async () => {
+test("an error status and a broken connection both fail the call", async () => {
   const channel = served((stream) => {
     stream.on("wantTrailers", () => stream.sendTrailers({ "grpc-status": "5", "grpc-message": "no%20such" }));
     stream.end(framed(Buffer.from("one")));
@@ -63,5 +63,5 @@ test("what the other side says at the end is thrown, and so is a connection that
   assert.deepEqual(received, ["one"]);
   channel.close();
   const broken = served((stream) => stream.write(framed(Buffer.from("two")), () => stream.session?.destroy()));
-  await assert.rejects(all(broken.call("/breaks")), /went away/);
+  await assert.rejects(all(broken.call("/breaks")), /disconnected/);
 });

@@ -1,4 +1,4 @@
-/** No gRPC call hangs for ever on a dead connection, and a slow call on a live one is left alone. */
+/** No gRPC call hangs on a dead connection, and a slow call on a live one is not interrupted. */
 import assert from "node:assert/strict";
 import { connect, createServer, type Socket } from "node:net";
 import { type TestContext, test } from "node:test";
@@ -89,7 +89,7 @@ test("calls that time out are enough to replace the connection", bounded, async 
   await recovers();
 });
 
-test("a handshake that never completes is given up, also after a failed attempt", bounded, async (t) => {
+test("a handshake that never completes is abandoned, also after a failed attempt", bounded, async (t) => {
   const { ca, recovers, relay } = await setUp(t);
   relay.mode = "ignore";
   await assert.rejects(ca.getRootCACertificate({}), unresponsive);

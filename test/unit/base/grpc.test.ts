@@ -75,7 +75,7 @@ test("a handler's status reaches the caller", async () => {
   });
 });
 
-test("a deadline ends a call that hangs, and so does a signal", async () => {
+test("a deadline or a signal cancels a call that hangs", async () => {
   const client = channel.client(NodeCA);
   await assert.rejects(client.nodeCertificateStatus({}, { timeoutMs: 30 }), (error) => {
     return grpcCodeOf(error) === status.DEADLINE_EXCEEDED;
@@ -108,16 +108,16 @@ test("a client stream ends with the response", async () => {
   await stream.response;
 });
 
-test("a stream that the server gave up does not hold up its writer", { timeout: 20_000 }, async () => {
+test("a stream that the server has failed does not block its writer", { timeout: 20_000 }, async () => {
   const stream = channel.client(LogBroker).publishLogs();
   const refused = assert.rejects(stream.response, (error) => grpcCodeOf(error) === status.ABORTED);
   const messages = [{ data: new Uint8Array(300_000) }];
-  // More than the windows of a connection hold.
+  // More than the connection's flow-control windows hold.
   for (let i = 0; i < 40; i++) await stream.write({ subscriptionId: "refused", messages });
   await refused;
 });
 
-test("a writer that waits often leaves no listeners behind", async () => {
+test("a writer under backpressure leaks no listeners", async () => {
   const call = Object.assign(new EventEmitter(), { write: () => false });
   for (const event of ["drain", "drain", "close", "status"]) {
     const written = writeTo(call, {});
@@ -127,7 +127,7 @@ test("a writer that waits often leaves no listeners behind", async () => {
   }
 });
 
-test("calls wait for a server that was there and is started again, as long as the channel's patience", {
+test("calls wait for a restarting server until the reconnect timeout", {
   timeout: 30_000,
 }, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), "skein-grpc-"));
@@ -159,8 +159,8 @@ test("calls wait for a server that was there and is started again, as long as th
   };
   const ask = () => patient.client(CA).getRootCACertificate({});
   const listen = () => Array.fromAsync(patient.client(LogBroker).listenSubscriptions({}));
-  const atOnce = { code: status.UNAVAILABLE, message: /No connection established/ };
-  await assert.rejects(ask(), atOnce, "it was never there");
+  const failsImmediately = { code: status.UNAVAILABLE, message: /No connection established/ };
+  await assert.rejects(ask(), failsImmediately, "the server was never connected");
 
   const first = await serve();
   await patient.ready(10_000);
@@ -172,7 +172,7 @@ test("calls wait for a server that was there and is started again, as long as th
   assert.equal((await waiting)[0].length, 1);
 
   await end(second);
-  const inVain = { code: status.UNAVAILABLE, message: /has gone and not come back/ };
-  await Promise.all([assert.rejects(ask(), inVain), assert.rejects(listen(), inVain)]);
-  await assert.rejects(ask(), atOnce, "it was waited for");
+  const timesOut = { code: status.UNAVAILABLE, message: /disconnected and did not reconnect in time/ };
+  await Promise.all([assert.rejects(ask(), timesOut), assert.rejects(listen(), timesOut)]);
+  await assert.rejects(ask(), failsImmediately, "the reconnect timeout has already passed");
 });

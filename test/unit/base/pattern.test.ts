@@ -4,7 +4,7 @@ import { safeRegExp } from "../../../src/base/safe-regexp.ts";
 import { pattern } from "../../../src/engine/filters.ts";
 import { matchesReference } from "../../../src/engine/images/images.ts";
 
-/** With an engine that tries all ways, each of these takes years. */
+/** Each of these takes years with a backtracking engine. */
 const worst: readonly (readonly [source: string, text: string])[] = [
   ["^(a+)+$", `${"a".repeat(60)}b`],
   ["^(a|aa)+$", `${"a".repeat(100)}b`],
@@ -12,13 +12,13 @@ const worst: readonly (readonly [source: string, text: string])[] = [
   ["^(([a-z])+.)+[A-Z]([a-z])+$", "a".repeat(100)],
 ];
 
-test("a pattern takes time by its own length and the text's, no more", () => {
+test("matching time depends only on the lengths of pattern and text", () => {
   for (const [source, text] of worst) assert.equal(safeRegExp(source).test(text), false, source);
   assert.equal(pattern(new Map([["name", worst.map(([source]) => source)]]), "name", worst[0]?.[1] ?? ""), false);
   assert.equal(matchesReference(`${"a".repeat(200)}:latest`, `${"*a".repeat(60)}b`), false);
 });
 
-test("what users write works; what Go would not take is no pattern", () => {
+test("common patterns match, and those that Go rejects are rejected", () => {
   for (const [source, text, matches] of [
     ["^/?web-\\d+$", "/web-12", true],
     ["web|db", "mydb", true],

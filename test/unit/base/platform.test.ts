@@ -11,7 +11,7 @@ import {
 
 const shown = (text: string) => formatPlatform(parsePlatform(text));
 
-test("every spelling of a platform means the same", () => {
+test("platform aliases are normalized", () => {
   const spellings: Record<string, string[]> = {
     "linux/amd64": ["amd64", "x86_64", "x86-64", "linux/x86_64", "LINUX/AMD64", "linux/amd64/v1"],
     "linux/arm64": ["arm64", "aarch64", "linux/aarch64", "linux/arm64/v8", "linux/arm64/8", "linux/arm64/v8.0"],
@@ -25,14 +25,14 @@ test("every spelling of a platform means the same", () => {
     for (const text of [usual, ...others]) assert.equal(shown(text), usual, text);
   }
   assert.deepEqual(parsePlatform("linux"), hostPlatform());
-  // No word of JavaScript's.
+  // JavaScript's inherited property names have no special meaning.
   for (const name of ["__proto__", "constructor"]) assert.equal(shown(`linux/${name}`), `linux/${name}`);
   for (const text of ["", "a/b/c/d", "linux/", "linux/am d64"]) {
     assert.throws(() => parsePlatform(text), /invalid platform specifier/);
   }
 });
 
-test("older variants run on newer ones, and the nearest is taken", () => {
+test("older variants run on newer ones, and the nearest is preferred", () => {
   const named = (text: string) => normalPlatform(parsePlatform(text));
   assert.ok(runsOn(named("linux/arm/v7"), named("linux/arm/v6")));
   assert.ok(!runsOn(named("linux/arm/v6"), named("linux/arm/v7")));

@@ -17,7 +17,7 @@ test("without labels a port is published everywhere", () => {
   assert.equal(hasPublishLabels({ "skein.publisher": "y" }), false);
 });
 
-test("addresses and subnets, for all ports or one; the more precise label goes first", () => {
+test("address labels apply to all ports or one, and the more specific label wins", () => {
   const labels = {
     "skein.publish.address": "127.0.0.1, 10.1.2.3/16",
     "skein.publish.53/udp.address": "fd00::5",
@@ -30,13 +30,13 @@ test("addresses and subnets, for all ports or one; the more precise label goes f
   assert.deepEqual(hostAddresses(["127.0.0.1/32", "0.0.0.0/0", "::1/128"]), ["127.0.0.1", "0.0.0.0", "::1"]);
 });
 
-test("one port may be excepted from what all ports are", () => {
+test("a port's label overrides the label for all ports", () => {
   const labels = { "skein.publish.policy": "local", "skein.publish.80.policy": "mesh", "skein.publish.proxy": "v2" };
   assert.deepEqual(publishOptions(labels, tcp(80)), { proxy: true });
   assert.deepEqual(publishOptions(labels, tcp(81)), { local: true, proxy: true });
 });
 
-test("a label that cannot be understood closes every port", () => {
+test("an invalid label closes every port", () => {
   const wrong: Record<string, string>[] = [
     { "skein.publish.adress": "127.0.0.1" },
     { "skein.publish.address": "localhost" },
@@ -51,7 +51,7 @@ test("a label that cannot be understood closes every port", () => {
   }
 });
 
-test("labels that would do nothing, or what cannot be, are refused by name", () => {
+test("ineffective and unsupported labels are rejected by name", () => {
   const problem = (labels: Record<string, string>, ...ports: Parameters<typeof publishProblem>[1][number][]) =>
     publishProblem(labels, ports) ?? "";
   assert.equal(problem({ "skein.publish.address": "127.0.0.1", "skein.publish.80.policy": "local" }, tcp(80)), "");
@@ -65,13 +65,13 @@ test("labels that would do nothing, or what cannot be, are refused by name", () 
   assert.match(problem({ "skein.publish.address": "::1" }, { ...tcp(80), protocol: "sctp" }), /SCTP/);
 });
 
-test("subnets within others are left out: the kernel's sets know no overlaps", () => {
+test("nested subnets are omitted, because nftables sets reject overlaps", () => {
   const bound = ["10.1.0.0/16", "10.0.0.0/8", "fd00::/64", "10.1.2.3/32", "127.0.0.1/32", "127.0.0.1/32"];
   assert.deepEqual(subnetsOf(bound, 4), ["10.0.0.0/8", "127.0.0.1/32"]);
   assert.deepEqual(subnetsOf(bound, 6), ["fd00::/64"]);
 });
 
-test("only what concerns tasks counts as a change of them", () => {
+test("only publish labels count as a change to tasks", () => {
   const labels = { b: "1", "skein.publish.policy": "local", "skein.publish.address": "::1" };
   assert.deepEqual(publishLabels(labels), [
     ["skein.publish.address", "::1"],

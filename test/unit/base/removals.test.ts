@@ -4,24 +4,24 @@ import { globSync, readFileSync } from "node:fs";
 import { test } from "node:test";
 
 const own = [
-  // Of Node.js, over as many lines as the call has.
+  // Node's recursive removal, in a call that may span lines.
   /\b(rm|rmSync|rmdir|rmdirSync)\s*\([^;]*?recursive: true/s,
-  // Of a shell.
+  // A shell's `rm -r`.
   /\brm\s+(-\w+\s+)*-\w*[rR]\w*\b|"rm",\s*"-\w*[rR]/,
   /\brimraf\b/,
-  // By hand: a function that removes directories and calls itself for what is in them.
+  // A hand-written function that recurses and removes directories.
   /function (\w+)\([^{]*\{(?:(?!\n\}).)*\b\1\((?:(?!\n\}).)*\brmdirSync\(/s,
 ];
 
-test("nobody but removeTree removes recursively", () => {
+test("only removeTree removes recursively", () => {
   const root = new URL("../../../src/", import.meta.url).pathname;
   const files = globSync("**/*.ts", { cwd: root });
   assert.ok(files.length > 300);
-  const guilty = files.filter((file) => {
-    // Comments tell users of `docker rm`.
+  const offenders = files.filter((file) => {
+    // Comments are ignored, because they mention `docker rm`.
     const code = readFileSync(`${root}${file}`, "utf8").replace(/^\s*(\/\/|\/?\*).*$/gm, "");
     return own.some((pattern) => pattern.test(code));
   });
-  // Directories of control groups have no files of their own.
-  assert.deepEqual(guilty, ["kernel/process/cgroup.ts"]);
+  // Cgroup directories contain no removable files.
+  assert.deepEqual(offenders, ["kernel/process/cgroup.ts"]);
 });

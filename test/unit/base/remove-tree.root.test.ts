@@ -1,4 +1,4 @@
-/** The one recursive removal of the house, on trees as containers and administrators leave them. */
+/** Recursive removal of trees as containers and administrators leave them. */
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
 import {
@@ -46,12 +46,12 @@ afterEach(() => {
 });
 
 const both = [
-  ["at once", removeTree],
+  ["synchronous", removeTree],
   ["later", removeTreeLater],
 ] as const;
 
 for (const [when, remove] of both) {
-  test(`${when}: a tree goes, whatever its names and kinds; links go, what they point to stays`, async () => {
+  test(`${when}: removes any names and file types, and symlinks but not their targets`, async () => {
     const outside = file("outside", "file");
     file("tree", "a", "b", "c");
     writeFileSync(Buffer.concat([Buffer.from(`${dir}/tree/`), Buffer.from([0xff, 0xfe])]), "");
@@ -63,12 +63,12 @@ for (const [when, remove] of both) {
     assert.equal(readFileSync(outside, "utf8"), "kept");
   });
 
-  test(`${when}: what is behind a mount stays, and the error names it; the rest goes`, async () => {
+  test(`${when}: keeps and reports mounts, and removes the rest`, async () => {
     const behind = [file("disk", "file"), file("disk", "below", "file")];
     file("tree", "a", "file");
     file("tree", "covered", "hidden");
     file("tree", "mounted-file");
-    // Of the same file system, so that no device number tells.
+    // A bind mount of the same file system, which the device number does not reveal.
     mount("--bind", join(dir, "disk"), join(dir, "tree", "covered"));
     mount("--bind", behind[0] ?? "", join(dir, "tree", "mounted-file"));
     await assert.rejects(
@@ -81,7 +81,7 @@ for (const [when, remove] of both) {
     assert.deepEqual(readdirSync(join(dir, "tree")).sort(), ["covered", "mounted-file"]);
   });
 
-  test(`${when}: a tree that is a mount itself stays, also by a path with links in it`, async () => {
+  test(`${when}: keeps a tree that is itself a mount, even through a symlinked path`, async () => {
     const behind = file("disk", "file");
     mkdirSync(join(dir, "real", "volume"), { recursive: true });
     symlinkSync(join(dir, "real"), join(dir, "short"));
@@ -90,7 +90,7 @@ for (const [when, remove] of both) {
     assert.equal(readFileSync(behind, "utf8"), "kept");
   });
 
-  test(`${when}: what may not be removed stays, with the reason; the rest goes`, async () => {
+  test(`${when}: reports entries that cannot be removed, and removes the rest`, async () => {
     file("tree", "other");
     const fixed = file("tree", "a", "fixed");
     run("chattr", "+i", fixed);
@@ -109,11 +109,11 @@ test("a directory may have more files than a call has arguments", { timeout: 60_
   assert.deepEqual(readdirSync(join(dir, "memory")), []);
 });
 
-test("a large file loses its name at once, and is freed on another thread", async () => {
+test("a large file is unlinked immediately and freed on a pool thread", async () => {
   const large = file("log");
   truncateSync(large, 2 ** 30);
   const isHeld = () => spawnSync("ls", ["-l", `/proc/${process.pid}/fd/`]).stdout.includes(`${large} (deleted)`);
-  // All threads of the pool wait for a writer.
+  // Blocks all pool threads on a FIFO that has no writer.
   const fifo = join(dir, "fifo");
   run("mkfifo", fifo);
   const readers = Array.from({ length: 4 }, () => open(fifo, "r"));
@@ -127,8 +127,8 @@ test("a large file loses its name at once, and is freed on another thread", asyn
   assert.equal(isHeld(), false);
 });
 
-test("a tree may be deeper than any path is long", { timeout: 60_000 }, () => {
-  // Every level is made around the last one: no path gets long.
+test("a tree may be deeper than PATH_MAX", { timeout: 60_000 }, () => {
+  // Each level is wrapped around the previous one, so no path gets long.
   for (let at = 0; at < 3000; at++) {
     mkdirSync(join(dir, "next"));
     if (at > 0) renameSync(join(dir, "tree"), join(dir, "next", "tree"));

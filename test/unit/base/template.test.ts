@@ -1,11 +1,11 @@
-/** Templates against what Docker Engine 20.10 said of the same ones, and against what nobody should write. */
+/** Compares templates with results recorded from Docker Engine 20.10, and checks pathological input. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { SkeinError } from "../../../src/base/errors.ts";
 import { expand, GoMap, GoStruct, ofStrings, type TemplateValue } from "../../../src/base/template.ts";
 
-/** `refused`: a manager's words; `seen`: what a container of the service had in its environment. */
+/** `refused` has a manager's error messages, and `seen` the values in the environment of the service's container. */
 const docker: { refused: Record<string, string>; seen: Record<string, string> } = JSON.parse(
   readFileSync(new URL("../../support/docker-20.10-templates.json", import.meta.url), "utf8"),
 );
@@ -26,21 +26,21 @@ function context(name: string, labels: Record<string, string>): TemplateValue {
 const data = context("tpl", { "com.x": "y", z: "w", empty: "" });
 const many = Object.fromEntries(Array.from({ length: 200 }, (_, index) => [`k${index}`, `v${index}`]));
 
-test("what containers of Docker's see", () => {
+test("templates expand as in Docker's containers", () => {
   assert.ok(Object.keys(docker.seen).length > 90);
   for (const [template, value] of Object.entries(docker.seen)) assert.equal(expand(template, data), value, template);
 });
 
-test("what Docker's managers refuse, in their words", () => {
+test("invalid templates are rejected with the messages of Docker's managers", () => {
   assert.ok(Object.keys(docker.refused).length > 110);
-  // They try templates with a service of their own, which has no labels.
+  // Managers validate templates against a placeholder service without labels.
   const tried = context("servicename", {});
   for (const [template, message] of Object.entries(docker.refused)) {
     assert.throws(() => expand(template, tried), { code: "invalid", message }, template);
   }
 });
 
-test("functions that are given", () => {
+test("the caller's functions can be called", () => {
   const functions = { secret: ofStrings(1, (name) => `<${name}>`) };
   assert.equal(
     expand('{{secret "a"}}{{"b" | secret}}{{with secret .Task.Slot}}{{.}}{{end}}', data, functions),
@@ -51,7 +51,7 @@ test("functions that are given", () => {
   assert.throws(() => expand('{{secret "a"}}', data), /function "secret" not defined$/);
 });
 
-test("none runs for ever, or makes more than a config may hold", () => {
+test("evaluation steps and output size are limited", () => {
   const double = `{{$x := "0123456789"}}${'{{$x = printf "%s%s" $x $x}}'.repeat(40)}{{$x}}`;
   const calls =
     '{{define "a"}}{{template "b" .}}{{template "b" .}}{{end}}{{define "b"}}{{template "a" .}}{{end}}{{template "a"}}';
@@ -78,7 +78,7 @@ function seeded(seed: number): () => number {
   };
 }
 
-test("whatever is written, it is expanded or refused with the place", () => {
+test("random input is expanded or rejected with a position", () => {
   const rounds = Number(process.env.SKEIN_FUZZ ?? 20_000);
   const random = seeded(20_10);
   const pick = <T>(list: readonly T[]): T => list[Math.floor(random() * list.length)] as T;
@@ -164,7 +164,7 @@ test("whatever is written, it is expanded or refused with the place", () => {
   const known = [...Object.keys(docker.seen), ...Object.keys(docker.refused)];
   let expanded = 0;
   for (let round = 0; round < rounds; round++) {
-    // Half of them from pieces, half of them what works, with a piece put in or taken out.
+    // Half are built from fragments, and half are valid templates with a fragment inserted or removed.
     let template = "";
     if (random() < 0.5) for (let n = random() * 12; n > 0; n--) template += pick(pieces);
     else {

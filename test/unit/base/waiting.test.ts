@@ -4,7 +4,7 @@ import { createLogger } from "../../../src/base/log.ts";
 import { waitFor } from "../../../src/base/time/slow-wait-log.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
-test("a long wait is told again and again, a short one never", async () => {
+test("a long wait is logged repeatedly and a short one is not", async () => {
   const clock = new VirtualClock();
   const lines: string[] = [];
   const log = createLogger((line) => lines.push(line), "info");

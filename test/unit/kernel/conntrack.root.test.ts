@@ -1,4 +1,4 @@
-/** The connection table while clients go on. Makes its own namespaces. */
+/** Deletes conntrack entries while clients keep connecting. Creates its own namespaces. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
@@ -19,7 +19,7 @@ const calls = `
   }
   process.exit();`;
 
-/** Each client, always from its own port, makes a connection that is led to `backend`. */
+/** Each client connects from its fixed port and is DNATed to `backend`. */
 function callAll(ns: NetNs, backend: string, first = "") {
   using nft = openNft(ns);
   nft.run(`flush ruleset
@@ -30,12 +30,12 @@ function callAll(ns: NetNs, backend: string, first = "") {
   ns.run(() => execFileSync(process.execPath, ["--input-type=module", "--eval", calls]));
 }
 
-test("a client that uses its port again while a backend's connections are forgotten keeps its new one", async (t) => {
+test("a client that reuses its port during a flush keeps its new connection", async (t) => {
   using ns = scratchNetNs();
   using conntrack = openConntrack(ns);
   callAll(ns, "127.0.0.11");
   const { batch } = NetlinkSocket.prototype;
-  // Between the listing and the deleting.
+  // Runs between the dump and the deletion.
   const deleting = t.mock.method(
     NetlinkSocket.prototype,
     "batch",
@@ -49,7 +49,7 @@ test("a client that uses its port again while a backend's connections are forgot
   assert.equal(await conntrack.flush({ family: 4, replySrc: "127.0.0.12" }), CLIENTS);
 });
 
-test("connections in a zone are forgotten, whether it holds for one direction or both", async () => {
+test("connections in a zone are flushed, whether it applies to one direction or both", async () => {
   for (const zoning of ["ct zone set 7", "ct original zone set 7"]) {
     using ns = scratchNetNs();
     using conntrack = openConntrack(ns);
@@ -59,7 +59,7 @@ test("connections in a zone are forgotten, whether it holds for one direction or
   }
 });
 
-test("the table is walked beside this thread, once for any number of ports, and in as many parts as it takes", async (t) => {
+test("one multipart dump on a pool thread serves any number of ports", async (t) => {
   using ns = scratchNetNs();
   using conntrack = openConntrack(ns);
   callAll(ns, "127.0.0.11");
@@ -76,6 +76,6 @@ test("the table is walked beside this thread, once for any number of ports, and 
   const taken = await conntrack.take({ family: 4, protocol: 17, origDstPorts });
   assert.deepEqual(new Set([80, ...taken.map(({ dstPort }) => dstPort)]), origDstPorts);
   assert.equal(conntrack.count(), CLIENTS + 400);
-  assert.ok(turns > 2, `${turns} turns`);
+  assert.ok(turns > 2, `${turns} event-loop iterations`);
   assert.equal(await conntrack.flush({ family: 4, protocol: 17, origDstPorts: new Set([2999]) }), 1);
 });

@@ -1,4 +1,4 @@
-/** Rules for our devices in iptables' own table, beside an operator's, in a namespace of their own. */
+/** Skein's accept rules in iptables' FORWARD chain, next to an operator's rules, in a scratch namespace. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import {
@@ -14,7 +14,7 @@ import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 const chain = (policy: string) =>
   `add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy ${policy}; };`;
 
-test("a policy that drops is passed by two rules per device, behind the operator's own, once; one that accepts by none", () => {
+test("a DROP policy gets two rules per device after the operator's rules, and an ACCEPT policy gets none", () => {
   using ns = scratchNetNs();
   using nft = openNft(ns);
   const bring = (...devices: string[]) => {
@@ -30,11 +30,11 @@ test("a policy that drops is passed by two rules per device, behind the operator
   const of = (direction: string, device: string) =>
     `ours {"match":{"op":"==","left":{"meta":{"key":"${direction}"}},"right":"${device}"}} accept`;
 
-  assert.equal(bring("b0"), 0, "nobody has such a table, and none is made");
+  assert.equal(bring("b0"), 0, "a missing table is not created");
   assert.deepEqual(nft.tables(), []);
 
   nft.run(`${chain("drop")} add rule ip filter FORWARD ip saddr 192.0.2.1 drop`);
-  // Others' rules of the same form are not ours.
+  // Rules of the same form without the mark are left alone.
   nft.run('add rule ip filter FORWARD iifname "b0" accept');
   const before = rules();
   assert.equal(bring("b0", "br-0123456789ab"), 4);
@@ -45,19 +45,19 @@ test("a policy that drops is passed by two rules per device, behind the operator
     of("iifname", "br-0123456789ab"),
     of("oifname", "br-0123456789ab"),
   ]);
-  assert.equal(bring("b0", "br-0123456789ab"), 0, "as it should be");
-  assert.equal(bring("b0"), 2, "a device went");
+  assert.equal(bring("b0", "br-0123456789ab"), 0, "nothing to change");
+  assert.equal(bring("b0"), 2, "a device was removed");
   nft.run(forwardAcceptRule({ family: "ip", direction: "iifname", device: "b0" }, "ours"));
-  assert.equal(bring("b0"), 1, "one that is there twice");
+  assert.equal(bring("b0"), 1, "a duplicate rule");
   assert.deepEqual(rules(), [...before, of("iifname", "b0"), of("oifname", "b0")]);
   nft.run("flush chain ip filter FORWARD");
-  assert.equal(bring("b0"), 2, "somebody took them away");
+  assert.equal(bring("b0"), 2, "the chain was flushed");
   nft.run(chain("accept"));
-  assert.equal(bring("b0"), 2, "nothing to pass any more");
+  assert.equal(bring("b0"), 2, "the rules are no longer needed");
   assert.deepEqual(rules(), []);
 });
 
-test("each family for itself", () => {
+test("IPv4 and IPv6 are handled separately", () => {
   const policies: ForwardPolicy[] = [
     { family: "ip", drops: false, passages: [] },
     { family: "ip6", drops: true, passages: [{ family: "ip6", direction: "oifname", device: "b0", handle: 7 }] },

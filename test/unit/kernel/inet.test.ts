@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fromBytes, macFromBytes, macToBytes, parseCidr, sockaddr, toBytes } from "../../../src/kernel/sockets/inet.ts";
 
-test("addresses go to bytes and back in canonical form", () => {
+test("addresses convert to bytes and back in canonical form", () => {
   const cases: [string, string][] = [
     ["10.0.1.3", "10.0.1.3"],
     ["::", "::"],
@@ -17,8 +17,8 @@ test("addresses go to bytes and back in canonical form", () => {
   for (const [input, output] of cases) assert.equal(fromBytes(toBytes(input)), output);
 });
 
-test("what is no address is refused by name", () => {
-  assert.throws(() => toBytes("10.0.0"), /"10.0.0" is no address/);
+test("an invalid address is rejected and quoted in the error", () => {
+  assert.throws(() => toBytes("10.0.0"), /"10.0.0" is not an IP address/);
   assert.throws(() => macToBytes("02:42:0a"), /no MAC/);
 });
 

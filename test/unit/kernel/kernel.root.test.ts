@@ -1,4 +1,4 @@
-/** The kernel room against what iproute2 and nft say of the same objects. Makes its own namespaces. */
+/** Checks the kernel module against what iproute2 and nft report for the same objects. Creates its own namespaces. */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -39,7 +39,7 @@ const refusal =
   (error: unknown) =>
     error instanceof KernelError && error.code === code && error.message.includes(text);
 
-test("a namespace is pinned, found again, refused twice, unpinned twice", () => {
+test("a namespace can be pinned once, reopened, and unpinned repeatedly", () => {
   const path = join(directory, "deep", "ns");
   using home = currentNetNs();
   using made = createNetNs(path);
@@ -55,7 +55,7 @@ test("a namespace is pinned, found again, refused twice, unpinned twice", () => 
   assert.ok(!isNetNs("/proc/self/ns/mnt"));
 });
 
-test("a pin goes also when its directory was bound onto itself, as `ip netns add` does", () => {
+test("a pin is removed even if its directory was bound onto itself, as `ip netns add` does", () => {
   const dir = join(directory, "bound");
   const path = join(dir, "ns");
   createNetNs(path)[Symbol.dispose]();
@@ -71,7 +71,7 @@ test("a pin goes also when its directory was bound onto itself, as `ip netns add
   assert.ok(!existsSync(path));
 });
 
-test("run comes back from nested visits and from failures, and refuses asynchronous work", () => {
+test("run restores the namespace after nested calls and failures, and rejects asynchronous work", () => {
   using home = currentNetNs();
   using a = scratchNetNs();
   using b = scratchNetNs();
@@ -93,7 +93,7 @@ test("run comes back from nested visits and from failures, and refuses asynchron
   assert.equal(here(), home.inode);
 });
 
-test("links are as ip says", async () => {
+test("links match ip's output", async () => {
   using ns = scratchNetNs();
   using other = scratchNetNs();
   using rtnl = openRtnl(ns);
@@ -121,7 +121,7 @@ test("links are as ip says", async () => {
   });
   rtnl.setLink(veth.index, { hairpin: true, isolated: true, bridgeLearning: false, alias: "port" });
 
-  // As much of it as the kernel takes, in whole characters.
+  // The alias is truncated to the kernel's limit at a character boundary.
   rtnl.setLink(bridge.index, { alias: "ö".repeat(300) });
   assert.equal(rtnl.link("br0")?.alias, "ö".repeat(127));
 
@@ -171,7 +171,7 @@ test("links are as ip says", async () => {
   assert.equal(rtnl.link("veth0")?.master, 0);
 });
 
-test("addresses, routes, neighbours, forwarding entries and rules are as ip and bridge say", () => {
+test("addresses, routes, neighbours, FDB entries and rules match the output of ip and bridge", () => {
   using ns = scratchNetNs();
   using rtnl = openRtnl(ns);
   const br = rtnl.addLink({ kind: "bridge", name: "br0", up: true }).index;
@@ -272,7 +272,7 @@ test("addresses, routes, neighbours, forwarding entries and rules are as ip and 
   );
 });
 
-test("the routes that meet some subnets are those of the whole list that overlap one", () => {
+test("filtering routes by subnets returns exactly those that overlap", () => {
   using ns = scratchNetNs();
   using rtnl = openRtnl(ns);
   const link = rtnl.addLink({ kind: "bridge", name: "br0", up: true }).index;
@@ -284,7 +284,7 @@ test("the routes that meet some subnets are those of the whole list that overlap
   for (let n = 0; n < 400; n++) rtnl.setRoute({ dst: draw(), link, table: below(2) === 0 ? 254 : 700 });
   for (const family of [4, 6] as const) rtnl.setRoute({ dst: "default", family, link });
   const subnetOf = (cidr: string) => parseCidr(cidr)?.subnet ?? assert.fail(cidr);
-  // The kernel adds others when it likes.
+  // The kernel may add other routes at any time.
   const ours = (routes: Route[]) => routes.filter(({ protocol }) => protocol === "static");
   const all = ours(rtnl.routes());
   for (let round = 0; round < 60; round++) {
@@ -313,7 +313,7 @@ test("nft: transactions are atomic, listings are nft's, absence is undefined", (
   assert.ok(!outside.tables().some((one) => one.name === "t"));
 });
 
-test("nft: signals, as of children that end, fail no transaction", async (t) => {
+test("nft: signals such as SIGCHLD do not fail a transaction", async (t) => {
   using ns = scratchNetNs();
   using nft = openNft(ns);
   nft.run("table ip t { set s { type inet_service; }; }");
@@ -324,7 +324,7 @@ test("nft: signals, as of children that end, fail no transaction", async (t) => 
   assert.match(JSON.stringify(nft.list("set ip t s")), /\[1,2,.*,4999,5000\]/);
 });
 
-test("nft on a pool thread: in order, apart from the rest, with errors, closed in time", async () => {
+test("nft on a pool thread: scripts run in order, report errors, and fail after close", async () => {
   using ns = scratchNetNs();
   const nft = openNft(ns);
   const first = nft.runAsync("add table ip a");
@@ -346,7 +346,7 @@ test("nft on a pool thread: in order, apart from the rest, with errors, closed i
   assert.ok(!outside.tables().some(({ name }) => name === "a" || name === "late"));
 });
 
-test("a bridge's settings come with its listing, as their files tell them", () => {
+test("a link dump has a bridge's sysctls, with the values in /proc", () => {
   using ns = scratchNetNs();
   using rtnl = openRtnl(ns);
   rtnl.addLink({ kind: "bridge", name: "br0", up: true });
@@ -364,7 +364,7 @@ test("a bridge's settings come with its listing, as their files tell them", () =
   assert.deepEqual(rtnl.links().find(({ name }) => name === "br0")?.settings, settings);
 });
 
-test("sysctls of a namespace are its own", () => {
+test("sysctls are per namespace", () => {
   using ns = scratchNetNs();
   const before = readSysctl("net.ipv4.ip_forward");
   for (const value of ["1", "0"]) {
@@ -376,7 +376,7 @@ test("sysctls of a namespace are its own", () => {
   assert.throws(() => readSysctl("net.//.//.x"), refusal("EINVAL"));
 });
 
-test("sockets work inside a namespace and their connections can be forgotten", async () => {
+test("sockets work inside a namespace and their conntrack entries can be flushed", async () => {
   using ns = scratchNetNs();
   const server = await udpSocketIn(ns, "127.0.0.11", 0);
   const client = await udpSocketIn(ns, "127.0.0.1", 0);
@@ -404,7 +404,7 @@ test("sockets work inside a namespace and their connections can be forgotten", a
   }
 });
 
-test("listeners are listed alone, with what they serve, or with all connections", async () => {
+test("listeners are listed alone, with the connections they serve, or with all connections", async () => {
   using ns = scratchNetNs();
   const shown = (sockets: readonly TcpSocket[]) =>
     sockets.map(({ state, localPort }) => `${state} ${localPort === port ? "server" : "other"}`).sort();
@@ -421,10 +421,10 @@ test("listeners are listed alone, with what they serve, or with all connections"
     assert.deepEqual(shown(tcpSockets(ns)), ["connected other", "connected server", ...listening]);
     listener.close();
     await new Promise(setImmediate);
-    assert.deepEqual(shown(servingTcpSockets(ns)), ["listen other"], "nobody outside can reach it");
+    assert.deepEqual(shown(servingTcpSockets(ns)), ["listen other"], "a loopback listener is unreachable from outside");
     inner.close();
     await new Promise(setImmediate);
-    assert.deepEqual(servingTcpSockets(ns), [], "nobody listens any more");
+    assert.deepEqual(servingTcpSockets(ns), [], "no listener is left");
     assert.deepEqual(shown(tcpSockets(ns)), ["connected other", "connected server"]);
   } finally {
     client.destroy();
@@ -432,13 +432,13 @@ test("listeners are listed alone, with what they serve, or with all connections"
   }
 });
 
-test("a reserved port is nobody else's until it is released", async () => {
+test("a reserved port cannot be bound until it is released", async () => {
   using ns = scratchNetNs();
   for (const protocol of ["tcp", "udp"] as const) {
     const reservation = bindHostPort(protocol, "", 18080, ns);
     assert.throws(() => bindHostPort(protocol, "127.0.0.1", 18080, ns), refusal("EADDRINUSE"));
     if (protocol === "tcp") {
-      // Another program cannot listen there, a client is refused rather than left waiting.
+      // Another program cannot listen there, and a client is refused instead of left waiting.
       await assert.rejects(tcpListenerIn(ns, "127.0.0.1", 18080), { code: "EADDRINUSE" });
       const client = tcpConnectIn(ns, "127.0.0.1", 18080);
       const failure = await new Promise<NodeJS.ErrnoException>((resolve) => client.on("error", resolve));
@@ -454,8 +454,8 @@ test("a reserved port is nobody else's until it is released", async () => {
   assert.ok(chosen.port > 0);
 });
 
-test("features are found without leaving anything behind", () => {
-  // Not in the machine's own namespace: others make and remove links there.
+test("feature probes leave nothing behind", () => {
+  // Uses a scratch namespace, because other processes add and remove links in the host's.
   using ns = scratchNetNs();
   using rtnl = openRtnl(ns);
   const before = rtnl.links().length;

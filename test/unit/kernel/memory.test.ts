@@ -8,7 +8,7 @@ import { cleanMappings, isBusy } from "../../../src/daemon/heap-tuning.ts";
 const mapping = (head: string, anonymous: number) =>
   `${head}\nSize:                 40 kB\nRss:                  40 kB\nAnonymous:             ${anonymous} kB\nVmFlags: rd ex mr\n`;
 
-test("only what belongs to the program and was never written is let go", () => {
+test("only the program's unmodified file mappings are released", () => {
   const smaps = [
     mapping("00400000-00a00000 r--p 00000000 fd:01 1234                               /opt/a b/node", 0),
     mapping("00a00000-01000000 r-xp 00600000 fd:01 1234                               /opt/a b/node", 0),
@@ -25,7 +25,7 @@ test("only what belongs to the program and was never written is let go", () => {
   ]);
 });
 
-test("a process that gave its pages back goes on, with fewer of them", () => {
+test("a process keeps working with a smaller RSS after releasing its pages", () => {
   const residence = fileURLToPath(new URL("../../../src/daemon/heap-tuning.ts", import.meta.url));
   const script = `
     import { readFileSync } from "node:fs";
@@ -44,7 +44,7 @@ test("a process that gave its pages back goes on, with fewer of them", () => {
   assert.equal(told.sorted, "1,2,3");
 });
 
-test("buffers that pass through are freed without collecting the whole heap", () => {
+test("short-lived buffers are freed without a major GC", () => {
   const script = `
     import { GCProfiler } from "node:v8";
     import { releaseStartup } from ${JSON.stringify(import.meta.resolve("../../../src/daemon/heap-tuning.ts"))};
@@ -54,13 +54,13 @@ test("buffers that pass through are freed without collecting the whole heap", ()
     for (let count = 0; count < 16_384; count++) Buffer.allocUnsafeSlow(65_536);
     console.log(profiler.stop().statistics.filter(({ gcType }) => gcType === "Scavenge").length);`;
   const small = Number(execFileSync(process.execPath, ["--input-type=module", "-e", script]));
-  assert.ok(small > 100, `${small} small collections for a gigabyte`);
+  assert.ok(small > 100, `${small} minor GCs for a gigabyte`);
 });
 
-test("there is much to do while the heap is collected again and again", () => {
+test("frequent garbage collections mean that the process is busy", () => {
   const every = (ms: number, count: number) => Array.from({ length: count }, (_, n) => 5_000 + n * ms);
   assert.ok(isBusy(every(100, 8), 5_750));
-  assert.ok(!isBusy(every(100, 7), 5_650), "a few are no measure");
-  assert.ok(!isBusy(every(200, 8), 6_400), "now and then");
-  assert.ok(!isBusy(every(100, 8), 7_000), "that is over");
+  assert.ok(!isBusy(every(100, 7), 5_650), "too few collections");
+  assert.ok(!isBusy(every(200, 8), 6_400), "infrequent collections");
+  assert.ok(!isBusy(every(100, 8), 7_000), "the collections have stopped");
 });

@@ -1,4 +1,4 @@
-/** Mounts where they are shared, as on every host that systemd started. */
+/** Mounts under shared propagation, as on every systemd host. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { staysOnRootMount } from "../../../src/kernel/libc.ts";
 import { bindMount, mountPointsIn, mountWith, unmount, unmountAll } from "../../../src/kernel/mounts/mount.ts";
 
-test("what is unmounted leaves the disk that is mounted below its source", () => {
+test("unmounting a bind mount keeps the submounts of its source", () => {
   const dir = mkdtempSync(join(tmpdir(), "mount-"));
   const [source, place, disk] = [join(dir, "source"), join(dir, "place"), join(dir, "source/disk")];
   try {
@@ -39,7 +39,7 @@ test("what is unmounted leaves the disk that is mounted below its source", () =>
   }
 });
 
-test("mounts are found at a directory and below it, whatever the kernel has to spell otherwise in its name", () => {
+test("mounts are found at a directory and below it, even if the kernel escapes its name", () => {
   const top = mkdtempSync(join(tmpdir(), "mount-"));
   try {
     mountWith("tmpfs", "host", top, []);
@@ -57,7 +57,7 @@ test("mounts are found at a directory and below it, whatever the kernel has to s
   }
 });
 
-test("a path that enters a mount, also by a link, does not stay on the root's; one that ends before does", () => {
+test("staysOnRootMount detects a path that crosses a mount point, even through a symlink", () => {
   // Not below /tmp, which may be a mount itself.
   const top = mkdtempSync("/mount-");
   try {

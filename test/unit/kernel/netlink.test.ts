@@ -27,7 +27,7 @@ test("a message is laid out as the kernel reads it", () => {
   );
 });
 
-test("what was built can be read", () => {
+test("a built message can be parsed", () => {
   const first = new MessageBuilder(Buffer.alloc(4)).u32(4, 1500).finish(16, 0, 1);
   const second = new MessageBuilder(Buffer.alloc(4)).nest(18, (info) => info.text(1, "veth")).finish(16, 0, 2);
   const [a, b] = [...messages(Buffer.concat([first, second]))];
@@ -37,7 +37,7 @@ test("what was built can be read", () => {
   assert.equal(textOf(nested(attributes(b.body, 4), 18), 1), "veth");
 });
 
-test("lengths that lie end the walk instead of reading beyond", () => {
+test("parsing stops at an invalid length instead of reading out of bounds", () => {
   const message = new MessageBuilder(Buffer.alloc(4)).u32(4, 1).finish(16, 0, 1);
   message.writeUInt32LE(4000, 0);
   assert.deepEqual([...messages(message)], []);

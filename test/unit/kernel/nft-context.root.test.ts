@@ -1,4 +1,4 @@
-/** nftables of many namespaces through one context of libnftables, in a process with many files open. */
+/** One libnftables context serves many namespaces, in a process with many open files. */
 import assert from "node:assert/strict";
 import { closeSync, openSync, readdirSync, readlinkSync } from "node:fs";
 import { test } from "node:test";
@@ -8,7 +8,7 @@ import { eventually } from "../../support/lab.ts";
 
 openNft()[Symbol.dispose]();
 
-test("with more than 1024 files open", async (t) => {
+test("nftables works with more than 1024 files open", async (t) => {
   const files = Array.from({ length: 1100 }, () => openSync("/dev/null", "r"));
   t.after(() => {
     for (const fd of files) closeSync(fd);
@@ -23,7 +23,7 @@ test("with more than 1024 files open", async (t) => {
   );
 });
 
-test("namespaces that were changed equally often are not taken for each other", async () => {
+test("namespaces with equal generation IDs do not share cached state", async () => {
   using one = scratchNetNs();
   using other = scratchNetNs();
   using first = openNft(one);
@@ -38,7 +38,7 @@ test("namespaces that were changed equally often are not taken for each other", 
   for (const [nft, name] of each) assert.match(JSON.stringify(nft.list("ruleset")), RegExp(`"${name}"`));
 });
 
-test("a thousand changes in one turn, each opened and closed, and no socket stays", async () => {
+test("a thousand changes in one event-loop iteration, each on its own handle, leak no socket", async () => {
   const sockets = () =>
     readdirSync("/proc/self/fd").flatMap((fd) => {
       try {

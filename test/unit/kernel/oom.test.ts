@@ -1,4 +1,4 @@
-/** Whom the kernel ended for want of memory, out of its log. */
+/** Finding OOM kills in the kernel log. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { kernelLog } from "../../../src/kernel/libc.ts";
@@ -9,7 +9,7 @@ const killed = (cgroup: string, pid: number) =>
   `<6>[  12.3] oom-kill:constraint=CONSTRAINT_MEMCG,nodemask=(null),cpuset=${cgroup},mems_allowed=0,oom_memcg=/system.slice/${cgroup},task_memcg=/system.slice/${cgroup},task=cat,pid=${pid},uid=0
 <3>[  12.3] Memory cgroup out of memory: Killed process ${pid} (cat) total-vm:4520kB, anon-rss:256kB\n`;
 
-test("each is told once, for its own cgroup", () => {
+test("each kill is reported once, for its own cgroup", () => {
   let text = killed(CGROUP, 70);
   const log = new OomLog(() => text);
   assert.equal(log.wasKilled(CGROUP, 70), false, "before this daemon");
@@ -17,13 +17,13 @@ test("each is told once, for its own cgroup", () => {
   assert.equal(log.wasKilled(CGROUP, 71), false, "another container's");
   text += killed(CGROUP, 72);
   assert.equal(log.wasKilled(CGROUP, 71), true, "a child of the first process");
-  assert.equal(log.wasKilled(CGROUP, 71), false, "told already");
-  assert.equal(log.wasKilled("docker-ff.scope", 80), true, "still to be told, whoever else asked");
+  assert.equal(log.wasKilled(CGROUP, 71), false, "already reported");
+  assert.equal(log.wasKilled("docker-ff.scope", 80), true, "queries for other cgroups do not consume it");
   text = killed(CGROUP, 73);
-  assert.equal(log.wasKilled(CGROUP, 73), true, "the log has lost what was before");
+  assert.equal(log.wasKilled(CGROUP, 73), true, "the ring buffer has dropped earlier entries");
 });
 
-test("where many are ended at a time, the log names processes alone", () => {
+test("a kill that is logged without a cgroup is matched by pid", () => {
   let text = "";
   const log = new OomLog(() => text);
   text = "<3>[  12.3] Out of memory: Killed process 90 (a name) (x) total-vm:4520kB\n";
@@ -32,6 +32,6 @@ test("where many are ended at a time, the log names processes alone", () => {
   assert.equal(log.wasKilled(CGROUP, 90), false);
 });
 
-test("the kernel's own log can be read", { skip: process.getuid?.() === 0 ? false : "wants root" }, () => {
+test("the kernel's own log can be read", { skip: process.getuid?.() === 0 ? false : "requires root" }, () => {
   assert.match(kernelLog(), /^<\d+>/);
 });

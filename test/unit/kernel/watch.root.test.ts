@@ -10,7 +10,7 @@ import { openRtnl } from "../../../src/kernel/rtnl.ts";
 import { openWatch } from "../../../src/kernel/netns-watch.ts";
 import { eventually } from "../../support/lab.ts";
 
-test("the stamp stays while nothing happens, and grows with transactions and with devices", () => {
+test("the stamp changes only with transactions and device changes", () => {
   using ns = scratchNetNs();
   using watch = openWatch(ns);
   using nft = openNft(ns);
@@ -26,12 +26,12 @@ test("the stamp stays while nothing happens, and grows with transactions and wit
   assert.equal(watch.stamp(), first + 2);
 });
 
-test("an unmount is told, once", async (t) => {
+test("an unmount is reported once", async (t) => {
   const dir = mkdtempSync(join(tmpdir(), "mounts-"));
   t.after(() => rmSync(dir, { recursive: true }));
   using watch = new MountWatch();
-  // Others on this machine mount, too.
-  const quiet = () => eventually("nothing is told", async () => !(watch.touched() && watch.touched()), 5_000);
+  // Other processes on this host mount too.
+  const quiet = () => eventually("no change is reported", async () => !(watch.touched() && watch.touched()), 5_000);
   using _ = createNetNs(join(dir, "pin"));
   await quiet().finally(() => destroyNetNs(join(dir, "pin")));
   assert.ok(watch.touched());

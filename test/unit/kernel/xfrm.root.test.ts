@@ -1,4 +1,4 @@
-/** IPsec policies need no cipher: what they drop is seen on any kernel with IPsec. States are for kernels with ESP. */
+/** IPsec policies need no cipher, so they are tested on any kernel with XFRM. The test of states needs ESP. */
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
 import { test } from "node:test";
@@ -11,14 +11,14 @@ import { openXfrm } from "../../../src/kernel/encryption/xfrm.ts";
 
 const [own, other, port] = ["192.0.2.1", "192.0.2.2", 4789];
 const common = { src: own, port, sources: { value: 61440, mask: 0xfc00 } };
-const seal: XfrmPolicy = { ...common, dst: "any", priority: 1, action: "block" };
-const way: XfrmPolicy = { ...common, dst: other, priority: 0, action: { spi: 0x1234, reqid: 7 } };
+const dropPlaintext: XfrmPolicy = { ...common, dst: "any", priority: 1, action: "block" };
+const encrypt: XfrmPolicy = { ...common, dst: other, priority: 0, action: { spi: 0x1234, reqid: 7 } };
 
-test("a policy drops what a tunnel sends from its ports, and lets all else pass", { skip: !hasFeature("xfrm") }, () => {
+test("a policy drops tunnel packets from its source ports and passes all others", { skip: !hasFeature("xfrm") }, () => {
   using ns = scratchNetNs();
   using rtnl = openRtnl(ns);
   using xfrm = openXfrm(ns);
-  // It would speak up by itself.
+  // IPv6 would send packets of its own.
   writeSysctl("net.ipv6.conf.default.disable_ipv6", 1, ns);
   const wire = rtnl.addLink({ kind: "veth", name: "wire", up: true, peer: { name: "far", up: true } });
   rtnl.addAddr(wire.index, own, 24);
@@ -42,28 +42,28 @@ test("a policy drops what a tunnel sends from its ports, and lets all else pass"
   };
   assert.deepEqual([leaves(1), leaves(2)], [true, true], "without a policy");
   assert.equal(xfrm.touched(), false);
-  xfrm.setPolicy(seal);
+  xfrm.setPolicy(dropPlaintext);
   assert.equal(xfrm.touched(), true);
   assert.deepEqual([leaves(1), leaves(2)], [false, true], "with it");
-  // A host's policy whose state is missing lets nothing pass either.
-  xfrm.setPolicy(way);
+  // A per-host policy whose state is missing drops packets too.
+  xfrm.setPolicy(encrypt);
   assert.deepEqual([leaves(1), leaves(2)], [false, true], "without a key");
 
   const byDst = (a: XfrmPolicy, b: XfrmPolicy) => (a.dst < b.dst ? -1 : 1);
-  assert.deepEqual(xfrm.policies().sort(byDst), [way, seal].sort(byDst));
-  const changed = { ...way, action: { spi: 0x5678, reqid: 7 } };
+  assert.deepEqual(xfrm.policies().sort(byDst), [encrypt, dropPlaintext].sort(byDst));
+  const changed = { ...encrypt, action: { spi: 0x5678, reqid: 7 } };
   xfrm.setPolicy(changed);
-  assert.deepEqual(xfrm.policies().sort(byDst), [changed, seal].sort(byDst));
+  assert.deepEqual(xfrm.policies().sort(byDst), [changed, dropPlaintext].sort(byDst));
   const listed = ns.run(() => execFileSync("ip", ["xfrm", "policy"])).toString();
   assert.match(listed, /src 192\.0\.2\.1\/32 dst 192\.0\.2\.2\/32 proto udp sport 61440 dport 4789/);
   assert.match(listed, /dir out action block priority 1/);
   assert.match(listed, /proto esp spi 0x00005678 reqid 7 mode transport/);
-  for (const policy of [changed, seal, seal]) xfrm.delPolicy(policy);
+  for (const policy of [changed, dropPlaintext, dropPlaintext]) xfrm.delPolicy(policy);
   assert.deepEqual(xfrm.policies(), []);
   assert.equal(leaves(1), true);
 });
 
-test("states are listed as they were made", { skip: !hasFeature("esp") }, () => {
+test("states are listed as they were created", { skip: !hasFeature("esp") }, () => {
   using ns = scratchNetNs();
   using xfrm = openXfrm(ns);
   const state = { src: own, dst: other, spi: 0x1234, reqid: 7, key: Buffer.alloc(20, 5) };

@@ -77,7 +77,7 @@ test("labels of published ports", () => {
   assert.doesNotThrow(() =>
     publish({ "skein.publish.address": "127.0.0.1,10.0.0.0/8", "skein.publish.8080.policy": "local" }),
   );
-  assert.throws(() => publish({ "skein.publish.address": "localhost" }), /'localhost' is no IP address or subnet/);
+  assert.throws(() => publish({ "skein.publish.address": "localhost" }), /'localhost' is not an IP address or subnet/);
   assert.throws(() => publish({ "skein.publish.80.policy": "local" }), /does not publish port 80/);
   assert.throws(() => publish({ "skein.publish.proxy": "v2" }, PortConfig_PublishMode.HOST), /in mode host/);
 });
