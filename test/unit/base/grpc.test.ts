@@ -157,22 +157,22 @@ test("calls wait for a restarting server until the reconnect timeout", {
     const ready = raw.getChannel().getConnectivityState(false);
     await new Promise((resolve) => raw.getChannel().watchConnectivityState(ready, Number.POSITIVE_INFINITY, resolve));
   };
-  const ask = () => patient.client(CA).getRootCACertificate({});
+  const request = () => patient.client(CA).getRootCACertificate({});
   const listen = () => Array.fromAsync(patient.client(LogBroker).listenSubscriptions({}));
   const failsImmediately = { code: status.UNAVAILABLE, message: /No connection established/ };
-  await assert.rejects(ask(), failsImmediately, "the server was never connected");
+  await assert.rejects(request(), failsImmediately, "the server was never connected");
 
   const first = await serve();
   await patient.ready(10_000);
-  await ask();
+  await request();
   await end(first);
-  const waiting = Promise.all([listen(), ask()]);
+  const waiting = Promise.all([listen(), request()]);
   await delay(100);
   const second = await serve();
   assert.equal((await waiting)[0].length, 1);
 
   await end(second);
   const timesOut = { code: status.UNAVAILABLE, message: /disconnected and did not reconnect in time/ };
-  await Promise.all([assert.rejects(ask(), timesOut), assert.rejects(listen(), timesOut)]);
-  await assert.rejects(ask(), failsImmediately, "the reconnect timeout has already passed");
+  await Promise.all([assert.rejects(request(), timesOut), assert.rejects(listen(), timesOut)]);
+  await assert.rejects(request(), failsImmediately, "the reconnect timeout has already passed");
 });

@@ -19,7 +19,7 @@ test("addresses convert to bytes and back in canonical form", () => {
 
 test("an invalid address is rejected and quoted in the error", () => {
   assert.throws(() => toBytes("10.0.0"), /"10.0.0" is not an IP address/);
-  assert.throws(() => macToBytes("02:42:0a"), /no MAC/);
+  assert.throws(() => macToBytes("02:42:0a"), /is not a MAC address/);
 });
 
 test("MAC, CIDR and sockaddr", () => {

@@ -38,10 +38,10 @@ test("a process keeps working with a smaller RSS after releasing its pages", () 
     const work = createHash("sha256").update(JSON.stringify([..."abc"].map((c) => c.toUpperCase()))).digest("hex");
     console.log(JSON.stringify({ before, after, work, sorted: [3, 1, 2].toSorted().join() }));`;
   const out = execFileSync(process.execPath, ["--input-type=module", "-e", script], { encoding: "utf8" });
-  const told = JSON.parse(out);
-  assert.ok(told.after < told.before / 2, out);
-  assert.equal(told.work, createHash("sha256").update('["A","B","C"]').digest("hex"));
-  assert.equal(told.sorted, "1,2,3");
+  const result = JSON.parse(out);
+  assert.ok(result.after < result.before / 2, out);
+  assert.equal(result.work, createHash("sha256").update('["A","B","C"]').digest("hex"));
+  assert.equal(result.sorted, "1,2,3");
 });
 
 test("short-lived buffers are freed without a major GC", () => {
