@@ -1,4 +1,4 @@
-/** `GET /skein/v1/watch?topic=summary,services`: tables, then what changes in them, a JSON document a line. */
+/** `GET /skein/v1/watch?topic=summary,services`: tables, then their changes, one JSON document per line. */
 import { invalid } from "../base/errors.ts";
 import { dict, str, struct } from "../base/go-json.ts";
 import { MAX_EVENTS_RETURNED } from "../engine/event-store.ts";

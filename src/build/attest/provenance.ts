@@ -55,7 +55,7 @@ export function provenanceOf(subject: Subject, options: Provenance, facts: Build
     ...(whole && { source: { infos: [sourceOf(facts)] } }),
   };
   const known = {
-    ...{ request, about, options: options, facts, platform: formatPlatform(hostPlatform()) },
+    ...{ request, about, options, facts, platform: formatPlatform(hostPlatform()) },
     all: whole || given.every(([name]) => !hidden.test(name)),
   };
   const [predicateType, predicate] =
@@ -94,7 +94,7 @@ const sourceOf = ({ dockerfile: { path, text } }: BuildFacts) => ({
 const time = (at: number): string => new Date(at).toISOString();
 
 /** SLSA 0.2. */
-const predicateV02 = ({ request, about, options: options, facts, platform, all }: Known) => ({
+const predicateV02 = ({ request, about, options, facts, platform, all }: Known) => ({
   builder: { id: options.builder },
   buildType: "https://mobyproject.org/buildkit@v1",
   ...(facts.materials.length > 0 && { materials: facts.materials }),
@@ -114,7 +114,7 @@ const predicateV02 = ({ request, about, options: options, facts, platform, all }
 });
 
 /** SLSA 1. */
-const predicateV1 = ({ request, about, options: options, facts, platform, all }: Known) => ({
+const predicateV1 = ({ request, about, options, facts, platform, all }: Known) => ({
   buildDefinition: {
     buildType: "https://github.com/moby/buildkit/blob/master/docs/attestations/slsa-definitions.md",
     externalParameters: { configSource: { ...facts.context, path: facts.dockerfile.path }, request },

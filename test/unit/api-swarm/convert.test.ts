@@ -23,7 +23,7 @@ const withContainer = (container: object) => ({
   TaskTemplate: { ContainerSpec: { Image: "i", ...container } },
 });
 
-test("a service with every field comes back as it was sent", () => {
+test("a service with every field survives a round trip", () => {
   assert.deepEqual(roundTrip(fullService), fullService);
 });
 
@@ -42,7 +42,7 @@ test("json to message to bytes to json is the identity, for many specs", () => {
   }
 });
 
-test("what Docker leaves out is filled with Docker's defaults", () => {
+test("omitted fields get Docker's defaults", () => {
   const spec = serviceSpecToProto(serviceSpec(withContainer({}), ""));
   assert.deepEqual(spec.mode.case === "replicated" && spec.mode.value.replicas, 1n);
   const json = plain(serviceSpecToJson(spec)) as { TaskTemplate: { ContainerSpec: object }; Labels: object };
@@ -67,7 +67,7 @@ test("null is absent, and keys match without regard to case", () => {
   assert.equal(spec.mode.case, "global");
 });
 
-test("what is not supported is refused by name, never dropped", () => {
+test("unsupported fields are refused by name, never dropped", () => {
   refuses(withContainer({ Privileges: { CredentialSpec: { File: "f" } } }), 501, /credential specs/);
   refuses(withContainer({ Mounts: [{ Type: "cluster", Target: "/a" }] }), 501, /CSI/);
   refuses(withContainer({ Mounts: [{ Type: "image", Source: "i", Target: "/a" }] }), 501, /image mounts/);
@@ -99,7 +99,7 @@ test("a field that Docker does not know is ignored at every depth, also inside a
   assert.deepEqual(swarmSpec(withUnknown(swarm), ""), swarmSpec(swarm, ""));
 });
 
-test("wrong values are refused with Docker's words", () => {
+test("invalid values are refused with Docker's messages", () => {
   refuses({ Name: "a", TaskTemplate: {} }, 400, /mismatched Runtime and \*Spec fields/);
   refuses({ ...withContainer({}), Mode: { Global: {}, Replicated: {} } }, 400, /must specify only one service mode/);
   refuses({ ...withContainer({}), EndpointSpec: { Mode: "anycast" } }, 400, /invalid resolution mode: "anycast"/);
@@ -123,14 +123,14 @@ test("node specs", () => {
   assert.throws(() => nodeSpecToProto(nodeSpec({ Role: "worker" }, "")), /invalid Availability: ""/);
 });
 
-test("a swarm spec lies over what is there: zero keeps it", () => {
+test("a swarm spec is merged into the existing one, and zero keeps a value", () => {
   const base = defaultClusterSpec();
   const merged = mergeSwarmSpec(swarmSpec({ CAConfig: { NodeCertExpiry: 3600e9 } }, ""), base);
   assert.equal(merged.caConfig?.nodeCertExpiry?.seconds, 3600n);
   assert.equal(merged.dispatcher?.heartbeatPeriod?.seconds, 1n);
   assert.equal(merged.orchestration?.taskHistoryRetentionLimit, 5n);
   const zero = mergeSwarmSpec(swarmSpec({ Orchestration: { TaskHistoryRetentionLimit: 0 } }, ""), base);
-  assert.equal(zero.orchestration?.taskHistoryRetentionLimit, 0n, "a pointer to zero is a wish");
+  assert.equal(zero.orchestration?.taskHistoryRetentionLimit, 0n, "a pointer to zero is an explicit value");
   assert.ok(equals(ClusterSpecSchema, base, defaultClusterSpec()), "the base is not touched");
   assert.throws(() => mergeSwarmSpec(swarmSpec({ Name: "other" }, ""), base), /swarm spec must be named "default"/);
   const externalCas = (given: unknown) => mergeSwarmSpec(swarmSpec({ CAConfig: { ExternalCAs: given } }, ""), base);

@@ -1,4 +1,4 @@
-/** An in-memory swarm: what the routes see of a manager, without one. */
+/** An in-memory fake of the manager interface that the routes use. */
 import { create } from "@bufbuild/protobuf";
 import { type LogMessage, LogMessageSchema, LogStream } from "#proto/docker/swarmkit/logbroker_pb.js";
 import {
@@ -45,15 +45,15 @@ export class FakeSwarm {
   readonly services = new Map<string, Service>();
   readonly tasks = new Map<string, Task>();
   readonly warnings: string[] = [];
-  /** Of this host's part in the swarm. */
+  /** Emits changes of the local node's state. */
   readonly moves = new Emitter<LocalNode>();
-  /** What ends logs early. */
+  /** An error that ends log streams early. */
   logsEnd: Error | undefined;
   readonly networks = new Map<string, Network>();
   readonly secrets = new Map<string, Secret>();
   readonly configs = new Map<string, Config>();
   logMessages: LogMessage[] = [];
-  /** What listeners of the store are told: emitted by the test. */
+  /** Store change events, emitted by the test. */
   readonly changes = new Emitter<Parameters<Parameters<ControlApi["onChange"]>[0]>[0]>();
 
   meta() {
@@ -143,7 +143,7 @@ export class FakeSwarm {
     return object;
   }
 
-  /** One running task per slot, on the nodes in turn. */
+  /** Creates one running task per slot, assigned to the nodes round-robin. */
   run(service: Service): void {
     const mode = service.spec?.mode;
     const nodes = [...this.nodes.values()];
@@ -298,7 +298,7 @@ export class FakeSwarm {
         if (logsEnd) throw logsEnd;
       })();
     },
-    connect: () => Promise.reject(unavailable("nobody answers")),
+    connect: () => Promise.reject(unavailable("node is unreachable")),
     onChange: (listener) => this.changes.on(listener),
   };
 

@@ -8,7 +8,7 @@ import { createUnframer } from "../../../src/api/http/stdcopy.ts";
 import { clusterInfoToJson } from "../../../src/api/swarm/convert/cluster.ts";
 import { startFake } from "./server.ts";
 
-interface Answer {
+interface HttpResponse {
   status: number;
   headers: Record<string, unknown>;
   body: Buffer;
@@ -21,7 +21,7 @@ function call(
   url: string,
   body?: unknown,
   headers: Record<string, string> = {},
-): Promise<Answer> {
+): Promise<HttpResponse> {
   return new Promise((resolve, reject) => {
     const payload = body === undefined ? undefined : JSON.stringify(body);
     const sent = request(
@@ -60,7 +60,7 @@ async function withSwarm() {
   return { fake, api, swarm: fake.swarm, [Symbol.asyncDispose]: () => fake[Symbol.asyncDispose]() };
 }
 
-test("outside a swarm every manager's route is a 503 with Docker's words", async () => {
+test("outside a swarm, every manager route returns 503 with Docker's message", async () => {
   await using fake = await startFake();
   for (const url of [
     "/swarm",
@@ -79,7 +79,7 @@ test("outside a swarm every manager's route is a 503 with Docker's words", async
   assert.equal((await call(fake.path, "POST", "/swarm/leave")).status, 503);
 });
 
-test("init hands the node resolved addresses, checked pools and a full spec", async () => {
+test("init passes resolved addresses, validated pools and a full spec to the node", async () => {
   await using s = await withSwarm();
   const [init] = s.swarm.inits;
   assert.equal(init?.listenAddr, "0.0.0.0:2377");
@@ -94,7 +94,7 @@ test("init hands the node resolved addresses, checked pools and a full spec", as
   assert.equal(swarm.Spec.Name, "default");
 });
 
-test("where init names no address, the daemon's setting does", async () => {
+test("init without an address uses the daemon's setting", async () => {
   await using fake = await startFake(undefined, "lo");
   await call(fake.path, "POST", "/swarm/init", { ListenAddr: "0.0.0.0:2377" });
   assert.equal(fake.swarm.inits[0]?.advertiseAddr, "127.0.0.1:2377");
@@ -114,7 +114,7 @@ test("older clients cannot name pools or ports", async () => {
   assert.equal(fake.swarm.inits[0]?.dataPathPort, 4789);
 });
 
-test("a swarm shows the pool that its networks are taken of, also when nobody named one", () => {
+test("a swarm shows its address pool, including the default one", () => {
   const { DefaultAddrPool } = clusterInfoToJson(create(ClusterSchema, {}));
   assert.deepEqual(DefaultAddrPool, ["10.0.0.0/8"]);
 });
@@ -145,7 +145,7 @@ test("services: create, find by name, id and prefix, ambiguity, remove", async (
   const missing = await s.api("GET", "/services/nope");
   assert.equal(missing.status, 404);
   assert.deepEqual(missing.json, { message: "service nope not found" });
-  // Two ids that begin alike.
+  // Two IDs with a common prefix.
   for (const service of [...s.swarm.services.values()]) {
     s.swarm.services.set("aaa1", { ...service, id: "aaa1", spec: undefined });
     s.swarm.services.set("aaa2", { ...service, id: "aaa2", spec: undefined });
@@ -179,7 +179,7 @@ test("networks of services: names become ids, a local network is refused with it
   assert.equal((await s.api("POST", "/services/create", on("nowhere"))).status, 404);
 });
 
-test("registry credentials are kept over updates", async () => {
+test("registry credentials are preserved across updates", async () => {
   await using s = await withSwarm();
   const auth = (which: "spec" | "previousSpec") => {
     const runtime = [...s.swarm.services.values()][0]?.[which]?.task?.runtime;
@@ -218,7 +218,7 @@ test("an update without a name keeps that of the service", async () => {
   }
 });
 
-test("old clients are told that the image was not pinned, and later fields are dropped for them", async () => {
+test("old clients get a warning that the image was not pinned, and newer fields are dropped", async () => {
   await using s = await withSwarm();
   const spec = structuredClone(web) as typeof web & { TaskTemplate: { ContainerSpec: { Sysctls?: object } } };
   spec.TaskTemplate.ContainerSpec.Sysctls = { a: "b" };
@@ -296,12 +296,12 @@ test("logs: framed, with details and times, tail checked first", async () => {
   );
 });
 
-test("logs that cannot be had whole say so at their end", async () => {
+test("an incomplete log stream ends with an error", async () => {
   await using s = await withSwarm();
   await s.api("POST", "/services/create", web);
   s.swarm.logsEnd = new Error("warning: incomplete log stream: node n1 is not available");
   const { body } = await s.api("GET", "/services/web/logs?stdout=1&stderr=1");
-  // Docker's stream 3, which its clients end with as an error.
+  // Docker's stream 3, which clients report as an error.
   const last = body.lastIndexOf(Buffer.from([3, 0, 0, 0]));
   assert.equal(
     String(body.subarray(last + 8)),
@@ -310,7 +310,7 @@ test("logs that cannot be had whole say so at their end", async () => {
   assert.match(String(body), /line 0\n/);
 });
 
-test("what a change would do: nodes by their names, nothing changed by asking", async () => {
+test("a dry run lists nodes by name and changes nothing", async () => {
   await using s = await withSwarm();
   await s.api("POST", "/services/create", web);
   const { Version } = (await s.api("GET", "/services/web")).json as { Version: { Index: number } };
@@ -320,12 +320,12 @@ test("what a change would do: nodes by their names, nothing changed by asking", 
   assert.deepEqual(answer.json, {
     ...{ stay: 1, parallelism: 1, startFirst: false, counts: { starts: 1 }, nowhere: 0, steps: [step] },
   });
-  assert.equal((await s.api("POST", "/skein/v1/services/web/plan", web)).status, 400, "which version was seen?");
+  assert.equal((await s.api("POST", "/skein/v1/services/web/plan", web)).status, 400, "the version is required");
   assert.equal((await s.api("POST", "/skein/v1/services/nix/plan?version=1", web)).status, 404);
-  assert.equal((await s.api("POST", `/skein/v1/nodes/${node?.id}/connect`)).status, 503, "nobody answers there");
+  assert.equal((await s.api("POST", `/skein/v1/nodes/${node?.id}/connect`)).status, 503, "the node is unreachable");
 });
 
-test("logs of several at once, a document a line; whose is to be said", async () => {
+test("log search returns one document per line and requires a selector", async () => {
   await using s = await withSwarm();
   await s.api("POST", "/services/create", web);
   const answer = await s.api("GET", "/skein/v1/logs?service=web&stdout=1&stderr=1");
@@ -339,7 +339,7 @@ test("logs of several at once, a document a line; whose is to be said", async ()
   assert.match(String((await s.api("GET", long)).body), /longer than 256 characters/);
 });
 
-test("a manager that was just started answers when it knows, not that it is none", async () => {
+test("a manager that has just started waits until it is initialized before it responds", async () => {
   await using s = await withSwarm();
   const { local } = s.swarm;
   s.swarm.local = { ...local, state: "inactive", isManager: false, preparing: true };
@@ -353,7 +353,7 @@ test("a manager that was just started answers when it knows, not that it is none
   assert.equal((await s.api("GET", "/nodes")).status, 503);
 });
 
-test("secrets do not tell their data, configs do", async () => {
+test("configs return their data, secrets do not", async () => {
   await using s = await withSwarm();
   const data = Buffer.from("abc").toString("base64");
   assert.equal((await s.api("POST", "/secrets/create", { Name: "s", Data: data })).status, 201);

@@ -1,4 +1,4 @@
-/** The swarm's routes over HTTP on a unix socket, with a fake swarm behind. Run alone to drive it by hand. */
+/** Serves the swarm routes on a Unix socket, backed by a fake swarm. Run this file directly for manual testing. */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import type { createServer } from "node:http";

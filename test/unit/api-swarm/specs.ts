@@ -124,7 +124,7 @@ export const fullService = {
   },
 };
 
-/** A spec that has each part of the full one or has it not. Identity fields that Docker always writes stay. */
+/** Returns a random subset of the full spec. Fields that Docker always writes are retained. */
 export function randomService(random: () => number): Record<string, unknown> {
   const always = new Set(["Labels", "TaskTemplate", "ContainerSpec", "Isolation", "ForceUpdate", "Runtime", "Mode"]);
   const modes = [

@@ -1,7 +1,7 @@
 /**
- * Every parameter and body field of the Engine API 1.55 (`test/support/engine-api-1.55.json`, names only) is read by its
- * route, or refused by name. A parameter counts as read when its route looks at it, a field when a value of the wrong kind
- * in it is an error. What neither holds for stands below with the reason.
+ * Checks that every parameter and body field of Engine API 1.55 (`test/support/engine-api-1.55.json`, names only) is
+ * read by its route or refused by name. A parameter counts as read if its route accesses it, and a field if a value of
+ * the wrong type causes an error. Exceptions are listed below with their reasons.
  */
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
@@ -21,12 +21,12 @@ import { request as createRequest, fakeBuilder, fakeBuildkit, type TestHost, tes
 
 interface Documented {
   readonly query?: readonly string[];
-  /** Dots lead into objects, [] into lists, {} into maps. The name of another route: the same as there. */
+  /** Field paths: a dot enters an object, [] a list and {} a map. A route name refers to that route's body. */
   readonly body?: readonly string[] | string;
 }
 const documented: Readonly<Record<string, Documented>> = api;
 
-/** What Docker reads neither, by route and parameter. */
+/** Parameters that are deliberately not read, by route and name. */
 const unreadParameters: Readonly<Record<string, string>> = {
   "POST /containers/{id}/start detachKeys": "of attach; Docker does not read it here",
   "GET /images/json all": "there are no intermediate images",
@@ -36,22 +36,19 @@ const unreadParameters: Readonly<Record<string, string>> = {
   "DELETE /images/{name} noprune": "an image goes alone, its parents stay",
 };
 
-/** Fields that are taken and mean nothing, in Docker either. */
+/** Fields that are accepted and ignored, as in Docker. */
 const idleFields: readonly (readonly [pattern: RegExp, why: string])[] = [
   [
     /(EndpointsConfig\{\}|EndpointConfig)\.(NetworkID|EndpointID|Gateway|IPAddress|IPPrefixLen|IPv6Gateway|GlobalIPv6\w+|DNSNames)$/,
-    "what the engine tells of a connection; clients send it back as they got it",
+    "endpoint state from the engine, which clients send back unchanged",
   ],
   [/^POST \/containers\/\{id\}\/update Init$/, "no field of Docker's update, though documented"],
-  [
-    /(Configs\[\]\.Runtime|Mode\.Global|Mode\.GlobalJob)$/,
-    "an empty object, whose presence says it: anything there counts",
-  ],
+  [/(Configs\[\]\.Runtime|Mode\.Global|Mode\.GlobalJob)$/, "an empty object, whose presence is all that matters"],
   [/^POST \/auth email$/, "of former registries"],
 ];
 
 const web = { Name: "web", TaskTemplate: { ContainerSpec: { Image: "alpine" } } };
-/** Where an empty body is refused before all of the query is read. */
+/** Bodies for routes that reject an empty body before they have read the whole query. */
 const bodies: Readonly<Record<string, object>> = { "POST /services/{id}/update": web };
 
 let host: TestHost;
@@ -90,7 +87,7 @@ after(async () => {
   rmSync(dir, { recursive: true, force: true });
 });
 
-/** The answer as far as it comes in a moment. */
+/** Returns the part of the response that arrives within a short time. */
 function call(method: string, path: string, body?: unknown): Promise<{ status: number; text: string }> {
   return new Promise((resolve) => {
     const headers = body === undefined ? {} : { "content-type": "application/json" };
@@ -120,7 +117,7 @@ function call(method: string, path: string, body?: unknown): Promise<{ status: n
 let made = 0;
 
 async function things(): Promise<Readonly<Record<string, string>>> {
-  // One of the requests has left it.
+  // An earlier request has left the swarm.
   await call("POST", "/swarm/init", { ListenAddr: "0.0.0.0:2377" });
   const { Id: container } = await host.engine.containers.create(createRequest({ name: `c${++made}` }));
   const id = String(container);
@@ -141,11 +138,11 @@ async function things(): Promise<Readonly<Record<string, string>>> {
   };
 }
 
-/** A path of the documentation with real things in it. */
+/** Fills a documented path with the IDs of existing objects. */
 const filled = (path: string, known: Readonly<Record<string, string>>): string =>
   path.replace(/\{\w+\}/, known[path.split("/")[1] ?? ""] ?? "x");
 
-/** The body in which one field has this value. */
+/** Returns a body in which one field has this value. */
 function bodyWith(path: string, value: unknown): unknown {
   const steps = path.match(/[^.[\]{}]+|\[\]|\{\}/g) ?? [];
   return steps.reduceRight<unknown>((inner, step) => {

@@ -1,4 +1,4 @@
-/** A client that no one here wrote, on the whole API over a host in memory. */
+/** Runs dockerode, a third-party client, against the API with an in-memory host. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -20,7 +20,7 @@ let docker: Docker;
 let dir: string;
 const sockets = new Set<Socket>();
 
-/** What happens between two ends of a socket takes as long as the machine lets it. */
+/** Polls for a condition, because socket latency depends on machine load. */
 async function until(what: string, holds: () => boolean): Promise<void> {
   const deadline = Date.now() + 10_000;
   while (!holds()) {
@@ -46,7 +46,7 @@ before(async () => {
 after(async () => {
   server.close();
   server.closeAllConnections();
-  // Attached clients are no connections of HTTP any more: after a failure one would keep this process for ever.
+  // Hijacked sockets are no longer HTTP connections, and after a failure they would keep this process alive.
   for (const socket of sockets) socket.destroy();
   await host[Symbol.asyncDispose]();
   rmSync(dir, { recursive: true });
@@ -133,7 +133,7 @@ test("volumes, networks, events, system", async () => {
   assert.equal((await docker.df()).Images.length, 1);
 });
 
-test("the command line's first ping has the runtime get ready; a monitor's does not", async (t) => {
+test("the CLI's first ping warms up the runtime; a monitor's ping does not", async (t) => {
   const expected = t.mock.method(host.runtime, "expectExec");
   for (const [method, calls] of [
     ["GET", 0],

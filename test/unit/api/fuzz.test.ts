@@ -1,7 +1,7 @@
 /**
- * Random requests for every route of the API, over a host in memory: never a 500, never an answer that is not Docker's
- * shape of an error, never a hang, nothing half-made. Seeded: a failure names the request and its seed.
- * `SKEIN_FUZZ=2000` makes that many per route (25 in the suite), `SKEIN_FUZZ_SEED` another run of them.
+ * Fuzzes every API route against an in-memory host. There must be no 500, no error outside Docker's format, no hang and
+ * no partly created object. A failure names the request and its seed. `SKEIN_FUZZ=2000` sets the requests per route
+ * (default 25), and `SKEIN_FUZZ_SEED` the seed.
  */
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
@@ -22,7 +22,7 @@ import { Dice, hostileTar, mutate } from "./mutate.ts";
 
 const PER_ROUTE = Number(process.env.SKEIN_FUZZ ?? 25);
 const SEED = Number(process.env.SKEIN_FUZZ_SEED ?? 1);
-const ANSWER_MS = 5_000;
+const RESPONSE_TIMEOUT_MS = 5_000;
 const BODY_MS = 20;
 
 let host: TestHost;
@@ -86,10 +86,10 @@ interface Sent {
   readonly body: Buffer | undefined;
 }
 
-/** The status and what came of the body in a moment: streams that go on are left. */
+/** Returns the status and the part of the body that arrives within a short time. Open streams are abandoned. */
 function send(sent: Sent): Promise<{ status: number; body: string; done: boolean }> {
   return new Promise((resolve, reject) => {
-    const timer = setTimeout(() => reject(new Error("no answer")), ANSWER_MS);
+    const timer = setTimeout(() => reject(new Error("no response")), RESPONSE_TIMEOUT_MS);
     const client = httpRequest({ socketPath, method: sent.method, path: sent.path, headers: sent.headers });
     const finish = (status: number, body: string, done: boolean) => {
       clearTimeout(timer);
@@ -176,7 +176,7 @@ const container = {
   NetworkingConfig: { EndpointsConfig: { bridge: endpoint } },
 };
 
-/** A body that a route would take, by the end of its pattern. */
+/** Valid bodies, by route pattern suffix. */
 const bodies: readonly (readonly [pattern: RegExp, body: unknown])[] = [
   [/^\/containers\/create$/, container],
   [/^\/containers\/.*\/update$/, { Memory: 1e8, RestartPolicy: { Name: "always" }, CpuShares: 5, PidsLimit: 1 }],
@@ -251,7 +251,7 @@ const REFS = [
   "one%2Ftwo",
 ];
 
-/** Parameters that decide on a route: asked for more often there than by chance. */
+/** Parameters that matter to a route, which are chosen more often for it. */
 const decisive: readonly (readonly [pattern: RegExp, names: string])[] = [
   [/archive$/, "path path noOverwriteDirNonDir"],
   [/logs$/, "stdout stdout stderr since until tail follow timestamps details"],
@@ -316,7 +316,7 @@ function filters(dice: Dice): string {
   return garble(JSON.stringify(out), dice);
 }
 
-/** Sometimes cut off, or with bytes that are no JSON. */
+/** Sometimes truncates the text or inserts bytes that are invalid JSON. */
 function garble(text: string, dice: Dice): string {
   if (!dice.chance(0.08)) return text;
   const at = dice.below(text.length + 1);
@@ -325,12 +325,12 @@ function garble(text: string, dice: Dice): string {
     : `${text.slice(0, at)}${dice.of(["\0", "}", "[", '"', "é"])}${text.slice(at)}`;
 }
 
-function judge(sent: Sent, answer: { status: number; body: string; done: boolean }): void {
-  assert.notEqual(answer.status, 500, answer.body);
-  assert.ok(answer.status >= 100 && answer.status < 600, String(answer.status));
-  if (answer.status < 400 || sent.method === "HEAD" || !answer.done) return;
-  const { message } = JSON.parse(answer.body) as { message?: unknown };
-  assert.ok(typeof message === "string" && message.length > 0, `an error without words: ${answer.body}`);
+function checkReply(sent: Sent, reply: { status: number; body: string; done: boolean }): void {
+  assert.notEqual(reply.status, 500, reply.body);
+  assert.ok(reply.status >= 100 && reply.status < 600, String(reply.status));
+  if (reply.status < 400 || sent.method === "HEAD" || !reply.done) return;
+  const { message } = JSON.parse(reply.body) as { message?: unknown };
+  assert.ok(typeof message === "string" && message.length > 0, `an error without a message: ${reply.body}`);
   assert.doesNotMatch(
     message,
     /undefined|\[object |Cannot read prop|is not a function|ERR_/,
@@ -338,21 +338,21 @@ function judge(sent: Sent, answer: { status: number; body: string; done: boolean
   );
 }
 
-/** What the requests are about; an earlier one may have removed it. */
-async function furnish(): Promise<void> {
+/** Creates the objects that requests refer to, since an earlier request may have removed them. */
+async function createFixtures(): Promise<void> {
   const headers = { "content-type": "application/json" };
   const body = Buffer.from(JSON.stringify({ Image: "alpine", Cmd: ["x"] }));
   for (const name of ["one", "two"]) {
     const { status } = await send({ method: "POST", path: `/containers/create?name=${name}`, headers, body });
     assert.ok(status === 201 || status === 409, String(status));
   }
-  // A manager, or on its way out of a swarm by what came before.
+  // Earlier requests may have made the node leave the swarm.
   await send({ method: "POST", path: "/swarm/init", headers, body: Buffer.from('{"ListenAddr":"0.0.0.0:2377"}') });
   const started = await send({ method: "POST", path: "/containers/two/start", headers: {}, body: undefined });
   assert.ok(started.status === 204 || started.status === 304 || started.status === 409, JSON.stringify(started));
 }
 
-test("every route answers whatever comes", async () => {
+test("every route responds to arbitrary input", async () => {
   const routes = apiRoutes({
     engine: host.engine,
     builder: fakeBuilder,
@@ -363,16 +363,16 @@ test("every route answers whatever comes", async () => {
   const failures: string[] = [];
   const statuses = new Map<number, number>();
   for (const [index, route] of routes.entries()) {
-    await furnish();
+    await createFixtures();
     const ids = host.runtime.execs.map(({ spec }) => spec.execId);
     for (let n = 0; n < PER_ROUTE; n++) {
       const seed = (SEED * 1_000_003 + index * 100_003 + n) >>> 0;
       const sent = build(route, new Dice(seed), ids);
       const before = logged.length;
       try {
-        const answer = await send(sent);
-        statuses.set(answer.status, (statuses.get(answer.status) ?? 0) + 1);
-        judge(sent, answer);
+        const reply = await send(sent);
+        statuses.set(reply.status, (statuses.get(reply.status) ?? 0) + 1);
+        checkReply(sent, reply);
       } catch (error) {
         failures.push(
           `${route.method} ${route.pattern} seed ${seed}: ${error instanceof Error ? error.message : error}\n` +
@@ -383,12 +383,12 @@ test("every route answers whatever comes", async () => {
   }
   assert.equal(failures.length, 0, `${failures.length} requests\n${failures.slice(0, 12).join("\n")}`);
   assert.deepEqual(unhandled, []);
-  // It did reach what lies behind the parsing.
+  // Check that requests got past parsing.
   for (const status of [200, 201, 204, 400, 404, 409]) assert.ok(statuses.has(status), `never ${status}`);
 });
 
-test("afterwards the host is whole: every container can be listed and looked at, nothing lies outside", async () => {
-  await furnish();
+test("afterwards every container can be listed and inspected, and nothing was written outside the root", async () => {
+  await createFixtures();
   const list = await send({ method: "GET", path: "/containers/json?all=1", headers: {}, body: undefined });
   assert.equal(list.status, 200);
   for (const { Id } of await host.engine.containers.list({ all: true, size: false, filters: new Map() })) {

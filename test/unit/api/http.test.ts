@@ -143,12 +143,12 @@ test("the socket is for root and its group only", () => {
   assert.equal(statSync(socketPath).mode & 0o777, 0o660);
 });
 
-test("a socket with a living daemon behind it is refused", async () => {
+test("a socket that a running daemon listens on is refused", async () => {
   const other = createHttpServer({ router: new Router(), log: nullLogger });
   await assert.rejects(listenUnix(other, socketPath), /another daemon is listening/);
 });
 
-test("version prefix is optional and bounded with Docker's words", async () => {
+test("the version prefix is optional, and unsupported versions get Docker's message", async () => {
   assert.equal((await call("GET", "/_ping")).status, 200);
   const ok = await call("GET", "/v1.24/_ping");
   assert.equal(ok.headers["api-version"], "1.55");
@@ -159,11 +159,11 @@ test("version prefix is optional and bounded with Docker's words", async () => {
   assert.match((await call("GET", "/v1.99/_ping")).body, /too new\. Maximum supported API version is 1\.55/);
 });
 
-test("a request's line and headers may be as long as Docker takes them", async () => {
-  const asking = (bytes: number) =>
+test("the request line and headers may be as long as Docker accepts", async () => {
+  const upgradeHeaders = (bytes: number) =>
     `GET /_ping?x=${"x".repeat(bytes)} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`;
-  assert.match(await raw(asking(1_000_000)), /^HTTP\/1.1 200/);
-  assert.match(await raw(asking(1 << 20)), /^HTTP\/1.1 400/);
+  assert.match(await raw(upgradeHeaders(1_000_000)), /^HTTP\/1.1 200/);
+  assert.match(await raw(upgradeHeaders(1 << 20)), /^HTTP\/1.1 400/);
 });
 
 test("names may contain slashes and escapes", async () => {
@@ -174,12 +174,12 @@ test("names may contain slashes and escapes", async () => {
   assert.equal((await call("GET", "/images/%zz/json")).status, 400);
 });
 
-test("where clearing up after a failure fails too, the first is the answer", async () => {
+test("if cleanup after a failure also fails, the first error is returned", async () => {
   const { status, body } = await call("GET", "/twice");
   assert.deepEqual([status, JSON.parse(body)], [409, { message: "busy" }]);
 });
 
-test("a part of the engine that cannot be reached is 503, in Go's words", async () => {
+test("an unreachable engine component returns 503 with Go's message", async () => {
   const { status, body } = await call("GET", "/unreached");
   const message = "rpc error: code = Unavailable desc = Connection dropped";
   assert.deepEqual([status, JSON.parse(body)], [503, { message }]);
@@ -199,7 +199,7 @@ test("bodies are read as Go reads them", async () => {
   assert.equal((await call("POST", "/echo", "{")).status, 400);
 });
 
-test("a body that must be there is asked for; one of five megabytes is taken", async () => {
+test("a required body is enforced, and a 5 MB body is accepted", async () => {
   assert.equal((await call("POST", "/strict")).status, 400);
   const Name = "x".repeat(4_900_000);
   assert.equal((await call("POST", "/strict", JSON.stringify({ Name }))).status, 200);
@@ -220,7 +220,7 @@ test("an error inside a stream becomes its last document", async () => {
   );
 });
 
-test("a client that goes away aborts its request", async () => {
+test("a client disconnect aborts its request", async () => {
   const seen = new Promise<void>((resolve) => {
     abortSeen = resolve;
   });
@@ -242,7 +242,7 @@ test("hijack with upgrade: 101, body, then both directions until half-close", as
   assert.match(text, /\r\n\r\n>HELLO$/);
 });
 
-/** Sends `input` when the answer has begun, and ends its side. Gives all that was answered. */
+/** Sends `input` once the response has started, then half-closes. Returns the whole response. */
 async function conversation(request: string, input: string): Promise<string> {
   const socket = connect({ path: socketPath, allowHalfOpen: true });
   socket.write(request);
@@ -262,13 +262,13 @@ test("hijack without upgrade: 200, then the connection is raw both ways", async 
   assert.match(hinted, /^HTTP\/1\.1 101 UPGRADED.*\r\n\r\nhello$/s);
 });
 
-test("input that is sent as the request's body is answered in chunks", async () => {
+test("input sent as the request body gets a chunked response", async () => {
   for (const rest of ["Content-Length: 2\r\n\r\nhi", "Transfer-Encoding: chunked\r\n\r\n2\r\nhi\r\n0\r\n\r\n"]) {
     assert.match(await raw(`POST /cat HTTP/1.1\r\nHost: d\r\n${rest}`), /\r\n\r\n2\r\nhi\r\n0\r\n\r\n$/);
   }
 });
 
-test("output in chunks waits for a client that does not read", async () => {
+test("chunked output applies backpressure when the client does not read", async () => {
   const asked = httpRequest({ socketPath, method: "POST", path: "/flood" }).end("input");
   const [answer] = await once(asked, "response");
   await delay(100);
@@ -288,7 +288,7 @@ test("an upgrade whose body comes in chunks, is announced and never comes, or is
   }
 });
 
-test("an attached client that has gone is noticed though nothing is said to it", async () => {
+test("the disconnect of an attached client is detected without any output", async () => {
   for (const upgrade of ["", "Connection: Upgrade\r\nUpgrade: tcp\r\n"]) {
     const seen = new Promise<void>((resolve) => {
       abortSeen = resolve;
@@ -301,7 +301,7 @@ test("an attached client that has gone is noticed though nothing is said to it",
   }
 });
 
-test("who ends its side after the request is answered; the whole address may be named; nonsense is told why", async () => {
+test("a half-closed client gets a response, absolute URLs work, and malformed requests get a reason", async () => {
   assert.match(await raw("GET /late/well HTTP/1.0\r\n\r\n", true), /^HTTP\/1\.1 200 .*"late"\n$/s);
   assert.match(await raw("GET /late/badly HTTP/1.0\r\n\r\n", true), /^HTTP\/1\.1 409 /);
   assert.equal(await raw("GET /wait HTTP/1.0\r\n\r\n", true), "");
@@ -334,7 +334,7 @@ test("lines may end in LF alone, as `echo` writes them; the body stays as it is"
   assert.equal(await raw("GET /_ping HTTP/1.0\nHalf: a", true), "");
 });
 
-test("such a request may be typed line by line; who leaves is missed, and nothing is served twice", async () => {
+test("an LF request may arrive line by line, a disconnect is detected, and nothing is served twice", async () => {
   const typed = connect(socketPath);
   for (const line of ["GET /late/well HTTP/1.1\n", "Host: d\n", "\n"]) {
     typed.write(line);
@@ -358,12 +358,12 @@ test("such a request may be typed line by line; who leaves is missed, and nothin
   assert.equal(served, 1);
 });
 
-test("a client that still sends when the output ends gets it whole, and no reset connection", async () => {
+test("a client that is still sending gets the complete output without a connection reset", async () => {
   const head = "POST /deaf HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 0\r\n\r\n";
   for (let turn = 0; turn < 20; turn++) assert.match(await raw(head + "x".repeat(3_000_000)), /\r\n\r\nbye$/);
 });
 
-test("an upgrade to a page that is not there is an HTTP error", async () => {
+test("an upgrade to an unknown path is an HTTP error", async () => {
   const text = await raw(
     "POST /nope HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 0\r\n\r\n",
   );
@@ -371,7 +371,7 @@ test("an upgrade to a page that is not there is an HTTP error", async () => {
   assert.match(text, /page not found/);
 });
 
-test("stdcopy frames survive any cutting", () => {
+test("stdcopy frames survive any chunk boundaries", () => {
   const all = Buffer.concat([frame("stdout", Buffer.from("out")), frame("stderr", Buffer.from("error"))]);
   const unframe = createUnframer();
   const got = [...all].flatMap((byte) => unframe(Buffer.from([byte])));
@@ -390,7 +390,7 @@ test("filters in both spellings", () => {
   assert.throws(() => parseFilters("[1]"), /invalid filter/);
 });
 
-test("over WebSocket: messages both ways, errors before the handshake, who does not shake hands", async () => {
+test("WebSocket: messages in both directions, errors before the handshake, and invalid handshakes", async () => {
   const ended = Promise.withResolvers<string>();
   let left = 0;
   router.add([
@@ -448,10 +448,10 @@ test("over WebSocket: messages both ways, errors before the handshake, who does 
         });
         socket.on("close", () => resolve(said));
       });
-    const asking = ["Host: d", "Connection: Upgrade", "Upgrade: websocket"];
-    assert.match(await raw(["GET /ws HTTP/1.1", ...asking]), /^HTTP\/1\.1 400 /);
-    assert.equal(left, 2, "sessions without a client are let go");
-    const busy = await raw(["GET /busy HTTP/1.1", ...asking]);
+    const upgradeHeaders = ["Host: d", "Connection: Upgrade", "Upgrade: websocket"];
+    assert.match(await raw(["GET /ws HTTP/1.1", ...upgradeHeaders]), /^HTTP\/1\.1 400 /);
+    assert.equal(left, 2, "sessions without a client are released");
+    const busy = await raw(["GET /busy HTTP/1.1", ...upgradeHeaders]);
     assert.match(busy, /^HTTP\/1\.1 409 [\s\S]*"busy"/);
   } finally {
     sockets.close();
@@ -459,28 +459,32 @@ test("over WebSocket: messages both ways, errors before the handshake, who does 
   }
 });
 
-test("a foreign page may not ask, whatever it asks for", async (t) => {
+test("cross-origin requests are refused on every route", async (t) => {
   const browsed = createHttpServer({ router, log: nullLogger });
   await new Promise<void>((resolve) => browsed.listen(0, "127.0.0.1", resolve));
   t.after(() => browsed.close());
   const { port } = browsed.address() as AddressInfo;
-  const ask = async (...headers: string[]) => {
+  const statusWith = async (...headers: string[]) => {
     const lines = ["GET /_ping HTTP/1.1", "Host: engine:2376", "Connection: close", ...headers, "", ""];
     return Number(/^HTTP\/1\.1 (\d+)/.exec(await raw(lines.join("\r\n"), false, port))?.[1]);
   };
-  assert.equal(await ask(), 200);
-  assert.equal(await ask("Origin: https://engine:2376"), 200, "clients for WebSockets name the host they ask");
-  assert.equal(await ask("Sec-Fetch-Site: none"), 200);
+  assert.equal(await statusWith(), 200);
+  assert.equal(
+    await statusWith("Origin: https://engine:2376"),
+    200,
+    "WebSocket clients send the host that they connect to",
+  );
+  assert.equal(await statusWith("Sec-Fetch-Site: none"), 200);
   assert.match(await raw("GET /_ping HTTP/1.1\r\nHost: x\r\nOrigin: http://d\r\nConnection: close\r\n\r\n"), / 200 /);
   for (const foreign of ["https://other.example", "null", "http://engine", "http://engine:2376.other.example", ""]) {
-    assert.equal(await ask(`Origin: ${foreign}`), 403, foreign);
+    assert.equal(await statusWith(`Origin: ${foreign}`), 403, foreign);
   }
-  assert.equal(await ask("Sec-Fetch-Site: cross-site"), 403);
-  assert.equal(await ask("Sec-Fetch-Site: same-site"), 403);
+  assert.equal(await statusWith("Sec-Fetch-Site: cross-site"), 403);
+  assert.equal(await statusWith("Sec-Fetch-Site: same-site"), 403);
   const [panel, forwarded] = ["Origin: https://portainer.example:9443", "X-Forwarded-For: 192.0.2.1"];
-  assert.equal(await ask(panel, "Sec-Fetch-Site: same-origin"), 200, "a panel forwards its own page's request");
-  assert.equal(await ask(panel, forwarded), 200, "over plain HTTP browsers send no Sec-Fetch-Site");
-  assert.equal(await ask(panel, forwarded, "Sec-Fetch-Site: cross-site"), 403);
+  assert.equal(await statusWith(panel, "Sec-Fetch-Site: same-origin"), 200, "a panel forwards its own page's request");
+  assert.equal(await statusWith(panel, forwarded), 200, "over plain HTTP browsers send no Sec-Fetch-Site");
+  assert.equal(await statusWith(panel, forwarded, "Sec-Fetch-Site: cross-site"), 403);
   const upgrade = ["Connection: Upgrade", "Upgrade: tcp", "Content-Length: 0", "Origin: https://other.example"];
   const refused = await raw(["POST /shout HTTP/1.1", "Host: d", ...upgrade, "", ""].join("\r\n"), false, port);
   assert.match(refused, /^HTTP\/1\.1 403 [\s\S]*cross-origin request from https:\/\/other\.example is not allowed/);

@@ -11,7 +11,7 @@ test("documents are written as JSON.stringify writes them, however long", async 
   for (const value of values) assert.equal(await written(value), `${JSON.stringify(value)}\n`);
 });
 
-test("others get their turn while a long list is written", async () => {
+test("writing a long list yields to the event loop", async () => {
   const long = Array.from({ length: 60_000 }, (_, index) => ({ name: `c${index}`, text: "x".repeat(300) }));
   let turns = 0;
   const timer = setInterval(() => turns++, 1);
@@ -19,6 +19,6 @@ test("others get their turn while a long list is written", async () => {
   clearInterval(timer);
   assert.ok(parts.length > 100);
   assert.ok(turns > 1, `${turns} turns`);
-  const gone = AbortSignal.abort(new Error("the client went away"));
-  await assert.rejects(jsonBytes(long, gone), /went away/);
+  const gone = AbortSignal.abort(new Error("client disconnected"));
+  await assert.rejects(jsonBytes(long, gone), /client disconnected/);
 });

@@ -1,6 +1,6 @@
-/** Seeded chance, and what it makes of documents and archives. */
+/** A seeded random generator, and mutators for JSON documents and tar archives. */
 
-/** A stream of random choices that a seed decides (mulberry32). */
+/** A seeded pseudorandom generator (mulberry32). */
 export class Dice {
   #state: number;
 
@@ -30,7 +30,7 @@ export class Dice {
     return found as T;
   }
 
-  /** Text as clients send it, and as they should not. No absolute path of the host is among it. */
+  /** Returns a valid or invalid string. It is never an absolute path of the host. */
   word(): string {
     return this.of([
       "",
@@ -127,7 +127,7 @@ export class Dice {
   }
 }
 
-/** The document with a few of its parts replaced, left out, doubled or made of another kind. */
+/** Returns the document with a few parts replaced, omitted, duplicated or changed in type. */
 export function mutate(document: unknown, dice: Dice, rate = 0.02): unknown {
   if (dice.chance(rate)) return dice.value();
   if (Array.isArray(document)) {
@@ -165,7 +165,7 @@ function header(name: string, size: number, type: string, link = "", sizeText?: 
   return block;
 }
 
-/** Archives that try to get out, lie about sizes, end early, or are none. */
+/** Generates malformed archives: path traversal, wrong sizes, truncation or non-tar data. */
 export function hostileTar(dice: Dice): Buffer {
   const parts: Buffer[] = [];
   for (let n = 1 + dice.below(4); n > 0; n--) {

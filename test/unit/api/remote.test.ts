@@ -1,4 +1,4 @@
-/** What managers may ask of a host from elsewhere: to look, and for terminals unless the host refuses them. */
+/** The routes that managers may call remotely: reads, and exec unless the host disables it. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { request } from "node:http";
@@ -10,7 +10,7 @@ import { nullLogger } from "../../../src/base/log.ts";
 import { oneInterface } from "../api-swarm/server.ts";
 import { fakeBuilder, fakeBuildkit, testHost } from "../engine/fakes.ts";
 
-test("reads pass, changes do not, commands only where the host takes them; clients may add events", async () => {
+test("reads are allowed, writes are refused, and exec depends on the host's setting; clients may add events", async () => {
   await using host = await testHost();
   const options = { ...{ engine: host.engine, builder: fakeBuilder, buildkit: fakeBuildkit }, log: nullLogger };
   let calls = 0;

@@ -9,7 +9,7 @@ import { serviceStatuses } from "../../../src/swarm/service-status.ts";
 const task = (id: string, serviceId: string, desiredState: TaskState, state: TaskState) =>
   create(TaskSchema, { id, serviceId, desiredState, status: { state } });
 
-test("a job wants as many tasks at a time as may run, also when all are done", () => {
+test("a job's desired count is its concurrency limit, even when all tasks are done", () => {
   const spec = { mode: { case: "replicatedJob", value: { maxConcurrent: 2n, totalCompletions: 4n } } } as const;
   const tasks = ["1", "2", "3"].map((id) => task(id, "j", TaskState.COMPLETE, TaskState.COMPLETE));
   const running = task("4", "j", TaskState.COMPLETE, TaskState.RUNNING);
@@ -19,7 +19,7 @@ test("a job wants as many tasks at a time as may run, also when all are done", (
   assert.deepEqual(of(...tasks, done), { RunningTasks: 0, DesiredTasks: 2, CompletedTasks: 4 });
 });
 
-test("tasks that still stop do not make a global service run more than it wants", () => {
+test("stopping tasks do not raise a global service's running count above its desired count", () => {
   const { RUNNING, SHUTDOWN } = TaskState;
   const services = [
     create(ServiceSchema, { id: "g", spec: { mode: { case: "global", value: {} } } }),

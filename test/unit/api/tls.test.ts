@@ -1,4 +1,4 @@
-/** The API on TCP: who is let in, and that leaving HTTP works inside TLS. */
+/** The API on TCP: client authentication, and hijacking over TLS. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
@@ -38,7 +38,7 @@ before(async () => {
       hijack(RAW_STREAM, async (stream) => {
         const parts: Buffer[] = [];
         for await (const chunk of stream.input) parts.push(chunk);
-        // Only after the client has ended its half.
+        // Respond only after the client has half-closed.
         await stream.write(Buffer.from(Buffer.concat(parts).toString().toUpperCase()));
       }),
     ),
@@ -53,8 +53,11 @@ after(async () => {
   rmSync(dir, { recursive: true });
 });
 
-/** Everything the server says until it ends, or the error that ended it. `later`: is said when the answer has begun. */
-function say(
+/**
+ * Returns everything that the server sends, or the error that closed the connection. `later` is sent once the response
+ * has started.
+ */
+function exchange(
   text: string,
   as: Credentials | undefined,
   maxVersion: SecureVersion = "TLSv1.3",
@@ -84,20 +87,20 @@ function say(
 
 const ping = "GET /_ping HTTP/1.1\r\nHost: d\r\nConnection: close\r\n\r\n";
 
-test("a client of our CA is answered, in TLS 1.2 and 1.3", async () => {
+test("a client certificate from our CA is accepted with TLS 1.2 and 1.3", async () => {
   for (const version of ["TLSv1.2", "TLSv1.3"] as const) {
-    assert.match(await say(ping, ours.client, version), /^HTTP\/1\.1 200 /);
+    assert.match(await exchange(ping, ours.client, version), /^HTTP\/1\.1 200 /);
   }
 });
 
 test("no certificate, a foreign one, a server's, and old TLS: not one request is handled", async () => {
   const before = handled;
-  for (const who of [undefined, foreign.client, ours.server]) assert.doesNotMatch(await say(ping, who), /HTTP\/1/);
-  assert.match(await say(ping, ours.client, "TLSv1.1"), /^error: /);
+  for (const who of [undefined, foreign.client, ours.server]) assert.doesNotMatch(await exchange(ping, who), /HTTP\/1/);
+  assert.match(await exchange(ping, ours.client, "TLSv1.1"), /^error: /);
   assert.equal(handled, before);
 });
 
-test("a client without TLS is told so in its own language", async () => {
+test("a client without TLS gets a plaintext error", async () => {
   const got = await new Promise<string>((resolve, reject) => {
     const socket = connectPlain(front.port, "127.0.0.1");
     let text = "";
@@ -113,18 +116,18 @@ test("a client without TLS is told so in its own language", async () => {
 });
 
 test("a stream is hijacked without an upgrade, too", async () => {
-  const text = await say("POST /shout HTTP/1.1\r\nHost: d\r\n\r\n", ours.client, "TLSv1.3", "hello");
+  const text = await exchange("POST /shout HTTP/1.1\r\nHost: d\r\n\r\n", ours.client, "TLSv1.3", "hello");
   assert.match(text, /^HTTP\/1\.1 200 OK\r\n.*\r\n\r\nHELLO$/s);
 });
 
-test("a hijacked stream goes on after the client's half has ended", async () => {
+test("a hijacked stream continues after the client half-closes", async () => {
   const upgrade = "POST /shout HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: tcp\r\nContent-Length: 0\r\n\r\n";
-  const text = await say(`${upgrade}hello`, ours.client);
+  const text = await exchange(`${upgrade}hello`, ours.client);
   assert.match(text, /^HTTP\/1\.1 101 UPGRADED\r\n/);
   assert.match(text, /\r\n\r\nHELLO$/);
 });
 
-test("connections that never shake hands do not keep the server from ending", async () => {
+test("connections without a handshake do not block shutdown", async () => {
   const other = createHttpServer({ router: new Router(), log: nullLogger, tls: ours.server });
   const idle = await listenTls(other, { host: "127.0.0.1", port: 0 }, nullLogger);
   const socket = connectPlain(idle.port, "127.0.0.1");
@@ -134,7 +137,7 @@ test("connections that never shake hands do not keep the server from ending", as
   await closed;
 });
 
-test("files that are missing or do not fit are refused by name", () => {
+test("missing or mismatched TLS files are refused by name", () => {
   assert.throws(
     () => tlsOptions({ ...ours.server, ca: join(dir, "none") }),
     /failed to read the API CA certificate.*none/,
@@ -168,12 +171,12 @@ test("settings: TCP with certificates only", () => {
   }
 });
 
-test("a quiet client is asked whether it is still there", async () => {
+test("idle connections use TCP keepalive", async () => {
   const socket = connectPlain(front.port, "127.0.0.1");
   try {
     await once(socket, "connect");
-    // By then the first one is accepted.
-    await say("", undefined);
+    // The first connection has been accepted once this returns.
+    await exchange("", undefined);
     const listed = execFileSync("ss", ["-Htno", `sport = :${front.port} and dport = :${socket.localPort}`]);
     assert.match(String(listed), /timer:\(keepalive,\d+sec/);
   } finally {

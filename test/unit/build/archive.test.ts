@@ -11,7 +11,7 @@ import { openArchive } from "../../../src/build/run/archive.ts";
 
 const skip = spawnSync("xz", ["--version"]).status !== 0 && "xz is not installed";
 
-test("an archive is whole that waits for its turn until xz has ended", { skip }, async (t) => {
+test("an archive is complete even if xz exits before it is read", { skip }, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), "skein-archive-"));
   t.after(() => rmSync(dir, { recursive: true }));
   writeFileSync(join(dir, "file"), "content");

@@ -27,7 +27,7 @@ function found(text: string, ignored: readonly string[] = []): string[] {
   return all.map(({ rule, first, detail }) => `${rule} ${first} ${detail}`);
 }
 
-// Each as Docker 28.5 tells it.
+// The expected findings are Docker 28.5's.
 const cases: readonly (readonly [text: string, ...findings: string[]])[] = [
   ["FROM alpine\nRUN true"],
   ['FROM alpine AS a\nARG X=1\nENV A=$X\nWORKDIR /a\nWORKDIR b\nEXPOSE 80/tcp\nSHELL ["/bin/sh", "-c"]\nCMD x'],
@@ -91,13 +91,13 @@ const cases: readonly (readonly [text: string, ...findings: string[]])[] = [
   ["FROM alpine\nCOPY <<EOF /x\n$Y $PATH\nEOF", "UndefinedVar 2 Usage of undefined variable '$Y'"],
 ];
 
-test("the checks find what BuildKit's find, in its words", () => {
+test("the checks report the same findings and messages as BuildKit", () => {
   for (const [text, ...findings] of cases) assert.deepEqual(found(text).sort(), findings.toSorted(), text);
   const ignored = found("FROM alpine\nCOPY secret ./secret other /", ["secret"]);
   assert.deepEqual(ignored, ['CopyIgnoredFile 2 Attempting to Copy file "secret" that is excluded by .dockerignore']);
 });
 
-test("checks are chosen by their names; some are made only when asked for", () => {
+test("checks are selected by name, and experimental ones only run on request", () => {
   const all = readCheckOptions("");
   assert.equal(all.wanted("StageNameCasing"), true);
   assert.equal(all.wanted("CopyIgnoredFile"), false);

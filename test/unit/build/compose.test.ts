@@ -25,7 +25,7 @@ after(() => rmSync(scratch, { recursive: true }));
 const FILES = 700;
 let layers = 0;
 
-/** A layer with all of a directory, put on others. */
+/** Copies a directory into a new layer on top of `lower`. */
 async function copied(from: string, dest: string, lower: readonly string[]): Promise<string> {
   const upper = join(scratch, `layer-${++layers}`);
   mkdirSync(upper);
@@ -39,7 +39,7 @@ async function copied(from: string, dest: string, lower: readonly string[]): Pro
 const inodes = (dir: string): number[] =>
   Array.from({ length: FILES }, (_, file) => lstatSync(join(dir, String(file))).ino);
 
-test("files that other images have are linked; none comes twice into one image that way", async () => {
+test("files of other images are hard-linked, but never twice into one image", async () => {
   const context = join(scratch, "context");
   mkdirSync(context);
   for (let file = 0; file < FILES; file++) writeFileSync(join(context, String(file)), `${file}`);
@@ -47,7 +47,7 @@ test("files that other images have are linked; none comes twice into one image t
   const taken = (layer: string) => inodes(layer).filter((inode, file) => inode === own[file]).length;
   const first = await copied(context, "/app/", []);
   assert.equal(taken(join(first, "app")), FILES);
-  // Another image, with nothing of these below.
+  // Another image, whose lower layers have none of these files.
   const base = join(scratch, "base");
   mkdirSync(base);
   writeFileSync(join(base, "one"), "");
@@ -58,14 +58,14 @@ test("files that other images have are linked; none comes twice into one image t
   const again = await copied(context, "/again/", [first]);
   assert.equal(taken(join(again, "again")), 0);
   assert.equal(readFileSync(join(again, "again/699"), "utf8"), "699");
-  // A copy out of a layer gives that layer's files other names.
+  // Copying from a layer adds hard links to that layer's files.
   const out = await copied(join(again, "again"), "/out/", [base]);
   const back = await copied(join(out, "out"), "/back/", [again]);
   const before = new Set(inodes(join(again, "again")));
   assert.equal(inodes(join(back, "back")).filter((inode) => before.has(inode)).length, 0);
 });
 
-test("directories keep their times, also where they were there before", async () => {
+test("directory timestamps are preserved, including for existing directories", async () => {
   const context = join(scratch, "dated");
   const directories = ["", "a", "a/b"];
   for (const dir of directories) mkdirSync(join(context, dir));

@@ -1,4 +1,4 @@
-/** All that a COPY carries over is in its digest: else the cache answers with other files. */
+/** The digest of a COPY must cover everything that it copies, or the cache would return the wrong files. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdtempDisposableSync } from "node:fs";

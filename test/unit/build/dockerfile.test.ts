@@ -1,11 +1,11 @@
-/** Dockerfiles as people write them: what is one instruction, what it says, and where it is wrong. */
+/** Dockerfile parsing: instruction boundaries, arguments and error locations. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { parseDockerfile } from "../../../src/build/dockerfile/parse.ts";
 
 const commands = (text: string) => parseDockerfile(text).stages.at(-1)?.commands ?? [];
 
-test("lines go on, past comments and empty ones; here-documents end with their name", () => {
+test("line continuations skip comments and blank lines; here-documents end at their delimiter", () => {
   const text = [
     "# syntax=docker/dockerfile:1",
     "FROM a AS One",
@@ -39,7 +39,7 @@ test("lines go on, past comments and empty ones; here-documents end with their n
     ],
   );
   assert.equal(shell.documents[0]?.content, "# kept\n");
-  // As editors on Windows save it.
+  // CRLF line endings, as Windows editors save them.
   const [env] = commands("FROM a\r\nENV A=b \\\r\n  C=d\r\n");
   assert.deepEqual(env?.kind === "env" && env.pairs.map(Object.values), [
     ["A", "b"],
@@ -47,13 +47,13 @@ test("lines go on, past comments and empty ones; here-documents end with their n
   ]);
 });
 
-test("the escape token may be another", () => {
+test("the escape character is configurable", () => {
   const [run] = commands("# escape=`\nFROM a\nRUN dir C:\\ `\n  /s");
   assert.ok(run?.kind === "run");
   assert.match(run.args[0] ?? "", /^dir C:\\\s+\/s$/);
 });
 
-test("HEALTHCHECK has all its times, and NONE", () => {
+test("HEALTHCHECK supports all its durations, and NONE", () => {
   const [check, none] = commands(
     "FROM a\nHEALTHCHECK --interval=5s --start-period=1m --start-interval=500ms --retries=3 CMD curl -f x\nHEALTHCHECK NONE",
   );
@@ -64,7 +64,7 @@ test("HEALTHCHECK has all its times, and NONE", () => {
   assert.deepEqual(none.check.Test, ["NONE"]);
 });
 
-test("what is wrong is told with its line", () => {
+test("errors include their line number", () => {
   const wrong: readonly (readonly [text: string, message: RegExp])[] = [
     ["RUN x", /line 1: no build stage in current context/],
     ["FROM a b", /line 1: FROM requires either one or three arguments/],

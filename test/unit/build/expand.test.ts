@@ -1,4 +1,4 @@
-/** Variables in a Dockerfile's words, as BuildKit's own table of them has it. */
+/** Variable expansion, following BuildKit's test table. */
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: they are what is tested.
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -37,7 +37,7 @@ test("each form of a variable gives what a shell would", () => {
   for (const [text, result] of table) assert.equal(word(text), result, text);
 });
 
-test("what is none is refused, with the text in which it is", () => {
+test("invalid substitutions are refused with the text that contains them", () => {
   const wrong: readonly (readonly [text: string, message: RegExp])[] = [
     ["${PWD", /missing '}'/],
     ["${", /missing '}'/],
@@ -50,13 +50,13 @@ test("what is none is refused, with the text in which it is", () => {
   for (const [text, message] of wrong) assert.throws(() => word(text), message, text);
 });
 
-test("a value's blanks end words, quoted ones do not", () => {
+test("whitespace in a value splits words unless it is quoted", () => {
   const list = { A: "1 2", B: "x" };
   const words = (text: string) => expandWords(text, (name) => list[name as "A"], { token: "\\" });
   assert.deepEqual(words('$A "$A" $B$A'), ["1", "2", "1 2", "x1", "2"]);
 });
 
-test("a pattern that is made to be slow is not", () => {
+test("a pathological pattern does not backtrack exponentially", () => {
   const long = { L: "a".repeat(50_000) };
   const from = performance.now();
   expandWord("${L%%*a*a*a*a*a*b}", (name) => long[name as "L"], { token: "\\" });

@@ -1,4 +1,4 @@
-/** Repositories and files that ADD fetches, from a server of this test's own. */
+/** ADD of repositories and files, against a local test server. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -48,7 +48,7 @@ before(async () => {
   first = String(git("rev-parse", "HEAD")).trim();
   writeFileSync(join(work, "file"), "second");
   writeFileSync(join(work, "sub/below"), "below");
-  // What git would do if it took this file for its user's own.
+  // git would run this command if it used the file as the user's configuration.
   writeFileSync(join(work, ".gitconfig"), `[core]\n\tfsmonitor = "touch ${join(root, "run")}; false"\n`);
   git("add", ".");
   git("commit", "--quiet", "-m", "two");
@@ -64,7 +64,7 @@ after(() => {
   rmSync(root, { recursive: true });
 });
 
-test("a repository is taken at its head, a tag, or in a directory of it; its files give git no orders", async () => {
+test("a repository is fetched by HEAD, tag or subdirectory, and its files cannot configure git", async () => {
   const at = async (fragment: string, options = plain) =>
     (await fetchRemote(job, `${url}/repository.git${fragment}`, options)).tree;
   assert.equal((await at(""))?.read("file", 100)?.toString(), "second");
@@ -80,7 +80,7 @@ test("a repository is taken at its head, a tag, or in a directory of it; its fil
   assert.throws(() => gitOf(`${url}/repository.git#--upload-pack=x`), /invalid git ref/);
 });
 
-test("a file is what its checksum says, or refused", async () => {
+test("a file must match its checksum", async () => {
   const { digest } = await fetchRemote(job, `${url}/data`, plain);
   const [, sum = ""] = digest.split(/^data:/);
   assert.match(sum, /^sha256:[0-9a-f]{64}$/);
@@ -89,7 +89,7 @@ test("a file is what its checksum says, or refused", async () => {
   await assert.rejects(fetchRemote(job, `${url}/none`, plain), /invalid response status 404/);
 });
 
-test("both go by the proxy that is set, to hosts that only it can reach", async () => {
+test("git and HTTP fetches use the configured proxy", async () => {
   useProxies({ http: url, https: "", none: "" });
   try {
     assert.match((await fetchRemote(job, "http://away.invalid/data", plain)).digest, /^data:sha256:/);

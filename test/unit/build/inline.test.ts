@@ -1,4 +1,4 @@
-/** Steps that an image says it was made by, for builds that are told to take their cache from it. */
+/** Inline cache metadata, which `--cache-from` reads from an image. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { cacheNote, type DoneStep, inlineCacheRecords } from "../../../src/build/cache/inline.ts";
@@ -24,7 +24,7 @@ const steps: DoneStep[] = [
   { keys: [key("4")], layers: 3, wrote: true, description: "RUN x", at: 7 },
 ];
 
-test("what one build writes into an image another one finds there, by each key", () => {
+test("records written to an image can be imported by each of their keys", () => {
   const lent = inlineCacheRecords(imageOf({ os: "linux", ...cacheNote(steps) }));
   assert.equal(lent.size, 4);
   assert.deepEqual(lent.get(key("2")), {
@@ -34,7 +34,7 @@ test("what one build writes into an image another one finds there, by each key",
   assert.equal(lent.get(key("4"))?.chain, chains[2]);
 });
 
-test("an image without them, or with nonsense, lends nothing", () => {
+test("an image with missing or invalid metadata yields no records", () => {
   const step = { keys: [key("1")], layers: 9, wrote: true, description: "", at: 1 };
   for (const note of [undefined, 5, [{ keys: "x" }], [step], [{ ...step, layers: 0 }], [{ ...step, keys: [] }]]) {
     assert.equal(inlineCacheRecords(imageOf({ "skein.cache.v1": note })).size, 0, JSON.stringify(note));

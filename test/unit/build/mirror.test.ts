@@ -1,4 +1,4 @@
-/** A client's directory as it lies here: files of many pieces, and transfers that were broken off. */
+/** The mirror of a client's directory: multi-chunk files and interrupted transfers. */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
@@ -18,7 +18,7 @@ function scratch(): Disposable & { readonly dir: string } {
   return { dir, [Symbol.dispose]: () => rmSync(dir, { recursive: true }) };
 }
 
-test("files of all sizes that come mixed are whole, in buffers that their giver uses again", async () => {
+test("interleaved files of all sizes arrive intact, even if the sender reuses its buffers", async () => {
   using made = scratch();
   const mirror = new ContextCopy(made.dir, () => {});
   const contents = [0, 1, 70_000, 2 ** 20, 2 ** 20 + 1, 3_500_000].map((size, id) => {
@@ -50,7 +50,7 @@ for (const [what, end] of [
   ["a client that leaves", (mirror: ContextCopy) => mirror.abandon()],
   ["a daemon that is killed", async () => {}],
 ] as const) {
-  test(`${what} in the middle of a file is no obstacle to the next transfer`, async () => {
+  test(`${what} in the middle of a file does not break the next transfer`, async () => {
     using made = scratch();
     const large = Buffer.alloc(5_000_000, "x");
     const first = new ContextCopy(made.dir, () => {});
@@ -66,7 +66,7 @@ for (const [what, end] of [
   });
 }
 
-test("names that are no UTF-8 come, and go when the client has them no more", () => {
+test("non-UTF-8 names are transferred, and removed when the client deletes them", () => {
   using made = scratch();
   const first = new ContextCopy(made.dir, () => {});
   first.told({ ...file("\xe9", 0), kind: "directory", mode: 0o755 }, 0);

@@ -53,8 +53,8 @@ async function outline(target: string, given: Readonly<Record<string, string>> =
   return outlineOf({ parsed, text }, plan, globalArgsOf(parsed, platform, target, value), value);
 }
 
-// Both as Docker 28.5 answers them.
-test("an outline has what the target takes: its arguments with their values, secrets and agents", async () => {
+// The expected results of both tests are Docker 28.5's.
+test("an outline lists the target's arguments with their values, its secrets and its SSH agents", async () => {
   const whole = await outline("");
   assert.deepEqual(
     whole.args.map(({ name, value, line }) => `${line} ${name}=${value}`),
@@ -82,7 +82,7 @@ test("an outline has what the target takes: its arguments with their values, sec
   );
 });
 
-test("targets are told with what stands above them", () => {
+test("targets are listed with the descriptions from their comments", () => {
   const found = targetsOf({ parsed: parseDockerfile(text), text });
   const shown = found.map(({ name, description, base, line, last }) => [name, description, base, line, last]);
   assert.deepEqual(shown, [
@@ -92,7 +92,7 @@ test("targets are told with what stands above them", () => {
   ]);
 });
 
-test("a context takes the place of the stage that it is named as", async () => {
+test("a named context replaces the stage of the same name", async () => {
   const parsed = parseDockerfile("FROM alpine AS base\nRUN false\nFROM base\n");
   const namedContexts = new Map([["base", { kind: "image", reference: "scratch" } as const]]);
   const request = { target: "", buildArgs: new Map(), allow: [], namedContexts };

@@ -1,11 +1,11 @@
-/** .dockerignore: what is left out, by moby's own cases. */
+/** .dockerignore matching, with moby's test cases. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decodeText } from "../../../src/build/dockerfile/encoding.ts";
 import { ignoreLines, Patterns } from "../../../src/build/files/patterns.ts";
 import { rawOf } from "../../../src/build/files/byte-paths.ts";
 
-/** Whether a path is left out, asked as files are gone through: directory by directory. */
+/** Returns whether a path is excluded, matching directory by directory as a tree walk does. */
 function ignored(text: string, path: string): boolean {
   const patterns = new Patterns(ignoreLines(text));
   let above: readonly boolean[] | undefined;
@@ -17,7 +17,7 @@ function ignored(text: string, path: string): boolean {
   return matched;
 }
 
-test("each pattern leaves out what it does with Docker", () => {
+test("each pattern excludes the same paths as in Docker", () => {
   const table: readonly (readonly [lines: string, path: string, ignored: boolean])[] = [
     ["**", "file", true],
     ["**/", "dir/file", true],
@@ -65,7 +65,7 @@ test("each pattern leaves out what it does with Docker", () => {
   for (const [lines, path, wanted] of table) assert.equal(ignored(lines, path), wanted, `${lines} | ${path}`);
 });
 
-test("a pattern that is none is refused", () => {
+test("a malformed pattern is refused", () => {
   assert.throws(() => ignored("!", "x"), /illegal exclusion pattern/);
   assert.throws(() => ignored("[a", "x"), /syntax error in pattern/);
 });
@@ -82,7 +82,7 @@ test("lines are UTF-8 or marked UTF-16; anything else is refused outside comment
   assert.throws(() => lines(Buffer.from("secret\n", "utf16le")), /line 1: NUL character/);
 });
 
-test("many stars cost no more than their text", () => {
+test("matching many stars does not take exponential time", () => {
   const from = performance.now();
   ignored(`${"*a".repeat(30)}b`, "a".repeat(4000));
   assert.ok(performance.now() - from < 1000);

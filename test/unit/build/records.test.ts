@@ -12,7 +12,7 @@ after(() => rmSync(dir, { recursive: true }));
 
 const id = "a".repeat(64);
 
-test("a step's record is there again after a restart, with its use; its layers are asked for once", async () => {
+test("a step's record and usage survive a restart, and its layers are checked once", async () => {
   let asked = 0;
   const kept = new Set<string>();
   const layers = {
@@ -42,7 +42,7 @@ test("a step's record is there again after a restart, with its use; its layers a
   assert.deepEqual([again?.id, again?.lastUsedAt, again?.usageCount], [id, 7, 1]);
 });
 
-/** With layers whose release takes a while, as it does. */
+/** Creates a store whose layers are released slowly, as real ones are. */
 function slowly(name: string) {
   const kept = new Set<string>();
   const layers = {
@@ -66,16 +66,16 @@ function slowly(name: string) {
   return { kept, records, add };
 }
 
-test("a step that is made anew while its former record is pruned has its layers kept", async () => {
-  const { kept, records, add } = slowly("anew");
+test("a step that is rebuilt while its old record is being pruned retains its layers", async () => {
+  const { kept, records, add } = slowly("rebuilt");
   const former = await add();
   const [, fresh] = await Promise.all([records.prune(id), add()]);
   assert.deepEqual([...kept], [id]);
   await records.remove(former);
-  assert.deepEqual([records.find(id) === fresh, [...kept]], [true, [id]], "nor does it go for the former one");
+  assert.deepEqual([records.find(id) === fresh, [...kept]], [true, [id]], "pruning the old record does not remove it");
 });
 
-test("a record that a build has come to use since a prune chose it stays", async () => {
+test("a record stays if a build starts using it after a prune selected it", async () => {
   const { kept, records, add } = slowly("used");
   const release = records.hold(new Set([await add()]));
   assert.deepEqual([await records.prune(id), kept.size], [false, 1]);

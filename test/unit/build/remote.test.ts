@@ -1,4 +1,4 @@
-/** Private repositories and files, and what a repository's URL may say. */
+/** Private repositories and files, and the options in a repository URL. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -56,7 +56,7 @@ test("a query names a ref, a directory and a commit; one that contradicts itself
   }
 });
 
-test("a branch goes before a tag of its name, unless the query says which", async () => {
+test("a branch takes precedence over a tag of the same name, unless the query specifies one", async () => {
   server.git("branch", "both", "main");
   server.git("tag", "both", "v1");
   assert.equal(await fileAt("/r.git#both"), "second");
@@ -106,7 +106,7 @@ test("a private file takes its host's secret; neither a redirect nor a submodule
 });
 
 test("ssh gets the agent that the client forwards", async (t) => {
-  // In place of ssh: has the agent echo a word, and runs the remote command here.
+  // A fake ssh that makes the agent echo a string and runs the remote command locally.
   const bin = mkdtempSync(join(root, "bin-"));
   const echo = `const s = require("net").connect(process.env.SSH_AUTH_SOCK); s.write("echo"); s.on("data", (d) => { console.log(String(d)); s.destroy(); })`;
   const script = `#!/bin/sh\n${process.execPath} -e '${echo}' >${bin}/heard </dev/null\nfor last; do :; done\neval "$last"\n`;

@@ -5,7 +5,7 @@ import type { BuildRequest } from "../../../src/build/types.ts";
 import { fakeBuilder } from "../engine/fakes.ts";
 
 const text = "FROM alpine\nCMD x";
-const question = {
+const subrequest = {
   builder: {
     ...fakeBuilder,
     check: async () => ({
@@ -31,8 +31,8 @@ const at = (...lines: number[]) => ({ ranges: lines.map((line) => ({ start: { li
 const data = Buffer.from(text).toString("base64");
 
 // Fields and columns as Docker 28.5 has them.
-test("answers about a Dockerfile have BuildKit's documents and tables", async () => {
-  const lint = await handleSubrequest("frontend.lint")(question);
+test("subrequest results have BuildKit's JSON and text formats", async () => {
+  const lint = await handleSubrequest("frontend.lint")(subrequest);
   const description =
     "JSON arguments recommended for ENTRYPOINT/CMD to prevent unintended behavior related to OS signals";
   const url = "https://docs.docker.com/go/dockerfile/rule/json-args-recommended/";
@@ -42,7 +42,7 @@ test("answers about a Dockerfile have BuildKit's documents and tables", async ()
     buildError: { message: "no such stage", location: {} },
   });
   assert.equal(lint["result.statuscode"], "1");
-  const outline = await handleSubrequest("frontend.outline")(question);
+  const outline = await handleSubrequest("frontend.outline")(subrequest);
   assert.deepEqual(JSON.parse(outline["result.json"] ?? ""), {
     name: "app",
     args: [{ name: "A", value: "1", description: "is a", location: at(2) }],
@@ -53,7 +53,7 @@ test("answers about a Dockerfile have BuildKit's documents and tables", async ()
     outline["result.txt"],
     "TARGET: app\n\nBUILD ARG   VALUE   DESCRIPTION\nA           1       is a\n\nSSH       REQUIRED\ndefault   true\n",
   );
-  const targets = await handleSubrequest("frontend.targets")(question);
+  const targets = await handleSubrequest("frontend.targets")(subrequest);
   assert.deepEqual(JSON.parse(targets["result.json"] ?? ""), {
     targets: [
       { name: "app", description: "it", base: "alpine", location: at(1) },
@@ -63,7 +63,7 @@ test("answers about a Dockerfile have BuildKit's documents and tables", async ()
   });
   assert.equal(targets["result.txt"], "TARGET    DESCRIPTION\napp       it\n(default) \n");
   assert.match(
-    (await handleSubrequest("frontend.subrequests.describe")(question))["result.txt"] ?? "",
+    (await handleSubrequest("frontend.subrequests.describe")(subrequest))["result.txt"] ?? "",
     /^outline +1\.0\.0 /m,
   );
   assert.throws(() => handleSubrequest("frontend.other"), /unsupported request frontend\.other/);

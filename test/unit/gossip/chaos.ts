@@ -1,4 +1,4 @@
-/** A cluster to which everything happens that may happen to one, and what all its nodes must agree on afterwards. */
+/** Randomized fault injection for a gossip cluster, and the invariants that all nodes must converge to. */
 import assert from "node:assert/strict";
 import { Cluster, picture, type TestNode } from "./harness.ts";
 
@@ -12,7 +12,7 @@ export interface Live extends TestNode {
   readonly model: Map<string, string>;
 }
 
-/** How likely each thing is; what is left is for entries. */
+/** The probability of each fault. The remainder goes to entry changes. */
 export interface Chances {
   readonly revive: number;
   readonly lose: number;
@@ -26,17 +26,17 @@ export interface Chances {
 
 /** Hosts 1 to 3: the others find the cluster through these. */
 const managers = 3;
-/** The last node has new keys so long after the first. */
+/** Maximum delay between the first and the last node receiving new keys. */
 const lateMs = 15_000;
 
-/** A cluster that is disturbed by a seeded random, step by step. */
+/** A cluster with seeded random faults, applied step by step. */
 export class Storm {
   readonly cluster: Cluster;
   readonly live = new Map<number, Live>();
   readonly #hosts: number;
   #keys = 0;
   #ring = 1;
-  /** Nobody is behind by a ring of keys from then on. */
+  /** The time from which all nodes have the current keyring. */
   #rotated = 0;
 
   constructor(seed: number, hosts: number) {
@@ -53,7 +53,7 @@ export class Storm {
     return node;
   }
 
-  /** One random thing happens. */
+  /** Applies one random action. */
   async step(chances: Chances): Promise<void> {
     const node = this.#pick([...this.live.values()]);
     let dice = this.cluster.random();
@@ -72,13 +72,13 @@ export class Storm {
     else this.#touch(node);
   }
 
-  /** The network behaves again. */
+  /** Heals the network. */
   calm(): void {
     Object.assign(this.cluster.network.conditions, { loss: 0.02, duplication: 0.02, minDelayMs: 1, maxDelayMs: 20 });
     this.cluster.network.partition(undefined);
   }
 
-  /** What is wrong yet, if anything. */
+  /** Describes the first remaining inconsistency, if any. */
   disagreement(): string | undefined {
     const nodes = [...this.live.values()];
     const everybody = names(nodes);
@@ -108,7 +108,7 @@ export class Storm {
     return undefined;
   }
 
-  /** Messages that nobody could read. Keys change all the time, and there must be none. */
+  /** Counts undecodable messages. There must be none, although keys rotate constantly. */
   unread(): number {
     const counts = [...this.live.values()].map((node) => node.gossip.stats());
     const names = ["dropped.undecryptable", "dropped.streamUndecryptable"];
@@ -126,7 +126,7 @@ export class Storm {
   }
 
   async #lose(node: Live): Promise<void> {
-    // One manager stays: who starts while there is none, knows nobody.
+    // Keep one manager running, or a starting node would have no peer to join.
     if ([...this.live.keys()].filter((host) => host <= managers).every((host) => host === node.host)) return;
     this.live.delete(node.host);
     if (this.cluster.random() < 0.5) await this.cluster.run(node.gossip.leave());
@@ -134,14 +134,14 @@ export class Storm {
     this.cluster.nodes.delete(node.gossip.address);
   }
 
-  /** It comes back at once, under the same name, and knows nothing of what it was. */
+  /** Restarts the node immediately under the same name, with empty state. */
   async #reborn(node: Live): Promise<void> {
     await this.cluster.crash(node);
     this.live.delete(node.host);
     await this.start(node.host, node.gossip.name);
   }
 
-  /** Everybody gets the next keys, some early, some late; only then there are others. */
+  /** Distributes the next keys with random delays. Another rotation only starts afterwards. */
   #rotate(): void {
     const { clock, random } = this.cluster;
     if (clock.now() < this.#rotated) return;
@@ -155,7 +155,7 @@ export class Storm {
     for (const { gossip } of this.live.values()) clock.after(random() * lateMs, () => gossip.setKeys(ring));
   }
 
-  /** Two to four groups that do not hear each other. */
+  /** Partitions the cluster into two to four groups. */
   split(): void {
     const { random, network } = this.cluster;
     const groups = 2 + Math.floor(random() * 3);

@@ -4,7 +4,7 @@ import { Cluster, picture, type TestNode } from "./harness.ts";
 
 const kinds = (node: TestNode) => node.nodeEvents.map((event) => `${event.kind} ${event.address}`);
 
-test("who looks sees everybody: ourselves, in which networks, who is dead and since when", async () => {
+test("the member list has all nodes including the local one, their networks, and how long a node has been dead", async () => {
   await using cluster = new Cluster(11);
   const [a, b, c] = [await cluster.start(1), await cluster.start(2, [1]), await cluster.start(3, [1])];
   await cluster.run(b.gossip.joinNetwork("n1"));
@@ -77,7 +77,7 @@ test("update, delete, and a create again under the same key", async () => {
   );
 });
 
-test("a crashed node is suspected, then failed; its entries are deleted; it is not mourned twice", async () => {
+test("a crashed node is suspected, then reported as failed once, and its entries are deleted", async () => {
   await using cluster = new Cluster(3);
   const nodes = [await cluster.start(1), await cluster.start(2, [1]), await cluster.start(3, [1])];
   const [a, b, c] = nodes as [TestNode, TestNode, TestNode];
@@ -102,7 +102,7 @@ test("a crashed node is suspected, then failed; its entries are deleted; it is n
   }
 });
 
-test("a short silence is suspected and taken back, and no entry is lost", async () => {
+test("a short outage causes a suspicion that is refuted, and no entry is lost", async () => {
   await using cluster = new Cluster(4);
   const nodes = [await cluster.start(1), await cluster.start(2, [1]), await cluster.start(3, [1])];
   const [a, b] = nodes as [TestNode, TestNode, TestNode];
@@ -144,7 +144,7 @@ for (const size of [2, 3, 8]) {
   });
 }
 
-test("a node that leaves is left, not failed, and at once", async () => {
+test("a node that leaves is immediately reported as left, not failed", async () => {
   await using cluster = new Cluster(5);
   const [a, b] = [await cluster.start(1), await cluster.start(2, [1])];
   await cluster.run(a.gossip.joinNetwork("n"));
@@ -159,7 +159,7 @@ test("a node that leaves is left, not failed, and at once", async () => {
   assert.deepEqual(kinds(b), ["join 10.0.0.1", "left 10.0.0.1"]);
 });
 
-test("a node that restarts under a new name takes the place of its former self", async () => {
+test("a node that restarts under a new name replaces its previous instance", async () => {
   await using cluster = new Cluster(6);
   const [a, b] = [await cluster.start(1), await cluster.start(2, [1])];
   await cluster.run(a.gossip.joinNetwork("n"));
@@ -173,8 +173,8 @@ test("a node that restarts under a new name takes the place of its former self",
   again.gossip.createEntry("t", "n", "new", Buffer.from("v"));
   await cluster.until(() => picture(a.gossip, "t", "n").startsWith("new="), 5, "the new entry");
   assert.equal(picture(a.gossip, "t", "n"), `new=v@${again.gossip.name}/10.0.0.2`);
-  assert.deepEqual(kinds(again), ["join 10.0.0.1"], "it does not see its former self");
-  // The former goes before the newcomer is told of.
+  assert.deepEqual(kinds(again), ["join 10.0.0.1"], "it does not see its previous instance");
+  // The previous instance is removed before the new one is reported.
   assert.deepEqual(kinds(a), ["join 10.0.0.2", "replaced 10.0.0.2", "join 10.0.0.2"]);
 });
 
@@ -236,7 +236,7 @@ test("nodes that lost each other reconnect without bootstrap addresses, even aft
   assert.ok(took < 14, `took ${took} s`);
 });
 
-test("bootstrap is tried until somebody is there", async () => {
+test("bootstrap is retried until a peer responds", async () => {
   await using cluster = new Cluster(10);
   const b = await cluster.start(2, [1]);
   await cluster.pass(20);
@@ -245,7 +245,7 @@ test("bootstrap is tried until somebody is there", async () => {
   assert.ok(took < 12, `took ${took} s`);
 });
 
-test("a hundred nodes: all know all, a change is everywhere in two seconds, and one that dies is dead to all", {
+test("100 nodes: membership converges, a change spreads in two seconds, and all detect a failure", {
   skip: process.env.GOSSIP_LARGE ? false : "GOSSIP_LARGE=1 runs it",
 }, async () => {
   await using cluster = new Cluster(11);

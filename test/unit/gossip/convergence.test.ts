@@ -1,9 +1,9 @@
 /**
- * Whatever the network does, once it behaves again all nodes agree: on who is there and on every table. No node is
- * restarted for it, and while keys are rotated all the time no message is lost for want of one.
+ * After any network faults end, all nodes converge on membership and on every table without a restart. Keys rotate
+ * constantly, and no message may be lost to a missing key.
  *
- * Seeded; each seed is a shape of trouble and a size. A few in the suite; SKEIN_GOSSIP_SEEDS=n tries n of them, from
- * SKEIN_GOSSIP_FROM on, and prints how long each took to agree; GOSSIP_SEED=s only the one that failed.
+ * Each seed selects a fault profile and a cluster size. The suite runs a few. SKEIN_GOSSIP_SEEDS=n runs n seeds,
+ * starting at SKEIN_GOSSIP_FROM, and prints their convergence times. GOSSIP_SEED=s runs a single seed.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -14,9 +14,9 @@ interface Shape {
   readonly name: string;
   readonly chances: Chances;
   readonly steps: number;
-  /** Hosts at most. */
+  /** Maximum number of hosts. */
   readonly hosts: number;
-  /** Between two steps, given a random number. */
+  /** The delay between two steps. */
   readonly pauseMs: (random: () => number) => number;
 }
 
@@ -27,11 +27,11 @@ const shapes: readonly Shape[] = [
     chances: { ...none, revive: 0.04, lose: 0.04, disturb: 0.1, rotate: 0.03, join: 0.18, leave: 0.04 },
     steps: 60,
     hosts: 25,
-    // Now and then long enough for the lost to be declared dead, and forgotten.
+    // Occasionally long enough for lost nodes to be declared dead and reaped.
     pauseMs: (random) => random() * (random() < 0.05 ? 60_000 : 2_000),
   },
   {
-    // Nothing is lost, but all comes at once: what is needed to understand an event is on its way with it.
+    // No loss, but events arrive in bursts, racing with the events that they depend on.
     name: "burst",
     chances: { ...none, join: 0.35, leave: 0.25 },
     steps: 90,
@@ -69,7 +69,7 @@ function shapeOf(seed: number): { shape: Shape; hosts: number } {
   return { shape, hosts: 2 + (Math.floor(seed / shapes.length) % (shape.hosts - 1)) };
 }
 
-async function weather(seed: number): Promise<void> {
+async function runSeed(seed: number): Promise<void> {
   const { shape, hosts } = shapeOf(seed);
   const storm = new Storm(seed, hosts);
   await using cluster = storm.cluster;
@@ -86,7 +86,7 @@ async function weather(seed: number): Promise<void> {
   } catch (error) {
     throw new Error(`seed ${seed}, ${shape.name} of ${hosts}: ${storm.disagreement()}`, { cause: error });
   }
-  assert.equal(storm.unread(), 0, "messages that nobody could read");
+  assert.equal(storm.unread(), 0, "undecodable messages");
   for (const node of storm.live.values()) {
     for (const networkId of networks) {
       const expected = node.joined.has(networkId) ? picture(node.gossip, table, networkId) : "";
@@ -104,6 +104,6 @@ const seeds = only
 for (const seed of seeds) {
   const { shape, hosts } = shapeOf(seed);
   test(`${shape.name}: a cluster of ${hosts} agrees afterwards (seed ${seed})`, { timeout: 600_000 }, () =>
-    weather(seed),
+    runSeed(seed),
   );
 }

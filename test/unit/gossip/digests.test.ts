@@ -1,4 +1,4 @@
-/** The regular exchange between nodes of ours: digests go, and entries only where those differ. */
+/** The periodic sync between Skein nodes sends digests, and entries only if those differ. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
@@ -10,7 +10,7 @@ import { VirtualClock } from "../../support/virtual-clock.ts";
 import { random } from "../../support/random.ts";
 import { Cluster, picture } from "./harness.ts";
 
-test("tables have the same digest exactly when they have the same entries, however they came to them", () => {
+test("tables have the same digest exactly when they have the same entries, regardless of history", () => {
   const below = random(1);
   const digestOf = new Map<string, number>();
   for (let run = 0; run < 300; run++) {
@@ -35,7 +35,7 @@ test("tables have the same digest exactly when they have the same entries, howev
   assert.equal(new Set(digestOf.values()).size, digestOf.size);
 });
 
-test("nodes that agree exchange no entries; what one has missed comes with the next rounds", async () => {
+test("nodes in sync exchange no entries, and missed entries arrive in the next rounds", async () => {
   await using cluster = new Cluster(1);
   const nodes = [await cluster.start(1), await cluster.start(2, [1]), await cluster.start(3, [1])].map((n) => n.gossip);
   await cluster.pass(3);
@@ -50,7 +50,7 @@ test("nodes that agree exchange no entries; what one has missed comes with the n
   assert.ok(all("digestsAgreed") - agreed >= 27);
   assert.equal(all("bulkSyncs") - syncs, all("digestsAgreed") - agreed, "no sync but the digests");
 
-  // The news alone are lost, so that nobody has a reason to catch up.
+  // Drop only the broadcasts, so that no node has a reason to catch up.
   const [first, , last] = nodes;
   assert.ok(first && last);
   const { network } = cluster;
@@ -63,7 +63,7 @@ test("nodes that agree exchange no entries; what one has missed comes with the n
   assert.ok(all("digestsDiffered") > 0);
 });
 
-test("a peer that was not heard to compare, as Docker's, gets all entries and is asked for its own", async () => {
+test("a peer without digest support, such as Docker, gets a full sync", async () => {
   const sent: string[] = [];
   const bulk = new BulkSyncer({
     ...{ self: "me", clock: new VirtualClock(), log: nullLogger, counters: new Counters(), time: () => 1n },
@@ -71,7 +71,7 @@ test("a peer that was not heard to compare, as Docker's, gets all entries and is
     async send(_peer, payload) {
       const sync = decodeDb(payload);
       assert.ok(sync.kind === "bulkSync");
-      sent.push(sync.unsolicited ? `asks for ${sync.networks}` : `tells ${[...(sync.digests ?? [])]}`);
+      sent.push(sync.unsolicited ? `requests ${sync.networks}` : `sends ${[...(sync.digests ?? [])]}`);
       bulk.close();
     },
   });
@@ -82,5 +82,5 @@ test("a peer that was not heard to compare, as Docker's, gets all entries and is
   for (const peer of ["docker", "ours"]) await bulk.verify(peer, ["n"]);
   bulk.forget("ours");
   await bulk.verify("ours", ["n"]);
-  assert.deepEqual(sent, ["asks for n", "tells n,7", "asks for n"]);
+  assert.deepEqual(sent, ["requests n", "sends n,7", "requests n"]);
 });

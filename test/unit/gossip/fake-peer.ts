@@ -1,4 +1,4 @@
-/** A node of ours, and a stranger with the cluster's key that says what a test wants. */
+/** A Skein node, and a fake peer that has the cluster's key and sends whatever a test specifies. */
 import { keyRing } from "../../../src/gossip/keys.ts";
 import { Keyring } from "../../../src/gossip/memberlist/crypto.ts";
 import { encodeMessage } from "../../../src/gossip/memberlist/messages.ts";
@@ -7,10 +7,10 @@ import { type DbMessage, encodeDb, type TableMessage } from "../../../src/gossip
 import { Cluster, testKeys } from "./harness.ts";
 
 export const ring = new Keyring(keyRing(testKeys));
-/** The stranger's name. */
+/** The fake peer's name. */
 export const hand = "handmade0001";
 
-/** A node, and a stranger at 10.0.0.9 that says what the test wants. */
+/** Starts a node, and a fake peer at 10.0.0.9. */
 export async function setUp(seed: number) {
   const cluster = new Cluster(seed);
   const node = await cluster.start(1);
@@ -45,13 +45,13 @@ export async function setUp(seed: number) {
       residualReap: 0,
       ...extra,
     });
-  /** A stream with these bytes; what it does with them is up to the node. */
+  /** Opens a stream to the node and sends these bytes. */
   const stream = async (bytes: Uint8Array) => {
     const opened = await cluster.run(transport.dial("10.0.0.1", 7946, 1_000));
     await opened.write(bytes);
     return opened;
   };
-  /** A packet as it is, sealed by whoever made it. */
+  /** Sends a raw packet. The caller encrypts it. */
   const packet = (bytes: Uint8Array) => transport.send("10.0.0.1", 7946, bytes);
   const stats = (name: string) => node.gossip.stats()[name] ?? 0;
   const values = () => node.gossip.entries("t", "n").map((entry) => Buffer.from(entry.value).toString());

@@ -1,10 +1,10 @@
 /**
- * Hostile bytes into every decoder on 7946: they may be refused, never misread, and never break anything. What is decoded
- * must be the same when encoded and decoded again, and within its bounds.
+ * Fuzzes every decoder on port 7946. Input may be rejected, but must never be misread or cause a crash. Decoded values
+ * must be within their bounds and survive a round trip.
  *
- * `corpus/` keeps, per decoder, an input for each behaviour seen so far, one a line in hexadecimal; all of them are tried
- * again, and damaged further. SKEIN_GOSSIP_FUZZ=n tries n inputs in all (ten million take some minutes), SKEIN_GOSSIP_KEEP=1 adds
- * inputs with new behaviour to the corpus, GOSSIP_SEED=n starts elsewhere.
+ * `corpus/` has one hex-encoded input per line for each behaviour seen so far, per decoder. All of them are replayed
+ * and mutated. SKEIN_GOSSIP_FUZZ=n sets the total number of inputs (ten million take a few minutes),
+ * SKEIN_GOSSIP_KEEP=1 adds inputs with new behaviour to the corpus, and GOSSIP_SEED=n sets the seed.
  */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -16,9 +16,9 @@ import { mutate } from "./mutate.ts";
 const inputs = Number(process.env.SKEIN_GOSSIP_FUZZ ?? 28_000);
 const keep = process.env.SKEIN_GOSSIP_KEEP === "1";
 const seed = Number(process.env.GOSSIP_SEED ?? 1);
-/** A corpus is small: some decoders have nearly as many behaviours as there are inputs. */
-const mostKept = 60;
-const longestKept = 400;
+/** Limits the corpus, because some decoders have nearly as many behaviours as inputs. */
+const maxCorpusSize = 60;
+const maxInputLength = 400;
 const fileOf = (name: string) => new URL(`corpus/${name}.txt`, import.meta.url);
 
 function behaviour(target: Target, bytes: Buffer): string {
@@ -65,7 +65,8 @@ for (const [name, target] of Object.entries(targets)) {
       const base = pool[Math.floor(random() * pool.length)] ?? Buffer.alloc(0);
       const other = pool[Math.floor(random() * pool.length)] ?? Buffer.alloc(0);
       const bytes = mutate(base, random, other);
-      if (!tried(bytes) || kept.length >= mostKept || bytes.length > longestKept || bytes.length === 0) continue;
+      if (!tried(bytes) || kept.length >= maxCorpusSize || bytes.length > maxInputLength || bytes.length === 0)
+        continue;
       pool.push(bytes);
       kept.push(bytes);
     }

@@ -1,7 +1,6 @@
 /**
- * Everything on 7946 that turns a stranger's bytes into values, as functions of bytes alone. A target throws what its
- * caller catches, and nothing else; what it returns tells one behaviour from another, so that a fuzzer can keep an
- * input of each.
+ * Fuzz targets: every decoder of untrusted bytes on port 7946, as a pure function. A target only throws errors that its
+ * caller catches. Its return value classifies the behaviour, so that the fuzzer can retain one input for each.
  */
 import assert from "node:assert/strict";
 import { Keyring } from "../../../src/gossip/memberlist/crypto.ts";
@@ -26,7 +25,7 @@ export interface Target {
 
 const key = new Uint8Array(16).fill(7);
 
-/** Lets everything through: what lies behind encryption is reached by whoever has the key. */
+/** Skips encryption, so that inputs reach the code that a peer with the key can reach. */
 class OpenRing extends Keyring {
   override open(sealed: Buffer): Buffer {
     return sealed;
@@ -105,12 +104,12 @@ const packetSeeds = [
   user(compound),
 ];
 
-/** What was decoded must be the same once encoded and decoded again. */
+/** Asserts that a decoded value survives a round trip. */
 function stable(once: Uint8Array, twice: Uint8Array): void {
   if (Buffer.compare(once, twice) !== 0) assert.fail(`encoding changes it: ${Buffer.from(once).toString("hex")}`);
 }
 
-/** All of a networkdb message, as deep as networkdb itself goes. */
+/** Decodes a networkdb message recursively, to the same depth as networkdb. */
 function walkDb(bytes: Uint8Array, depth = 0): string {
   if (depth > 3) return "deep";
   const message = decodeDb(bytes);
@@ -130,9 +129,9 @@ const safely = (part: Uint8Array, depth: number) => {
 };
 const shape = (parts: readonly string[]) => [...new Set(parts)].sort().slice(0, 6).join(",");
 
-/** What an error says, without the figures in it. Errors of the program itself are findings. */
+/** Returns an error's message without numbers. Programming errors count as findings. */
 export function reason(error: unknown): string {
-  // A TypeError by name only: what TextDecoder says of bytes that are no text.
+  // TextDecoder reports invalid UTF-8 as a TypeError, which is not a bug.
   if (error instanceof Error && "code" in error && error.code === "ERR_ENCODING_INVALID_ENCODED_DATA") return "utf-8";
   if (error instanceof TypeError || error instanceof ReferenceError || error instanceof assert.AssertionError)
     throw error;
@@ -201,8 +200,11 @@ export const targets: Record<string, Target> = {
     run(bytes) {
       const plain = ring.open(bytes);
       if (!plain) return "refused";
-      // Nobody without the key makes one that opens: it can only be one of ours.
-      assert.ok(plain.equals(messageSeeds[0] ?? addr) || plain.equals(compound), "opened what was never sealed");
+      // A packet cannot be forged without the key, so one that decrypts must be a seed.
+      assert.ok(
+        plain.equals(messageSeeds[0] ?? addr) || plain.equals(compound),
+        "decrypted a packet that was never encrypted",
+      );
       return "opened";
     },
   },

@@ -1,6 +1,6 @@
 /**
- * Hostile bytes: nothing that comes from the network may throw, hang or blow up memory. Seeded; 1,000 rounds in
- * the suite, GOSSIP_FUZZ_SECONDS=n for longer.
+ * No network input may cause an exception, a hang or unbounded memory use. The suite runs 1,000 seeded rounds;
+ * GOSSIP_FUZZ_SECONDS=n runs longer.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -36,7 +36,7 @@ const table = {
 const user = (message: Uint8Array) => Buffer.concat([Buffer.from([8]), message]);
 const compound = encodeDb({ kind: "compound", messages: [encodeDb(table)] });
 
-/** Well-formed messages, to be damaged. */
+/** Well-formed messages to mutate. */
 const seeds: Buffer[] = [
   encodeMessage({ kind: "ping", seqNo: 1, node: "", sourceAddr: addr, sourcePort: 7946, sourceNode: "evil" }),
   encodeMessage({ kind: "indirectPing", seqNo: 1, target: addr, port: 7946, node: "x", nack: true }),
@@ -87,7 +87,7 @@ function damage(bytes: Buffer, random: () => number): Buffer {
   return out;
 }
 
-test("damaged messages, sealed with the right key, are survived by a whole node", {
+test("a node survives corrupt messages encrypted with the correct key", {
   timeout: 600_000,
 }, async (context) => {
   const random = seeded(Number(process.env.GOSSIP_SEED ?? 42));
@@ -104,7 +104,7 @@ test("damaged messages, sealed with the right key, are survived by a whole node"
     onStream(listener) {
       stream = (opened) => listener(opened, "10.0.0.9");
     },
-    dial: () => Promise.reject(new Error("nobody there")),
+    dial: () => Promise.reject(new Error("connection refused")),
     async [Symbol.asyncDispose]() {},
   };
   await using gossip = await createGossip({
@@ -174,12 +174,12 @@ test("messages nested too deep are refused", () => {
   assert.deepEqual(drops, ["malformed"]);
 });
 
-test("a push/pull that promises more than it has is refused", () => {
+test("a push/pull that is shorter than its header declares is refused", () => {
   const state = encodePushPull({ join: false, nodes: [], userState: Buffer.alloc(10) });
   assert.throws(() => decodePushPull(state.subarray(0, -1)), /truncated/);
 });
 
-test("random bytes never decompress to more than asked for, and never hang", () => {
+test("random bytes never decompress beyond the limit, and never hang", () => {
   const random = seeded(7);
   for (let i = 0; i < 300; i++) {
     const noise = Buffer.from(Array.from({ length: 1 + Math.floor(random() * 200) }, () => random() * 256));

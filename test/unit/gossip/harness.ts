@@ -35,7 +35,7 @@ export class Cluster {
   readonly network: MemoryNetwork;
   readonly nodes = new Map<string, TestNode>();
   readonly #config: MemberlistConfig;
-  /** What nodes are started with. */
+  /** The keys that new nodes start with. */
   keys = testKeys;
   #serial = 0;
 
@@ -94,7 +94,7 @@ export class Cluster {
     return promise;
   }
 
-  /** Stops a node without a word. */
+  /** Stops a node without notifying its peers. */
   async crash(node: TestNode): Promise<void> {
     await node.gossip[Symbol.asyncDispose]();
     if (this.nodes.get(node.gossip.address) === node) this.nodes.delete(node.gossip.address);
@@ -105,7 +105,7 @@ export class Cluster {
   }
 }
 
-/** The table as text: what must be equal on all nodes. */
+/** Returns the table as text, for comparison between nodes. */
 export function picture(gossip: Gossip, table: string, networkId: string): string {
   return gossip
     .entries(table, networkId)

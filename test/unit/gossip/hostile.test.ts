@@ -1,4 +1,4 @@
-/** Whoever can reach port 7946, without the key and with it: what they send is dropped, counted and bounded. */
+/** Invalid traffic on port 7946, with and without the key, is dropped, counted and bounded. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Keyring } from "../../../src/gossip/memberlist/crypto.ts";
@@ -16,7 +16,7 @@ import { hand, ring, setUp } from "./fake-peer.ts";
 const wrong = new Keyring([new Uint8Array(16).fill(99)]);
 const ping = encodeMessage({ kind: "ping", seqNo: 1, node: "" });
 
-/** Two nodes with a life behind them, and every packet that was sent to the first. */
+/** Creates two nodes with some history, and records every packet sent to the first. */
 async function lived(seed: number) {
   const cluster = new Cluster(seed);
   const recorded: { from: string; packet: Buffer }[] = [];
@@ -45,7 +45,7 @@ async function lived(seed: number) {
   return { cluster, a, b, replay, all: [...recorded], youth };
 }
 
-test("a replay of all that was ever sent changes nothing", async () => {
+test("replaying all recorded packets changes nothing", async () => {
   const { cluster, a, replay, all } = await lived(1);
   await using _ = cluster;
   const before = [picture(a.gossip, "t", "n"), a.tableEvents.length, a.nodeEvents.length, a.gossip.peers("m").length];
@@ -58,13 +58,16 @@ test("a replay of all that was ever sent changes nothing", async () => {
   );
 });
 
-test("a replay of what was deleted and forgotten is set right by whose it was", async () => {
+test("a replay of deleted and reaped entries is refuted by their owner", async () => {
   const { cluster, a, b, replay, youth } = await lived(2);
   await using _ = cluster;
   await cluster.pass(31 * 60);
   replay(youth);
   await cluster.pass(0.01);
-  assert.ok(a.gossip.entries("t", "n").length > 5, "the ghosts are there at first: nobody remembers that they went");
+  assert.ok(
+    a.gossip.entries("t", "n").length > 5,
+    "the replayed entries appear at first, because their tombstones are gone",
+  );
   await cluster.until(() => a.gossip.entries("t", "n").length === 5, 90, "the ghosts are gone");
   assert.equal(picture(a.gossip, "t", "n"), picture(b.gossip, "t", "n"));
   assert.equal(b.gossip.stats().setRight, 5);
@@ -84,7 +87,7 @@ test("without the key: packets and streams are dropped before anything is read",
   assert.deepEqual([stats("dropped.streamUndecryptable"), stats("dropped.streamPlain")], [1, 1]);
 });
 
-test("one byte less, anywhere at the end: nothing that is cut opens", async () => {
+test("a truncated packet never decrypts", async () => {
   const { cluster, packet, stats } = await setUp(4);
   await using _ = cluster;
   const whole = encodePacket(ring, ping, true);
@@ -93,10 +96,10 @@ test("one byte less, anywhere at the end: nothing that is cut opens", async () =
   assert.equal(stats("dropped.undecryptable"), whole.length);
 });
 
-test("a packet whose version is changed on the way is refused: nobody cuts it without the key", async () => {
+test("a packet with a modified version byte is refused, so it cannot be truncated without the key", async () => {
   const { cluster, packet, stats } = await setUp(11);
   await using _ = cluster;
-  // The last byte of a plain text says how much of a padded one goes.
+  // The last byte of a padded plaintext is the padding length.
   const sealed = ring.seal(Buffer.concat([ping, Buffer.of(1)]));
   for (let version = 0; version < 256; version++) {
     if (version !== 1) packet(Buffer.concat([Buffer.of(version), sealed.subarray(1)]));
@@ -105,7 +108,7 @@ test("a packet whose version is changed on the way is refused: nobody cuts it wi
   assert.equal(stats("dropped.undecryptable") + stats("dropped.label"), 255);
 });
 
-test("streams that claim too much, alone and together, and too many of them", async () => {
+test("stream size, total stream memory and the number of streams are limited", async () => {
   const { cluster, stream, stats } = await setUp(5);
   await using _ = cluster;
   const claim = (bytes: number) => {
@@ -125,7 +128,7 @@ test("streams that claim too much, alone and together, and too many of them", as
   await cluster.pass(12);
   await stream(encodeStream(ring, encodeUserStream(Buffer.from("x"))));
   await cluster.pass(0.1);
-  assert.equal(stats("streams"), 1, "who says nothing is cut off, and others have their place");
+  assert.equal(stats("streams"), 1, "idle streams are closed, which frees their slots");
 });
 
 test("bombs: a packet of nothing but messages, compounds in compounds, a stream that expands without end", async () => {
@@ -147,7 +150,7 @@ test("bombs: a packet of nothing but messages, compounds in compounds, a stream 
   assert.equal(stats("dropped.streamMalformed"), 1);
 });
 
-test("a compound of rubbish is given up", async () => {
+test("a compound of malformed parts is abandoned", async () => {
   const { cluster, stream, stats } = await setUp(7);
   await using _ = cluster;
   const messages = Array.from({ length: 5_000 }, () => Buffer.from([0xff, 0xff]));
@@ -156,7 +159,7 @@ test("a compound of rubbish is given up", async () => {
   assert.equal(stats("dropped.dbMalformed"), 1_000);
 });
 
-test("events of owners that nobody knows: bounded, and gone after a while", async () => {
+test("events from unknown owners are bounded and expire", async () => {
   const { cluster, table, stats } = await setUp(8);
   await using _ = cluster;
   for (let i = 0; i < 9_000; i++) table(BigInt(i + 1), { owner: `nobody${i}`, key: `k${i}` });
@@ -168,7 +171,7 @@ test("events of owners that nobody knows: bounded, and gone after a while", asyn
   assert.equal(stats("dropped.ownerUnknown"), 8_192);
 });
 
-test("whoever says that much is ours is not answered without end", async () => {
+test("refutations are rate-limited", async () => {
   const { cluster, node, alive, network, table, stats } = await setUp(9);
   await using _ = cluster;
   alive();
@@ -181,7 +184,7 @@ test("whoever says that much is ours is not answered without end", async () => {
   assert.equal(node.gossip.entries("t", "n").length, 0);
 });
 
-test("others say that we left, or that we deleted what we have: we say it anew, and later than they", async () => {
+test("false claims that we left or deleted an entry are refuted with a newer time", async () => {
   const { cluster, node, alive, network, user, values } = await setUp(10);
   await using _ = cluster;
   const { name } = node.gossip;
@@ -195,12 +198,12 @@ test("others say that we left, or that we deleted what we have: we say it anew, 
   const deleted: TableMessage = { kind: "table", type: "delete", ltime: 500n, residualReap: 1_800, ...about };
   cluster.network.partition((_, to) => to === "10.0.0.1");
   const thief = cluster.network.open("10.0.0.9");
-  const tell = (message: Parameters<typeof encodeDb>[0]) =>
+  const sendToPeer = (message: Parameters<typeof encodeDb>[0]) =>
     thief.send("10.0.0.2", 7946, encodePacket(ring, Buffer.concat([Buffer.from([8]), encodeDb(message)]), false));
-  tell(deleted);
-  tell({ kind: "network", type: "leave", ltime: 500n, node: name, networkId: "n" });
+  sendToPeer(deleted);
+  sendToPeer({ kind: "network", type: "leave", ltime: 500n, node: name, networkId: "n" });
   await cluster.pass(0.1);
-  assert.equal(other.gossip.entries("t", "n").length, 0, "who does not know better believes it");
+  assert.equal(other.gossip.entries("t", "n").length, 0, "other peers accept the claim at first");
   cluster.network.partition(undefined);
   const took = await cluster.until(() => other.gossip.entries("t", "n").length === 1, 90, "it is back");
   assert.deepEqual(values(), ["v"]);
@@ -211,7 +214,7 @@ test("others say that we left, or that we deleted what we have: we say it anew, 
   user(deleted);
 });
 
-test("tables, networks and members are bounded, and what does not fit is told of", () => {
+test("tables, networks and members are bounded, and overflow is reported", () => {
   const tables = new GossipTables(3);
   const event = (key: string): TableMessage => ({
     kind: "table",

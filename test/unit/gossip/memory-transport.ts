@@ -1,4 +1,4 @@
-/** A network in memory, for tests: loss, delay, duplication and partitions, moved by a clock and a seeded random. */
+/** An in-memory network with loss, delay, duplication and partitions, driven by a clock and a seeded generator. */
 import type { Clock } from "../../../src/base/time/clock.ts";
 import type { GossipStream, Transport } from "../../../src/gossip/types.ts";
 
@@ -7,7 +7,7 @@ export interface NetworkConditions {
   loss: number;
   /** Share of packets that arrive twice. */
   duplication: number;
-  /** One-way delay in milliseconds, uniform between the two: packets overtake each other. */
+  /** One-way delay in milliseconds, uniform between minimum and maximum, so packets are reordered. */
   minDelayMs: number;
   maxDelayMs: number;
 }
@@ -80,7 +80,7 @@ export class MemoryNetwork {
     const carry = (from: string, to: string, end: MemoryStream) => {
       let last = 0;
       return (bytes: Buffer | undefined) => {
-        // In order, whatever the delays.
+        // Streams preserve order regardless of delays.
         last = Math.max(last, this.#clock.now() + this.#delay());
         this.#clock.after(last - this.#clock.now(), () => {
           if (!this.#cut(from, to)) end.arrive(bytes);

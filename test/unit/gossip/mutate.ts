@@ -1,7 +1,9 @@
-/** Damage done to well-formed bytes by a seeded random, and parts of other inputs put where they do not belong. */
+/** Seeded mutations of well-formed bytes, including splices from other inputs. */
 
-const telling = [0x00, 0x01, 0x7f, 0x80, 0xff, 0xdf, 0xdd, 0xdb, 0xda, 0xcf, 0xcc, 0x07, 0x08, 0x09, 0x0a, 0x12, 0x1a];
-const most = 8 << 10;
+const interestingBytes = [
+  0x00, 0x01, 0x7f, 0x80, 0xff, 0xdf, 0xdd, 0xdb, 0xda, 0xcf, 0xcc, 0x07, 0x08, 0x09, 0x0a, 0x12, 0x1a,
+];
+const maxLength = 8 << 10;
 
 export function mutate(bytes: Buffer, random: () => number, other: Buffer): Buffer {
   let out = Buffer.from(bytes);
@@ -14,7 +16,7 @@ export function mutate(bytes: Buffer, random: () => number, other: Buffer): Buff
         if (out.length > 0) out[at] = below(256);
         break;
       case 2:
-        if (out.length > 0) out[at] = telling[below(telling.length)] ?? 0;
+        if (out.length > 0) out[at] = interestingBytes[below(interestingBytes.length)] ?? 0;
         break;
       case 3:
         if (out.length > 0) out[at] = (out[at] ?? 0) ^ (1 << below(8));
@@ -34,12 +36,12 @@ export function mutate(bytes: Buffer, random: () => number, other: Buffer): Buff
         break;
       }
       case 8: {
-        // A length, or a number, that is one too many or absurd.
-        const extra = Buffer.alloc(1 + below(4), telling[below(telling.length)]);
+        // Produces an off-by-one or absurd length or number.
+        const extra = Buffer.alloc(1 + below(4), interestingBytes[below(interestingBytes.length)]);
         out = Buffer.concat([out.subarray(0, at), extra, out.subarray(at + extra.length)]);
         break;
       }
     }
   }
-  return out.length > most ? out.subarray(0, most) : out;
+  return out.length > maxLength ? out.subarray(0, maxLength) : out;
 }

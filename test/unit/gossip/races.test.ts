@@ -1,4 +1,4 @@
-/** Order is not the network's to keep: a stranger's packets, sent by hand, arrive in the worst one. */
+/** The network may reorder packets. A fake peer sends them in the worst order. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { systemClock } from "../../../src/base/time/clock.ts";
@@ -22,7 +22,7 @@ test("a table event before its owner's network event, before the owner itself", 
   );
 });
 
-test("what nobody ever explains is dropped and counted", async () => {
+test("events whose prerequisite never arrives are dropped and counted", async () => {
   const { cluster, node, alive, table, values } = await setUp(2);
   await using _ = cluster;
   alive();
@@ -49,7 +49,7 @@ test("a delete that overtakes its create, and a late leave of the network", asyn
   await cluster.pass(0.1);
   network(8n, "leave");
   await cluster.pass(0.1);
-  assert.deepEqual(values(), ["at 7"], "it came back before the news of its leaving");
+  assert.deepEqual(values(), ["at 7"], "the rejoin arrived before the leave event");
   network(10n, "leave");
   await cluster.pass(0.1);
   assert.deepEqual(values(), []);
@@ -59,7 +59,7 @@ test("a delete that overtakes its create, and a late leave of the network", asyn
   );
 });
 
-test("absurd Lamport times are refused, and our own events stay believable", async () => {
+test("absurd Lamport times are refused, and local events stay valid", async () => {
   const { cluster, node, alive, network, table, user, values } = await setUp(4);
   await using _ = cluster;
   alive();
@@ -76,7 +76,7 @@ test("absurd Lamport times are refused, and our own events stay believable", asy
   assert.equal(node.gossip.peers("n").length, 2);
 });
 
-test("others' words about ourselves change nothing here", async () => {
+test("peers' claims about the local node do not change its state", async () => {
   const { cluster, node, user } = await setUp(5);
   await using _ = cluster;
   const { name } = node.gossip;
@@ -99,14 +99,14 @@ test("others' words about ourselves change nothing here", async () => {
   assert.equal(node.gossip.peers("n").length, 1);
 });
 
-test("a node that is stopped waits for no answer any more", async () => {
+test("a stopped node no longer waits for responses", async () => {
   const { cluster, node, alive, user } = await setUp(7);
   await using _ = cluster;
   alive();
   user({ kind: "network", type: "join", ltime: 3n, node: hand, networkId: "other" });
   await cluster.pass(0.1);
   let joined = false;
-  // The stranger takes the request for its entries and says nothing.
+  // The fake peer receives the sync request and does not respond.
   node.gossip.joinNetwork("other").then(() => {
     joined = true;
   });
@@ -117,7 +117,7 @@ test("a node that is stopped waits for no answer any more", async () => {
   assert.equal(joined, true);
 });
 
-test("a stalled process reads before it judges", async () => {
+test("after a stall, pending packets are read before a timeout takes effect", async () => {
   const { cluster } = await setUp(6);
   await using _ = cluster;
   const verdicts: number[] = [];

@@ -7,7 +7,7 @@ import { openTransport } from "../../../src/gossip/transport.ts";
 import type { Gossip, NodeEvent, TableEvent } from "../../../src/gossip/types.ts";
 import { testKeys } from "./harness.ts";
 
-/** Docker's intervals are for a network; this is one machine, and the test should be over soon. */
+/** Shorter intervals than Docker's, because the test runs on loopback. */
 const quick = {
   ...dockerConfig,
   probeIntervalMs: 200,

@@ -36,7 +36,7 @@ function machine(...others: string[]): MemberState {
   return state;
 }
 
-/** Actions in short: what a reader of a protocol trace would write. */
+/** Formats actions as a short protocol trace. */
 function short(actions: Action[]): string[] {
   return actions.map(line);
 }
@@ -54,7 +54,7 @@ function line(action: Action): string {
   }
 }
 
-test("alive: news is passed on once; equal and older is not", () => {
+test("alive: a newer incarnation is rebroadcast once; equal and older ones are not", () => {
   const state = machine();
   assert.deepEqual(short(state.alive(alive("a", 3), 0)), ["alive a 3", "a join"]);
   assert.deepEqual(short(state.alive(alive("a", 3), 0)), []);
@@ -72,7 +72,7 @@ test("alive: bad versions, addresses, conflicts and absurd incarnations are refu
   assert.deepEqual(short(state.suspect(suspect("me", 0xffffffff), 0)), ["ignored badIncarnation"]);
 });
 
-test("suspicion: passed on, confirmed by others, taken back by a higher incarnation", () => {
+test("suspicion: rebroadcast, confirmed by others, refuted by a higher incarnation", () => {
   const state = machine("a", "b", "c");
   assert.deepEqual(short(state.suspect(suspect("a", 1), 0)), ["suspect a 1", "a suspect"]);
   assert.deepEqual(short(state.suspect(suspect("a", 1), 0)), [], "the same accuser again");
@@ -82,7 +82,7 @@ test("suspicion: passed on, confirmed by others, taken back by a higher incarnat
   assert.equal(state.nextDeadline(), undefined);
 });
 
-test("suspicion runs out: dead; and dead again is no news", () => {
+test("an expired suspicion declares the node dead, and a repeated dead message is ignored", () => {
   const state = machine("a", "b", "c");
   state.suspect(suspect("a", 1), 0);
   assert.equal(state.nextDeadline(), 24_000);
@@ -95,7 +95,7 @@ test("suspicion runs out: dead; and dead again is no news", () => {
   assert.deepEqual(short(state.alive(alive("a", 2), 0)), ["alive a 2", "a join"]);
 });
 
-test("accused ourselves we refute with a higher incarnation", () => {
+test("an accusation of the local node is refuted with a higher incarnation", () => {
   const state = machine("a");
   assert.deepEqual(short(state.suspect(suspect("me", 5), 0)), ["accused", "alive me 6"]);
   assert.deepEqual(short(state.dead(dead("me", 6), 0)), ["accused of death", "alive me 7"]);
@@ -103,7 +103,7 @@ test("accused ourselves we refute with a higher incarnation", () => {
   assert.deepEqual(short(state.suspect(suspect("me", 3), 0)), []);
 });
 
-test("leaving: dead by one's own word is left, and may come back elsewhere", () => {
+test("a node that declares itself dead has left, and may return at another address", () => {
   const state = machine("a");
   assert.deepEqual(short(state.dead(dead("a", 1, "a"), 0)), ["dead a 1", "a left"]);
   assert.deepEqual(short(state.alive(alive("a", 1, 50), 0)), ["alive a 1", "a join"]);
@@ -111,7 +111,7 @@ test("leaving: dead by one's own word is left, and may come back elsewhere", () 
   assert.deepEqual(short(state.suspect(suspect("me", 1), 0)), []);
 });
 
-test("merge: another's dead are only suspected", () => {
+test("merge: nodes that a peer considers dead are only suspected", () => {
   const state = machine("a", "b");
   const node = { addr: Uint8Array.of(10, 0, 0, 2), port: 7946, meta, vsn, incarnation: 1 };
   const actions = state.merge(
@@ -125,7 +125,7 @@ test("merge: another's dead are only suspected", () => {
   assert.deepEqual(short(actions), ["suspect a 1", "a suspect", "dead b 1", "b left", "alive c 1", "c join"]);
 });
 
-test("merge: whoever holds us for dead, even of old, has forgotten what we had", () => {
+test("merge: a peer that considers us dead has dropped our state, even at an old incarnation", () => {
   const state = machine("a");
   const self = { name: "me", addr: Uint8Array.of(10, 0, 0, 1), port: 7946, meta, vsn };
   assert.deepEqual(short(state.merge([{ ...self, incarnation: 1, state: "dead" }], 0)), [
@@ -191,7 +191,7 @@ test("queue: bounded, and replaced items do not pile up", () => {
   assert.equal(queue.size, 10);
 });
 
-test("figures that depend on the size of the cluster", () => {
+test("parameters that scale with the cluster size", () => {
   assert.deepEqual(
     [1, 9, 10, 99, 100].map((nodes) => retransmitLimit(4, nodes)),
     [4, 4, 8, 8, 12],
@@ -214,7 +214,7 @@ test("keys: the second oldest sends, all receive", () => {
   assert.throws(() => keyRing([{ key: new Uint8Array(5), lamportTime: 1n }]), /gossip key size/);
 });
 
-test("keys are shown by ids that tell them apart and by the one that sends", () => {
+test("key IDs are distinct and mark the primary key", () => {
   const key = (n: number, lamportTime: bigint) => ({ key: new Uint8Array(16).fill(n), lamportTime });
   const keys = [key(3, 12n), key(1, 10n), key(2, 11n)];
   const shown = keyIds(keys);
@@ -227,7 +227,7 @@ test("keys are shown by ids that tell them apart and by the one that sends", () 
     ],
   );
   assert.equal(new Set(shown.map(({ id }) => id)).size, 3);
-  assert.equal(keyIds([key(2, 99n)])[0]?.id, shown[1]?.id, "the same key, told at another time");
+  assert.equal(keyIds([key(2, 99n)])[0]?.id, shown[1]?.id, "the same key with another Lamport time");
   assert.equal(keyIds([key(2, 99n)])[0]?.sends, true);
   for (const { id } of shown) assert.match(id, /^[0-9a-f]{8}$/);
 });
@@ -289,18 +289,18 @@ test("pending: in order, bounded, expiring", () => {
   assert.equal(pending.size, 0);
 });
 
-test("a caller is not told of its own former life, but of everybody else", () => {
+test("a push/pull response omits only the caller's previous instance", () => {
   const state = machine("former", "other");
   const node = (name: string, last: number, liveness: "alive" | "dead" = "alive") =>
     ({ name, addr: Uint8Array.of(10, 0, 0, last), port: 7946, meta, incarnation: 1, state: liveness, vsn }) as const;
-  const told = (address: string, ...nodes: ReturnType<typeof node>[]) =>
+  const responseTo = (address: string, ...nodes: ReturnType<typeof node>[]) =>
     state.known({ address, nodes }).map(({ name }) => name);
-  assert.deepEqual(told("10.0.0.2", node("again", 2)), ["me", "other"]);
-  // It knows of it; it is not at that address itself; it is somewhere else.
-  assert.deepEqual(told("10.0.0.2", node("again", 2), node("former", 2, "dead")), ["me", "former", "other"]);
-  assert.deepEqual(told("10.0.0.2", node("again", 2, "dead")), ["me", "former", "other"]);
-  assert.deepEqual(told("10.0.0.9", node("again", 2)), ["me", "former", "other"]);
-  // It must hear that it is suspected or dead, to be able to say that it is not.
+  assert.deepEqual(responseTo("10.0.0.2", node("again", 2)), ["me", "other"]);
+  // The caller knows that instance, is not at the address it claims, or is at another address.
+  assert.deepEqual(responseTo("10.0.0.2", node("again", 2), node("former", 2, "dead")), ["me", "former", "other"]);
+  assert.deepEqual(responseTo("10.0.0.2", node("again", 2, "dead")), ["me", "former", "other"]);
+  assert.deepEqual(responseTo("10.0.0.9", node("again", 2)), ["me", "former", "other"]);
+  // The caller must learn that it is suspect or dead, so that it can refute that.
   state.suspect(suspect("former", 1), 0);
-  assert.deepEqual(told("10.0.0.2", node("again", 2)), ["me", "former", "other"]);
+  assert.deepEqual(responseTo("10.0.0.2", node("again", 2)), ["me", "former", "other"]);
 });

@@ -124,7 +124,7 @@ test("checksum", () => {
   assert.equal(toHex(encodeCrc(hex("08010203"))), "0c4e0daefc08010203");
 });
 
-test("sealed packet and stream", () => {
+test("encrypted packet and stream", () => {
   const ring = new Keyring([Buffer.from("fedcba9876543210"), Buffer.from("0123456789abcdef")]);
   const packet = hex("0154d80a5cb46426f6c20dd093e6d5f4b8b61bf848a47927c4b132ffce35dfc2d0");
   const seen: string[] = [];
