@@ -26,7 +26,7 @@ test("the only address is chosen, IPv4 before IPv6", () => {
   assert.deepEqual(resolveAdvertise([lo, nic("eth0", ["fd00::5"])], "", 2377), { host: "fd00::5", port: 2377 });
 });
 
-test("no choice is Docker's error", () => {
+test("an ambiguous address gives Docker's error", () => {
   assert.throws(
     () => resolveAdvertise([nic("eth0", ["10.0.0.5", "10.0.0.6"])], "", 1),
     /^SkeinError: could not choose an IP address to advertise since this system has multiple addresses on interface eth0 \(10.0.0.5 and 10.0.0.6\) - specify one with --advertise-addr$/,
@@ -38,7 +38,7 @@ test("no choice is Docker's error", () => {
   assert.throws(() => resolveAdvertise([lo], "", 1), /could not find the system's IP address/);
 });
 
-test("hardware goes before virtual devices; bridges of an engine never count", () => {
+test("physical interfaces take precedence over virtual ones; an engine's bridges never count", () => {
   const docker = nic("docker0", ["172.17.0.1"], "bridge");
   assert.equal(
     resolveAdvertise([lo, nic("eth0", ["10.0.0.5"]), docker, nic("veth1", ["10.9.9.9"], "veth")], "", 1).host,

@@ -17,14 +17,14 @@ async function running() {
   return { fake, controller };
 }
 
-test("a task's life, in order", async () => {
+test("a task's lifecycle runs in order", async () => {
   const { fake, controller } = await running();
   assert.equal(controller.status()?.pid, 42);
   const wait = controller.wait(never);
   wait.catch(() => {});
   const shutdown = controller.shutdown(never);
   await settle();
-  assert.deepEqual(fake.calls.slice(-2), ["draining", "told"], "withdrawn first, and known to be");
+  assert.deepEqual(fake.calls.slice(-2), ["draining", "told"], "withdrawn and acknowledged before the stop");
   await fake.clock.advanceAsync(150);
   await shutdown;
   await assert.rejects(
@@ -43,10 +43,10 @@ test("a task's life, in order", async () => {
     "remove",
   ]);
   assert.equal(fake.containers.size, 0);
-  assert.equal(controller.status()?.exitCode, 143, "the last status is still told after the container is gone");
+  assert.equal(controller.status()?.exitCode, 143, "the last status is still reported after the container is removed");
 });
 
-test("a task's networks are renewed before its container starts, and held until it has", async () => {
+test("a task's networks are renewed before its container starts, and pinned until then", async () => {
   const fake = new FakeHost();
   fake.renew = async () => {
     await settle();
@@ -59,7 +59,7 @@ test("a task's networks are renewed before its container starts, and held until 
   assert.deepEqual(fake.calls.slice(1, 4), ["renewed", "start", "let go"]);
 });
 
-test("a container that cannot be stopped is tried again: its task is not over while it runs", async () => {
+test("a failed stop is retried: the task is not finished while its container runs", async () => {
   const { fake, controller } = await running();
   fake.stopError = new Error("ENOSPC: no space left on device, write");
   const first = assert.rejects(controller.shutdown(never), (error) => error instanceof TaskRetry);
@@ -91,7 +91,7 @@ test("a task is announced when it listens on its published ports, or after five 
   }
 });
 
-test("busy connections are waited for, as long as the stop grace period", async () => {
+test("busy connections are drained for up to the stop grace period", async () => {
   const { fake, controller } = await running();
   fake.busy = 1;
   const shutdown = controller.shutdown(never);
@@ -102,7 +102,7 @@ test("busy connections are waited for, as long as the stop grace period", async 
   await fake.clock.advanceAsync(250);
   fake.busy = 1;
   await fake.clock.advanceAsync(4_650);
-  assert.equal(fake.calls.at(-1), "told", "it was not quiet for long enough");
+  assert.equal(fake.calls.at(-1), "told", "it was not idle for long enough");
   await fake.clock.advanceAsync(150);
   await shutdown;
   assert.equal(fake.calls.at(-1), "stop 10");
@@ -115,7 +115,7 @@ test("a clean exit is success", async () => {
   await wait;
 });
 
-test("a wait obeys its signal", async () => {
+test("wait can be aborted", async () => {
   const { controller } = await running();
   const abort = new AbortController();
   const wait = controller.wait(abort.signal);
@@ -123,7 +123,7 @@ test("a wait obeys its signal", async () => {
   await assert.rejects(wait, /enough/);
 });
 
-test("prepare adopts a container that an earlier daemon made", async () => {
+test("prepare adopts a container that a previous daemon created", async () => {
   const { fake } = await running();
   const again = fake.controller(makeTask());
   await again.prepare(never);
@@ -134,7 +134,7 @@ test("prepare adopts a container that an earlier daemon made", async () => {
   await assert.rejects(wait, /task: non-zero exit \(3\)/);
 });
 
-test("a container of another task with our name is not ours", async () => {
+test("another task's container with the same name is ignored", async () => {
   const { fake } = await running();
   const other = fake.controller(makeTask({ id: "task2", annotations: { name: "web.1.task1" } }));
   await assert.rejects(other.prepare(never), /already in use/);
@@ -143,7 +143,7 @@ test("a container of another task with our name is not ours", async () => {
   assert.equal(fake.containers.size, 1);
 });
 
-test("a missing image is pulled; when no registry answers it is missing", async () => {
+test("a missing image is pulled; without a registry the task fails with No such image", async () => {
   const fake = new FakeHost();
   fake.hasImage = false;
   await fake.controller(makeTask()).prepare(never);
@@ -157,7 +157,7 @@ test("a missing image is pulled; when no registry answers it is missing", async 
   await assert.rejects(failing.controller(makeTask()).prepare(never), /^SkeinError: No such image: nginx:latest$/);
 });
 
-test("a tag is asked for anew, by all tasks that start together in one question; a digest that is here is not", async () => {
+test("a tag is pulled again, once for all tasks that start together; a local digest is not", async () => {
   const fake = new FakeHost();
   const asked: string[] = [];
   const answer = Promise.withResolvers<void>();
@@ -180,7 +180,7 @@ test("a tag is asked for anew, by all tasks that start together in one question;
   await Promise.all(both);
 });
 
-test("a registry that refuses, or is silent, stops no task whose image is here", async () => {
+test("a failing or unresponsive registry does not block a task whose image is present", async () => {
   for (const pull of [
     () => Promise.reject(new SkeinError("internal", "dial tcp: network is unreachable")),
     (signal: AbortSignal) => new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason))),
@@ -198,7 +198,7 @@ test("a registry that refuses, or is silent, stops no task whose image is here",
     await fake.clock.advanceAsync(11_000);
     await prepared;
     assert.equal(fake.created.length, 1);
-    assert.deepEqual(asked, [false], "a lost task's successor does not wait for a registry that is away");
+    assert.deepEqual(asked, [false], "a replacement task does not wait for an unreachable registry");
   }
 });
 
@@ -215,7 +215,7 @@ test("start waits for health, and only then joins discovery", async () => {
   assert.deepEqual(fake.calls.slice(-2), ["active", "told"]);
 });
 
-test("ill before it was ever well", async () => {
+test("a container that never becomes healthy fails its task", async () => {
   const fake = new FakeHost();
   fake.startHealth = "starting";
   const controller = fake.controller(makeTask());
@@ -229,7 +229,7 @@ test("ill before it was ever well", async () => {
   await assert.rejects(start, /^TaskFailed: task: non-zero exit \(143\): unhealthy container$/);
 });
 
-test("an end before good health is told by wait", async () => {
+test("wait reports an exit before the container became healthy", async () => {
   const fake = new FakeHost();
   fake.startHealth = "starting";
   const controller = fake.controller(makeTask());
@@ -242,7 +242,7 @@ test("an end before good health is told by wait", async () => {
   await assert.rejects(controller.wait(never), /non-zero exit \(5\)/);
 });
 
-test("ill while running: stopped, and the reason told", async () => {
+test("a container that becomes unhealthy is stopped, and the reason is reported", async () => {
   const fake = new FakeHost();
   fake.startHealth = "healthy";
   fake.stopCode = 0;
@@ -258,7 +258,7 @@ test("ill while running: stopped, and the reason told", async () => {
   await assert.rejects(wait, /task: non-zero exit \(0\): unhealthy container/);
 });
 
-test("a start that fails says so", async () => {
+test("a failed start is reported", async () => {
   const fake = new FakeHost();
   fake.startError = new Error("exec: no such file");
   const controller = fake.controller(makeTask());
@@ -266,7 +266,7 @@ test("a start that fails says so", async () => {
   await assert.rejects(controller.start(never), /^TaskFailed: starting container failed: exec: no such file$/);
 });
 
-test("what was never started is removed without a drain", async () => {
+test("a container that never started is removed without a drain", async () => {
   const fake = new FakeHost();
   const controller = fake.controller(makeTask());
   await controller.shutdown(never);
@@ -276,7 +276,7 @@ test("what was never started is removed without a drain", async () => {
   assert.deepEqual(fake.calls, ["create web.1.task1", "remove"]);
 });
 
-test("host ports that are really bound", async () => {
+test("the status lists the host ports that are actually bound", async () => {
   const { fake, controller } = await running();
   fake.published = [
     { protocol: "udp", containerPort: 53, hostIp: "0.0.0.0", hostPort: 5353 },
@@ -288,7 +288,7 @@ test("host ports that are really bound", async () => {
   );
 });
 
-test("logs carry their nanoseconds, and what the log tells of its container", async () => {
+test("log lines carry nanoseconds and container attributes", async () => {
   const { controller } = await running();
   const options = create(LogSubscriptionOptionsSchema, { tail: -3n });
   const messages = (await Array.fromAsync(controller.logs(options, never))).flat();
@@ -313,7 +313,7 @@ test("a task that has not started yet is followed from its start", async () => {
   })();
   await controller.prepare(never);
   await settle();
-  assert.equal(lines, 0, "there is nothing to read of a container that was only created");
+  assert.equal(lines, 0, "a container that was only created has no log");
   await controller.start(never);
   await reading;
   assert.equal(lines, 1);

@@ -65,11 +65,11 @@ function setup() {
   };
 }
 
-test("what comes before the node object is kept, and applied in the right order once", async () => {
+test("keys and managers that arrive before the node object are applied once, in order", async () => {
   const { calls, executor } = setup();
   executor.setManagers(["10.0.0.1"]);
   await executor.setNetworkKeys([key("networking:gossip", 1n), key("networking:ipsec", 2n)]);
-  assert.deepEqual(calls, [], "there is no cluster yet to tell of keys and managers");
+  assert.deepEqual(calls, [], "cluster networking has not started yet");
   await executor.configure(create(NodeSchema, { VXLANUDPPort: 4790 }));
   assert.deepEqual(calls, ["start 10.0.0.5 4790", "managers 10.0.0.1", "keys 1+1", "configure"]);
   calls.length = 0;
@@ -90,13 +90,13 @@ test("port 0 is 4789, and a new address does not remove the networks of running 
   );
 });
 
-test("leaving removes what tasks left and ends the cluster; twice is once", async () => {
+test("leaving removes task containers and stops cluster networking, idempotently", async () => {
   const { calls, executor } = setup();
   await executor.left();
   assert.deepEqual(
     calls,
     ["clear", "remove left-over", "free the others"],
-    "what an earlier membership left goes, the network stays",
+    "leftovers of an earlier membership are removed; networking is untouched",
   );
   await executor.configure(create(NodeSchema));
   calls.length = 0;
@@ -134,7 +134,7 @@ test("the description is the same each time: a change would restart the session"
   );
 });
 
-test("managers are told of this host's generic resources: names one by one, and numbers", async () => {
+test("the node description lists named and discrete generic resources", async () => {
   const { resources } = await setup().executor.describe();
   assert.deepEqual(
     resources?.generic.map(({ resource }) => [resource.value?.kind, resource.value?.value]),
@@ -150,7 +150,7 @@ test("managers are told of this host's generic resources: names one by one, and 
   assert.throws(() => parseGenericResources(["gpu=a", "gpu=2"]), /mixed discrete and named resources in .*'gpu=a,2'/);
 });
 
-test("tasks that cannot run here are rejected before anything is made", async () => {
+test("tasks that cannot run here are rejected before anything is created", async () => {
   const { executor } = setup();
   const reject = (container: object, pattern: RegExp) =>
     assert.rejects(

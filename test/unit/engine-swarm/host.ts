@@ -1,4 +1,4 @@
-/** A host of tasks in memory: containers that start, end and fall ill on command. */
+/** An in-memory task host whose containers start, exit and become unhealthy on command. */
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { create } from "@bufbuild/protobuf";
@@ -28,7 +28,7 @@ export class FakeHost {
   startError: Error | undefined;
   /** Health of containers that start; undefined for none. */
   startHealth: ContainerStatus["health"];
-  /** Why a container cannot be stopped. */
+  /** The error with which a stop fails. */
   stopError: Error | undefined;
   /** Exit code of a container that is stopped. */
   stopCode = 143;
@@ -62,7 +62,7 @@ export class FakeHost {
     this.event(state.id, `health_status: ${health}`);
   }
 
-  /** Whether its programs listen on the published ports; connections in the middle of something. */
+  /** Whether its programs listen on the published ports, and the number of busy connections. */
   listening = true;
   busy = 0;
   /** Idle connections; whether other tasks take new ones. */

@@ -58,13 +58,13 @@ function setup() {
   return { calls, made, room, clock, networks };
 }
 
-test("ingress is made as soon as this node has an address on it", async () => {
+test("ingress is created as soon as this node has an address on it", async () => {
   const { calls, networks } = setup();
   await networks.configure(nodeWith("ingress", "net"));
   assert.deepEqual(calls, ["lb 10.9.7.2/24,10.9.4.2/24", "create ingress 10.9.7.2/24"]);
 });
 
-test("a task waits for this node's addresses, then its networks are made once", async () => {
+test("a task waits for this node's addresses, then its networks are created once", async () => {
   const { calls, clock, networks } = setup();
   const first = networks.attachments(makeTask());
   const second = networks.attachments(makeTask({ id: "task2" }));
@@ -84,7 +84,7 @@ test("a task waits for this node's addresses, then its networks are made once", 
   assert.equal(calls.filter((call) => call.startsWith("create net1")).length, 1);
 });
 
-test("a task that was prepared on a network which is being torn down gets it anew before its start", async () => {
+test("a network that was removed after a task was prepared is recreated before the task starts", async () => {
   const { made, room, networks } = setup();
   const { signal } = new AbortController();
   await networks.configure(nodeWith("ingress", "net"));
@@ -96,11 +96,11 @@ test("a task that was prepared on a network which is being torn down gets it ane
   await tornDown;
   assert.deepEqual([...made.keys()].sort(), before);
   networks.clear();
-  // With no manager to be heard, what is there will do.
+  // Without a reachable manager, the existing network is sufficient.
   await networks.renew(makeTask(), AbortSignal.abort());
 });
 
-test("no address within 30 s is Docker's error; a signal ends the wait before", async () => {
+test("no address within 30 s gives Docker's error; a signal aborts the wait earlier", async () => {
   const { clock, networks } = setup();
   const waiting = networks.attachments(makeTask());
   waiting.catch(() => {});
@@ -113,7 +113,7 @@ test("no address within 30 s is Docker's error; a signal ends the wait before", 
   await assert.rejects(aborted, /no longer wanted/);
 });
 
-test("a network that cannot be made tells its own trouble, not a missing address", async () => {
+test("a failure to create a network is reported as such, not as a missing address", async () => {
   const { calls, networks } = setup();
   const { room } = fakeNetwork();
   Object.assign(room, {
@@ -135,7 +135,7 @@ test("a network that cannot be made tells its own trouble, not a missing address
   assert.deepEqual([calls, networks.list()], [[], []]);
 });
 
-test("on a worker only what is here is listed and removed", async () => {
+test("a worker lists and removes only its own copies of networks", async () => {
   const { made, networks } = setup();
   await networks.configure(nodeWith("ingress", "net"));
   await networks.attachments(makeTask());
@@ -148,7 +148,7 @@ test("on a worker only what is here is listed and removed", async () => {
   await assert.rejects(networks.remove("netid"), /network netid not found/);
 });
 
-test("a network that the managers removed is listed no more, though its last containers are still stopping here", () => {
+test("a network that the managers removed is not listed, even while its last containers are stopping", () => {
   const { made, room } = fakeNetwork();
   const spec = (id: string, name: string, scope: string) => ({ id, name, scope, driver: "overlay" }) as NetworkSpec;
   for (const one of [spec("old", "x_default", "swarm"), spec("bridge", "bridge", "local")]) made.set(one.id, one);
@@ -167,7 +167,7 @@ test("a network that the managers removed is listed no more, though its last con
   assert.equal(directory.find("x_default")?.id, "new");
 });
 
-test("a node of before 18.09 has its ingress address apart", () => {
+test("a node from before Docker 18.09 has its ingress address in a separate field", () => {
   const [attachment] = nodeWith("ingress").attachments;
   assert.deepEqual([...loadBalancersOf(create(NodeSchema, { attachment }))], [["ingressid", "10.9.7.2/24"]]);
 });
@@ -187,7 +187,7 @@ test("keys by subsystem", () => {
   );
 });
 
-test("gossip binds the advertised address where it is our own, else our only one", () => {
+test("gossip binds to the advertised address if it is local, otherwise to the only address", () => {
   const local = { nodeAddr: "203.0.113.5", dataPathAddr: "" } as LocalNode;
   const eth0 = { name: "eth0", kind: "", up: true, loopback: false, addresses: ["10.0.0.5"] };
   assert.deepEqual(placeOf(local, [eth0]), {
@@ -202,7 +202,7 @@ test("gossip binds the advertised address where it is our own, else our only one
   assert.equal(placeOf({ ...local, listenAddr: "10.1.0.5" }, [eth0, eth1])?.bindAddress, "10.1.0.5");
 });
 
-test("events of the swarm say what changed", () => {
+test("swarm events describe what changed", () => {
   const service = (replicas: bigint, state: number) =>
     create(ServiceSchema, {
       id: "s",
@@ -217,7 +217,7 @@ test("events of the swarm say what changed", () => {
   assert.equal(
     eventOf({ action: "update", kind: "node", object: node, old: node }),
     undefined,
-    "a heartbeat is no news",
+    "a heartbeat emits no event",
   );
   const down = create(NodeSchema, { id: "n", description: { hostname: "h" }, status: { state: 1 } });
   assert.deepEqual(eventOf({ action: "update", kind: "node", object: down, old: node })?.attributes, {
@@ -231,5 +231,9 @@ test("events of the swarm say what changed", () => {
   assert.equal(told?.type, "task");
   assert.equal(told?.attributes["state.new"], "failed");
   assert.equal(told?.attributes.error, "exit 1");
-  assert.equal(eventOf({ action: "update", kind: "task", object: task, old: task }), undefined, "a report is no news");
+  assert.equal(
+    eventOf({ action: "update", kind: "task", object: task, old: task }),
+    undefined,
+    "an unchanged status emits no event",
+  );
 });

@@ -45,13 +45,13 @@ test("the ingress endpoint names the task's other addresses, and whether its ser
   assert.equal(onIngress({ "skein.mesh": "masquerade" })?.masquerade, true);
 });
 
-test("a network named twice is one", () => {
+test("a network that is named twice is attached once", () => {
   const { networks } = makeTask();
   const twice = makeTask({ networks: [...networks, ...networks] });
   assert.deepEqual(taskAttachments(twice, new Map()), taskAttachments(makeTask(), new Map()));
 });
 
-test("bridge and host are chosen by network mode, not attached; with the host's there is no other", () => {
+test("bridge and host are selected by network mode; the host network excludes all others", () => {
   const host = {
     network: {
       id: "h",
@@ -130,7 +130,7 @@ test("a command replaces the entrypoint", () => {
   assert.deepEqual([config.Entrypoint, config.Cmd], [["/bin/a"], ["b"]]);
 });
 
-test("mounts are checked before anything is made", () => {
+test("mounts are validated before anything is created", () => {
   const check =
     (...mounts: object[]) =>
     () =>
@@ -146,7 +146,7 @@ test("mounts are checked before anything is made", () => {
   assert.throws(() => made({ mounts: [{ type: 4, source: "v", target: "/a" }] }), /invalid mount type: cluster/);
 });
 
-test("network create: host bits, and what is refused", () => {
+test("network create accepts host bits and rejects invalid requests", () => {
   const parse = (json: object) => fromNetworkCreate(networkCreate({ Name: "n", Driver: "overlay", ...json }, ""));
   const network = parse({
     Attachable: true,

@@ -23,7 +23,7 @@ interface Shown {
 }
 const inspect = async (host: TestHost, ref: string) => (await host.engine.containers.inspect(ref)) as unknown as Shown;
 
-test("a container that does not run is connected again: what is asked for now is taken, the rest stays", async () => {
+test("reconnecting a stopped container applies the new settings and keeps the others", async () => {
   await using host = await testHost();
   await network(host, "app", "10.1.0.0/24");
   const { containers } = host.engine;
@@ -42,7 +42,7 @@ test("a container that does not run is connected again: what is asked for now is
   );
 });
 
-test("two networks with the same addresses: refused with both names, whether the container runs or not", async () => {
+test("overlapping networks are rejected with both names, whether or not the container is running", async () => {
   await using host = await testHost();
   await network(host, "one", "10.1.0.0/16");
   await network(host, "two", "10.1.5.0/24");
@@ -60,7 +60,7 @@ test("two networks with the same addresses: refused with both names, whether the
   );
 });
 
-test("after its swarm is left a container starts without its networks, unless the host is in a swarm again", async () => {
+test("after a swarm leave, a container starts without its swarm networks unless the host has rejoined", async () => {
   await using host = await testHost();
   await network(host, "overlay", "10.3.0.0/24", "u1m72i6ia16ekl0000000000a");
   const { containers } = host.engine;
@@ -85,7 +85,7 @@ test("after its swarm is left a container starts without its networks, unless th
   assert.deepEqual(Object.keys((await inspect(host, "web")).NetworkSettings.Networks), ["bridge"]);
 });
 
-test("a start on a swarm's network waits for a node that is coming back, and says why one cannot", async () => {
+test("a start on a swarm network waits for a pending node, and reports why another cannot attach", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const changes = new Emitter<object>();
@@ -153,7 +153,7 @@ test("after a reboot only containers on a swarm's networks wait until the node i
   assert.equal(await errorOf("on-overlay"), "network overlay not found");
 });
 
-test("a network that is gone can be left by a container that does not run", async () => {
+test("a stopped container can be disconnected from a deleted network", async () => {
   await using host = await testHost();
   const { id } = await network(host, "app", "10.1.0.0/24");
   const { containers } = host.engine;
@@ -174,7 +174,7 @@ test("a link's name finds its container", async () => {
   assert.throws(() => containers.resolve("app/other"), /No such container: app\/other/);
 });
 
-test("on a network of one's own a link is to the beginning of an id, but not by a word like db", async () => {
+test("on a user-defined network, a link may be an id prefix, but not a short name like db", async () => {
   await using host = await testHost();
   await network(host, "app", "10.1.0.0/24");
   const { containers } = host.engine;
@@ -192,7 +192,7 @@ test("on a network of one's own a link is to the beginning of an id, but not by 
   assert.deepEqual(readFileSync(HostsPath, "utf8").match(/word|prefix/g), ["prefix"]);
 });
 
-test("an update lifts the limit of processes with 0, and leaves it where it is not named", async () => {
+test("an update removes the PID limit with 0, and keeps it if the field is absent", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const sent: (number | undefined)[] = [];

@@ -1,9 +1,9 @@
-/** A dashboard's file by the types of Grafana's own makers. The data source Prometheus has none there. */
+/** The dashboard's JSON in terms of Grafana's own types, which do not cover the Prometheus data source. */
 import type { Dashboard, DataQuery, GraphFieldConfig, Panel } from "@grafana/schema";
 import type { Options as StatOptions } from "@grafana/schema/dist/esm/raw/composable/stat/panelcfg/x/StatPanelCfg_types.gen";
 import type { Options as TimeSeriesOptions } from "@grafana/schema/dist/esm/raw/composable/timeseries/panelcfg/x/TimeSeriesPanelCfg_types.gen";
 
-/** What JSON has for it: an enum's member is its text or number. */
+/** The JSON form of a type: an enum member becomes its string or number. */
 type Json<T> = T extends string
   ? `${T}`
   : T extends number

@@ -1,4 +1,4 @@
-/** The file for Grafana has the fields and words that Grafana knows, in the panels' own options, too. */
+/** The Grafana dashboard uses only fields and values that Grafana knows, including panel options. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import * as z from "zod";
 const root = join(import.meta.dirname, "../../..");
 const file = z.looseObject({ panels: z.array(z.looseObject({ type: z.enum(["stat", "timeseries"]) })) });
 
-/** What the compiler says of this JSON. A literal may have no field that its type lacks. */
+/** Type-checks this JSON and returns the compiler's errors. An object literal may not have excess properties. */
 function complaints(json: string): string {
   const { panels, ...head } = file.parse(JSON.parse(json));
   const cache = join(root, ".cache");

@@ -1,4 +1,4 @@
-/** What containers and networks get that say nothing themselves. */
+/** The daemon's defaults for containers and networks. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as turn } from "node:timers/promises";
@@ -6,7 +6,7 @@ import { deferred, Semaphore } from "../../../src/base/async.ts";
 import { containerDefaults, logWithDefaults, networkWithDefaults } from "../../../src/engine/defaults.ts";
 import { networkCreate } from "../../../src/engine/request-schemas.ts";
 
-test("log options are of their driver; those of the local copy hold for every driver that sends lines on", () => {
+test("default log options apply to their own driver; cache options apply to every forwarding driver", () => {
   const defaults = { ...containerDefaults, log: { Type: "syslog", Config: { tag: "t", "cache-max-size": "1m" } } };
   const of = (Type: string, Config = {}) => logWithDefaults({ Type, Config }, defaults);
   assert.deepEqual(of(""), defaults.log);
@@ -15,7 +15,7 @@ test("log options are of their driver; those of the local copy hold for every dr
   assert.deepEqual(of("json-file"), { Type: "json-file", Config: {} });
 });
 
-test("options of new networks, and the two that say which families they have", () => {
+test("default network options, including the two that enable IPv4 and IPv6", () => {
   const options = { "com.docker.network.driver.mtu": "1400", "com.docker.network.enable_ipv6": "true" };
   const defaults = { ...containerDefaults, networkOptions: { bridge: options } };
   const asked = (more: object) => networkCreate({ Name: "n", ...more }, "");
@@ -28,7 +28,7 @@ test("options of new networks, and the two that say which families they have", (
   assert.equal(networkWithDefaults(configured, "overlay", defaults), configured);
 });
 
-test("slots: so many at a time, in their order, and a new limit counts from the next end on", async () => {
+test("slots limit concurrency in FIFO order, and a new limit applies from the next release", async () => {
   let limit = 2;
   const slots = new Semaphore(() => limit);
   const ends = Array.from({ length: 5 }, () => deferred<void>());

@@ -69,7 +69,7 @@ test("empty directories that an earlier bind left do not hide ours", async () =>
   assert.equal((await it.bind("", "/d")).length, 2);
 });
 
-test("data that is in Docker's directory is what a bind gets", async () => {
+test("a bind gets Docker's directory if it has data", async () => {
   await using docker = await hostWith(["engine-id", "containers/", "volumes/theirs/_data/file"]);
   assert.deepEqual(await docker.bind("", "/d"), ["DOCKER /d rw"]);
   assert.deepEqual(await docker.bind("/containers", "/c"), ["DOCKER/containers /c rw"]);

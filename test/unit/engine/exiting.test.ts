@@ -1,4 +1,7 @@
-/** A container whose process has ended counts as running until it has left its networks: what others do meanwhile. */
+/**
+ * An exited container counts as running until it has left its networks. These tests run other operations in that
+ * window.
+ */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { notFound } from "../../../src/base/errors.ts";
@@ -11,7 +14,7 @@ async function running(host: TestHost, fields: Parameters<typeof request>[0]) {
   return { id, end: () => host.runtime.processes.get(id)?.end(0) };
 }
 
-/** Ends it, and keeps it from going on when its sandbox is gone, until that is disposed of. */
+/** Makes the container exit, and blocks its exit handling after the sandbox is removed until the result is disposed. */
 async function ending({ network }: TestHost, container: { id: string; end(): void }): Promise<Disposable> {
   const [gone, left] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const { removeSandbox } = network;
@@ -26,7 +29,7 @@ async function ending({ network }: TestHost, container: { id: string; end(): voi
   return { [Symbol.dispose]: left.resolve };
 }
 
-test("one that joins its network is refused, and never gets the host's", async () => {
+test("joining its network is rejected and never falls back to the host network", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const vpn = await running(host, { name: "vpn" });
@@ -38,7 +41,7 @@ test("one that joins its network is refused, and never gets the host's", async (
 });
 
 for (const [mode, what] of Object.entries({ NetworkMode: "network", PidMode: "PID namespace", IpcMode: "IPC" })) {
-  test(`one that joins its ${what} as it ends is told so, not what the runtime makes of it`, async () => {
+  test(`joining its ${what} as it exits reports the exit, not the runtime's error`, async () => {
     await using host = await testHost();
     const { containers } = host.engine;
     const donor = await running(host, { name: "donor", host: { IpcMode: "shareable" } });
@@ -52,7 +55,7 @@ for (const [mode, what] of Object.entries({ NetworkMode: "network", PidMode: "PI
   });
 }
 
-test("one that it links to starts", async () => {
+test("a container that it links to can start", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   await running(host, { name: "db" });
@@ -61,7 +64,7 @@ test("one that it links to starts", async () => {
   assert.equal(containers.state("db").status, "running");
 });
 
-test("a command in it is told that it does not run", async () => {
+test("an exec in it fails with not running", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const box = await running(host, {});

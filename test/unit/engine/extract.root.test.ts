@@ -1,4 +1,7 @@
-/** Archives into a root file system whose links, and whose senders, mean harm: what must not be written is looked for outside. */
+/**
+ * Extracts hostile archives into a root file system with hostile symlinks, and checks that nothing outside it is
+ * written.
+ */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import {
@@ -43,7 +46,7 @@ beforeEach(() => {
   writeFileSync(join(outside, "kept"), "kept");
 });
 afterEach(() => {
-  assert.deepEqual(readdirSync(top).sort(), ["outside", "root"], "nothing beside the root");
+  assert.deepEqual(readdirSync(top).sort(), ["outside", "root"], "nothing next to the root");
   assert.deepEqual(readdirSync(outside), ["kept"], "nothing outside");
   assert.equal(readFileSync(join(outside, "kept"), "utf8"), "kept");
   rmSync(top, { recursive: true });
@@ -60,7 +63,7 @@ function tar(...entries: Entry[]): Readable {
 
 const into = (dir: string, entries: Entry[], options?: ExtractOptions) => extract(root, dir, tar(...entries), options);
 const stat = (path: string) => lstatSync(join(root, "tmp", path));
-/** A buffer cut where nothing ends. */
+/** Splits a buffer at arbitrary boundaries. */
 const pieces = (data: Buffer, length: number): Buffer[] =>
   Array.from({ length: Math.ceil(data.length / length) }, (_, at) => data.subarray(at * length, (at + 1) * length));
 const text = (path: string) => readFileSync(join(root, path), "utf8");
@@ -89,7 +92,7 @@ test("files, directories, links, devices: owners, modes and times as the archive
   assert.deepEqual([stat("implied/deeper/x").uid, stat("implied/deeper/x").mtimeMs], [3_000_000, 1_500_000_000_250]);
 });
 
-test("links of the root lead inside it, wherever they point", async () => {
+test("symlinks in the root resolve inside it, wherever they point", async () => {
   symlinkSync("/etc", join(root, "abs"));
   symlinkSync("../../../../../../etc", join(root, "tmp/up"));
   symlinkSync(outside, join(root, "tmp/host"));
@@ -100,12 +103,12 @@ test("links of the root lead inside it, wherever they point", async () => {
     [{ name: "twice/c" }, "c"],
   ]);
   assert.deepEqual(readdirSync(join(root, "etc")), ["a", "b", "c"]);
-  // The host's directory is not there inside: a link that leads nowhere is no directory to write into.
+  // The host's directory does not exist inside the root, and a dangling symlink is not a directory.
   await assert.rejects(into("/tmp", [[{ name: "host/planted" }, "x"]]), /Could not find the file \/tmp\/host/);
   await assert.rejects(into("/tmp/host", [[{ name: "planted" }, "x"]]), /Could not find the file/);
 });
 
-test("links of the archive lead inside it too", async () => {
+test("symlinks in the archive resolve inside the root too", async () => {
   await assert.rejects(
     into("/tmp", [[{ name: "s", type: "symlink", linkname: outside }], [{ name: "s/planted" }, "x"]]),
     /Could not find the file \/tmp\/s/,
@@ -126,7 +129,7 @@ test("links of the archive lead inside it too", async () => {
   });
 });
 
-test("names that climb are refused, absolute ones begin at the directory", async () => {
+test("names that escape are rejected; absolute names start at the directory", async () => {
   for (const name of ["../planted", "a/../../planted", ".."]) {
     await assert.rejects(into("/tmp", [[{ name }, "x"]]), {
       status: 400,
@@ -142,7 +145,7 @@ test("names that climb are refused, absolute ones begin at the directory", async
   assert.equal(text("tmp/a/z"), "z");
 });
 
-test("what is in the way goes, a link without what it points at, a tree without what its links point at", async () => {
+test("existing entries are replaced without following symlinks", async () => {
   mkdirSync(join(root, "tmp/tree/below"), { recursive: true });
   symlinkSync(outside, join(root, "tmp/tree/link"));
   linkSync(join(outside, "kept"), join(root, "tmp/tree/below/hard"));
@@ -160,7 +163,7 @@ test("what is in the way goes, a link without what it points at, a tree without 
   assert.equal(text("tmp/file"), "newer");
 });
 
-test("a file in the place of a directory: what is mounted in it stays, and is named", async () => {
+test("replacing a directory that contains a mount fails and names the mount", async () => {
   mkdirSync(join(root, "tmp/d/volume"), { recursive: true });
   execFileSync("mount", ["--bind", outside, join(root, "tmp/d/volume")]);
   try {
@@ -176,7 +179,7 @@ test("a file in the place of a directory: what is mounted in it stays, and is na
   assert.equal(text("tmp/d"), "x");
 });
 
-test("noOverwriteDirNonDir: Docker's words", async () => {
+test("noOverwriteDirNonDir gives Docker's errors", async () => {
   mkdirSync(join(root, "tmp/d"));
   writeFileSync(join(root, "tmp/f"), "f");
   const keep = { noOverwriteDirNonDir: true };
@@ -189,7 +192,7 @@ test("noOverwriteDirNonDir: Docker's words", async () => {
   assert.equal(text("tmp/f"), "f");
 });
 
-test("an owner for everything", async () => {
+test("one owner can be set for all entries", async () => {
   await into(
     "/tmp",
     [
@@ -205,7 +208,7 @@ test("an owner for everything", async () => {
   }
 });
 
-test("what is no archive, or only the beginning of one; compressed ones; kinds that are not carried", async () => {
+test("invalid, truncated and compressed archives, and unsupported entry types", async () => {
   const bytes = Buffer.concat(await Array.fromAsync(tar([{ name: "whole" }, "x".repeat(2000)])));
   const from = (data: Buffer) => extract(root, "/tmp", NodeReadable.from([data]));
   await assert.rejects(from(bytes.subarray(0, 700)), { status: 400 });
@@ -215,12 +218,12 @@ test("what is no archive, or only the beginning of one; compressed ones; kinds t
   assert.equal(text("tmp/whole").length, 2000);
 });
 
-test("files with holes, in each format that GNU tar has for them, keep their holes", async () => {
+test("sparse files stay sparse in each GNU tar format", async () => {
   const from = join(root, "from");
   mkdirSync(from);
   execFileSync("truncate", ["-s", "8G", join(from, "hollow")]);
   const fd = openSync(join(from, "holes"), "w");
-  // More pieces than fit into a header.
+  // More segments than fit into one header.
   for (let at = 0; at < 40; at++) writeSync(fd, `piece ${at}`, at * 65_536 + 3 * at);
   ftruncateSync(fd, 3_000_000);
   closeSync(fd);
@@ -242,7 +245,7 @@ test("files with holes, in each format that GNU tar has for them, keep their hol
   }
 });
 
-test("names that are not UTF-8: files, directories, links and devices, over what is there", async () => {
+test("non-UTF-8 names work for files, directories, links and devices, also when overwriting", async () => {
   const from = join(root, "from");
   const name = (text: string) => Buffer.from(text, "latin1");
   const below = (dir: string, ...parts: string[]) => Buffer.concat([Buffer.from(`${dir}/`), name(parts.join("/"))]);
@@ -273,7 +276,7 @@ test("names that are not UTF-8: files, directories, links and devices, over what
   }
 });
 
-test("file capabilities go with a file, whatever their bytes; what belongs to file systems does not", async () => {
+test("file capabilities are restored byte for byte; file system attributes are not", async () => {
   // As setcap(8) writes cap_setuid,cap_sys_nice,cap_audit_control+ep.
   const capability = Buffer.from("0100000280008040000000000000000000000000", "hex");
   const from = join(root, "from");
@@ -291,7 +294,7 @@ test("file capabilities go with a file, whatever their bytes; what belongs to fi
   assert.deepEqual([stat("able").uid, stat("able").mode & 0o7777], [5, 0o755]);
 });
 
-test("a thousand directories one in the other come and go", async () => {
+test("a thousand nested directories can be created and removed", async () => {
   const deep = Array.from({ length: 1000 }, () => "d").join("/");
   await into("/tmp", [[{ name: `${deep}/f` }, "deep"]]);
   assert.equal(text(`tmp/${deep}/f`), "deep");

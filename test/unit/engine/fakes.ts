@@ -1,4 +1,4 @@
-/** A host in memory: a runtime whose processes do what the test says, and a network that remembers what it was asked. */
+/** An in-memory host: a runtime whose processes the test controls, and a network controller that records its calls. */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -77,7 +77,7 @@ export class FakeRuntime implements Runtime {
   readonly signals: { id: string; signal: number }[] = [];
   readonly execs: { spec: ExecSpec; process: FakeProcess }[] = [];
   readonly removed: string[] = [];
-  /** What a signal does; by default the process obeys at once. */
+  /** The effect of a signal. By default the process exits immediately. */
   onSignal: (process: FakeProcess, signal: number) => void = (process, signal) => process.end(128 + signal);
   failStart: Error | undefined;
   onExec: (process: FakeProcess, spec: ExecSpec) => void = () => {};
@@ -174,9 +174,9 @@ export class FakeRuntime implements Runtime {
     this.specs.delete(id);
     this.processes.delete(id);
   }
-  /** Their shims do not answer. */
+  /** Containers whose shims do not respond. */
   readonly silent = new Set<string>();
-  /** Held still. */
+  /** Frozen containers. */
   readonly paused = new Set<string>();
   list = async () =>
     [...this.specs.keys()].map((id) => {
@@ -215,7 +215,7 @@ const network = (name: string, driver: NetworkSpec["driver"]): NetworkSpec => ({
   labels: {},
 });
 
-/** The parts of the network room that the engine uses, as far as a test without kernel needs them. */
+/** The parts of the network controller that the engine needs in tests without a kernel. */
 export function fakeNetwork(): NetworkController & { readonly sandboxes: Map<string, Endpoint[]>; alive: string[] } {
   const networks = new Map<string, NetworkSpec>();
   for (const spec of [network("bridge", "bridge"), network("host", "host"), network("none", "null")]) {
@@ -384,12 +384,12 @@ export function request(
   };
 }
 
-/** Lets what has been set going come to rest. */
+/** Lets pending asynchronous work finish. */
 export async function settle(rounds = 5): Promise<void> {
   for (let i = 0; i < rounds; i++) await new Promise((resolve) => setImmediate(resolve));
 }
 
-/** Builds nothing and has built nothing. */
+/** A BuildKit stub that fails every build and has no history. */
 export const fakeBuildkit: Buildkit = {
   // biome-ignore lint/correctness/useYield: it fails.
   build: async function* () {

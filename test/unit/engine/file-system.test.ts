@@ -1,10 +1,10 @@
-/** From a volume's options to what the kernel is asked to mount. */
+/** Converts a volume's options into the arguments of a mount. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { fileSystemOf, withAddress, withoutPasswords } from "../../../src/engine/volumes/file-system.ts";
 import { hasNetworkFs, hasNetworkFsIn } from "../../../src/kernel/mounts/network-fs.ts";
 
-test("a file server that is named gets its address", async () => {
+test("an NFS or SMB server name is resolved to an address", async () => {
   const find = async (name: string) => (name === "nas" ? "192.0.2.7" : assert.fail(`asked for ${name}`));
   for (const [type, device, o, wanted = o] of [
     ["nfs", ":/export", "addr=nas,rw", "rw,addr=192.0.2.7"],
@@ -21,12 +21,12 @@ test("a file server that is named gets its address", async () => {
   }
 });
 
-test("messages have no passwords", () => {
+test("passwords are masked in messages", () => {
   assert.equal(withoutPasswords("password=a,,b,rw,pass=c,bypass=1"), "password=********,rw,pass=********,bypass=1");
   assert.equal(withoutPasswords("name=admin,secret=AQD="), "name=admin,secret=********");
 });
 
-test("whether a host has file servers is seen in its mounts", () => {
+test("network file systems are detected in the mount table", () => {
   const line = (at: string, type: string) => `36 25 0:31 / ${at} rw,relatime shared:14 - ${type} nfs rw\n`;
   const usual =
     line("/", "ext4") + line("/proc/sys/fs/binfmt_misc", "autofs") + line("/sys/fs/fuse/connections", "fusectl");

@@ -1,4 +1,4 @@
-/** Who follows a log slowly, or wants the end of a long one, costs no more than what is sent. */
+/** Following a log slowly, or reading the end of a long one, costs no more than the data sent. */
 import assert from "node:assert/strict";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -35,7 +35,7 @@ async function rest(entries: AsyncIterator<LogEntry>): Promise<string[]> {
   return out;
 }
 
-test("a follower that does not read holds no memory, and reads on from the file where it was", limit, async () => {
+test("a stalled follower uses no memory and resumes at its file position", limit, async () => {
   using it = withLog();
   it.say("first\n");
   const slow = it.read({});
@@ -73,7 +73,7 @@ test("a slow follower finishes the file that was rotated away, and ends where it
     assert.equal((await pulled).value?.line.toString(), "line 0\n");
     say(1, 25);
     it.log.end();
-    // Another run, that of who follows is over.
+    // A new run; the followed one has ended.
     say(25, 27);
     assert.deepEqual(
       await rest(slow),
@@ -83,7 +83,7 @@ test("a slow follower finishes the file that was rotated away, and ends where it
   }
 });
 
-test("one that follows a silent process ends with it, or when its client leaves", limit, async () => {
+test("following an idle process ends when it exits or the client disconnects", limit, async () => {
   using it = withLog();
   const leaving = new AbortController();
   const [stays, leaves] = [it.read({}), it.read({ signal: leaving.signal })];
@@ -96,7 +96,7 @@ test("one that follows a silent process ends with it, or when its client leaves"
   assert.equal((await it.read({}, false).next()).done, true, "nothing runs");
 });
 
-test("since a moment: found, not read through", limit, async () => {
+test("since seeks instead of reading the whole file", limit, async () => {
   using it = withLog({ "max-size": "8m", "max-file": "3" });
   const count = 100_000;
   for (let n = 0; n < count; n++) it.say(`line ${n} ${"x".repeat(n % 150)}\n`, AT + n);

@@ -1,4 +1,4 @@
-/** Documents of a later format: each reader leaves them alone, and docs/protocols.md tells the number of each. */
+/** Every reader leaves documents of a later format untouched, and docs/protocols.md lists each format's version. */
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -12,14 +12,14 @@ import { readState } from "../../../src/swarm/node/state-file.ts";
 
 const later = /format 2 of a later version, and this one knows 1/;
 
-test("a document without a format is of the first, one of a later is refused by name", () => {
+test("a document without a format is version 1; a later format is rejected by name", () => {
   assert.deepEqual(parseDocument("container", '{"a":1}'), { a: 1 });
   assert.deepEqual(parseDocument("container", '{"format":1}'), { format: 1 });
   assert.throws(() => parseDocument("container", '{"format":2}'), later);
   assert.throws(() => parseDocument("container", '{"format":"new"}'), /format "new"/);
 });
 
-test("volumes, networks and a membership of a later format stay word for word", () => {
+test("volumes, networks and a membership of a later format are left unchanged", () => {
   const dir = mkdtempSync(join(tmpdir(), "skein-formats-"));
   const put = (path: string) => {
     mkdirSync(join(dir, path, ".."), { recursive: true });
@@ -40,7 +40,7 @@ test("volumes, networks and a membership of a later format stay word for word", 
   }
 });
 
-test("docs/protocols.md tells the number of each format", () => {
+test("docs/protocols.md lists the version of each format", () => {
   const page = readFileSync(new URL("../../../docs/protocols.md", import.meta.url), "utf8");
   const told = [...page.matchAll(/JSON, `([a-z ]+)` (\d+)/g)].map(([, kind = "", number]) => [kind, Number(number)]);
   assert.deepEqual(Object.fromEntries(told), formats);

@@ -1,4 +1,4 @@
-/** Lines on their way to other programs: what they look like there, and that none is lost on the way. */
+/** Log forwarding: each driver's wire format, and at-least-once delivery. */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import dgram from "node:dgram";
@@ -91,7 +91,7 @@ test("GELF: fields, compression, chunks, TCP", () => {
   assert.deepEqual([messages.length, messages[2]], [3, ""]);
 });
 
-test("Fluentd: entries, exact times, pieces, confirmation", () => {
+test("Fluentd: entries, exact times, partial lines, acknowledgement", () => {
   const pieces = new PartialLines();
   const entry = (text: string) => pieces.line({ stream: "stdout", line: Buffer.from(text), time });
   const lines = [entry("whole\n"), entry("be"), entry("gun\n")];
@@ -133,7 +133,7 @@ test("journald: fields, several lines, names", () => {
   assert.equal(fieldName("__a.b-Ü9"), "A_B__9");
 });
 
-test("options that cannot be are refused in Docker's words", () => {
+test("invalid options are rejected with Docker's messages", () => {
   const refused = (Type: string, Config: Record<string, string>, words: RegExp) =>
     assert.throws(() => verifyLog({ Type, Config }), words, JSON.stringify(Config));
   const syslog = { "syslog-address": "udp://127.0.0.1" };
@@ -172,7 +172,7 @@ test("options that Docker accepts for any driver are accepted", () => {
   assert.equal(written("fluentd", config, line("hi")).confirmMs, 2000);
 });
 
-/** A host whose containers log to a receiver of ours, which can go and come back at the same port. */
+/** A host whose containers log to a test receiver, which can be stopped and restarted on the same port. */
 async function setup() {
   const root = mkdtempSync(join(tmpdir(), "skein-forward-"));
   const words: string[] = [];
@@ -223,7 +223,7 @@ async function setup() {
       const say = (text: string) => own.write({ stream: "stdout", data: Buffer.from(`${text}\n`), at: Date.now() });
       return { log: own, path, say };
     },
-    /** The daemon ends, without a word or killed, and another one begins. */
+    /** Simulates a daemon restart. */
     restart() {
       it.forwarding[Symbol.dispose]();
       it.forwarding = make();
@@ -237,7 +237,7 @@ async function setup() {
       it.forwarding[Symbol.dispose]();
       await it.close().catch(() => {});
       rmSync(root, { recursive: true, force: true });
-      // Nothing is written any more, where a removed container was least of all.
+      // Check that nothing is written afterwards, especially not into a removed container's directory.
       await sleep(1_200);
       assert.ok(!existsSync(root));
     },
@@ -248,7 +248,7 @@ async function setup() {
 
 const numbers = (from: number, to: number) => Array.from({ length: to - from }, (_, n) => `line ${from + n}`);
 
-test("a receiver that is away at first, and is restarted, gets every line, in order", limit, async () => {
+test("a receiver that starts late and is restarted gets every line, in order", limit, async () => {
   await using it = await setup();
   await it.close();
   const { say } = it.container("a");
@@ -257,7 +257,7 @@ test("a receiver that is away at first, and is restarted, gets every line, in or
   await it.listen();
   await it.until("the first hundred", () => it.heard.length >= 100);
   assert.deepEqual(it.heard, numbers(0, 100));
-  // What it has read last may have died with it: that is sent again.
+  // The lines that it read last may have been lost with it, so they are sent again.
   it.heard.length = 0;
   await it.close();
   for (const text of numbers(100, 200)) say(text);
@@ -267,7 +267,7 @@ test("a receiver that is away at first, and is restarted, gets every line, in or
   assert.ok(it.heard.length <= 200);
 });
 
-test("the next daemon goes on behind the last line that was surely received", limit, async () => {
+test("the next daemon resumes after the last settled line", limit, async () => {
   await using it = await setup();
   const { say, log, path } = it.container("a", { "cache-max-size": "2k", "cache-max-file": "50" });
   for (const text of numbers(0, 200)) {
@@ -288,7 +288,7 @@ test("the next daemon goes on behind the last line that was surely received", li
   assert.deepEqual(it.heard, numbers(200, 300));
 });
 
-test("what a removed container said last is sent, also by the next daemon", limit, async () => {
+test("a removed container's last lines are sent, also by the next daemon", limit, async () => {
   await using it = await setup();
   await it.close();
   const { say, log, path } = it.container("gone");
@@ -304,7 +304,7 @@ test("what a removed container said last is sent, also by the next daemon", limi
   await it.until("nothing is left", () => readdirSync(join(it.root, "unsent")).length === 0);
 });
 
-test("old lines that wait: mode=blocking keeps them, non-blocking drops them and says so", limit, async () => {
+test("mode=blocking keeps unsent lines; non-blocking drops them with a warning", limit, async () => {
   await using it = await setup();
   await it.close();
   const small = { "cache-max-size": "1k", "cache-max-file": "2", "cache-compress": "false" };
@@ -324,7 +324,7 @@ test("old lines that wait: mode=blocking keeps them, non-blocking drops them and
   assert.ok(it.words.some((word) => word.includes("rotated away before they were sent")));
 });
 
-test("datagrams: a receiver that comes late gets what was said before", limit, async () => {
+test("datagrams: a receiver that starts late gets the earlier lines", limit, async () => {
   await using it = await setup();
   const socket = dgram.createSocket("udp4");
   socket.bind(0, "127.0.0.1");

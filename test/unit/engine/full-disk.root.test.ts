@@ -1,4 +1,4 @@
-/** A container's log on a disk that fills up. Mounts, and so needs root. */
+/** A container's log on a disk that fills up. Needs root to mount it. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import {
@@ -39,7 +39,7 @@ function logOnDisk(limits: string, Config: Record<string, string> = {}) {
 
 const onlyLine = (path: string) => decodeEntry(readFileSync(path, "utf8"))?.line.toString();
 
-test("a log whose next file could not be made goes on when there is room, and closes nobody's file", () => {
+test("a log whose next file could not be created resumes when there is space, and closes no unrelated descriptor", () => {
   using it = logOnDisk("nr_inodes=3", { "max-size": "10", "max-file": "3" });
   writeFileSync(it.filler, "");
   it.say("before");
@@ -52,7 +52,7 @@ test("a log whose next file could not be made goes on when there is room, and cl
   assert.deepEqual([`${it.path}.1`, it.path].map(onlyLine), ["before\n", "after\n"]);
 });
 
-test("a log that somebody has emptied stays so when the disk is full", () => {
+test("a log that another process truncated stays truncated when the disk is full", () => {
   using it = logOnDisk("size=64k");
   it.say("x".repeat(10_000));
   truncateSync(it.path);
@@ -63,7 +63,7 @@ test("a log that somebody has emptied stays so when the disk is full", () => {
   assert.equal(onlyLine(it.path), "after\n");
 });
 
-test("a compressed file that has no room to be unpacked is not passed over", async ({ signal }) => {
+test("a compressed file is not skipped when there is no space to decompress it", async ({ signal }) => {
   using it = logOnDisk("size=64k", { "max-size": "1m", "max-file": "3", compress: "true" });
   it.say("x".repeat(1000));
   writeFileSync(`${it.path}.1.gz`, gzipSync(readFileSync(it.path, "utf8").repeat(30)));

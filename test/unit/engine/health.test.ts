@@ -6,7 +6,7 @@ import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const SECOND_NS = 1e9;
 
-test("a probe during which the container was paused and went on does not count; the next one does", async () => {
+test("a probe that overlaps a pause does not count; the next one does", async () => {
   const clock = new VirtualClock();
   const check = {
     Interval: SECOND_NS,
@@ -36,7 +36,7 @@ test("a probe that began in the start period does not count, however late it fai
   assert.equal(monitor.status, "unhealthy");
 });
 
-test("a probe's timeout counts while its process runs: not before it begins, nor until its end is told", async () => {
+test("a probe's timeout excludes its startup and a late exit event", async () => {
   const outcome = async (times: { begins: number; runs: number; told: number }) => {
     const clock = new VirtualClock();
     const check = { Interval: 100 * SECOND_NS, Timeout: SECOND_NS, StartPeriod: 0 } as HealthMonitorOptions["check"];

@@ -1,4 +1,4 @@
-/** What `network create` for the swarm may not ask, in Docker's words. */
+/** Validation of a swarm network's IPAM configuration, with Docker's error messages. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type RequestedPool, checkIpam } from "../../../src/engine/networks/ipam.ts";
@@ -12,14 +12,14 @@ const pool = (Subnet: string, more: Partial<RequestedPool> = {}): RequestedPool 
 const refused = (pools: RequestedPool[], text: string, ipv6 = false) =>
   assert.throws(() => checkIpam(pools, ipv6), { message: `invalid network config:\n${text}`, code: "invalid" });
 
-test("what is right passes: host bits, ranges, gateways, auxiliary addresses, both families", () => {
+test("valid pools pass: host bits, ranges, gateways, auxiliary addresses, both families", () => {
   checkIpam([], false);
   checkIpam([pool("")], false);
   checkIpam([pool("10.5.0.77/24", { IPRange: "10.5.0.128/25", Gateway: "10.5.0.254" })], false);
   checkIpam([pool("10.5.0.0/24"), pool("fd00:5::/64", { Gateway: "fd00:5::1", AuxAddress: { a: "fd00:5::9" } })], true);
 });
 
-test("what is wrong is named", () => {
+test("every problem is reported", () => {
   refused([pool("10.5.0.0")], "invalid subnet 10.5.0.0: invalid CIDR block notation");
   refused([pool("10.5.0.0/33")], "invalid subnet 10.5.0.0/33: invalid CIDR block notation");
   refused(

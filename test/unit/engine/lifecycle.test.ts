@@ -17,7 +17,7 @@ const start = async (host: TestHost, fields: Parameters<typeof request>[0] = {})
 };
 const code = (wanted: string) => (error: unknown) => error instanceof SkeinError && error.code === wanted;
 
-test("a container goes from created over running to exited, with Docker's configuration rules", async () => {
+test("a container goes from created to running to exited, with Docker's configuration rules", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const { Id } = await containers.create(request({ name: "/web", config: { Env: ["A=mine"], Cmd: ["sleep", "1"] } }));
@@ -49,7 +49,7 @@ test("a prune leaves a container that is in the middle of its restart", async ()
   assert.equal(containers.state(id).status, "running");
 });
 
-test("names are unique, and Docker's words say who holds one", async () => {
+test("names are unique, and Docker's error names the owner", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const { Id } = await containers.create(request({ name: "a1" }));
@@ -73,7 +73,7 @@ test("an unknown image is a 404 that makes the CLI pull, and leaves nothing", as
   await host.engine.containers.create(request({ name: "x1" }));
 });
 
-test("where nothing can be written containers end, are stopped and removed all the same", async () => {
+test("containers can exit, stop and be removed when the disk is not writable", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const [ending, stopped] = [await start(host, { name: "ending" }), await start(host, { name: "stopped" })];
@@ -93,7 +93,7 @@ test("where nothing can be written containers end, are stopped and removed all t
   assert.deepEqual(await containers.list({ all: true, size: false, filters: new Map() }), []);
 });
 
-test("stop sends the stop signal and, when the grace is over, SIGKILL", async () => {
+test("stop sends the stop signal, then SIGKILL after the grace period", async () => {
   await using host = await testHost();
   const { id } = await start(host, { config: { StopSignal: "SIGUSR1" } });
   host.runtime.onSignal = (process, signal) => {
@@ -169,7 +169,7 @@ test("--rm removes the container, its anonymous volumes and nothing else", async
   assert.equal(existsSync(join(host.root, "data/containers", id)), false);
 });
 
-test("--rm while containerd is away: its layer goes when it is back", async () => {
+test("--rm while containerd is down removes the layer when it is back", async () => {
   await using host = await testHost();
   const { id, process } = await start(host, { host: { AutoRemove: true } });
   let away = true;
@@ -186,7 +186,7 @@ test("--rm while containerd is away: its layer goes when it is back", async () =
   assert.deepEqual(host.runtime.removed, [id]);
 });
 
-test("a start that fails is told with its exit code and leaves no network behind", async () => {
+test("a failed start reports its exit code and leaves no network behind", async () => {
   await using host = await testHost();
   host.runtime.failStart = new Error(
     'OCI runtime create failed: exec: "nope": executable file not found in $PATH: unknown',
@@ -211,7 +211,7 @@ test("a running container is removed only by force", async () => {
   await host.engine.containers.create(request({ name: "web" }));
 });
 
-test("after kill -9 what runs is adopted, what died is told, what nobody knows is left alone", async () => {
+test("after kill -9, running containers are adopted, exits are reported, and foreign containers are left alone", async () => {
   await using host = await testHost();
   const alive = await start(host, { name: "alive" });
   const dead = await start(host, { name: "dead" });
@@ -238,7 +238,7 @@ test("after kill -9 what runs is adopted, what died is told, what nobody knows i
   );
 });
 
-test("after kill -9 a container whose shim does not answer keeps nobody waiting, and is adopted when it does", async () => {
+test("after kill -9, an unresponsive shim does not block startup, and its container is adopted later", async () => {
   await using host = await testHost();
   const sick = await start(host, { name: "sick" });
   const well = await start(host, { name: "well" });
@@ -252,7 +252,7 @@ test("after kill -9 a container whose shim does not answer keeps nobody waiting,
   for (let seconds = 0; seconds < 11; seconds++) await host.clock.advanceAsync(1_000);
   await started;
   const { containers } = host.engine;
-  assert.deepEqual(new Set(host.network.alive), new Set([sick.id, well.id]), "its network is not taken away");
+  assert.deepEqual(new Set(host.network.alive), new Set([sick.id, well.id]), "its network is not removed");
   assert.equal(containers.state("well").status, "running");
   assert.equal(containers.state("sick").status, "running");
   host.runtime.silent.delete(sick.id);
@@ -263,7 +263,7 @@ test("after kill -9 a container whose shim does not answer keeps nobody waiting,
   assert.equal(containers.state("sick").exitCode, 3);
 });
 
-test("killed between a task and its own word of it: the task is ended, the container stays and can be started", async () => {
+test("a crash before a start is recorded: the task is killed, and the container can be started again", async () => {
   await using host = await testHost();
   const { Id: id } = await host.engine.containers.create(request({ name: "web" }));
   await host.runtime.start(host.runtime.specs.get(id) ?? assert.fail());
@@ -275,7 +275,7 @@ test("killed between a task and its own word of it: the task is ended, the conta
   assert.equal(host.engine.containers.state("web").status, "running");
 });
 
-test("killed in the middle of a restart by policy: the task is ended, the policy starts another one", async () => {
+test("a crash during a restart by policy: the task is killed, and the policy starts a new one", async () => {
   await using host = await testHost();
   const { id, process } = await start(host, { host: { RestartPolicy: { Name: "always" } } });
   process.end(1);
@@ -284,14 +284,14 @@ test("killed in the middle of a restart by policy: the task is ended, the policy
   assert.equal(host.engine.containers.state(id).status, "restarting");
   const lost = await host.runtime.start(host.runtime.specs.get(id) ?? assert.fail());
   await host.restart();
-  assert.equal(host.runtime.processes.has(id), false, "nobody knows of the first");
+  assert.equal(host.runtime.processes.has(id), false, "the first process is gone");
   await host.clock.advanceAsync(100);
   await settle();
   assert.equal(host.engine.containers.state(id).status, "running");
   assert.notEqual(host.runtime.processes.get(id)?.pid, lost.pid);
 });
 
-test("killed in the middle of a creation: neither the container nor its name stays", async () => {
+test("a crash during creation leaves neither the container nor its name", async () => {
   await using host = await testHost();
   host.runtime.create = async (spec) => {
     host.runtime.specs.set(spec.id, spec);
@@ -306,7 +306,7 @@ test("killed in the middle of a creation: neither the container nor its name sta
   await host.engine.containers.create(request({ name: "web" }));
 });
 
-test("killed in the middle of pause, unpause or commit: the container goes on, and its state says so", async () => {
+test("a crash during pause, unpause or commit: the container resumes, and its state shows that", async () => {
   await using host = await testHost();
   const held = await start(host, { name: "held" });
   const thawed = await start(host, { name: "thawed" });
@@ -326,7 +326,7 @@ test("killed in the middle of pause, unpause or commit: the container goes on, a
   assert.equal(host.engine.containers.state("thawed").status, "running", "it is on disk");
 });
 
-test("a commit that waited while its container was removed makes no image of what is left", async () => {
+test("a commit that waited while its container was removed creates no image", async () => {
   await using host = await testHost();
   const { containers, images } = host.engine;
   const { Id: id } = await containers.create(request({ name: "going" }));
@@ -343,7 +343,7 @@ test("a commit that waited while its container was removed makes no image of wha
   await Promise.all([removed, assert.rejects(commit, /No such container/)]);
 });
 
-test("killed in the middle of network connect, disconnect or rename: what the record says is true", async () => {
+test("a crash during network connect, disconnect or rename: the record wins", async () => {
   await using host = await testHost();
   const { id } = await start(host, { name: "web" });
   const [bridge] = host.network.sandboxEndpoints(id);
@@ -357,7 +357,7 @@ test("killed in the middle of network connect, disconnect or rename: what the re
   );
 });
 
-test("a disconnection that fails leaves the record as it was; the record goes first", async () => {
+test("a disconnect saves the record first, and restores it on failure", async () => {
   await using host = await testHost();
   const { id } = await start(host, { name: "web" });
   const file = join(host.root, "data/containers", id, "container.json");
@@ -375,14 +375,14 @@ test("a disconnection that fails leaves the record as it was; the record goes fi
   assert.deepEqual(networks(), []);
 });
 
-test("killed in the middle of a volume's removal: its files come back in no volume", async () => {
+test("a crash during a volume's removal: its files do not reappear in any volume", async () => {
   await using host = await testHost();
   const dir = join(host.root, "data/volumes");
   const { Mountpoint: path } = await host.engine.volumes.create(volumeCreate({ Name: "data" }, ""));
   writeFileSync(join(String(path), "old"), "");
   renameSync(join(dir, "data"), join(dir, ".removed-1"));
   await host.restart();
-  // Behind the start, which waits for no disk.
+  // The deletion runs in the background, because startup does not wait for the disk.
   for (let i = 0; i < 500 && readdirSync(dir).length > 0; i++) await setTimeout(10);
   assert.deepEqual(readdirSync(dir), []);
   await host.engine.volumes.create(volumeCreate({ Name: "data" }, ""));
@@ -405,7 +405,7 @@ test("restart policies apply when the daemon starts", async () => {
   assert.notEqual(host.runtime.processes.get(always.id), always.process);
 });
 
-test("what this host does with a network of the swarm is an event of this host", async () => {
+test("local actions on a swarm network are local events", async () => {
   await using host = await testHost();
   const seen: string[] = [];
   host.engine.events.stream.on((event) => seen.push(`${event.action} ${event.scope}`));
@@ -442,7 +442,7 @@ test("health: failures make it unhealthy, a success healthy, each change is an e
   assert.deepEqual(seen, ["health_status: unhealthy", "health_status: healthy"]);
 });
 
-test("options that Skein does not do are refused by name", async () => {
+test("unsupported options are rejected by name", async () => {
   await using host = await testHost();
   const refused = (fields: Parameters<typeof request>[0], message: RegExp) =>
     assert.rejects(host.engine.containers.create(request(fields)), message);
@@ -454,13 +454,13 @@ test("options that Skein does not do are refused by name", async () => {
   await refused({ host: { NetworkMode: "bridge" }, networks: { bridge: { Aliases: ["x"] } } }, /user-defined networks/);
 });
 
-test("containers without a name that are made at once get names of their own", async () => {
+test("concurrently created containers get distinct random names", async () => {
   await using host = await testHost();
   const made = await Promise.all(Array.from({ length: 200 }, () => host.engine.containers.create(request())));
   assert.equal(new Set(made.map(({ Id }) => host.engine.containers.state(Id).name)).size, 200);
 });
 
-test("a command that meets its container's end is told that; another failure in the runtime's words", async () => {
+test("an exec that races with its container's exit reports that; other failures keep the runtime's message", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const { id, process } = await start(host);
@@ -477,14 +477,14 @@ test("a command that meets its container's end is told that; another failure in 
   }
 });
 
-test("a terminal that is resized at the very end of its command is no error", async () => {
+test("resizing a terminal as its exec exits is not an error", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const { id } = await start(host);
   const { Id } = await containers.execCreate(id, execConfig({ Cmd: ["true"], Tty: true }, ""));
   await containers.execStart(Id, { detach: true, tty: true });
   host.runtime.resize = () => Promise.reject(new Error("bad file descriptor"));
-  const refused = assert.rejects(containers.execResize(Id, 80, 24), /bad file descriptor/, "while it runs on");
+  const refused = assert.rejects(containers.execResize(Id, 80, 24), /bad file descriptor/, "while it is still running");
   await settle();
   await host.clock.advanceAsync(2_000);
   await refused;
@@ -493,7 +493,7 @@ test("a terminal that is resized at the very end of its command is no error", as
   await resized;
 });
 
-test("a task whose files cannot be looked at is removed all the same", async () => {
+test("a task is removed even if its files are inaccessible", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const { Id } = await containers.create({ ...request(), task: { files: [], attachments: [] } });
@@ -502,7 +502,7 @@ test("a task whose files cannot be looked at is removed all the same", async () 
   assert.throws(() => containers.state(Id), /No such container/);
 });
 
-test("containers that are asked for at once are begun in turns of their own, and the first has the name", async () => {
+test("concurrent creations begin in separate event-loop iterations, and the first gets the name", async () => {
   await using host = await testHost();
   const { images } = host.runtime;
   const find = images.find.bind(images);
@@ -515,12 +515,12 @@ test("containers that are asked for at once are begun in turns of their own, and
     Array.from({ length: 30 }, () => host.engine.containers.create(request({ name: "web" }))),
   );
   await new Promise(setImmediate);
-  assert.ok(begun <= 1, `${begun} before anybody else was heard`);
+  assert.ok(begun <= 1, `${begun} began before the event loop ran`);
   const outcomes = (await all).map(({ status }) => status);
   assert.deepEqual(outcomes, ["fulfilled", ...Array(29).fill("rejected")]);
 });
 
-test("a client that vanishes has ended the input of its own process; a daemon that hangs up has not", async () => {
+test("a client disconnect closes the stdin of its process; a daemon shutdown does not", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const { id, process } = await start(host, { config: { OpenStdin: true, StdinOnce: true } });

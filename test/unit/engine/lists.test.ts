@@ -1,4 +1,4 @@
-/** What lists cost: they read each source once, however much there is, and let others have their turn. */
+/** The cost of lists: they read each source once and yield to the event loop. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { busybox, request, testHost } from "./fakes.ts";
@@ -47,11 +47,11 @@ test("an empty volume filter does not find mounts that have no name", async () =
   assert.deepEqual(await containers.list({ all: true, size: false, filters: new Map([["volume", [""]]]) }), []);
 });
 
-test("others get their turn while a long list is made, also of sizes that are known", async () => {
+test("building a long list yields to the event loop, even when sizes are cached", async () => {
   await using host = await testHost();
   const { engine } = host;
   for (let n = 0; n < 400; n++) await engine.containers.create(request({ name: `c${n}` }));
-  // Each takes a moment of the processor, and none waits for anything.
+  // Each call uses some CPU time and does no I/O.
   host.runtime.writableSize = async () => {
     const end = performance.now() + 1;
     while (performance.now() < end);
@@ -68,7 +68,7 @@ test("others get their turn while a long list is made, also of sizes that are kn
   assert.ok(turns >= 5, `${turns} turns`);
 });
 
-test("a list tells the image's name while it means that image, links' names, sizes, and no more than was asked for", async () => {
+test("a list shows the image name while it is valid, link names and sizes, and respects the limit", async () => {
   await using host = await testHost();
   const { engine, runtime } = host;
   const { Id: db } = await engine.containers.create(request({ name: "db" }));

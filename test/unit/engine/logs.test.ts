@@ -44,7 +44,7 @@ async function read(log: ContainerLog, options: Partial<LogOptions> = {}, runnin
   return out;
 }
 
-test("lines are cut wherever the chunks are, per stream", () => {
+test("lines are split per stream, regardless of chunk boundaries", () => {
   const cutter = new LineCutter();
   assert.deepEqual(cutter.push(chunk("ab")), []);
   assert.deepEqual(
@@ -64,7 +64,7 @@ test("lines are cut wherever the chunks are, per stream", () => {
   );
 });
 
-test("a line longer than 16 KiB is cut in partial pieces, an exact one is not", () => {
+test("a line longer than 16 KiB is split into partial entries; one of exactly 16 KiB is not", () => {
   const cutter = new LineCutter();
   const long = cutter.push(chunk(`${"a".repeat(MAX_LINE + 1)}\n`));
   assert.deepEqual(
@@ -110,7 +110,7 @@ test("tail, since and until choose lines; tail works across blocks and rotated f
   assert.deepEqual((await read(it.log, { until: AT + 77_000 })).at(-1), "line 77\n");
 });
 
-test("files keep to their size however much comes at once", () => {
+test("files respect their size limit even for a large write", () => {
   using it = withLog({ "max-size": "10k", "max-file": "3" });
   const line = `${"x".repeat(99)}\n`;
   it.log.write(chunk(line.repeat(2000)));
@@ -130,7 +130,7 @@ test("a follower sees every line once and ends with the process", async () => {
   assert.deepEqual(await reading, ["one\n", "two\n", "three\n"]);
 });
 
-test("a line cut off by a crash does not spoil the next", async () => {
+test("a line truncated by a crash does not corrupt the next", async () => {
   using it = withLog();
   it.log.write(chunk("one\n"));
   it.log.end();
@@ -140,7 +140,7 @@ test("a line cut off by a crash does not spoil the next", async () => {
   assert.deepEqual(await read(it.log), ["one\n", "three\n"]);
 });
 
-test("driver none keeps nothing and says so", () => {
+test("the none driver stores nothing and rejects reads", () => {
   using it = withLog({}, "none");
   it.log.write(chunk("x\n"));
   it.log.end();
@@ -151,7 +151,7 @@ test("driver none keeps nothing and says so", () => {
   );
 });
 
-test("rotated files are compressed, and read back as they were, whole, by their end, and while it happens", async () => {
+test("rotated files are compressed and can be read in full, by tail, and during compression", async () => {
   using it = withLog({ "max-size": "1k", "max-file": "4", compress: "true" });
   const line = (n: number) => `line ${n} ${"x".repeat(80)}\n`;
   const say = (n: number) => {
@@ -166,7 +166,7 @@ test("rotated files are compressed, and read back as they were, whole, by their 
   );
   await it.log.settled();
   assert.ok(existsSync(`${it.path}.1.gz`) && !existsSync(`${it.path}.1`));
-  // Faster than it can be compressed: files grow older on the way, the oldest go.
+  // Write faster than compression: files rotate again meanwhile, and the oldest are deleted.
   for (; said < 60; said++) say(said);
   const racing = read(it.log);
   await it.log.settled();
@@ -186,7 +186,7 @@ test("rotated files are compressed, and read back as they were, whole, by their 
   ]);
   for (const tail of [0, 1, 5, 12, 25, 1000])
     assert.deepEqual(await read(it.log, { tail }), tail ? all.slice(-tail) : []);
-  // A daemon that was killed left half of its work, and a file that was never compressed.
+  // Simulate a crash that left a partial archive and an uncompressed file.
   writeFileSync(`${it.path}.gz.tmp`, "half");
   writeFileSync(`${it.path}.2`, gunzipSync(readFileSync(`${it.path}.2.gz`)));
   const again = new ContainerLog(it.path, { Type: "json-file", Config: it.config }, nullLogger);
@@ -198,17 +198,17 @@ test("rotated files are compressed, and read back as they were, whole, by their 
   assert.ok(!existsSync(`${it.path}.gz.tmp`));
   assert.equal((await read(again)).at(-1), line(74));
   truncateSync(`${it.path}.3.gz`, 40);
-  assert.equal((await read(again)).at(-1), line(74), "what is damaged hides nothing else");
+  assert.equal((await read(again)).at(-1), line(74), "a damaged file does not hide the others");
 });
 
-test("compress only where files are rotated away; the local driver does of itself", () => {
+test("compress requires rotation; the local driver compresses by default", () => {
   const config = (Type: string, Config: Record<string, string>) => rotationOf({ Type, Config });
   assert.equal(config("local", {}).compress, true);
   assert.equal(config("local", { compress: "false" }).compress, false);
   assert.equal(config("json-file", { "max-size": "1m", "max-file": "2" }).compress, false);
 });
 
-test("a long line is cut between characters", async () => {
+test("a long line is split at a character boundary", async () => {
   for (const piece of [5, 1000, 100_000]) {
     using it = withLog();
     const text = ["", "a", "ab", "abc"]
@@ -221,7 +221,7 @@ test("a long line is cut between characters", async () => {
   }
 });
 
-test("non-blocking drops nothing while nothing waits, however small its buffer", async () => {
+test("non-blocking mode drops nothing while its queue is empty, however small its buffer", async () => {
   using it = withLog({ mode: "non-blocking", "max-buffer-size": "4k" });
   new LogWriteBuffer(it.log, new Backpressure(new FakeProcess().io)).take(chunk("line\n".repeat(1000)));
   assert.equal((await read(it.log)).length, 1000);

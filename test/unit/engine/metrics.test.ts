@@ -1,4 +1,4 @@
-/** What Prometheus is told: the text format, figures of an engine, and the files and the page that speak of them. */
+/** Prometheus metrics: the text format, an engine's values, the alert rules, the dashboard and the documentation. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { globSync, readFileSync, writeFileSync } from "node:fs";
@@ -15,7 +15,7 @@ import { request, testHost } from "./fakes.ts";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
 
-test("the text format: escapes, histograms, nothing for nothing", () => {
+test("the text format: escapes, histograms, empty families", () => {
   const took = new Histogram([0.1, 1]);
   for (const seconds of [0.05, 0.1, 0.5, 3]) took.add(seconds);
   const text = exposition([
@@ -38,7 +38,7 @@ test("the text format: escapes, histograms, nothing for nothing", () => {
   );
 });
 
-test("an engine's figures follow what it does", async () => {
+test("metrics follow the engine's activity", async () => {
   await using host = await testHost();
   const value = (name: string) =>
     Number(
@@ -63,7 +63,7 @@ test("an engine's figures follow what it does", async () => {
   assert.equal(value("skein_dns_questions_total"), 7);
   const lines = host.engine.metrics().split("\n");
   const series = lines.filter((line) => line !== "" && !line.startsWith("#")).map((line) => line.replace(/ \S+$/, ""));
-  assert.equal(new Set(series).size, series.length, "no series is told twice");
+  assert.equal(new Set(series).size, series.length, "no series is exported twice");
 });
 
 /** Earlier metric names, and the standard name of each. */
@@ -95,7 +95,7 @@ test("renamed metrics are exported and documented under both names", async () =>
   }
 });
 
-test("the page: /metrics alone, and what fails there ends nothing", async () => {
+test("the endpoint serves only /metrics and survives a failed scrape", async () => {
   let text = "x 1\n";
   const read = () => {
     if (text === "") throw new Error("broken");
@@ -118,7 +118,7 @@ test("the page: /metrics alone, and what fails there ends nothing", async () => 
   }
 });
 
-/** Names and meanings, as the source has them. */
+/** Metric names and help texts, extracted from the source. */
 const known = new Map(
   globSync("src/engine/metrics/*.ts", { cwd: root })
     .sort()
@@ -130,7 +130,7 @@ const known = new Map(
     .map(([, name = "", help = ""]) => [name, help] as const),
 );
 
-test("docs/metrics.md has every metric; SKEIN_GOLDEN=1 writes its table anew", () => {
+test("docs/metrics.md lists every metric; SKEIN_GOLDEN=1 regenerates its table", () => {
   const path = join(root, "docs/metrics.md");
   const page = readFileSync(path, "utf8");
   const head = "| Metric | Description |\n|---|---|";
@@ -148,7 +148,7 @@ const dashboard = z.object({
   panels: z.array(z.object({ title: z.string(), targets: z.array(z.object({ expr: z.string() })) })),
 });
 
-test("alerts and dashboard ask for metrics that there are, and each alert is explained", () => {
+test("alerts and the dashboard use only existing metrics, and each alert is documented", () => {
   const read = (name: string) => readFileSync(join(root, "etc/prometheus", name), "utf8");
   const alerts = rules.parse(parse(read("skein-alerts.yml"))).groups.flatMap((group) => group.rules);
   const { panels } = dashboard.parse(JSON.parse(read("grafana-dashboard.json")));
@@ -164,7 +164,7 @@ test("alerts and dashboard ask for metrics that there are, and each alert is exp
   for (const { alert } of alerts) assert.ok(page.includes(`| \`${alert}\` |`), alert);
 });
 
-test("each alert is raised when it should be, and no other", () => {
+test("each alert fires when it should, and no other does", () => {
   const path = join(import.meta.dirname, "alerts.yml");
   const { status, stdout, stderr } = spawnSync("promtool", ["test", "rules", path], { encoding: "utf8" });
   assert.equal(status, 0, `${stdout}${stderr}`);

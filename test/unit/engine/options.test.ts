@@ -1,4 +1,4 @@
-/** What `docker run` can ask for beyond a command: checked, discarded with a warning, or handed on. */
+/** The options of `docker run`: each is validated, discarded with a warning, or passed on. */
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,7 +16,7 @@ import { request, settle, testHost } from "./fakes.ts";
 
 const host = (fields: object) => hostConfig(fields, "");
 
-test("limits are refused in Docker's words", () => {
+test("invalid limits are rejected with Docker's messages", () => {
   const refuses = (fields: object, words: RegExp) => assert.throws(() => validateLimits(host(fields)), words);
   refuses({ Memory: 5 }, /Minimum memory limit allowed is 6MB/);
   refuses({ MemoryReservation: 5 }, /Minimum memory reservation allowed is 6MB/);
@@ -37,7 +37,7 @@ test("ports published in the host's network are discarded with a warning", () =>
   assert.deepEqual(discardUnsupported(host({ NetworkMode: "bridge", PublishAllPorts: true })).warnings, []);
 });
 
-test("a weight for a disk whose scheduler knows none is discarded with a warning, and the others stay", (t) => {
+test("a weight for a disk whose scheduler has none is discarded with a warning; the others remain", (t) => {
   const sys = mkdtempSync(join(tmpdir(), "skein-sys-"));
   t.after(() => removeTree(sys));
   for (const [file, text] of [
@@ -89,7 +89,7 @@ test("log attributes: what is listed or matches, sorted; tags from templates", (
   assert.throws(() => verifyLogAttributes({ "labels-regex": "(" }), /invalid log opt regular expression/);
 });
 
-test("options of the local volume driver need one another", () => {
+test("options of the local volume driver require one another", () => {
   verifyOptions("v", {});
   verifyOptions("v", { type: "tmpfs", device: "tmpfs" });
   assert.throws(() => verifyOptions("v", { type: "tmpfs" }), /create v: missing required option: "device"/);
@@ -126,7 +126,7 @@ test("mounts of a file that was removed are found by its file system and its pat
   assert.deepEqual(found, [["/former", true]]);
 });
 
-test("the client of an exec's terminal leaves without closing it; without a terminal its end of input is told", async () => {
+test("an exec client detaches without closing its terminal; without a terminal, EOF is forwarded", async () => {
   await using engineHost = await testHost();
   const { engine, runtime } = engineHost;
   const { Id } = await engine.containers.create(request({ name: "web" }));
@@ -161,7 +161,7 @@ test("the client of an exec's terminal leaves without closing it; without a term
   }
 });
 
-test("another platform than the image's is not found; what a container needs must be there", async () => {
+test("an image of another platform is not found; a container's dependencies must exist", async () => {
   await using engineHost = await testHost();
   const { containers } = engineHost.engine;
   await assert.rejects(containers.create({ ...request(), platform: "linux/s390x" }), {
@@ -177,7 +177,7 @@ test("another platform than the image's is not found; what a container needs mus
   assert.deepEqual(await containers.list({ all: true, size: false, filters: new Map() }), []);
 });
 
-test("an update changes what Docker's does; what it does not reach is ignored with a warning, and may be sent back as it is", async () => {
+test("an update changes what Docker's does, warns about other changes, and accepts unchanged fields", async () => {
   await using host = await testHost();
   const ulimits = [{ Name: "nofile", Soft: 10, Hard: 20 }];
   const { Id } = await host.engine.containers.create(request({ name: "web", host: { Ulimits: ulimits } }));

@@ -1,4 +1,7 @@
-/** What is shipped beside the program: the systemd unit, and the page of packages, which must be those that there are. */
+/**
+ * Files shipped with the program: the systemd unit, and the list of dependencies, which must match the installed
+ * packages.
+ */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -10,7 +13,7 @@ import { fileURLToPath } from "node:url";
 const root = fileURLToPath(new URL("../../..", import.meta.url));
 const analyze = spawnSync("systemd-analyze", ["--version"]).status === 0;
 
-test("the systemd unit is one", { skip: analyze ? false : "there is no systemd-analyze on this machine" }, () => {
+test("the systemd unit is valid", { skip: analyze ? false : "there is no systemd-analyze on this machine" }, () => {
   const dir = mkdtempSync(join(tmpdir(), "skein-unit-"));
   try {
     const unit = readFileSync(join(root, "etc/skeind.service"), "utf8");
@@ -21,7 +24,7 @@ test("the systemd unit is one", { skip: analyze ? false : "there is no systemd-a
     const path = join(dir, "skeind.service");
     writeFileSync(path, here);
     const { status, stdout, stderr } = spawnSync("systemd-analyze", ["verify", "--man=no", path], { encoding: "utf8" });
-    // Of other units on this machine it may complain as well.
+    // It may also report problems in other units on this machine.
     const ours = `${stdout}${stderr}`.split("\n").filter((line) => line.includes("skeind"));
     assert.deepEqual(ours, []);
     assert.ok(status !== null);

@@ -1,4 +1,4 @@
-/** The machine goes down and comes up again: who is stopped how, and who runs after it. */
+/** Host shutdown and reboot: how containers are stopped, and which ones run afterwards. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { request, settle, testHost } from "./fakes.ts";
@@ -6,10 +6,10 @@ import { request, settle, testHost } from "./fakes.ts";
 const SIGINT = 2;
 const SIGTERM = 15;
 
-test("each container gets its own signal, nothing starts any more, and what should run does so after the boot", async () => {
+test("each container gets its own stop signal, starts are refused, and restart policies apply after the boot", async () => {
   await using host = await testHost();
   const { engine, runtime } = host;
-  // They end well, which the policy on-failure would take for a reason to leave them.
+  // They exit with 0, which on-failure would normally not restart.
   runtime.onSignal = (process) => process.end(0);
   const started = async (name: string, policy: string, config: object = {}) => {
     const restart = { RestartPolicy: { Name: policy, MaximumRetryCount: 0 } };

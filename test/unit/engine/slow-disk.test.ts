@@ -1,4 +1,4 @@
-/** While the disk flushes the engine goes on, and tells nobody what a crash would take back. */
+/** The engine keeps working during a disk flush, and reports no state that a crash would undo. */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -17,13 +17,13 @@ async function running({ engine: { containers } }: TestHost): Promise<string> {
 }
 
 async function afterFlush<T>(disk: SlowDisk, work: Promise<T>, meanwhile = () => {}): Promise<T> {
-  assert.equal(await disk.isOver(work), false, "answered before the disk has it");
+  assert.equal(await disk.isOver(work), false, "responded before the write was durable");
   meanwhile();
   await disk.flush();
   return await work;
 }
 
-test("each step of a container's life is answered when it is on the disk", async () => {
+test("each lifecycle operation responds only when it is durable", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   using disk = new SlowDisk();
@@ -40,7 +40,7 @@ test("each step of a container's life is answered when it is on the disk", async
   await afterFlush(disk, removal, () => assert.deepEqual(host.runtime.removed, [], "its layer goes after its record"));
 });
 
-test("an exit code is told when it is on the disk", async () => {
+test("an exit code is reported only when it is durable", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const Id = await running(host);
@@ -53,7 +53,7 @@ test("an exit code is told when it is on the disk", async () => {
   assert.deepEqual([await early, stored(host, Id).state.exitCode], [{ StatusCode: 7 }, 7]);
 });
 
-test("a container that is removed while its end is being written stays removed", async () => {
+test("a container that is removed while its exit is being written stays removed", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const Id = await running(host);
@@ -69,7 +69,7 @@ test("a container that is removed while its end is being written stays removed",
   assert.equal(existsSync(join(pathOf(host, Id), "..")), false);
 });
 
-test("a volume is used when its record is on the disk, and is none where that fails", async () => {
+test("a volume is used only when its record is durable, and does not exist if that fails", async () => {
   await using host = await testHost();
   const { containers, volumes } = host.engine;
   const create = () => volumes.create(volumeCreate({ Name: "data", Labels: { a: "b" } }, ""));
@@ -78,7 +78,7 @@ test("a volume is used when its record is on the disk, and is none where that fa
   await disk.flush(new Error("no space"));
   await Promise.all(refused);
   await assert.rejects(volumes.inspect("data"), /no such volume/);
-  // One whose own record waits for no disk.
+  // This container's own record is written without fsync.
   await afterFlush(disk, containers.create(request({ host: { AutoRemove: true, Binds: ["other:/d"] } })));
   await afterFlush(disk, Promise.all([create(), volumes.remove("data", false)]));
   assert.equal(existsSync(join(host.root, "data/volumes/data")), false);

@@ -1,6 +1,6 @@
 /**
- * Random commands of several users at once, between random exits, slow starts and ends of the daemon. After each command:
- * is what the user was told true? And at the end: does everything that is wanted down stay down?
+ * Runs random concurrent commands amid random exits, slow starts and daemon restarts. Checks that each response was
+ * true, and at the end that everything that was stopped stays stopped.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -9,7 +9,7 @@ import type { Status } from "../../../src/engine/containers/lifecycle/states.ts"
 import { random } from "../../support/random.ts";
 import { request, settle, type TestHost, testHost } from "./fakes.ts";
 
-/** None is the beginning of an id. */
+/** None of these is an id prefix. */
 const names = ["x0", "x1", "x2"];
 const policies = ["always", "unless-stopped", "on-failure", "no"];
 
@@ -23,7 +23,7 @@ function stateOf(host: TestHost, name: string): Status | "gone" {
 
 const moving = (status: Status | "gone") => status === "running" || status === "paused" || status === "restarting";
 
-/** What is true of a container when its command has been answered with success. */
+/** The postcondition of each successful command. */
 const promises = {
   start: (status) => status !== "created",
   stop: (status) => !moving(status),
@@ -58,7 +58,7 @@ function run({ engine: { containers } }: TestHost, command: Command, name: strin
 async function session(seed: number): Promise<void> {
   const pick = random(seed);
   await using host = await testHost();
-  // Starts and ends take their time, so that commands meet in the middle of them.
+  // Starts and exits take time, so that commands overlap with them.
   const slow = () => new Promise<void>((resolve) => host.clock.after(pick(300), resolve));
   const { createSandbox, removeSandbox } = host.network;
   host.network.createSandbox = async (asked) => {
@@ -82,7 +82,7 @@ async function session(seed: number): Promise<void> {
   const make = (name: string) =>
     host.engine.containers.create(request({ name, host: { RestartPolicy: { Name: policies[pick(4)] } } }));
   for (const name of names) await make(name);
-  /** Commands under way for each container: with another one beside it an answer may be true for a moment only. */
+  /** Commands in progress per container. With a concurrent command, a response may be true only briefly. */
   const busy = new Map(names.map((name) => [name, 0]));
   const faults: string[] = [];
   const trail: string[] = [];
@@ -123,7 +123,7 @@ async function session(seed: number): Promise<void> {
     else await settle(1);
   }
   await host.clock.advanceAsync(60_000);
-  assert.deepEqual([...busy.values()], [0, 0, 0], "every command is answered");
+  assert.deepEqual([...busy.values()], [0, 0, 0], "every command gets a response");
   for (const name of names) {
     if (moving(stateOf(host, name))) await settled(host, host.engine.containers.stop(name, { timeout: 1 }));
   }
@@ -135,7 +135,7 @@ async function session(seed: number): Promise<void> {
   assert.deepEqual(faults, []);
 }
 
-/** Lets time go on until `work` is done. */
+/** Advances the clock until `work` is done. */
 async function settled(host: TestHost, work: Promise<void>): Promise<void> {
   let done = false;
   const end = work.finally(() => {

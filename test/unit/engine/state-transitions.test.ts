@@ -1,6 +1,6 @@
 /**
- * Commands against states: what each is answered, and what the container is afterwards. Then random commands between random
- * exits: whatever a user is told is true at that moment, and stays true until somebody asks for something else.
+ * Runs every command in every state, and checks the response and the resulting state. Also covers races between
+ * commands and exits: a response must be true when it is sent, and stay true until another request changes it.
  */
 import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
@@ -14,7 +14,7 @@ import { request, settle, type TestHost, testHost } from "./fakes.ts";
 
 const always = { RestartPolicy: { Name: "always", MaximumRetryCount: 0 } };
 
-/** Makes a container named "it" that is in this state. */
+/** Creates a container named "it" in this state. */
 async function bring(host: TestHost, status: Status, fields: Parameters<typeof request>[0] = {}): Promise<string> {
   const { containers } = host.engine;
   const policy = status === "restarting" ? always : {};
@@ -30,7 +30,7 @@ async function bring(host: TestHost, status: Status, fields: Parameters<typeof r
   return id;
 }
 
-/** What a command does in a state: "ok", Docker's words, or "" for 304. Then the state that follows, where it changes. */
+/** A command's result in a state: "ok", Docker's message, or "" for 304; then the new state, if it changes. */
 type Answer = readonly [answer: string, after?: Status | "gone"];
 type Commands = Record<string, (containers: Engine["containers"]) => Promise<unknown>>;
 
@@ -121,7 +121,7 @@ const table: Record<Exclude<Status, "removing" | "dead">, Record<keyof typeof co
   },
 };
 
-/** "ok", "" for 304, "…" for what is not answered yet. */
+/** "ok", "" for 304, or "…" if there is no response yet. */
 async function answer(work: Promise<unknown>): Promise<string> {
   let told = "…";
   void work.then(
@@ -144,7 +144,7 @@ function stateOf(host: TestHost, id: string): Status | "gone" {
   }
 }
 
-/** Processes that end by the signals that end processes. */
+/** Makes processes exit on terminating signals. */
 function obedient(host: TestHost): void {
   host.runtime.onSignal = (process, signal) => {
     if (signal === 9 || signal === 15) process.end(128 + signal);
@@ -152,7 +152,7 @@ function obedient(host: TestHost): void {
 }
 
 for (const [status, row] of Object.entries(table) as [keyof typeof table, Record<keyof typeof commands, Answer>][]) {
-  test(`every command at a container that is ${status}`, async () => {
+  test(`every command on a container that is ${status}`, async () => {
     for (const [name, run] of Object.entries(commands) as [keyof typeof commands, Commands[string]][]) {
       await using host = await testHost();
       obedient(host);
@@ -165,7 +165,7 @@ for (const [status, row] of Object.entries(table) as [keyof typeof table, Record
   });
 }
 
-test("while a container is removed a second removal is told so at once, and nothing starts it again", async () => {
+test("during a removal, a second removal fails immediately and the container cannot be started", async () => {
   await using host = await testHost();
   const id = await bring(host, "running");
   const { containers } = host.engine;
@@ -201,7 +201,7 @@ const waits: readonly [WaitCondition, Status, string][] = [
 ];
 
 for (const [condition, status, when] of waits) {
-  test(`docker wait for ${condition} on a container that is ${status} answers ${when}`, async () => {
+  test(`docker wait for ${condition} on a container that is ${status} returns ${when}`, async () => {
     await using host = await testHost();
     const id = await bring(host, status, { host: status === "exited" ? {} : always });
     const { containers } = host.engine;
@@ -221,7 +221,7 @@ for (const [condition, status, when] of waits) {
     await host.clock.advanceAsync(1000);
     host.runtime.processes.get(id)?.end(7);
     await settle();
-    assert.equal(containers.state(id).status, "restarting", "its policy goes on");
+    assert.equal(containers.state(id).status, "restarting", "its restart policy continues");
     assert.equal(told, when === "at the exit" ? 7 : undefined);
     await containers.remove(id, { force: true, volumes: false });
     await settle();
@@ -229,7 +229,7 @@ for (const [condition, status, when] of waits) {
   });
 }
 
-test("the container of a build's step that cannot be removed stays claimed until it is gone", async () => {
+test("a build container that cannot be removed stays claimed until it is gone", async () => {
   await using host = await testHost();
   const id = "b".repeat(64);
   const isClaimed = () => existsSync(join(host.root, "data", "containers", id));
@@ -243,7 +243,7 @@ test("the container of a build's step that cannot be removed stays claimed until
   assert.deepEqual([removed, isClaimed()], [[id], false]);
 });
 
-test("a layer that cannot be removed holds nobody up: it is tried again until it is gone", async () => {
+test("a layer that cannot be removed blocks nothing and is retried until it is gone", async () => {
   await using host = await testHost();
   const id = await bring(host, "exited");
   const { remove } = host.runtime;
@@ -259,7 +259,7 @@ test("a layer that cannot be removed holds nobody up: it is tried again until it
   for (let minute = 0; minute < 5; minute++) await host.clock.advanceAsync(60_000);
   assert.ok(tries >= 5, `${tries} tries`);
   const directory = join(host.root, "data/containers", id);
-  assert.ok(existsSync(directory), "by which the next start knows it as ours");
+  assert.ok(existsSync(directory), "the directory marks it as ours for the next daemon");
   host.runtime.remove = remove;
   await host.clock.advanceAsync(60_000);
   assert.deepEqual([host.runtime.removed.includes(id), existsSync(directory)], [true, false]);
@@ -285,14 +285,14 @@ for (const command of ["stop", "kill", "remove"] as const) {
     gate.resolve();
     await done;
     assert.equal(stateOf(host, id), command === "remove" ? "gone" : "exited");
-    if (command !== "remove") assert.equal(host.runtime.processes.get(id), before, "no process was begun");
+    if (command !== "remove") assert.equal(host.runtime.processes.get(id), before, "no process was started");
     await host.clock.advanceAsync(600_000);
     assert.equal(stateOf(host, id), command === "remove" ? "gone" : "exited");
     assert.equal(host.network.sandboxes.size, 0);
   });
 }
 
-test("a stop while an exit is being dealt with holds, too", async () => {
+test("a stop also takes effect while an exit is being handled", async () => {
   await using host = await testHost();
   const id = await bring(host, "running", { host: always });
   const gate = deferred<void>();
@@ -311,7 +311,7 @@ test("a stop while an exit is being dealt with holds, too", async () => {
   assert.equal(stateOf(host, id), "exited");
 });
 
-test("signals that reload do not end the restart policy; the one that stops does", async () => {
+test("reload signals do not disable the restart policy; the stop signal does", async () => {
   await using host = await testHost();
   host.runtime.onSignal = () => {};
   const { containers } = host.engine;
@@ -329,7 +329,7 @@ test("signals that reload do not end the restart policy; the one that stops does
   }
 });
 
-test("two restarts of a --rm container at once: it is there, runs, and is removed at its end", async () => {
+test("after two concurrent restarts, a --rm container is running and is removed when it exits", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const id = await bring(host, "running", { host: { AutoRemove: true } });
@@ -342,7 +342,7 @@ test("two restarts of a --rm container at once: it is there, runs, and is remove
   assert.equal(stateOf(host, id), "gone");
 });
 
-test("a --rm container whose restart fails half-way, or is cut short by the daemon's end, is not left", async () => {
+test("a --rm container is removed if its restart fails or is interrupted by a daemon exit", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const id = await bring(host, "running", { host: { AutoRemove: true } });
@@ -360,7 +360,7 @@ test("a --rm container whose restart fails half-way, or is cut short by the daem
   assert.equal(stateOf(host, cut), "gone");
 });
 
-test("a process that ends under a command: the command is answered by the state that follows", async () => {
+test("if the process exits during a command, the response reflects the new state", async () => {
   await using host = await testHost();
   const id = await bring(host, "running", { host: always });
   const { containers } = host.engine;
@@ -384,7 +384,7 @@ test("a process that ends under a command: the command is answered by the state 
   }
 });
 
-test("who follows the log of a process that has ended is let go, also while its networks are still being left", async () => {
+test("a log follower ends when the process exits, even while its networks are being released", async () => {
   await using host = await testHost();
   const id = await bring(host, "running");
   const left = deferred<void>();
@@ -402,7 +402,7 @@ test("who follows the log of a process that has ended is let go, also while its 
   assert.equal(signal.aborted, false);
 });
 
-test("after the daemon's end: what was stopped stays so as its policy says, attempts and pauses go on", async () => {
+test("after a daemon restart, stopped containers follow their policy, and attempt counts and backoff continue", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const make = async (name: string, policy: object) => {
@@ -421,7 +421,7 @@ test("after the daemon's end: what was stopped stays so as its policy says, atte
     await host.clock.advanceAsync(pause);
     assert.equal(stateOf(host, crashing), "running");
   }
-  // So that the pause counts from now.
+  // Make the delay count from now.
   const process = host.runtime.processes.get(crashing);
   assert.ok(process);
   process.end(1, false, new Date(host.clock.now()).toISOString());

@@ -1,4 +1,4 @@
-/** What an engine finds on its disk and does not understand: it costs nothing, is told of, and comes back. */
+/** State on disk that the engine cannot read: nothing is lost, a warning is shown, and it is restored once readable. */
 import assert from "node:assert/strict";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,7 +10,7 @@ import { busybox, request, settle, type TestHost, testHost } from "./fakes.ts";
 const warnings = async (host: TestHost) => ((await host.engine.system.info()).Warnings ?? []) as string[];
 const recordOf = (host: TestHost, id: string) => join(host.root, "data/containers", id, "container.json");
 
-/** Each way in which a record can be more than this version knows, or less. */
+/** The ways in which a record can be too new or damaged. */
 const unreadable: Record<string, (text: string) => string> = {
   "another status": (text) => text.replace('"status":"created"', '"status":"hibernated"'),
   "another kind of mount": (text) => text.replace('"type":"volume"', '"type":"cluster"'),
@@ -21,7 +21,7 @@ const unreadable: Record<string, (text: string) => string> = {
 };
 
 for (const [what, change] of Object.entries(unreadable)) {
-  test(`a container's record that cannot be read costs nothing: ${what}`, async () => {
+  test(`an unreadable container record loses nothing: ${what}`, async () => {
     await using host = await testHost();
     const { Id } = await host.engine.containers.create(request({ name: "web", host: { Binds: ["data:/d"] } }));
     const path = recordOf(host, Id);
@@ -48,7 +48,7 @@ for (const [what, change] of Object.entries(unreadable)) {
   });
 }
 
-test("a created container whose layer was not there yet when the daemon died gets it", async () => {
+test("a created container gets its layer if the daemon crashed before creating it", async () => {
   await using host = await testHost();
   const { Id } = await host.engine.containers.create(request({ name: "web" }));
   const { Id: ran } = await host.engine.containers.create(request({ name: "ran" }));
@@ -59,11 +59,11 @@ test("a created container whose layer was not there yet when the daemon died get
   assert.deepEqual(
     [...host.runtime.specs.keys()],
     [Id],
-    "and one that has run is given no empty layer behind its back",
+    "a container that has run does not silently get an empty layer",
   );
 });
 
-test("what a later version wrote beside what this one knows is still there after a change", async () => {
+test("unknown fields from a later version survive a change", async () => {
   await using host = await testHost();
   const { Id } = await host.engine.containers.create(request({ name: "web", host: { Binds: ["data:/d"] } }));
   const path = recordOf(host, Id);
@@ -77,7 +77,7 @@ test("what a later version wrote beside what this one knows is still there after
   assert.deepEqual(JSON.parse(readFileSync(path, "utf8")), { ...record, name: "www" });
 });
 
-test("a container that runs by such a record runs on, and what it says is kept", async () => {
+test("a container with an unreadable record keeps running, and its output is logged", async () => {
   await using host = await testHost();
   const { Id } = await host.engine.containers.create(request({ name: "web" }));
   await host.engine.containers.start(Id);
@@ -92,7 +92,7 @@ test("a container that runs by such a record runs on, and what it says is kept",
   assert.deepEqual(host.runtime.signals, []);
 });
 
-test("only what this engine was making or removing goes; without the directory of containers nothing does", async () => {
+test("only containers that this engine was creating or removing are cleaned up, and none without their directory", async () => {
   await using host = await testHost();
   const { Id } = await host.engine.containers.create(request({ name: "web" }));
   const half = "ab".repeat(32);
@@ -108,7 +108,7 @@ test("only what this engine was making or removing goes; without the directory o
   assert.match((await warnings(host)).join("\n"), new RegExp(`container ${Id} of containerd was not removed`));
 });
 
-test("killed while the layer of a --rm container was being removed: the next start goes on with it", async () => {
+test("a crash while a --rm container's layer was being removed: the next start finishes it", async () => {
   await using host = await testHost();
   const { Id } = await host.engine.containers.create(request({ name: "web", host: { AutoRemove: true } }));
   const remove = host.runtime.remove.bind(host.runtime);
@@ -122,7 +122,7 @@ test("killed while the layer of a --rm container was being removed: the next sta
   assert.ok(!existsSync(join(host.root, "data/containers", Id)));
 });
 
-test("files that are no container's are no obstacle", async () => {
+test("unrelated files in the containers directory are ignored", async () => {
   await using host = await testHost();
   const dir = join(host.root, "data/containers");
   writeFileSync(join(dir, "file"), "mine");
@@ -142,7 +142,7 @@ test("an image of another engine's container on the same containerd is in use", 
   host.runtime.madeFrom = async () => theirs;
   assert.equal((await images.prune(all)).ImagesDeleted, null);
   await assert.rejects(images.remove("alpine", { force: false }), /in use by efef/);
-  // One that this engine is removing holds nothing.
+  // A container that this engine is removing does not count as a user.
   mkdirSync(join(host.root, "data/containers", "ef".repeat(32)));
   assert.notEqual((await images.prune(all)).ImagesDeleted, null);
 });

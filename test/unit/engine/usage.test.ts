@@ -1,4 +1,4 @@
-/** What hosts and containers take: rates from counters, read only while somebody looks. */
+/** Resource usage of hosts and containers: rates from counters, sampled only while there are watchers. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { trafficBetween } from "../../../src/engine/watch/traffic.ts";
@@ -9,7 +9,7 @@ import { request, testHost } from "./fakes.ts";
 
 const reading = { atMs: 0, cpuNs: 0, memory: 0, limit: 0, received: 0, sent: 0 };
 
-test("rates are per second; a counter that began anew is no rate", () => {
+test("rates are per second; a counter reset yields zero", () => {
   const now = { ...reading, atMs: 2_000, cpuNs: 1e9, received: 5_000, sent: 0 };
   assert.deepEqual(usageBetween(reading, now), { cpu: 5e8, received: 2_500, sent: 0 });
   assert.deepEqual(usageBetween({ ...now, atMs: 0 }, { ...reading, atMs: 1 }), { cpu: 0, received: 0, sent: 0 });
@@ -17,7 +17,7 @@ test("rates are per second; a counter that began anew is no rate", () => {
   assert.equal(busyNs("cpu  1 2 3 1000 1000 4 5 6 1\ncpu0 9 9 9"), 21e7);
 });
 
-test("nothing is read while nobody looks; then the host and each running container", async () => {
+test("nothing is sampled without watchers; with one, the host and each running container are", async () => {
   await using host = await testHost();
   const { Id } = await host.engine.containers.create(request({ name: "web" }));
   await host.engine.containers.start(String(Id));
@@ -55,7 +55,7 @@ test("nothing is read while nobody looks; then the host and each running contain
   await reading;
   const before = reads;
   await host.clock.advanceAsync(60_000);
-  assert.equal(reads, before, "it ends with the last who looks");
+  assert.equal(reads, before, "sampling stops with the last watcher");
 });
 
 const peer = {
@@ -69,7 +69,7 @@ const peer = {
   received: 0,
 };
 
-test("traffic is a rate by service: of each container since it was read last, and of new ones nothing yet", () => {
+test("traffic is a rate per service since each container's last reading; new containers have none yet", () => {
   const at = (atMs: number, ...peers: Partial<PeerTraffic>[]) => ({
     atMs,
     peers: new Map(peers.map((one) => [`calls ${one.peer ?? ""}`, { ...peer, ...one } as PeerTraffic])),
@@ -85,11 +85,11 @@ test("traffic is a rate by service: of each container since it was read last, an
   assert.equal(
     trafficBetween(now, new Map([["b", at(3_000, { peer: "1", opened: 99 })]])).size,
     0,
-    "silence is no row",
+    "an idle peer has no row",
   );
 });
 
-test("a service's traffic is counted in its own running containers, while somebody looks", async () => {
+test("a service's traffic is counted in its own running containers while there are watchers", async () => {
   await using host = await testHost();
   const make = async (name: string, service: string) => {
     const { Id } = await host.engine.containers.create(
@@ -126,5 +126,5 @@ test("a service's traffic is counted in its own running containers, while somebo
   assert.deepEqual(asked.at(-1), ["api", []]);
   const before = asked.length;
   await host.clock.advanceAsync(60_000);
-  assert.equal(asked.length, before, "it ends with the last who looks");
+  assert.equal(asked.length, before, "counting stops with the last watcher");
 });

@@ -44,7 +44,7 @@ const quiet: NonNullable<Parameters<typeof warningsOf>[1]> = {
 };
 const member = (address: string, state: string) => ({ address, state, sinceMs: 1 });
 
-test("a host that is well has no warnings", () => {
+test("a healthy host has no warnings", () => {
   assert.deepEqual(warningsOf(well, quiet), []);
   assert.deepEqual(warningsOf({ ...well, swarm: { ...well.swarm, state: "inactive" } }, undefined), []);
   assert.deepEqual(
@@ -53,7 +53,7 @@ test("a host that is well has no warnings", () => {
   );
 });
 
-test("each thing that deserves a look is told in words", () => {
+test("each problem produces a warning", () => {
   const nodes = [
     { ...node, role: "leader" },
     { ...node, role: "manager", reachable: false },
@@ -104,12 +104,12 @@ test("each thing that deserves a look is told in words", () => {
   }
 });
 
-test("a daemon that was restarted is not mourned under its former name", () => {
+test("a restarted daemon's former gossip name produces no warning", () => {
   const members = [member("192.0.2.9", "dead"), member("192.0.2.9", "alive")];
   assert.deepEqual(warningsOf(well, { ...quiet, members }), []);
 });
 
-test("a host that is in no swarm: a status, no gossip, nothing published, and words for what is not there", async () => {
+test("a host outside a swarm has a status, no gossip, no ports, and clear not-found errors", async () => {
   await using host = await testHost();
   const { views } = host.engine;
   const status = await views.status();
@@ -124,7 +124,7 @@ test("a host that is in no swarm: a status, no gossip, nothing published, and wo
   }
 });
 
-test("clients are told the release of Docker whose API this is, and Skein's own version beside it", async () => {
+test("clients get the Docker release of this API version, and Skein's own version", async () => {
   await using host = await testHost();
   const version = (await host.engine.system.version()) as {
     Version: string;

@@ -1,6 +1,6 @@
 /**
- * Random ordinary commands over volumes, containers, their ends and restarts of the daemon. A model knows who may take which
- * volume away; after each command every other file is there, and what was to go is gone.
+ * Runs random commands on volumes and containers, with exits and daemon restarts. A model tracks which operation may
+ * remove which volume. After each command, those volumes must be gone and every other file must still exist.
  */
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -16,11 +16,11 @@ interface Mount {
   readonly Name: string;
 }
 
-/** What a user knows of a container. */
+/** The model of a container. */
 interface Known {
   readonly id: string;
   readonly mounts: readonly string[];
-  /** Volumes that were made for its unnamed mounts. */
+  /** The anonymous volumes created for it. */
   readonly own: readonly string[];
   readonly autoRemove: boolean;
 }
@@ -47,7 +47,7 @@ class Session {
     return [...this.#containers.values()].some(({ mounts }) => mounts.includes(volume));
   }
 
-  /** Volumes that are there and unknown yet get a file that is to be kept. */
+  /** Adds new volumes to the model and writes a marker file into each. */
   async #learn(): Promise<string[]> {
     const { Volumes } = await this.#host.engine.volumes.list(new Map());
     const fresh = Volumes.filter(({ Name }) => !this.#volumes.has(String(Name)));
@@ -59,7 +59,7 @@ class Session {
     return fresh.map(({ Name }) => String(Name));
   }
 
-  /** A container is gone; `volumes`: with what was made for it. */
+  /** Records a container's removal; with `volumes`, also that of its anonymous volumes. */
   #gone(id: string, volumes: boolean): void {
     const known = this.#containers.get(id);
     this.#containers.delete(id);
@@ -105,7 +105,7 @@ class Session {
   async #remove({ id, autoRemove }: Known): Promise<void> {
     const { containers } = this.#host.engine;
     const volumes = this.#pick(2) === 0;
-    // With --rm they go at the end of the process, which this is.
+    // With --rm, they are removed when the process exits, which happens here.
     const ends = autoRemove && containers.state(id).status === "running";
     await containers.remove(id, { force: true, volumes });
     this.#gone(id, volumes || ends);
@@ -146,7 +146,7 @@ class Session {
         }
       },
       "restart of the daemon": async () => {
-        // The daemon that was killed hears of no end any more.
+        // The killed daemon must not receive any more exit events.
         for (const id of runtime.processes.keys()) runtime.processes.set(id, new FakeProcess());
         await this.#host.restart();
         await settle(20);
@@ -158,7 +158,7 @@ class Session {
     await settle(20);
     const names = async () => (await engine.volumes.list(new Map())).Volumes.map(({ Name }) => String(Name)).sort();
     const wanted = [...this.#volumes.keys()].sort();
-    // Nobody waits for what goes with a --rm container.
+    // The volumes of a --rm container are removed in the background.
     for (let n = 0; n < 400 && (await names()).length > wanted.length; n++) await sleep(5);
     assert.deepEqual(await names(), wanted);
     for (const [name, { file }] of this.#volumes) assert.equal(readFileSync(file, "utf8"), name);
@@ -167,7 +167,7 @@ class Session {
 
 const seeds = Number(process.env.SKEIN_VOLUME_SEEDS ?? 8);
 for (let seed = 1; seed <= seeds; seed++) {
-  test(`every file that somebody was told is kept is there, seed ${seed}`, async () => {
+  test(`no file is lost unless its removal was requested, seed ${seed}`, async () => {
     await using host = await testHost();
     const session = new Session(host, seed);
     for (let step = 0; step < 80; step++) {

@@ -1,4 +1,4 @@
-/** What may happen to the files in volumes: nothing, but for what somebody has asked for. Mounts, and so needs root. */
+/** Files in volumes change only when a user requests it. Needs root to mount. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
@@ -36,7 +36,7 @@ const start = async (host: TestHost, fields: Parameters<typeof request>[0]) => {
   await host.engine.containers.start(Id);
   return Id;
 };
-/** The image has these files at every path that is asked for. */
+/** Gives the image these files at every requested path. */
 const withFiles = (host: TestHost, files: Record<string, string>) => {
   const root = join(host.root, "image");
   mkdirSync(join(root, "data"), { recursive: true });
@@ -47,7 +47,7 @@ const withFiles = (host: TestHost, files: Record<string, string>) => {
   host.runtime.withLayers = async (_id, fn) => await fn(root);
 };
 
-test("a container takes with it what was made for its own unnamed mounts, and no volume that anybody named", async () => {
+test("removing a container removes its own anonymous volumes, and none that was requested by name", async () => {
   await using host = await testHost();
   const { containers } = host.engine;
   const kept: string[] = [];
@@ -70,7 +70,7 @@ test("a container takes with it what was made for its own unnamed mounts, and no
       assert.equal(read(path, "file"), "kept");
     }
   }
-  // Another container's, whose owner went without it.
+  // The volume of another container, which was removed without it.
   const { Id: owner } = await containers.create(request({ host: { Binds: ["/data"] } }));
   const [theirs] = (await names(host)).filter((name) => !kept.includes(String(name)));
   const { Id: guest } = await containers.create(request({ host: { VolumesFrom: [owner] } }));
@@ -79,7 +79,7 @@ test("a container takes with it what was made for its own unnamed mounts, and no
   assert.deepEqual(new Set(await names(host)), new Set([...kept, theirs]));
 });
 
-test("records of format 1, which tell of the volume and not of the mount: in doubt a volume stays", async () => {
+test("with format 1 records, which lack mount ownership, a volume is kept in case of doubt", async () => {
   await using host = await testHost();
   const { name: named } = await make(host);
   const { containers } = host.engine;
@@ -108,7 +108,7 @@ test("records of format 1, which tell of the volume and not of the mount: in dou
   assert.deepEqual(await names(host), [named]);
 });
 
-test("a container that cannot be made takes no volume that others may use, and leaves in it what was there", async () => {
+test("a failed creation neither removes nor changes a volume that others may use", async () => {
   await using host = await testHost();
   let other = "";
   host.runtime.withLayers = async () => {
@@ -121,7 +121,7 @@ test("a container that cannot be made takes no volume that others may use, and l
   await host.engine.containers.start(other);
 });
 
-test("a fresh volume gets the image's files whole or not at all, once, and never over what others wrote", async () => {
+test("a new volume gets the image's files atomically and once, and never overwrites other files", async () => {
   await using host = await testHost();
   withFiles(host, { conf: "image", "dir/file": "image" });
   const create = () => host.engine.containers.create(request({ host: { Binds: ["shared:/data"] } }));
@@ -129,12 +129,12 @@ test("a fresh volume gets the image's files whole or not at all, once, and never
   const [{ Mountpoint } = assert.fail()] = (await host.engine.volumes.list(new Map())).Volumes;
   const path = String(Mountpoint);
   assert.deepEqual([read(path, "conf"), read(path, "dir/file")], ["image", "image"]);
-  assert.deepEqual(readdirSync(join(path, "..")).sort(), ["_data", "volume.json"], "nothing is left beside it");
+  assert.deepEqual(readdirSync(join(path, "..")).sort(), ["_data", "volume.json"], "no staging files remain");
 
   const { path: busy } = await make(host, "busy");
   const { withLayers } = host.runtime;
   host.runtime.withLayers = async (id, fn) => {
-    // A container that runs writes after it was found that the volume is empty.
+    // A running container writes after the volume was found empty.
     writeFileSync(join(busy, "conf"), "written");
     return await withLayers(id, fn);
   };
@@ -142,7 +142,7 @@ test("a fresh volume gets the image's files whole or not at all, once, and never
   assert.deepEqual([readdirSync(busy), read(busy, "conf")], [["conf"], "written"]);
 });
 
-test("files that a killed daemon was moving into a volume are all there for its next container", async () => {
+test("files that a killed daemon was moving into a volume are complete for its next container", async () => {
   await using host = await testHost();
   const [{ path }, { path: early }] = [await make(host, "half"), await make(host, "early")];
   const copy = join(path, "../new-whole");
@@ -150,7 +150,7 @@ test("files that a killed daemon was moving into a volume are all there for its 
   for (let n = 0; n < 3000; n++) writeFileSync(join(copy, `file-${n}`), "image");
   renameSync(join(copy, "file-0"), join(path, "file-0"));
   linkSync(join(copy, "file-1"), join(path, "file-1"));
-  // Killed while it copied: nothing says that this is all.
+  // A crash during the copy: there is no completion marker.
   mkdirSync(join(early, "../new"));
   writeFileSync(join(early, "../new/file"), "ima");
   await host.restart();
@@ -159,7 +159,7 @@ test("files that a killed daemon was moving into a volume are all there for its 
   for (const one of [path, early]) assert.deepEqual(readdirSync(join(one, "..")).sort(), ["_data", "volume.json"]);
 });
 
-test("a volume that shows a directory of the host gets the image's files if that is empty, whole or not at all", async () => {
+test("a volume that binds an empty host directory gets the image's files atomically", async () => {
   await using host = await testHost();
   withFiles(host, { conf: "image", "dir/file": "image" });
   const shown = join(host.root, "shown");
@@ -167,7 +167,7 @@ test("a volume that shows a directory of the host gets the image's files if that
   await make(host, "shown", { DriverOpts: { type: "none", device: shown, o: "bind" } });
   const create = () => host.engine.containers.create(request({ host: { Binds: ["shown:/data"] } }));
   const mounts = () => read("/proc/self/mountinfo").includes(`${host.root}/data/volumes`);
-  // A copy that was cut off.
+  // An interrupted copy.
   mkdirSync(join(shown, ".skein-new"));
   await create();
   assert.deepEqual(readdirSync(shown).sort(), ["conf", "dir"]);
@@ -181,7 +181,7 @@ test("a volume that shows a directory of the host gets the image's files if that
   const user = await start(host, { host: { Binds: ["small:/other:nocopy"] } });
   const wanted = request({ host: { Binds: ["small:/data"] } });
   await assert.rejects(host.engine.containers.create(wanted), /No space left/);
-  assert.deepEqual([readdirSync(path), mounts()], [[], true], "the other container has it still");
+  assert.deepEqual([readdirSync(path), mounts()], [[], true], "the other container still uses it");
   await host.engine.containers.remove(user, { force: true, volumes: true });
   assert.equal(mounts(), false);
 });
@@ -191,7 +191,7 @@ const withPart = (host: TestHost, Source: string, Subpath: string, NoCopy = fals
     request({ host: { Mounts: [{ Type: "volume", Source, Target: "/data", VolumeOptions: { Subpath, NoCopy } }] } }),
   );
 
-test("an empty part of a volume gets the image's files, owner and mode; nothing else in it or outside does", async () => {
+test("an empty volume subpath gets the image's files, owner and mode; nothing else does", async () => {
   await using host = await testHost();
   withFiles(host, { conf: "image", "dir/file": "image" });
   chownSync(join(host.root, "image/data"), 70, 71);
@@ -218,10 +218,10 @@ test("an empty part of a volume gets the image's files, owner and mode; nothing 
     assert.deepEqual([statSync(files).uid, statSync(join(files, "full")).uid], [0, 0], name);
   }
   assert.deepEqual([readdirSync(outside), statSync(outside).uid], [[], 0]);
-  assert.deepEqual(readdirSync(join(path, "..")).sort(), ["_data", "volume.json"], "nothing is left beside it");
+  assert.deepEqual(readdirSync(join(path, "..")).sort(), ["_data", "volume.json"], "no staging files remain");
 });
 
-test("files that a killed daemon was moving into a part of a volume go there, or nowhere if it is gone", async () => {
+test("files that a killed daemon was moving into a subpath arrive there, or are discarded if it is gone", async () => {
   await using host = await testHost();
   const [{ path }, { path: other }] = [await make(host, "half"), await make(host, "other")];
   mkdirSync(join(path, "part"));
@@ -236,7 +236,7 @@ test("files that a killed daemon was moving into a part of a volume go there, or
   for (const one of [path, other]) assert.deepEqual(readdirSync(join(one, "..")).sort(), ["_data", "volume.json"]);
 });
 
-test("a copy that nobody reads or sends any further holds up no start", async () => {
+test("a stalled download or upload does not block a start", async () => {
   await using host = await testHost();
   withFiles(host, { big: "x".repeat(3_000_000) });
   host.runtime.withRootfs = host.runtime.withLayers;
@@ -260,7 +260,7 @@ test("a copy that nobody reads or sends any further holds up no start", async ()
   await Promise.all([refused, started]);
 });
 
-test("a container that is being made is not removed under its maker's hands", async () => {
+test("a container cannot be removed in the middle of its creation", async () => {
   await using host = await testHost();
   const removed: Promise<unknown>[] = [];
   host.runtime.create = async (spec) => {
@@ -275,7 +275,7 @@ test("a container that is being made is not removed under its maker's hands", as
   assert.throws(() => host.engine.containers.state(Id), /No such container/);
 });
 
-test("what is mounted in a volume is in the way of its removal, and not touched", async () => {
+test("a mount inside a volume blocks its removal and is left untouched", async () => {
   await using host = await testHost();
   const disk = join(host.root, "disk");
   mkdirSync(disk);
@@ -288,7 +288,7 @@ test("what is mounted in a volume is in the way of its removal, and not touched"
     try {
       await assert.rejects(host.engine.volumes.remove(name, true), /something is mounted at .*data\/_data/);
       assert.equal(read(disk, "file"), "kept");
-      if (place) assert.equal(read(path, "other"), "kept", "nothing goes half-way");
+      if (place) assert.equal(read(path, "other"), "kept", "nothing is partially deleted");
     } finally {
       run("umount", join(path, place));
     }
@@ -297,7 +297,7 @@ test("what is mounted in a volume is in the way of its removal, and not touched"
   }
 });
 
-test("a prune sees what is mounted in a volume while it is at work", async () => {
+test("a prune notices a mount that appears in a volume meanwhile", async () => {
   await using host = await testHost();
   await make(host, "first");
   const { path } = await make(host, "second");
@@ -315,7 +315,7 @@ test("a prune sees what is mounted in a volume while it is at work", async () =>
   }
 });
 
-test("a volume that shows a directory, on a data root behind a link: mounted once, and its removal takes no file", async () => {
+test("a bind volume on a symlinked data root is mounted once, and its removal deletes no file", async () => {
   await using host = await testHost();
   const [data, real, shown] = ["data", "real", "shown"].map((name) => join(host.root, name)) as [
     string,
@@ -339,13 +339,13 @@ test("a volume that shows a directory, on a data root behind a link: mounted onc
   assert.equal(mounted(), 1);
   for (const id of ids) await host.engine.containers.remove(id, { force: true, volumes: true });
   assert.equal(mounted(), 0);
-  // As a daemon that was killed leaves it.
+  // The state that a killed daemon leaves.
   for (const _ of [1, 2]) run("mount", "--bind", shown, path);
   await host.engine.volumes.remove(name, false);
   assert.deepEqual([mounted(), read(shown, "file")], [0, "kept"]);
 });
 
-test("a volume that cannot be removed whole stays a volume, and hinders no start", async () => {
+test("a volume that cannot be fully removed remains a volume and does not block startup", async () => {
   await using host = await testHost();
   const { name, path } = await make(host, "data", { Labels: { a: "b" } });
   writeFileSync(join(path, "fixed"), "kept");
@@ -368,7 +368,7 @@ test("a volume that cannot be removed whole stays a volume, and hinders no start
   assert.deepEqual(await names(host), []);
 });
 
-test("a volume whose description cannot be read keeps its name and files, and comes back with the description", async () => {
+test("a volume with unreadable metadata keeps its name and files, and returns once that is repaired", async () => {
   await using host = await testHost();
   const { path } = await make(host, "data", { Labels: { a: "b" } });
   writeFileSync(join(path, "file"), "kept");
@@ -394,7 +394,7 @@ test("a volume whose description cannot be read keeps its name and files, and co
   }
 });
 
-test("files without a description are a volume; what a cut-off creation left is none", async () => {
+test("files without metadata are a volume; the remains of an interrupted creation are not", async () => {
   await using host = await testHost();
   const { path } = await make(host, "data");
   const { path: empty } = await make(host, "half");
@@ -407,7 +407,7 @@ test("files without a description are a volume; what a cut-off creation left is 
   assert.equal(existsSync(join(empty, "..")), false);
 });
 
-test("a record names volumes: where they are is found out anew, so that a data root may be moved", async () => {
+test("volume paths are resolved by name at startup, so that a data root can be moved", async () => {
   await using host = await testHost();
   const { path } = await make(host, "data");
   const { containers } = host.engine;
@@ -435,7 +435,7 @@ test("a container does not start on an empty directory in place of a volume that
 });
 
 for (const stalls of [false, true]) {
-  test(`a start waits for a copy into the former run${stalls ? ", which gives way if it stalls" : ""}`, async () => {
+  test(`a start waits for a copy into the former run${stalls ? ", which is aborted if it stalls" : ""}`, async () => {
     await using host = await testHost();
     const { containers } = host.engine;
     const root = join(host.root, "rootfs");
@@ -469,5 +469,5 @@ test("the archive of a container that was removed meanwhile does not look comple
   await assert.rejects(async () => {
     for await (const chunk of body) got.push(chunk);
   }, /removed while it was read/);
-  assert.ok(!Buffer.concat(got).includes(Buffer.alloc(1024)), "it has the mark of an archive's end");
+  assert.ok(!Buffer.concat(got).includes(Buffer.alloc(1024)), "it has an end-of-archive marker");
 });

@@ -1,4 +1,4 @@
-/** What `skein watch` tells: tables, then what changes in them, gathered, and nothing while nobody looks. */
+/** `skein watch` sends full tables, then batched changes, and does nothing without watchers. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
@@ -53,7 +53,7 @@ async function swarmHost() {
   return { host, swarm };
 }
 
-test("a reader gets tables, then changes; what changes often within a moment comes once", async () => {
+test("a reader gets tables, then changes; rapid changes are coalesced", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   swarm.services.set("s1", service());
@@ -86,7 +86,7 @@ test("a reader gets tables, then changes; what changes often within a moment com
   }
   await host.clock.advanceAsync(200);
   const ofTask = told.filter(({ look }) => look === "tasks:web").flatMap(({ set }) => set ?? []);
-  assert.equal(ofTask.length, 2, "the first at once, the others together");
+  assert.equal(ofTask.length, 2, "the first immediately, the others batched");
   assert.equal((ofTask.at(-1) as { state?: string }).state, "running");
   const counts = told.filter(({ look }) => look === "services").flatMap(({ set }) => (set ?? []) as ServiceRow[]);
   assert.equal(counts.at(-1)?.running, 1);
@@ -95,7 +95,7 @@ test("a reader gets tables, then changes; what changes often within a moment com
   await reading;
 });
 
-test("what takes long to look at is looked at less often", async () => {
+test("an expensive topic is updated less often", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   swarm.services.set("s1", service());
@@ -121,12 +121,12 @@ test("what takes long to look at is looked at less often", async () => {
     swarm.changes.emit({ action: "create", kind: "task", object });
     await host.clock.advanceAsync(20);
   }
-  assert.ok(lines >= 3 && lines <= 5, `2 s at 10 ms a look: ${lines} lines`);
+  assert.ok(lines >= 3 && lines <= 5, `2 s at 10 ms per rebuild: ${lines} lines`);
   stop.abort();
   await reading;
 });
 
-test("what happens in one look does not hold up another", async () => {
+test("changes in one topic do not delay another", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   const stop = new AbortController();
@@ -154,7 +154,7 @@ test("what happens in one look does not hold up another", async () => {
   await reading;
 });
 
-test("what each node runs: a number a task, none for what ended, and those without a node by themselves", async () => {
+test("placement has one number per task, omits finished tasks, and lists unscheduled ones separately", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   swarm.services.set("s1", service());
@@ -192,7 +192,7 @@ test("what each node runs: a number a task, none for what ended, and those witho
   await reading;
 });
 
-test("nothing is listened to and no timer runs while nobody looks", async () => {
+test("no listener or timer runs without watchers", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   let listeners = 0;
@@ -219,7 +219,7 @@ test("nothing is listened to and no timer runs while nobody looks", async () => 
   const [one, two] = [new AbortController(), new AbortController()];
   const first = host.engine.watch.open(["now", "nodes"], one.signal);
   host.engine.watch.open(["now"], two.signal);
-  assert.equal(listeners, 1, "one for all who look");
+  assert.equal(listeners, 1, "one listener for all watchers");
   assert.ok(timers > 0);
   const reader = first[Symbol.asyncIterator]();
   await reader.next();
@@ -229,7 +229,7 @@ test("nothing is listened to and no timer runs while nobody looks", async () => 
   assert.deepEqual([listeners, timers], [0, 0]);
 });
 
-test("a job that is done leaves no tasks lacking", async () => {
+test("a completed job has no missing tasks", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   const mode = { case: "replicatedJob", value: { maxConcurrent: 3n, totalCompletions: 3n } } as const;
@@ -248,7 +248,7 @@ test("a job that is done leaves no tasks lacking", async () => {
   stop.abort();
 });
 
-test("what cannot be looked at is refused before the answer begins, and leaves nothing", async () => {
+test("an invalid topic is rejected before the response begins, and leaks nothing", async () => {
   const { host } = await swarmHost();
   await using _host = host;
   const { signal } = new AbortController();
@@ -263,12 +263,12 @@ test("what cannot be looked at is refused before the answer begins, and leaves n
   );
 });
 
-test("a table tells a reader that is behind the last state of each row, and all when it forgot what is gone", () => {
+test("a lagging reader gets the last state of each row, or the whole table once tombstones are discarded", () => {
   const table = new WatchTable("x");
   assert.deepEqual(table.after(undefined), { look: "x", at: 0, all: [] });
   for (let n = 0; n < 10; n++) table.put("a", { id: "a", n } as { id: string });
   table.put("b", { id: "b" });
-  assert.ok(!table.put("b", { id: "b" }), "the same again is no news");
+  assert.ok(!table.put("b", { id: "b" }), "an identical row is not a change");
   assert.deepEqual(table.after(0)?.set, [{ id: "a", n: 9 }, { id: "b" }]);
   const before = table.at;
   table.put("b", undefined);
@@ -281,7 +281,7 @@ test("a table tells a reader that is behind the last state of each row, and all 
   assert.deepEqual(table.after(before)?.all, [{ id: "a", n: 9 }]);
 });
 
-test("a service that lacks tasks is marked with the reason that the managers have", () => {
+test("a service with missing tasks shows the managers' reason", () => {
   const world = { node: () => undefined, network: () => undefined, now: 1_001_000 };
   const waits = task("t2", TaskState.PENDING, "no suitable node (insufficient resources on 3 nodes)");
   const failures = ["a", "b", "c"].map((id) => task(id, TaskState.FAILED, "task: non-zero exit (1)"));
@@ -290,12 +290,16 @@ test("a service that lacks tasks is marked with the reason that the managers hav
   const mark = serviceFinding(lacking);
   assert.equal(mark?.level, "bad");
   assert.match(mark?.what ?? "", /^1 of 2 tasks run, failed 3 times/);
-  assert.match(mark?.why ?? "", /^no suitable node/, "what hinders the one that waits goes before what ended others");
+  assert.match(
+    mark?.why ?? "",
+    /^no suitable node/,
+    "a pending task's error takes precedence over those of failed tasks",
+  );
   const well = serviceRow(service(), [task("t1", TaskState.RUNNING), task("t3", TaskState.RUNNING)], world);
   assert.equal(serviceFinding(well), undefined);
 });
 
-test("a table that is opened again while others are open is not what it was", async () => {
+test("a topic that is reopened while others are open is not stale", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   swarm.services.set("s1", service());

@@ -1,4 +1,7 @@
-/** One data root, one engine, one run directory: who comes second is refused, by name, and has touched nothing. */
+/**
+ * A data root and a run directory belong to one engine. A second engine is refused, with the owner's name, and changes
+ * nothing.
+ */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -20,7 +23,7 @@ function places() {
   return { dir, dataRoot, runDir, other, [Symbol.dispose]: () => rmSync(dir, { recursive: true }) };
 }
 
-test("a data root and a run directory have one engine, by whatever path it comes", () => {
+test("a data root and a run directory are locked, whichever path leads to them", () => {
   using at = places();
   const { dataRoot, runDir, other } = at;
   const link = join(at.dir, "link");
@@ -62,7 +65,9 @@ test("a lock dies with its process, and its children do not inherit it", { timeo
   }
 });
 
-test("what outlived a daemon is found again by its own directories only", { timeout: 20_000 }, async () => {
+test("processes that outlived a daemon can only be adopted with the same directories", {
+  timeout: 20_000,
+}, async () => {
   using at = places();
   const { dataRoot, runDir, other } = at;
   const paths = ownPaths(runtimeDirectories({ dataRoot, runDir }));
@@ -83,7 +88,7 @@ test("what outlived a daemon is found again by its own directories only", { time
   claim({ dataRoot, runDir: other })[Symbol.dispose]();
 });
 
-test("containerd and its shims are known by their command lines", () => {
+test("containerd and its shims are recognized by their command lines", () => {
   const shim = "/usr/bin/containerd-shim-runc-v2 -namespace skein -id x -address /run/a/containerd.sock".split(" ");
   assert.equal(configOf(shim), "/run/a/config.toml");
   assert.equal(configOf(["containerd", "--config", "/run/a/config.toml"]), "/run/a/config.toml");

@@ -9,7 +9,7 @@ const line = (data: Buffer, at = AT, partial = false) => ({ stream: "stderr" as 
 const asGo = (text: string) =>
   JSON.stringify(text).replace(/[<>&\u2028\u2029]/g, (one) => `\\u${one.charCodeAt(0).toString(16).padStart(4, "0")}`);
 
-test("whatever bytes a line has, it is written as Go's JSON has it", () => {
+test("arbitrary bytes are encoded as Go's encoding/json encodes them", () => {
   const below = random(7);
   const parts = ["word ", '"', "\\", "<", "é", "€", "\u2027", "\u2028", "\u2029", "😀"].map((text) =>
     Buffer.from(text),

@@ -1,4 +1,4 @@
-/** Events are there after a restart, for seven days and no longer. */
+/** Stored events survive a restart and expire after seven days. */
 import assert from "node:assert/strict";
 import { appendFileSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -15,7 +15,7 @@ after(() => rmSync(dir, { recursive: true }));
 const DAY = 86_400_000;
 const all = { about: "", before: 0, limit: 100 };
 
-test("kept over a restart, found by words, in pages; old ones go", async () => {
+test("events survive a restart, can be searched and paged, and expire", async () => {
   const clock = new VirtualClock(1_800_000_000_000);
   const events = createEvents(clock);
   const place = join(dir, "events");
@@ -30,13 +30,13 @@ test("kept over a restart, found by words, in pages; old ones go", async () => {
   task("t1", "failed");
   events.emit({ type: "container", action: "exec_create: sh", id: "c1", attributes: {} });
   await first[Symbol.asyncDispose]();
-  // Killed in the middle of a line.
+  // Simulate a crash in the middle of a line.
   const [file = ""] = readdirSync(place);
   appendFileSync(join(place, file), '{"at":17');
 
   const second = new EventStore(place, events, clock, nullLogger);
   const states = (await second.read(all)).map(({ action, attributes }) => attributes["state.new"] ?? action);
-  assert.deepEqual(states, ["failed", "running", "create"], "newest first, without what is not worth a line");
+  assert.deepEqual(states, ["failed", "running", "create"], "newest first, without the events that are not stored");
   assert.equal((await second.read({ ...all, about: "web FAILED" })).length, 1);
   const [newest] = await second.read({ ...all, limit: 1 });
   assert.equal((await second.read({ ...all, before: newest?.at ?? 0 })).length, 2);

@@ -16,7 +16,7 @@ function io() {
   };
 }
 
-test("a process is held up by its slowest reader and goes on when none is behind", () => {
+test("the slowest reader pauses a process until no reader is behind", () => {
   const process = io();
   const flow = new Backpressure(process);
   const [a, b] = [new Backlog(() => flow, 100), new Backlog(() => flow, 100)];
@@ -33,7 +33,7 @@ test("a process is held up by its slowest reader and goes on when none is behind
   assert.deepEqual(process.calls, ["pause", "resume"]);
 });
 
-test("after its end nothing holds the rest of the output back", () => {
+test("backpressure is disabled after the process exits", () => {
   const process = io();
   const flow = new Backpressure(process);
   const reader = new Backlog(() => flow, 1);
