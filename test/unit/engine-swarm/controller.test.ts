@@ -24,7 +24,7 @@ test("a task's lifecycle runs in order", async () => {
   wait.catch(() => {});
   const shutdown = controller.shutdown(never);
   await settle();
-  assert.deepEqual(fake.calls.slice(-2), ["draining", "told"], "withdrawn and acknowledged before the stop");
+  assert.deepEqual(fake.calls.slice(-2), ["draining", "acknowledged"], "withdrawn and acknowledged before the stop");
   await fake.clock.advanceAsync(150);
   await shutdown;
   await assert.rejects(
@@ -36,9 +36,9 @@ test("a task's lifecycle runs in order", async () => {
     "create web.1.task1",
     "start",
     "active",
-    "told",
+    "acknowledged",
     "draining",
-    "told",
+    "acknowledged",
     "stop 10",
     "remove",
   ]);
@@ -87,7 +87,7 @@ test("a task is announced when it listens on its published ports, or after five 
     fake.listening = listens;
     await fake.clock.advanceAsync(listens ? 50 : 1_000);
     await start;
-    assert.deepEqual(fake.calls.slice(-2), ["active", "told"]);
+    assert.deepEqual(fake.calls.slice(-2), ["active", "acknowledged"]);
   }
 });
 
@@ -97,12 +97,12 @@ test("busy connections are drained for up to the stop grace period", async () =>
   const shutdown = controller.shutdown(never);
   await settle();
   await fake.clock.advanceAsync(5_000);
-  assert.equal(fake.calls.at(-1), "told");
+  assert.equal(fake.calls.at(-1), "acknowledged");
   fake.busy = 0;
   await fake.clock.advanceAsync(250);
   fake.busy = 1;
   await fake.clock.advanceAsync(4_650);
-  assert.equal(fake.calls.at(-1), "told", "it was not idle for long enough");
+  assert.equal(fake.calls.at(-1), "acknowledged", "it was not idle for long enough");
   await fake.clock.advanceAsync(150);
   await shutdown;
   assert.equal(fake.calls.at(-1), "stop 10");
@@ -128,7 +128,7 @@ test("prepare adopts a container that a previous daemon created", async () => {
   const again = fake.controller(makeTask());
   await again.prepare(never);
   await again.start(never);
-  assert.deepEqual(fake.calls, ["create web.1.task1", "start", "active", "told", "active", "told"]);
+  assert.deepEqual(fake.calls, ["create web.1.task1", "start", "active", "acknowledged", "active", "acknowledged"]);
   const wait = again.wait(never);
   fake.exit("web.1.task1", 3);
   await assert.rejects(wait, /task: non-zero exit \(3\)/);
@@ -212,7 +212,7 @@ test("start waits for health, and only then joins discovery", async () => {
   assert.ok(!fake.calls.includes("active"));
   fake.health("web.1.task1", "healthy");
   await start;
-  assert.deepEqual(fake.calls.slice(-2), ["active", "told"]);
+  assert.deepEqual(fake.calls.slice(-2), ["active", "acknowledged"]);
 });
 
 test("a container that never becomes healthy fails its task", async () => {

@@ -76,7 +76,7 @@ export class FakeHost {
     network: {
       publishedPorts: () => [...this.published],
       acknowledged: async () => {
-        this.calls.push("told");
+        this.calls.push("acknowledged");
         return [];
       },
       isListening: () => this.listening,

@@ -227,10 +227,10 @@ test("swarm events describe what changed", () => {
   });
   const task = makeTask();
   const ended = makeTask({ status: { state: TaskState.FAILED, err: "exit 1" } });
-  const told = eventOf({ action: "update", kind: "task", object: ended, old: task }, () => "worker-1");
-  assert.equal(told?.type, "task");
-  assert.equal(told?.attributes["state.new"], "failed");
-  assert.equal(told?.attributes.error, "exit 1");
+  const taskEvent = eventOf({ action: "update", kind: "task", object: ended, old: task }, () => "worker-1");
+  assert.equal(taskEvent?.type, "task");
+  assert.equal(taskEvent?.attributes["state.new"], "failed");
+  assert.equal(taskEvent?.attributes.error, "exit 1");
   assert.equal(
     eventOf({ action: "update", kind: "task", object: task, old: task }),
     undefined,

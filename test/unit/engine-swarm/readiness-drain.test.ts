@@ -34,7 +34,7 @@ async function signalledAfterMs({ graceS = 60, label, busy = 0, idle = 0, substi
     await fake.clock.advanceAsync(50);
   }
   await shutdown;
-  assert.deepEqual(fake.calls.slice(-3, -1), ["draining", "told"]);
+  assert.deepEqual(fake.calls.slice(-3, -1), ["draining", "acknowledged"]);
   return ms;
 }
 

@@ -77,9 +77,9 @@ test("processes that outlived a daemon can only be adopted with the same directo
   const survivor = spawn(process.execPath, args, { argv0: "containerd", stdio: ["ignore", "pipe", "inherit"] });
   await once(survivor.stdout, "data");
   try {
-    const told = new RegExp(`--data-root ${dataRoot} .*--run-dir ${runDir} \\(pid ${survivor.pid}\\)`);
-    assert.throws(() => claim({ dataRoot, runDir: other }), told);
-    assert.throws(() => claim({ dataRoot: other, runDir }), told);
+    const conflictError = new RegExp(`--data-root ${dataRoot} .*--run-dir ${runDir} \\(pid ${survivor.pid}\\)`);
+    assert.throws(() => claim({ dataRoot, runDir: other }), conflictError);
+    assert.throws(() => claim({ dataRoot: other, runDir }), conflictError);
     claim({ dataRoot, runDir })[Symbol.dispose]();
   } finally {
     survivor.kill();

@@ -36,17 +36,17 @@ test("task events are opt-in, past and future, and do not evict other events", a
   for (let n = 0; n < 300; n++) events.emit({ type: "task", action: "update", id: `t${n}`, attributes: {} });
   const heard = async (filters: [string, string[]][]) => {
     const stop = new AbortController();
-    const told: unknown[] = [];
+    const types: unknown[] = [];
     const reader = events.watch({ since: "0", filters: new Map(filters), signal: stop.signal });
     const reading = (async () => {
-      for await (const event of reader) told.push(event.Type);
+      for await (const event of reader) types.push(event.Type);
     })();
     await clock.advanceAsync(1);
     events.emit({ type: "task", action: "update", id: "last", attributes: {} });
     await clock.advanceAsync(1);
     stop.abort();
     await reading;
-    return told;
+    return types;
   };
   assert.deepEqual(await heard([]), ["volume"]);
   assert.equal((await heard([["type", ["task"]]])).length, 257);

@@ -42,6 +42,9 @@ test("volumes, networks and a membership of a later format are left unchanged", 
 
 test("docs/protocols.md lists the version of each format", () => {
   const page = readFileSync(new URL("../../../docs/protocols.md", import.meta.url), "utf8");
-  const told = [...page.matchAll(/JSON, `([a-z ]+)` (\d+)/g)].map(([, kind = "", number]) => [kind, Number(number)]);
-  assert.deepEqual(Object.fromEntries(told), formats);
+  const documented = [...page.matchAll(/JSON, `([a-z ]+)` (\d+)/g)].map(([, kind = "", number]) => [
+    kind,
+    Number(number),
+  ]);
+  assert.deepEqual(Object.fromEntries(documented), formats);
 });

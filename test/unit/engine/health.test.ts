@@ -37,24 +37,26 @@ test("a probe that began in the start period does not count, however late it fai
 });
 
 test("a probe's timeout excludes its startup and a late exit event", async () => {
-  const outcome = async (times: { begins: number; runs: number; told: number }) => {
+  const outcome = async (times: { begins: number; runs: number; reportedAfter: number }) => {
     const clock = new VirtualClock();
     const check = { Interval: 100 * SECOND_NS, Timeout: SECOND_NS, StartPeriod: 0 } as HealthMonitorOptions["check"];
     const probe: HealthMonitorOptions["probe"] = async (_, { began }) => {
       await sleep(clock, times.begins);
       const end = clock.steady() + times.runs;
       began(() => clock.steady() < end);
-      await sleep(clock, times.runs + times.told);
+      await sleep(clock, times.runs + times.reportedAfter);
       return { exitCode: 0, output: "well" };
     };
     const monitor = new HealthMonitor({ containerId: "c", check, clock, probe, thaws: () => 0, onChange: () => {} });
     await clock.advanceAsync(190_000);
     return monitor.document().Log.map(({ Output }) => Output);
   };
-  assert.deepEqual(await outcome({ begins: 29_000, runs: 900, told: 0 }), ["well"]);
-  assert.deepEqual(await outcome({ begins: 0, runs: 900, told: 60_000 }), ["well"]);
-  assert.deepEqual(await outcome({ begins: 5_000, runs: 1_100, told: 0 }), ["Health check exceeded timeout (1s)"]);
-  assert.deepEqual(await outcome({ begins: 31_000, runs: 0, told: 0 }), [
+  assert.deepEqual(await outcome({ begins: 29_000, runs: 900, reportedAfter: 0 }), ["well"]);
+  assert.deepEqual(await outcome({ begins: 0, runs: 900, reportedAfter: 60_000 }), ["well"]);
+  assert.deepEqual(await outcome({ begins: 5_000, runs: 1_100, reportedAfter: 0 }), [
+    "Health check exceeded timeout (1s)",
+  ]);
+  assert.deepEqual(await outcome({ begins: 31_000, runs: 0, reportedAfter: 0 }), [
     "timed out starting health check for container c",
   ]);
 });

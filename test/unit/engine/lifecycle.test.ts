@@ -218,7 +218,7 @@ test("after kill -9, running containers are adopted, exits are reported, and for
   const gone = await start(host, { name: "gone", host: { AutoRemove: true } });
   host.runtime.processes.delete(dead.id);
   host.runtime.processes.delete(gone.id);
-  host.runtime.specs.set("stranger", { ...(host.runtime.specs.get(alive.id) ?? assert.fail()), id: "stranger" });
+  host.runtime.specs.set("foreign", { ...(host.runtime.specs.get(alive.id) ?? assert.fail()), id: "foreign" });
   await host.restart();
   const { containers } = host.engine;
   assert.equal(containers.state("alive").status, "running");
@@ -226,7 +226,7 @@ test("after kill -9, running containers are adopted, exits are reported, and for
   assert.equal(containers.state("dead").status, "exited");
   assert.equal(containers.state("dead").exitCode, 255);
   assert.throws(() => containers.state("gone"), /No such container/);
-  assert.ok(!host.runtime.removed.includes("stranger"), "it may be another engine's");
+  assert.ok(!host.runtime.removed.includes("foreign"), "it may be another engine's");
   assert.deepEqual(host.network.alive, [alive.id]);
   alive.process.say("still here\n");
   alive.process.end(0);

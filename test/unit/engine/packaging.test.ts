@@ -41,7 +41,7 @@ test("docs/dependencies.md names each package that is installed, with its versio
   const cells = text
     .split("\n")
     .flatMap((line) => (/^\| `/.test(line) ? [line.split("|").map((cell) => cell.trim())] : []));
-  const told = cells.flatMap(([, names = "", versions = ""]) =>
+  const documented = cells.flatMap(([, names = "", versions = ""]) =>
     [...names.matchAll(/`([^`]+)`/g)].map(([, name], at, all): [string, string] => {
       const each = versions.split(", ");
       return [name ?? "", (each.length === all.length ? each[at] : each[0]) ?? ""];
@@ -52,6 +52,6 @@ test("docs/dependencies.md names each package that is installed, with its versio
   const setup = readFileSync(join(root, "bin/setup"), "utf8");
   const debian = [...setup.matchAll(/\bpackages="([^"]*)"/g)].flatMap(([, names = ""]) => names.split(" "));
   const wanted = [...Object.keys(npm), ...debian.filter((name) => name !== "$packages")];
-  assert.deepEqual([...new Set(told.map(([name]) => name))].sort(), [...new Set(wanted)].sort());
-  for (const [name, version] of told) if (name in npm) assert.equal(version, npm[name], name);
+  assert.deepEqual([...new Set(documented.map(([name]) => name))].sort(), [...new Set(wanted)].sort());
+  for (const [name, version] of documented) if (name in npm) assert.equal(version, npm[name], name);
 });

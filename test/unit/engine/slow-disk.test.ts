@@ -48,8 +48,8 @@ test("an exit code is reported only when it is durable", async () => {
   const early = containers.wait(Id, "next-exit").exit;
   host.runtime.processes.get(Id)?.end(7);
   await settle();
-  const told = [early, containers.wait(Id, "not-running").exit, containers.inspect(Id)];
-  await afterFlush(disk, Promise.race(told));
+  const responses = [early, containers.wait(Id, "not-running").exit, containers.inspect(Id)];
+  await afterFlush(disk, Promise.race(responses));
   assert.deepEqual([await early, stored(host, Id).state.exitCode], [{ StatusCode: 7 }, 7]);
 });
 

@@ -37,16 +37,16 @@ test("nothing is sampled without watchers; with one, the host and each running c
   await host.clock.advanceAsync(60_000);
   assert.equal(reads, 0);
   const stop = new AbortController();
-  const told: WatchLine<UsageRow>[] = [];
+  const updates: WatchLine<UsageRow>[] = [];
   const reading = (async () => {
-    for await (const line of host.engine.watch.open(["usage"], stop.signal)) told.push(line as WatchLine<UsageRow>);
+    for await (const line of host.engine.watch.open(["usage"], stop.signal)) updates.push(line as WatchLine<UsageRow>);
   })();
   // Files are read in between, which takes real time.
-  for (let n = 0; n < 100 && !told.some(({ set }) => set); n++) {
+  for (let n = 0; n < 100 && !updates.some(({ set }) => set); n++) {
     await new Promise((resolve) => setTimeout(resolve, 5));
     await host.clock.advanceAsync(200);
   }
-  const rows = told.flatMap(({ set }) => set ?? []);
+  const rows = updates.flatMap(({ set }) => set ?? []);
   const own = rows.find(({ id }) => id === Id);
   assert.deepEqual([own?.memory, own?.limit], [500, 1_000]);
   assert.ok((own?.cpu ?? 0) > 0);
@@ -111,15 +111,16 @@ test("a service's traffic is counted in its own running containers while there a
   await host.clock.advanceAsync(60_000);
   assert.deepEqual(asked, []);
   const stop = new AbortController();
-  const told: WatchLine<TrafficRow>[] = [];
+  const updates: WatchLine<TrafficRow>[] = [];
   const reading = (async () => {
-    for await (const line of host.engine.watch.open(["traffic:api"], stop.signal)) told.push(line as (typeof told)[0]);
+    for await (const line of host.engine.watch.open(["traffic:api"], stop.signal))
+      updates.push(line as (typeof updates)[0]);
   })();
-  for (let n = 0; n < 100 && !told.some(({ set }) => set); n++) {
+  for (let n = 0; n < 100 && !updates.some(({ set }) => set); n++) {
     await new Promise((resolve) => setTimeout(resolve, 5));
     await host.clock.advanceAsync(200);
   }
-  assert.equal(told.flatMap(({ set = [] }) => set)[0]?.service, "db");
+  assert.equal(updates.flatMap(({ set = [] }) => set)[0]?.service, "db");
   assert.deepEqual(asked.at(-1), ["api", [api]]);
   stop.abort();
   await reading;

@@ -134,6 +134,6 @@ test("clients get the Docker release of this API version, and Skein's own versio
   const info = await host.engine.system.info();
   assert.deepEqual([version.Version, info.ServerVersion], ["29.7.2", "29.7.2"]);
   assert.equal(version.Platform.Name, `Skein ${VERSION}`);
-  const told = Object.fromEntries(version.Components.map(({ Name, Version }) => [Name, Version]));
-  assert.deepEqual([told.Engine, told.Skein], ["29.7.2", VERSION]);
+  const components = Object.fromEntries(version.Components.map(({ Name, Version }) => [Name, Version]));
+  assert.deepEqual([components.Engine, components.Skein], ["29.7.2", VERSION]);
 });

@@ -58,21 +58,21 @@ test("a reader gets tables, then changes; rapid changes are coalesced", async ()
   await using _host = host;
   swarm.services.set("s1", service());
   const stop = new AbortController();
-  const told: WatchLine[] = [];
+  const received: WatchLine[] = [];
   const reading = (async () => {
-    for await (const line of host.engine.watch.open(["services", "tasks:web"], stop.signal)) told.push(line);
+    for await (const line of host.engine.watch.open(["services", "tasks:web"], stop.signal)) received.push(line);
   })();
   await host.clock.advanceAsync(1);
   assert.deepEqual(
-    told.map(({ look, all }) => [look, all?.length]),
+    received.map(({ look, all }) => [look, all?.length]),
     [
       ["services", 1],
       ["tasks:web", 0],
     ],
   );
-  const [row] = (told[0]?.all ?? []) as ServiceRow[];
+  const [row] = (received[0]?.all ?? []) as ServiceRow[];
   assert.deepEqual([row?.stack, row?.image], ["shop", "nginx:1.27"]);
-  told.length = 0;
+  received.length = 0;
 
   const report = (object: Task, old?: Task) => {
     swarm.tasks.set(object.id, object);
@@ -85,10 +85,10 @@ test("a reader gets tables, then changes; rapid changes are coalesced", async ()
     await host.clock.advanceAsync(10);
   }
   await host.clock.advanceAsync(200);
-  const ofTask = told.filter(({ look }) => look === "tasks:web").flatMap(({ set }) => set ?? []);
+  const ofTask = received.filter(({ look }) => look === "tasks:web").flatMap(({ set }) => set ?? []);
   assert.equal(ofTask.length, 2, "the first immediately, the others batched");
   assert.equal((ofTask.at(-1) as { state?: string }).state, "running");
-  const counts = told.filter(({ look }) => look === "services").flatMap(({ set }) => (set ?? []) as ServiceRow[]);
+  const counts = received.filter(({ look }) => look === "services").flatMap(({ set }) => (set ?? []) as ServiceRow[]);
   assert.equal(counts.at(-1)?.running, 1);
 
   stop.abort();
@@ -130,15 +130,15 @@ test("changes in one topic do not delay another", async () => {
   const { host, swarm } = await swarmHost();
   await using _host = host;
   const stop = new AbortController();
-  const told: { readonly look: string; readonly at: number }[] = [];
+  const received: { readonly look: string; readonly at: number }[] = [];
   const begins = host.clock.steady();
   const reading = (async () => {
     for await (const { look } of host.engine.watch.open(["services", "networks"], stop.signal)) {
-      told.push({ look, at: host.clock.steady() - begins });
+      received.push({ look, at: host.clock.steady() - begins });
     }
   })();
   await host.clock.advanceAsync(1_000);
-  told.length = 0;
+  received.length = 0;
   const network = create(NetworkSchema, { id: "n1", driverState: { name: "overlay" } });
   swarm.networks.set("n1", network);
   swarm.changes.emit({ action: "create", kind: "network", object: network });
@@ -146,7 +146,7 @@ test("changes in one topic do not delay another", async () => {
   swarm.services.set("s1", service());
   swarm.changes.emit({ action: "create", kind: "service", object: service() });
   await host.clock.advanceAsync(10);
-  assert.deepEqual(told, [
+  assert.deepEqual(received, [
     { look: "networks", at: 1_001 },
     { look: "services", at: 1_011 },
   ]);
@@ -164,25 +164,26 @@ test("placement has one number per task, omits finished tasks, and lists unsched
   const waits = create(TaskSchema, { ...task("t3", TaskState.PENDING), nodeId: "" });
   for (const one of [running, failed, waits]) swarm.tasks.set(one.id, one);
   const stop = new AbortController();
-  const told: WatchLine<PlacementRow>[] = [];
+  const received: WatchLine<PlacementRow>[] = [];
   const reading = (async () => {
-    for await (const line of host.engine.watch.open(["placement"], stop.signal)) told.push(line as (typeof told)[0]);
+    for await (const line of host.engine.watch.open(["placement"], stop.signal))
+      received.push(line as (typeof received)[0]);
   })();
   await host.clock.advanceAsync(1);
   const own = swarm.node.local().nodeId;
-  const all = told[0]?.all?.filter(({ id }) => id !== own);
+  const all = received[0]?.all?.filter(({ id }) => id !== own);
   assert.deepEqual(all, [
     { id: "unplaced", running: [], waiting: [0] },
     { id: "n1", running: [0], waiting: [] },
     { id: "s1", service: 0, name: "web", fails: false, why: "task: non-zero exit (1)" },
   ]);
-  told.length = 0;
+  received.length = 0;
   const placed = task("t3", TaskState.STARTING);
   swarm.tasks.set("t3", placed);
   swarm.changes.emit({ action: "update", kind: "task", object: placed, old: waits });
   await host.clock.advanceAsync(200);
   assert.deepEqual(
-    told.flatMap(({ set = [] }) => set),
+    received.flatMap(({ set = [] }) => set),
     [
       { id: "unplaced", running: [], waiting: [] },
       { id: "n1", running: [0], waiting: [0] },

@@ -86,16 +86,16 @@ export function claim(ctx: EngineContext, id: string): AsyncDisposable {
  * next daemon continues.
  */
 async function removeInBackground(ctx: EngineContext, id: string): Promise<void> {
-  let told = "";
+  let lastReason = "";
   for (let tries = 0; ; tries++) {
     try {
       await ctx.runtime.remove(id);
       return ctx.registry.finish(id);
     } catch (error) {
       const reason = messageOf(error);
-      if (reason !== told)
+      if (reason !== lastReason)
         ctx.log.warn("failed to delete a removed container's layer; will retry", { container: id, reason });
-      told = reason;
+      lastReason = reason;
       const { signal } = ctx.ending;
       await sleep(ctx.clock, removeAgainMs[tries] ?? removeAgainMs.at(-1) ?? 0, signal).catch(() => {});
       if (signal.aborted) return;
