@@ -7,7 +7,8 @@ import { after, beforeEach } from "node:test";
 import { ownLabs } from "../../src/lab/owner.ts";
 import { begins } from "./timeouts.ts";
 
-const graceMs = 20_000;
+/** Includes the file's own `after` hooks, which run later than this one and take a lab down. */
+const graceMs = 60_000;
 
 ownLabs();
 
