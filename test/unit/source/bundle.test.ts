@@ -16,8 +16,8 @@ test("an engine needs one byte for each of its characters", () => {
 
 test("of Node's own modules it loads none that nobody uses", () => {
   const loader = pathToFileURL(join(root, "src/daemon/code-cache.ts"));
-  const script = `const { loadKept } = await import(${JSON.stringify(loader)});
-loadKept(${JSON.stringify(daemon)}, "/nowhere");
+  const script = `const { loadWithCodeCache } = await import(${JSON.stringify(loader)});
+loadWithCodeCache(${JSON.stringify(daemon)}, "/nowhere");
 console.log(process.moduleLoadList.join("\\n"))`;
   const loaded = execFileSync(process.execPath, ["--input-type=module", "-e", script], { encoding: "utf8" });
   assert.match(loaded, /^NativeModule http2$/m);
