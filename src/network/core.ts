@@ -11,11 +11,11 @@ import { hasFeature } from "../kernel/feature.ts";
 import { familyOf } from "../kernel/sockets/inet.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
 import { Pools } from "./ipam/pools.ts";
-import { NetworkIndex } from "./networks/network-index.ts";
+import { NetworkIndex } from "./network-index.ts";
 import { ingressVethOf, INGRESS_VETH_NAME, INGRESS_VETH_PEER_NAME } from "./plan/ingress-veth.ts";
 import { planForTables, planOf } from "./plan/plan.ts";
 import type { TunnelEnd } from "./plan/vxlan-filter.ts";
-import { type NamespaceKey, type NamespacePlan, DEFAULT_GSO_MAX } from "./plan/types.ts";
+import { type NamespacePlan, DEFAULT_GSO_MAX } from "./plan/types.ts";
 import { WIREGUARD_KEY } from "./plan/wireguard.ts";
 import { type Discovered, nothingDiscovered, type PlanInputs } from "./plan/inputs.ts";
 import { describe, type RepairStep } from "./reconcile/diff.ts";
@@ -24,7 +24,7 @@ import { VethCleanup, type OuterLink } from "./reconcile/veth-cleanup.ts";
 import { Namespaces } from "./reconcile/namespaces.ts";
 import { type Comparison, type Drifted, Reconciler } from "./reconcile/reconciler.ts";
 import type { Depth } from "./reconcile/snapshot.ts";
-import { overlayKey, type SandboxState } from "./state.ts";
+import { overlayKey, type SandboxState, type NamespaceKey } from "./state.ts";
 import { NetworkStore } from "./store.ts";
 import type { ClusterNetworking, NetworkControllerOptions, NetworkEvent } from "./types.ts";
 
@@ -76,10 +76,10 @@ export class Core {
     this.clock = options.clock ?? systemClock;
     this.store = new NetworkStore(options.stateDir, options.log);
     this.namespaces = new Namespaces(options.netnsDir);
-    this.events = new Emitter((error) => options.log.error("a listener of network events failed", { error }));
+    this.events = new Emitter((error) => options.log.error("network event listener failed", { error }));
     this.#leaving = new VethCleanup(this.clock, (due) => {
       this.#removeLeft(due).catch((error) =>
-        this.log.error("devices of ended containers could not be removed: the regular comparison tries again", {
+        this.log.error("failed to remove the veth devices of stopped containers; the periodic resync will retry", {
           error: messageOf(error),
         }),
       );
@@ -251,18 +251,17 @@ export class Core {
     try {
       this.namespaces.noteTables();
     } catch (error) {
-      this.log.warn("the next start will load all tables again", { error: messageOf(error) });
+      this.log.warn("failed to write the nftables checkpoint; the next start will reload all tables", {
+        error: messageOf(error),
+      });
     }
   }
 
   #withoutLeg(error: string): void {
     this.#legless = true;
-    this.log.error(
-      "the host's device in the ingress network could not be made: published ports go through ingress_sbox",
-      {
-        error,
-      },
-    );
+    this.log.error("failed to create the host's ingress veth; published ports go through ingress_sbox", {
+      error,
+    });
   }
 
   /** Looks where the data path leads now. `measured`: what the paths to the other hosts allow. */

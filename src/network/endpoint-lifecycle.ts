@@ -67,7 +67,7 @@ export class EndpointLifecycle {
       await emptied(networkId);
     };
     follow().catch((error) =>
-      core.log.error("names and load balancers could not be brought up to date with the end of a container", {
+      core.log.error("failed to update DNS and load balancers after a container left a network", {
         network: networkId,
         error: messageOf(error),
       }),

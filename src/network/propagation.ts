@@ -13,9 +13,8 @@ import type { GossipCluster } from "./discovery/cluster.ts";
 import type { Participant } from "./discovery/records.ts";
 import type { Changed } from "./discovery/tables.ts";
 import type { SandboxDns } from "./dns/sandbox-dns.ts";
-import type { NamespaceKey } from "./plan/types.ts";
 import type { Neighbours } from "./sandboxes/neighbours.ts";
-import { overlayKey } from "./state.ts";
+import { overlayKey, type NamespaceKey } from "./state.ts";
 import type { PathMtu } from "./maintenance/path-mtu.ts";
 
 export interface PropagationParts {
@@ -76,9 +75,7 @@ export class Propagation {
     if (!datapath.tunnelsChanged()) return;
     core
       .settle(["host"], "tables")
-      .catch((error) =>
-        core.log.error("the filter of VXLAN packets could not be opened for another host", { error: messageOf(error) }),
-      );
+      .catch((error) => core.log.error("failed to add a new host to the VXLAN filter", { error: messageOf(error) }));
   }
 
   /** What the kernel's tables here make of an endpoint of another node; undefined before they were first written. */

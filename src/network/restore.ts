@@ -65,7 +65,7 @@ export class Restore {
     try {
       namespaces.unpin(file);
     } catch (error) {
-      log.warn("a network namespace of nobody could not be removed: the next start tries again", {
+      log.warn("failed to remove an orphaned network namespace; the next start will retry", {
         path: namespaces.pathOf(file),
         error: messageOf(error),
       });

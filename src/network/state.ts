@@ -2,8 +2,6 @@
  * What the controller knows: networks, sandboxes and their endpoints. Plans are computed from this and from
  * the gossip tables, nothing else. Everything here is JSON, so that it can be kept and read back.
  */
-import type { NamespaceKey } from "./plan/types.ts";
-import type { ResolverPorts } from "./dns/resolver/types.ts";
 import type { NameLink, NetworkSpec, PublishedPort, SandboxRequest, ServiceBinding } from "./types.ts";
 
 export interface NetworkState {
@@ -22,6 +20,11 @@ export interface NetworkState {
  */
 export type SandboxKind = "container" | "lb" | "ingress";
 export type Activity = "active" | "draining" | "inactive";
+
+export interface ResolverPorts {
+  readonly udp: number;
+  readonly tcp: number;
+}
 
 export interface SandboxState {
   id: string;
@@ -60,6 +63,9 @@ export interface EndpointState {
   /** Made by us to give the sandbox its way out, or as the network's own. */
   role: "user" | "gateway" | "lb";
 }
+
+/** Identifies a network namespace. "wireguard" is the one of `plan/wireguard-netns.ts`. */
+export type NamespaceKey = "host" | "wireguard" | `overlay/${string}` | `sandbox/${string}`;
 
 export const sandboxKey = (id: string): NamespaceKey => `sandbox/${id}`;
 export const overlayKey = (networkId: string): NamespaceKey => `overlay/${networkId}`;

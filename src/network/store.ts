@@ -249,7 +249,7 @@ export class NetworkStore {
     try {
       rmSync(path, { force: true });
     } catch (error) {
-      this.#log.warn("the file of something that is gone could not be removed: it means nothing", { path, error });
+      this.#log.warn("failed to remove an obsolete state file; this is harmless", { path, error });
     }
   }
 
@@ -278,7 +278,7 @@ export class NetworkStore {
       text = readFileIfAny(path);
       return text === undefined ? undefined : schema.parse(parseDocument("network", text));
     } catch (error) {
-      this.#log.error("unreadable network state is left as it is", { file: path, error });
+      this.#log.error("skipping an unreadable network state file", { file: path, error });
       failed(text, error);
       return undefined;
     }

@@ -6,10 +6,10 @@ import type { Emitter } from "../base/async.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
 import type { UnreadableRecord } from "../base/storage/unreadable-records.ts";
 import type { GossipKey } from "../gossip/types.ts";
-import type { DriverName } from "./drivers/names.ts";
+import type { DriverName } from "./driver-names.ts";
 import type { NetworkView } from "./inspect/types.ts";
 
-export { type DriverName, isDriver } from "./drivers/names.ts";
+export { type DriverName, isDriver } from "./driver-names.ts";
 
 export interface IpamPool {
   readonly subnet: string;

@@ -54,7 +54,7 @@ export function assemble(core: Core) {
     core,
     (networkId, changed) => {
       propagation.changed(networkId, ...changed).catch((error) =>
-        core.log.error("names and load balancers could not be brought up to date with a change of the network", {
+        core.log.error("failed to update DNS and load balancers after a network change", {
           error: messageOf(error),
         }),
       );

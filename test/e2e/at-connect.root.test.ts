@@ -73,7 +73,7 @@ test("virtual IPs at connect()", { skip }, async (t) => {
     assert.deepEqual(await peers((await named("web", "AAAA"))[0] ?? ""), await named("tasks.web", "AAAA"));
     assert.match(await docker("exec", "client", "curl", "-s", "-m", "3", "http://web/"), /^Hello from/);
     const ways = await run(["bin/skein", "trace", "--host", `unix://${lab.host("a").socket}`, "client", "web"]);
-    assert.match(ways.stdout, /connect\(\): TCP to \S+ gets a task of web at once/);
+    assert.match(ways.stdout, /connect\(\): TCP to \S+ goes directly to a task of web/);
   });
 
   await t.test("other protocols go by the table", async () => {

@@ -102,7 +102,7 @@ test("requests at the moment of a container's end", skipControl, async () => {
   await Promise.all(Array.from({ length: AT_ONCE }, lane));
   const told = readFileSync(logFile, "utf8")
     .split("\n")
-    .filter((line) => /level=error|mended drift/.test(line));
+    .filter((line) => /level=error|repaired drift/.test(line));
   assert.deepEqual([...faults, ...told], []);
   await eventually(
     "no shim to be left",

@@ -16,7 +16,7 @@ import { diffIpsec, RENEWED_AFTER } from "../reconcile/ipsec.ts";
 import { encryptedBy } from "../plan/inputs.ts";
 import type { NetworkState } from "../state.ts";
 import type { ClusterNetworking, NetworkSpec } from "../types.ts";
-import { dropped, keysOf, statOf } from "../inspect/encryption.ts";
+import { dropped, keysOf, statOf } from "./encryption-stats.ts";
 import type { EncryptionInfo, HostKeys } from "../inspect/types.ts";
 import type { WireguardTunnels } from "./wireguard.ts";
 
@@ -67,9 +67,12 @@ export class NetworkEncryption {
       this.#planned = { of, plan };
       // By chance, about once in a thousand swarms of a thousand hosts: Docker's way to number keys leaves no other.
       for (const host of plan.hosts?.colliding ?? []) {
-        this.#core.log.error("a host is not reached on encrypted networks until the keys change: another has its SPI", {
-          host,
-        });
+        this.#core.log.error(
+          "SPI collision between two hosts; one is unreachable on encrypted networks until the next key rotation",
+          {
+            host,
+          },
+        );
       }
     }
     return this.#planned.plan;
@@ -134,7 +137,7 @@ export const encryptionMethods = (core: Core, dataPathAddress: string): ("esp" |
 function obstacle({ namespaces }: Core, place: Pick<ClusterNetworking, "dataPathAddress">): string | undefined {
   const { dataPathAddress: own } = place;
   if (own !== "" && !namespaces.host.rtnl.addrs().some(({ address }) => address === own)) {
-    return `ESP does not pass address translation: the data path address ${own} is none of this host's own (--data-path-addr). WireGuard does: --opt encrypted=wireguard`;
+    return `ESP does not work through NAT: the data path address ${own} is not assigned to this host; set --data-path-addr, or use --opt encrypted=wireguard`;
   }
   return missing(place);
 }

@@ -43,7 +43,9 @@ export class MeshReservations {
       this.#ports.announce(added.map(([, { port }]) => ({ protocol: port.protocol, port: port.publishedPort })));
     } catch (error) {
       // Those that are translated do not depend on it.
-      this.#log.error("the operator's chain cannot be told of relayed ports", { error: messageOf(error) });
+      this.#log.error("failed to add proxied ports to the operator table; skein-user rules may not apply to them", {
+        error: messageOf(error),
+      });
     }
     for (const owner of this.#missed) if (!wanted.has(owner)) this.#missed.delete(owner);
     for (const [owner, { port, address }] of wanted) {

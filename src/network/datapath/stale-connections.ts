@@ -161,7 +161,7 @@ export class StaleConnectionReaper {
         const streams = flows.filter(({ protocol, answered }) => protocol === IPPROTO_TCP && answered);
         // Where nothing is translated nothing is tracked.
         const ended = abortTcp(ns, [...streams, ...tcpConnectionsTo(ns, new Set([...addresses, ...twins]))]);
-        if (ended > 0) core.log.info("connections to tasks that are gone were ended", { sandbox: sandbox.id, ended });
+        if (ended > 0) core.log.info("closed connections to removed tasks", { sandbox: sandbox.id, ended });
       } catch (error) {
         this.#failed(sandbox.id, error);
       }
@@ -185,12 +185,9 @@ export class StaleConnectionReaper {
   }
 
   #failed(sandbox: string, error: unknown): void {
-    this.#core.log.warn(
-      "connections to tasks that are gone could not be ended: their clients wait until they give up",
-      {
-        sandbox,
-        error: messageOf(error),
-      },
-    );
+    this.#core.log.warn("failed to close connections to removed tasks; their clients will wait until they time out", {
+      sandbox,
+      error: messageOf(error),
+    });
   }
 }

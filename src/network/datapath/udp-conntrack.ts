@@ -8,8 +8,7 @@ import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
 import { openConntrack } from "../../kernel/netfilter/conntrack.ts";
 import type { Core } from "../core.ts";
-import type { NamespaceKey } from "../plan/types.ts";
-import type { EndpointState } from "../state.ts";
+import type { EndpointState, NamespaceKey } from "../state.ts";
 
 const IPPROTO_UDP = 17;
 /** To read about so many entries takes as long as the kernel's walk through its table. */
@@ -32,7 +31,10 @@ export async function flushUntranslated(
       await conntrack.flush({ family, protocol: IPPROTO_UDP, origDstPorts, replySrc });
     }
   } catch (error) {
-    core.log.warn("senders of datagrams to new ports may go unheard for a while", { error: messageOf(error) });
+    core.log.warn(
+      "failed to flush conntrack entries for newly published UDP ports; existing senders may not reach them for a while",
+      { error: messageOf(error) },
+    );
   }
 }
 
@@ -55,7 +57,7 @@ export async function flushTranslated(core: Core, endpoints: readonly EndpointSt
     }
   } catch (error) {
     core.log.warn(
-      "translations of an ended container's ports could not be removed: UDP clients may reach nobody for a while",
+      "failed to flush conntrack entries for a stopped container's ports; UDP packets may be lost for a while",
       { endpoints: endpoints.map(({ name }) => name).join(", "), error: messageOf(error) },
     );
   }

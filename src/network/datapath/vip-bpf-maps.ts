@@ -114,7 +114,9 @@ export class VipBpfMaps implements Disposable {
       return true;
     } catch (error) {
       if (!this.#hasWarned)
-        this.#log.warn("some virtual IPs are translated in each packet, not at connect()", { error: messageOf(error) });
+        this.#log.warn("failed to update the BPF maps; some virtual IPs fall back to nftables DNAT", {
+          error: messageOf(error),
+        });
       this.#hasWarned = true;
       return false;
     }
@@ -143,6 +145,6 @@ function attach(): { readonly callers: Entries; readonly tasks: Entries } & Disp
     const kept = held.move();
     return { callers, tasks, [Symbol.dispose]: () => kept.dispose() };
   } catch (error) {
-    throw unavailable(`--vip-at-connect needs Linux 5.14 with BPF, and cgroups of version 2: ${messageOf(error)}`);
+    throw unavailable(`--vip-at-connect needs Linux 5.14 with BPF, and cgroup v2: ${messageOf(error)}`);
   }
 }

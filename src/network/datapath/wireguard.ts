@@ -72,7 +72,9 @@ export class WireguardTunnels {
   obstacle(): string | undefined {
     const why = missingFeature("wireguard");
     if (why !== undefined) return `this host's kernel has no WireGuard (module wireguard, and IPv6): ${why}`;
-    return this.#hosts ? undefined : "the managers of this swarm tell no keys of WireGuard: they are not Skein's";
+    return this.#hosts
+      ? undefined
+      : "the managers of this swarm do not distribute WireGuard keys: they are not Skein managers";
   }
 
   /** The hosts of the swarm with their keys; who is not among them is cut off at once. */
@@ -117,7 +119,7 @@ export class WireguardTunnels {
     if (this.#networks().length > 0 || !core.namespaces.find(WIREGUARD_KEY)) return;
     core
       .endOverlay(WIREGUARD_KEY, WIREGUARD_KEY)
-      .catch((error) => core.log.error("the WireGuard device could not be removed", { error: messageOf(error) }));
+      .catch((error) => core.log.error("failed to remove the WireGuard device", { error: messageOf(error) }));
   }
 
   /** Learns where hosts are, and looks elsewhere for those that do not answer. */

@@ -147,7 +147,7 @@ export class Acknowledgements {
     try {
       parsed = message.parse(JSON.parse(Buffer.from(payload).toString("utf8")));
     } catch (error) {
-      this.#options.log.debug("a node's word is not understood", { peer, error });
+      this.#options.log.debug("failed to decode an acknowledgement message", { peer, error });
       return;
     }
     if ("yes" in parsed) {

@@ -133,7 +133,7 @@ export class GossipCluster {
     this.#core.measurePath();
     this.#core.store.saveCluster(cluster);
     if (!this.#core.tunnelEnd) {
-      this.#core.log.error("no packet of an overlay network reaches this host: it has no address for its data path", {
+      this.#core.log.error("this host has no data path address; overlay traffic cannot reach it", {
         dataPathAddress: cluster.dataPathAddress,
         hint: "docker swarm join --data-path-addr",
       });
@@ -227,7 +227,7 @@ export class GossipCluster {
     const gossip = this.#gossip;
     if (!gossip) return;
     gossip.joinNetwork(networkId).catch((error) => {
-      this.#core.log.warn("the first sync of a network failed", { network: networkId, error: messageOf(error) });
+      this.#core.log.warn("initial gossip sync of a network failed", { network: networkId, error: messageOf(error) });
     });
     for (const { sandbox, endpoint } of attachedTo(this.#core.world, networkId)) {
       this.publish(sandbox, endpoint);
@@ -243,7 +243,7 @@ export class GossipCluster {
     try {
       this.#gossip?.leaveNetwork(networkId);
     } catch (error) {
-      this.#core.log.warn("cannot leave a network's gossip", { network: networkId, error: messageOf(error) });
+      this.#core.log.warn("failed to leave a network's gossip", { network: networkId, error: messageOf(error) });
     }
   }
 

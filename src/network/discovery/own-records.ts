@@ -99,7 +99,11 @@ export class OwnRecords {
     try {
       fn();
     } catch (error) {
-      this.#options.log.warn(`cannot ${what} a record`, { table, endpoint: endpoint.id, error: messageOf(error) });
+      this.#options.log.warn(`failed to ${what} a gossip record`, {
+        table,
+        endpoint: endpoint.id,
+        error: messageOf(error),
+      });
     }
   }
 }

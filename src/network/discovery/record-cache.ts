@@ -109,7 +109,7 @@ export class RecordCache {
         records.map((record) => ({ ...record, value: Buffer.from(record.value).toString("base64") })),
       );
     } catch (error) {
-      log.warn("what other nodes announced could not be written: after a restart it is asked for anew", {
+      log.warn("failed to write the gossip record cache; the records will be fetched again after a restart", {
         network: networkId,
         error: messageOf(error),
       });

@@ -1,6 +1,5 @@
 /** Options of macvlan and ipvlan networks. */
 import { invalid, notImplemented } from "../../base/errors.ts";
-import type { IpvlanMode, MacvlanMode } from "../plan/types.ts";
 import type { NetworkSpec } from "../types.ts";
 import { mtuOption } from "./options.ts";
 
@@ -10,6 +9,9 @@ export type Parent =
   /** "eth0.10"; made by us unless the host has it. */
   | { readonly kind: "vlan"; readonly name: string; readonly lower: string; readonly id: number }
   | { readonly kind: "dummy"; readonly name: string };
+
+export type MacvlanMode = "bridge" | "private" | "vepa" | "passthru";
+export type IpvlanMode = "l2" | "l3" | "l3s";
 
 export interface MacvlanOptions {
   readonly parent: Parent;

@@ -89,12 +89,12 @@ function whyUnused(
   world: PlanInputs,
   way: boolean,
 ): string {
-  if (!world.cluster) return "this host is in no swarm";
+  if (!world.cluster) return "this host is not in a swarm";
   if (peer.vtep === world.cluster.dataPathAddress) return "claims to be on this host";
-  if (!way) return "its host's key for WireGuard is not known";
+  if (!way) return "its host's WireGuard key is unknown";
   const index = subnetIndex(options, peer.address);
   if (index < 0) return "outside of the network's subnets";
-  if (options.subnets[index]?.subnet.prefix !== peer.prefix) return "has another mask than the network";
+  if (options.subnets[index]?.subnet.prefix !== peer.prefix) return "its prefix length differs from the network's";
   return "a later record has its address or MAC";
 }
 

@@ -31,14 +31,14 @@ export function trace(to: string, inputs: TraceInputs): Trace {
   const result = (ways: Trace["ways"]): Trace => ({ from, to, steps: common, ways });
   const step = (what: string, ok = true) => common.push({ where: from, what, ok });
   if (!sandbox.path) {
-    step("uses the host's own network: its routes decide");
+    step("uses the host network: the host's routes apply");
     return result([]);
   }
   let addresses: readonly string[] = [to];
   if (!parseIp(to)) {
     const found = inputs.resolve(to);
     if (!found || found.length === 0) {
-      step(`no network of the container knows ${to}: outside servers are asked, where there are any`, false);
+      step(`${to} is not found on the container's networks: the query goes to the upstream DNS servers, if any`, false);
       return result([]);
     }
     addresses = found;
@@ -50,9 +50,9 @@ export function trace(to: string, inputs: TraceInputs): Trace {
     const { service, backends } = called;
     const serving = backends.filter(({ state }) => state === "serving");
     const choice =
-      serving.length === 0 ? "no task serves: refused" : `DNAT to one of ${serving.length}, chosen at random`;
+      serving.length === 0 ? "no task is available: refused" : `DNAT to one of ${serving.length}, chosen at random`;
     if (inputs.atConnect?.(address))
-      step(`connect(): TCP to ${address} gets a task of ${service.name} at once; other protocols meet the table`);
+      step(`connect(): TCP to ${address} goes directly to a task of ${service.name}; other protocols use nftables`);
     step(
       `nft ${address.includes(":") ? "ip6" : "ip"} skein-vips: ${address} is the VIP of ${service.name}, ${choice}`,
       serving.length > 0,
@@ -126,29 +126,30 @@ function through(network: NetworkInfo, endpoint: EndpointState, address: string,
   const remote = network.elsewhere.find((one) => has(one) && one.unused === "" && one.host !== "");
   if (!overlay || !remote) {
     const told = network.elsewhere.find(has);
-    const why = told ? `its record is not used: ${told.unused || told.state}` : "nobody has told of it";
+    const why = told ? `its record is not used: ${told.unused || told.state}` : "no node has announced it";
     steps.push({ where, what: `${address} is unknown here: ${why}`, ok: false });
     return { steps, reaches: false };
   }
   steps.push({
     where,
-    what: `vxlan0 answers for ${address}: ${remote.mac}${wrong("neighbour", remote.neighbour)}`,
+    what: `vxlan0 resolves ${address} to ${remote.mac}${wrong("neighbour", remote.neighbour)}`,
     ok: remote.neighbour === "ok" || remote.neighbour === "",
   });
   steps.push({
     where,
-    what: `vxlan0 sends ${remote.mac} to host ${remote.host}${wrong("fdb", remote.fdb)}; told by ${remote.announcedBy.node}`,
+    what: `vxlan0 sends ${remote.mac} to host ${remote.host}${wrong("fdb", remote.fdb)}; announced by ${remote.announcedBy.node}`,
     ok: remote.fdb === "ok" || remote.fdb === "",
   });
   const host = network.hosts.find((one) => one.address === remote.host);
   const vni = network.subnets.find(({ vni: one }) => one !== undefined)?.vni ?? 0;
-  const mtu = host?.pathMtu === undefined ? "" : `, packets of up to ${host.pathMtu} bytes arrive`;
+  const mtu = host?.pathMtu === undefined ? "" : `, path MTU ${host.pathMtu}`;
   const state = host?.state ?? "unknown";
   const key = host?.keys?.sends;
-  const sealed = key === undefined ? "" : key === "" ? ", dropped: no key to encrypt it" : `, encrypted by key ${key}`;
+  const encryption =
+    key === undefined ? "" : key === "" ? ", dropped: no key to encrypt it" : `, encrypted with key ${key}`;
   steps.push({
     where: "host",
-    what: `UDP to ${remote.host}, VNI ${vni}${sealed}${mtu}${state === "alive" ? "" : `; gossip has it as ${state}`}`,
+    what: `UDP to ${remote.host}, VNI ${vni}${encryption}${mtu}${state === "alive" ? "" : `; gossip reports it as ${state}`}`,
     ok: state === "alive" && key !== "",
   });
   return end(steps, remote.name || address);
@@ -168,7 +169,7 @@ function outside(address: string, { from, wayOut }: TraceInputs): Way {
   return {
     steps: [
       { where: from, what: `${ifName} on network ${network}, default route via ${gateway}`, ok: true },
-      { where: "host", what: "masqueraded, then the host's own routes", ok: true },
+      { where: "host", what: "masqueraded, then the host's routes", ok: true },
     ],
     reaches: true,
   };

@@ -3,7 +3,7 @@
  * stands, so that names and meanings here are kept.
  */
 import type { Histogram } from "../../base/collections/histogram.ts";
-import type { DriverName } from "../drivers/names.ts";
+import type { DriverName } from "../driver-names.ts";
 
 export interface NetworkView {
   readonly differences: () => Promise<NamespaceDifferences[]>;

@@ -18,7 +18,7 @@ import { type NetworkState, overlayKey } from "../state.ts";
 import type { ConntrackUsage } from "../maintenance/conntrack-usage.ts";
 import type { PathMtus } from "../maintenance/path-mtu-probe.ts";
 import type { Repairs } from "../maintenance/repairs.ts";
-import { countedBy, sendersIn } from "./encryption.ts";
+import { countedBy, sendersIn } from "../datapath/encryption-stats.ts";
 import { gossipView } from "./gossip.ts";
 import { backendCounts } from "./metrics.ts";
 import { compareAddresses, linkInfos, localEndpoints, remoteEndpoints } from "./overlay.ts";

@@ -89,13 +89,13 @@ export class ConntrackUsage implements Disposable {
       const displaced = losses.displaced - before.displaced;
       if (known && count < max * RELIEVED) {
         this.#full.delete(owner);
-        this.#log.info("a connection table has room again", { owner, count, max, refused, displaced });
+        this.#log.info("conntrack table is no longer full", { owner, count, max, refused, displaced });
         continue;
       }
       this.#full.set(owner, { before, now: { owner, count, max, refused, displaced } });
-      if (!known) this.#log.warn("a connection table is full: new connections may be lost", { owner, count, max });
+      if (!known) this.#log.warn("conntrack table is full; new connections may be dropped", { owner, count, max });
       else if (refused > 0 && known.now.refused === 0) {
-        this.#log.warn("a connection table is full: new connections are lost", { owner, count, max, refused });
+        this.#log.warn("conntrack table is full; new connections are being dropped", { owner, count, max, refused });
       }
     }
   }

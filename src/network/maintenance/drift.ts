@@ -3,8 +3,8 @@
  * by the next pass. A look is three system calls per namespace; only what was touched is compared with its plan.
  */
 import type { Core } from "../core.ts";
-import type { NamespaceKey } from "../plan/types.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
+import type { NamespaceKey } from "../state.ts";
 
 export const DRIFT_POLL_INTERVAL_MS = 500;
 /** A namespace that is touched all the time is compared so often at most. */

@@ -90,12 +90,16 @@ export class Firewalld {
       if (devices.length > 0) {
         await run([`--zone=${ZONE}`, ...devices.map((name) => `--change-interface=${name}`)]);
       }
-      if (now !== this.#table) log.info("the networks' devices are in firewalld's zone", { zone: ZONE, devices });
+      if (now !== this.#table) log.info("added network interfaces to the firewalld zone", { zone: ZONE, devices });
       this.problem = undefined;
     } catch (error) {
       const reason = error instanceof Error ? error.message : String(error);
-      if (this.problem === undefined) log.error("firewalld cuts networks off", { zone: ZONE, error: reason });
-      this.problem = `firewalld refuses what containers send: their networks could not join its zone ${ZONE}: ${reason}`;
+      if (this.problem === undefined)
+        log.error("failed to add network interfaces to the firewalld zone; firewalld blocks their traffic", {
+          zone: ZONE,
+          error: reason,
+        });
+      this.problem = `firewalld blocks container traffic: failed to add network interfaces to zone ${ZONE}: ${reason}`;
     }
     // Making the zone reloads firewalld: its table is another one by now. What failed is tried again when it is reloaded.
     this.#table = table();
@@ -111,7 +115,7 @@ export class Firewalld {
     ];
     if (missing.length === 0) return;
     for (const args of missing) await this.#once(args);
-    log.info("firewalld gets a zone for the networks' devices, and is reloaded", { zone: ZONE });
+    log.info("creating a firewalld zone for network interfaces and reloading firewalld", { zone: ZONE });
     await run(["--reload"]);
   }
 

@@ -69,13 +69,13 @@ export class PathMtus {
     try {
       mtu = await this.#measure(host, tried);
     } catch (error) {
-      log.warn("cannot measure the path to a host", { host, error: messageOf(error) });
+      log.warn("failed to probe the path MTU to a host", { host, error: messageOf(error) });
     }
     if (this.#closed) return;
     const before = this.#known.get(host);
     this.#known.set(host, { mtu, tried, at: clock.steady() });
     if (mtu !== undefined && mtu < tried && mtu !== before?.mtu) {
-      log.warn("large packets do not reach a host", { host, expected: tried, mtu });
+      log.warn("path MTU to a host is lower than expected", { host, expected: tried, mtu });
     }
     if (before?.mtu !== mtu) changed({ host, mtu });
   }

@@ -49,11 +49,11 @@ export class PathMtu {
     if (core.pathMtu === before) return;
     for (const { spec } of core.networks.values()) {
       if (spec.driver !== "overlay" || !isTooLarge(spec, core)) continue;
-      core.log.warn("a network's packets are larger than the path takes", { network: spec.name, mtu: core.pathMtu });
+      core.log.warn("a network's configured MTU exceeds the path MTU", { network: spec.name, mtu: core.pathMtu });
     }
-    core.log.info("what fits between the hosts changed", { from: before, to: core.pathMtu });
+    core.log.info("path MTU between hosts changed", { from: before, to: core.pathMtu });
     core.settle(core.namespaces.keys()).catch((error) =>
-      core.log.error("networks could not be brought to the packet size that the paths between hosts allow", {
+      core.log.error("failed to apply the path MTU to overlay networks", {
         error: messageOf(error),
       }),
     );

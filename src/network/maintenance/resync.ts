@@ -8,13 +8,13 @@ import { messageOf } from "../../base/errors.ts";
 import { pushAll } from "../../base/collections/list.ts";
 import { MountWatch } from "../../kernel/mounts/mount-watch.ts";
 import type { Core } from "../core.ts";
-import type { NamespaceKey } from "../plan/types.ts";
 import { describe } from "../reconcile/diff.ts";
 import type { OpenNamespace } from "../reconcile/namespaces.ts";
 import type { Drifted } from "../reconcile/reconciler.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
 import { Drift, DRIFT_POLL_INTERVAL_MS } from "./drift.ts";
 import type { Repairs } from "./repairs.ts";
+import type { NamespaceKey } from "../state.ts";
 
 /** How often every namespace is compared with its plan. */
 const PASS_MS = 30_000;
@@ -64,11 +64,11 @@ export class PeriodicResync {
     };
     this.#cancelLook = clock.every(DRIFT_POLL_INTERVAL_MS, () => {
       if (!this.#restored) return;
-      look().catch((error) => log.error("cannot look for drift", { error: messageOf(error) }));
+      look().catch((error) => log.error("failed to check for drift", { error: messageOf(error) }));
     });
     this.#cancelPass = clock.every(PASS_MS, () => {
       if (!this.#restored) return;
-      this.pass().catch((error) => log.error("the reconciling pass failed", { error: messageOf(error) }));
+      this.pass().catch((error) => log.error("periodic network resync failed", { error: messageOf(error) }));
     });
   }
 
@@ -149,7 +149,7 @@ export class PeriodicResync {
         );
       if (reason === "drift") for (const [namespace, differences] of drift) this.#tell(namespace, differences);
     } catch (error) {
-      core.log.error("cannot reconcile a namespace", { namespace: key, error: messageOf(error) });
+      core.log.error("failed to reconcile a network namespace", { namespace: key, error: messageOf(error) });
     }
     return mended;
   }
@@ -158,7 +158,7 @@ export class PeriodicResync {
     const { core, repairs } = this.#parts;
     repairs.add(namespace, differences, core.clock.now());
     const text = differences.join("; ");
-    core.log.warn("mended drift", { namespace, differences: text, repairs: repairs.counts() });
+    core.log.warn("repaired drift", { namespace, differences: text, repairs: repairs.counts() });
     core.events.emit({ kind: "drift", namespace, differences, total: repairs.total });
   }
 

@@ -11,7 +11,7 @@ import type { Core } from "../core.ts";
 import { checkAdvertising } from "../drivers/advertising.ts";
 import { parseBridge } from "../drivers/bridge.ts";
 import { type Parent, parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
-import { isDriver } from "../drivers/names.ts";
+import { isDriver } from "../driver-names.ts";
 import {
   type AddressPoolBlock,
   completePools,

@@ -96,7 +96,9 @@ export class NetworkLifecycle {
     if (sameAddresses && isDeepStrictEqual(options, spec.options)) return;
     const free = attachedTo(core.world, spec.id).length === 0;
     if (!sameAddresses && !free) {
-      core.log.warn("the default bridge keeps its addresses: containers are on it, and the next start looks again");
+      core.log.warn(
+        "the default bridge keeps its addresses because containers are attached; the next start will retry",
+      );
     }
     if (sameAddresses || !free) {
       await this.#keep({ ...there, spec: { ...spec, options } });

@@ -9,11 +9,17 @@ import type { Core } from "../core.ts";
 import type { WireguardTunnels } from "../datapath/wireguard.ts";
 import type { GossipCluster } from "../discovery/cluster.ts";
 import { encryptionOf, parseOverlay } from "../drivers/overlay.ts";
-import type { NamespaceKey } from "../plan/types.ts";
 import { WIREGUARD_KEY } from "../plan/wireguard.ts";
 import { attachedTo } from "../plan/inputs.ts";
 import type { Sandboxes } from "../sandboxes/sandboxes.ts";
-import { INGRESS_SANDBOX_ID, lbSandboxId, type NetworkState, overlayKey, sandboxKey } from "../state.ts";
+import {
+  INGRESS_SANDBOX_ID,
+  lbSandboxId,
+  type NetworkState,
+  overlayKey,
+  sandboxKey,
+  type NamespaceKey,
+} from "../state.ts";
 import type { NetworkSpec } from "../types.ts";
 import type { NetworkLifecycle } from "./networks.ts";
 
@@ -76,7 +82,7 @@ export class Overlays {
     const former = owner()?.spec;
     if (!former) return;
     throw unavailable(
-      `network ${spec.name} has a VXLAN id of network ${former.name} (${former.id}), which containers of this host are still on`,
+      `network ${spec.name} has a VXLAN id of network ${former.name} (${former.id}), which containers on this host still use`,
     );
   }
 
@@ -133,7 +139,7 @@ export class Overlays {
         await this.bringUp(network, undefined);
       } catch (error) {
         // The others do not wait for one that this host's kernel cannot have (any more).
-        this.#core.log.error("cannot bring a network up", { network: network.spec.name, error: messageOf(error) });
+        this.#core.log.error("failed to bring up a network", { network: network.spec.name, error: messageOf(error) });
       }
     }
   }
@@ -229,7 +235,7 @@ export class Overlays {
         if (left > 0) holds.set(networkId, left);
         else holds.delete(networkId);
         this.removeIfVanished(networkId).catch((error) =>
-          this.#core.log.error("a network that this host needs no more could not be removed", {
+          this.#core.log.error("failed to remove an unused network", {
             network: networkId,
             error: messageOf(error),
           }),
@@ -263,7 +269,7 @@ export class Overlays {
         }
         if (network.spec.driver === "overlay") await this.#remove(network);
       } catch (error) {
-        core.log.error("this host left the swarm, and a network of it could not be removed", {
+        core.log.error("failed to remove a swarm network after leaving the swarm", {
           network: network.spec.name,
           error: messageOf(error),
         });

@@ -39,7 +39,7 @@ export function planHost(
   const leg = ingressVethOnHost(world);
   return {
     key: "host",
-    purpose: "the host: bridges, published ports, ways out",
+    purpose: "the host: bridges, published ports, outbound NAT",
     ownership: "shared",
     links: (world.filtersFrames ? bridges.filteredLinks : bridges.links).concat(
       ports(world),

@@ -3,7 +3,7 @@
  * it heard and makes of it (peers, names, balancers). A plan is a function of it. And the small questions planners ask.
  */
 import { type EncryptionMode, encryptionOf } from "../drivers/overlay.ts";
-import type { NetworkIndex } from "../networks/network-index.ts";
+import type { NetworkIndex } from "../network-index.ts";
 import { type EndpointState, type NetworkState, type SandboxState, sandboxKey } from "../state.ts";
 import type { ClusterNetworking, MeshRouting } from "../types.ts";
 import { bridgePart } from "./bridge.ts";

@@ -75,7 +75,7 @@ export function planOverlay(world: PlanInputs, network: NetworkState, remote: re
   links.push(...ingressVethOnBridge(world, network));
   return {
     key: overlayKey(spec.id),
-    purpose: `the switch of overlay network ${spec.name} on this host`,
+    purpose: `the bridge of overlay network ${spec.name} on this host`,
     ownership: "ours",
     links,
     addrs,

@@ -2,10 +2,11 @@
 import { planHost } from "./host.ts";
 import { planOverlay } from "./overlay.ts";
 import { planSandbox, sandboxTables } from "./sandbox.ts";
-import type { NamespaceKey, NamespacePlan } from "./types.ts";
+import type { NamespacePlan } from "./types.ts";
 import { WIREGUARD_KEY } from "./wireguard.ts";
 import { planWireguard } from "./wireguard-netns.ts";
 import { encryptedBy, type PlanInputs } from "./inputs.ts";
+import type { NamespaceKey } from "../state.ts";
 
 /** For who brings only tables up to date: of a sandbox the rest stays that of `last`. A service's change concerns hundreds. */
 export function planForTables(world: PlanInputs, key: NamespaceKey, last?: NamespacePlan): NamespacePlan | undefined {

@@ -6,9 +6,8 @@ import type { DeviceSetting, PortRange } from "../../kernel/types.ts";
 import type { PlannedIpsec } from "./ipsec.ts";
 import type { PlannedTable } from "./nft-table.ts";
 import type { PlannedWireguard } from "./wireguard.ts";
-
-/** "host", "wireguard" (`wireguard.ts`), "overlay/<network id>" or "sandbox/<sandbox id>". */
-export type NamespaceKey = "host" | "wireguard" | `overlay/${string}` | `sandbox/${string}`;
+import type { NamespaceKey } from "../state.ts";
+import type { IpvlanMode, MacvlanMode } from "../drivers/macvlan.ts";
 
 export type DeviceSettings = Readonly<Partial<Record<DeviceSetting, string>>>;
 
@@ -78,9 +77,6 @@ export type PlannedLink =
   | (LinkBase & { readonly kind: "dummy"; readonly alias: string })
   | (LinkBase & { readonly kind: "vlan"; readonly lower: string; readonly id: number; readonly alias: string })
   | { readonly kind: "loopback"; readonly name: "lo" };
-
-export type MacvlanMode = "bridge" | "private" | "vepa" | "passthru";
-export type IpvlanMode = "l2" | "l3" | "l3s";
 
 export interface PlannedAddr {
   readonly link: string;

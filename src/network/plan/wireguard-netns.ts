@@ -27,7 +27,7 @@ export function planWireguard(
   const outer = Math.max(...networks.map(({ spec }) => underlayMtu(spec, underlay)));
   const mtu = Math.max(LEAST_MTU, outer - wireguardOverhead(underlay.cluster?.dataPathAddress));
   return {
-    ...emptyPlan(WIREGUARD_KEY, "what lies below the overlay networks that WireGuard encrypts", "ours"),
+    ...emptyPlan(WIREGUARD_KEY, "the underlay of WireGuard-encrypted overlay networks", "ours"),
     links: [
       { kind: "loopback", name: "lo" },
       { kind: "wireguard", name: DEVICE_NAME, mtu, alias: `${ALIAS_PREFIX}to the other hosts` },

@@ -307,7 +307,7 @@ function addLink(open: OpenNamespace, link: PlannedLink, all: Namespaces): void 
     }
     case "inner":
     case "loopback":
-      throw new Error(`a ${link.kind} link is not made here`);
+      throw new Error(`cannot create a ${link.kind} link in this namespace`);
   }
 }
 

@@ -443,7 +443,7 @@ export function describe(step: RepairStep): string {
     case "delete fdb":
       return `${step.do} ${step.mac} to ${step.dst} on ${step.link}`;
     case "set forward policy":
-      return `set table ${step.family} filter to ${step.policy} what the host forwards for others`;
+      return `set table ${step.family} filter FORWARD policy to ${step.policy}`;
     case "add passage":
     case "delete passage":
       return `${step.do.replace("passage", "rule")} for ${step.direction} ${step.device} in ${step.family} filter FORWARD`;

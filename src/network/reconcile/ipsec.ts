@@ -107,7 +107,7 @@ function renew(id: string, state: PlannedState, { states, policies, standIns }: 
 export function describeIpsec(step: IpsecStep): string {
   if ("policy" in step) {
     const { action, dst } = step.policy;
-    const what = action === "block" ? "drop what is not encrypted" : `encrypt by 0x${action.spi.toString(16)}`;
+    const what = action === "block" ? "drop plaintext" : `encrypt with SPI 0x${action.spi.toString(16)}`;
     return `${step.do} for ${dst === "any" ? "all hosts" : dst}: ${what}`;
   }
   const { src, dst, spi } = step.state;
@@ -223,7 +223,10 @@ export class HostIpsec implements Disposable {
     const sealed = this.#open()
       .policies()
       .some((one) => isOurPolicy(one) && one.action === "block" && one.src === src && one.port === port);
-    if (!sealed) throw new Error("an encrypted network gets no tunnel: nothing would stop it from sending in clear");
+    if (!sealed)
+      throw new Error(
+        "refusing to create the tunnel of an encrypted network: the IPsec policy that drops plaintext is missing",
+      );
   }
 
   [Symbol.dispose](): void {

@@ -8,11 +8,12 @@ import { openNft } from "../../kernel/netfilter/nft.ts";
 import { openRtnl } from "../../kernel/rtnl.ts";
 import type { NetNs, Nft, Rtnl } from "../../kernel/types.ts";
 import { openWatch, type Touched, type KernelWatch } from "../../kernel/netns-watch.ts";
-import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
+import type { NamespacePlan } from "../plan/types.ts";
 import type { KnownEntries } from "./fdb-cache.ts";
 import { ClosedNote } from "./forwarding.ts";
 import { HostIpsec } from "./ipsec.ts";
 import { type LoadedTable, NftCheckpoint, type CheckpointedTables } from "./nft-checkpoint.ts";
+import type { NamespaceKey } from "../state.ts";
 
 const untouched: Touched = { routing: false, tables: false };
 

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { KeyedMutex } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
-import type { NamespaceKey, NamespacePlan } from "../plan/types.ts";
+import type { NamespacePlan } from "../plan/types.ts";
 import { apply } from "./apply.ts";
 import { planChange } from "./incremental.ts";
 import { type Actual, describe, diff, diffTables, driftAmong, type RepairStep } from "./diff.ts";
@@ -11,6 +11,7 @@ import { stepsToTake } from "./net-admin.ts";
 import type { Namespaces, OpenNamespace } from "./namespaces.ts";
 import { type Depth, snapshotLinks, snapshot } from "./snapshot.ts";
 import { recall } from "./nft-checkpoint.ts";
+import type { NamespaceKey } from "../state.ts";
 
 /** A namespace as it should be, as it is, and what would be done about the difference. */
 export interface Comparison {
@@ -68,7 +69,10 @@ export class Reconciler {
           throw error;
         });
         if (problems.length > 0) {
-          this.#log.error("cannot encrypt all that should be", { problems: problems.length, first: problems[0] });
+          this.#log.error("failed to apply some IPsec changes; the affected traffic is dropped", {
+            problems: problems.length,
+            first: problems[0],
+          });
         }
         open.forget();
         this.#log.debug("reconciled", { namespace: key, steps: steps.map(describe).join("; ") });

@@ -3,7 +3,7 @@
  * takes 50 ms in which nothing else is changed in its namespace: each is left to the kernel for a while first.
  */
 import type { Clock } from "../../base/time/clock.ts";
-import type { NamespaceKey } from "../plan/types.ts";
+import type { NamespaceKey } from "../state.ts";
 
 export interface OuterLink {
   readonly key: NamespaceKey;

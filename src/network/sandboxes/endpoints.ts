@@ -63,13 +63,13 @@ export class Endpoints {
     if (request.mac && !mac) throw invalid(`invalid MAC address: ${request.mac}`);
     const { ifName, sysctls } = parseEndpoint(request.driverOptions);
     if (ifName && sandbox.endpoints.some((other) => other.ifName === ifName)) {
-      throw invalid(`the container has a network device ${ifName} already`);
+      throw invalid(`the container already has a network device ${ifName}`);
     }
     endpoint.sysctls = sysctls;
     endpoint.ifName = ifName ?? freeName(sandbox, spec.driver === "bridge" ? parseBridge(spec).ifPrefix : "eth");
     const withIpv6 = !switchesIpv6Off(sandbox, endpoint);
     if (!withIpv6 && request.ipv6 && spec.driver !== "overlay") {
-      throw invalid(`address ${request.ipv6} is asked for, and IPv6 is disabled by a sysctl`);
+      throw invalid(`address ${request.ipv6} was requested, but IPv6 is disabled by a sysctl`);
     }
     try {
       if (spec.driver === "overlay") giveDecided(endpoint, network, request, withIpv6);
@@ -166,7 +166,7 @@ function withPrefix({ spec }: NetworkState, address: string): string {
     const subnet = parseCidr(pool.subnet)?.subnet;
     if (subnet && contains(subnet, ip)) return `${plainIp(address)}/${subnet.prefix}`;
   }
-  throw invalid(`address ${address} is in no subnet of network ${spec.name}`);
+  throw invalid(`address ${address} is not in any subnet of network ${spec.name}`);
 }
 
 function freeName(sandbox: SandboxState, prefix: string): string {

@@ -36,7 +36,10 @@ export class GratuitousArp {
     if (!ipv4 && !ipv6) return;
     this.#repeat(sandbox, endpoint, spec, { ipv4, ipv6 }).catch((error) => {
       if (this.#closing.signal.aborted) return;
-      this.#core.log.debug("a wire was not told of an address", { sandbox: sandbox.id, error: messageOf(error) });
+      this.#core.log.debug("failed to send a gratuitous ARP or neighbour advertisement", {
+        sandbox: sandbox.id,
+        error: messageOf(error),
+      });
     });
   }
 

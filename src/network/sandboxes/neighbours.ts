@@ -12,9 +12,9 @@ import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import type { Neigh } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
 import { INGRESS_VETH_NAME, ingressVethOf } from "../plan/ingress-veth.ts";
-import type { NamespaceKey, PlannedNeigh } from "../plan/types.ts";
+import type { PlannedNeigh } from "../plan/types.ts";
 import { attachedTo } from "../plan/inputs.ts";
-import { overlayKey, sandboxKey } from "../state.ts";
+import { overlayKey, sandboxKey, type NamespaceKey } from "../state.ts";
 
 type Known = Pick<ReadonlyMap<string, string>, "get">;
 type Claim = Pick<PlannedNeigh, "address" | "mac">;
@@ -92,11 +92,11 @@ export class Neighbours {
       open.aboutToChange();
       for (const { address, mac } of found) {
         rtnl.delNeigh(link, address);
-        log.debug("an outdated neighbour is forgotten", { namespace: key, address, mac });
+        log.debug("removed a stale neighbour entry", { namespace: key, address, mac });
       }
       open.forget();
     } catch (error) {
-      log.warn("outdated MAC addresses could not be removed from a namespace; the kernel forgets them later", {
+      log.warn("failed to remove stale neighbour entries; they will expire later", {
         namespace: key,
         error: messageOf(error),
       });

@@ -6,7 +6,6 @@ import type { Core } from "../core.ts";
 import { flushTranslated, flushUntranslated } from "../datapath/udp-conntrack.ts";
 import type { HostPorts } from "../datapath/host-ports.ts";
 import { parseBridge } from "../drivers/bridge.ts";
-import type { NamespaceKey } from "../plan/types.ts";
 import { attachedTo, gatewayOf, egressRoute } from "../plan/inputs.ts";
 import {
   type EndpointState,
@@ -15,6 +14,7 @@ import {
   type SandboxKind,
   type SandboxState,
   sandboxKey,
+  type NamespaceKey,
 } from "../state.ts";
 import type { Endpoint, EndpointRequest, PublishedPort, SandboxRequest } from "../types.ts";
 import { Endpoints } from "./endpoints.ts";
@@ -66,7 +66,7 @@ export class Sandboxes {
   async create(request: SandboxRequest, kind: SandboxKind, file: string | undefined): Promise<SandboxState> {
     const core = this.#core;
     return this.#change(request.id, async () => {
-      if (core.sandboxes.has(request.id)) throw forbidden(`sandbox ${request.id} exists already`);
+      if (core.sandboxes.has(request.id)) throw forbidden(`sandbox ${request.id} already exists`);
       const sandbox: SandboxState = {
         id: request.id,
         kind,
@@ -171,7 +171,7 @@ export class Sandboxes {
         try {
           await this.#settle(sandbox, [added]);
         } catch (error) {
-          core.log.error("a container's connection to the outside could not be made", {
+          core.log.error("failed to connect a container to the gateway bridge", {
             sandbox: id,
             error: messageOf(error),
           });
@@ -213,7 +213,7 @@ export class Sandboxes {
       if (gateway && !needs) await this.#detach(sandbox, [gateway]);
     } catch (error) {
       await this.#detach(sandbox, added).catch((again) =>
-        core.log.error("what a failed connection to a network left could not be undone", {
+        core.log.error("failed to roll back a failed network connect", {
           sandbox: sandbox.id,
           error: messageOf(again),
         }),

@@ -84,7 +84,7 @@ export class UserlandProxy {
     const server = net.createServer({ pauseOnConnect: true });
     listener.sleeping = server;
     server.on("error", (error) =>
-      listener.log.warn("a published port takes no connections", { error: messageOf(error) }),
+      listener.log.warn("failed to accept connections on a published port", { error: messageOf(error) }),
     );
     server.on("connection", (client) => {
       const fd = descriptorOf(client);
@@ -135,7 +135,7 @@ export class UserlandProxy {
     const thread = { port, wake, worker };
     this.#thread = thread;
     port.on("message", (message: FromProxyThread) => this.#hear(message));
-    worker.on("error", (error) => this.#log()?.error("the carrier's thread failed", { error: messageOf(error) }));
+    worker.on("error", (error) => this.#log()?.error("userland proxy thread failed", { error: messageOf(error) }));
     const stop = () => this.#send({ kind: "stop" });
     worker.on("exit", () => {
       process.off("exit", stop);
@@ -170,10 +170,10 @@ export class UserlandProxy {
         this.#send({ kind: "answer", question: message.question, route: listener && routeOf(listener, message) });
         break;
       case "full":
-        listener?.log.warn("connections at their limit: further clients wait", { open: message.open });
+        listener?.log.warn("userland proxy reached its connection limit; new clients wait", { open: message.open });
         break;
       case "trouble":
-        listener?.log.warn("a client cannot be carried", { error: message.error });
+        listener?.log.warn("failed to proxy a connection", { error: message.error });
     }
   }
 
@@ -193,7 +193,7 @@ function routeOf(
   try {
     return typeof route === "function" ? route(client, at) : undefined;
   } catch (error) {
-    log.warn("a client cannot be carried", { error: messageOf(error) });
+    log.warn("failed to proxy a connection", { error: messageOf(error) });
     return undefined;
   }
 }

@@ -271,14 +271,14 @@ test("who else may be forwarded: closed before forwarding begins, opened again w
     ).map(describe);
   const chain = (drops: boolean) => [{ family: "ip", drops, passages: [] }] as const;
   const passages = ["iifname", "oifname"].map((way) => `add rule for ${way} docker0 in ip filter FORWARD`);
-  const close = "set table ip filter to drop what the host forwards for others";
+  const close = "set table ip filter FORWARD policy to drop";
   assert.deepEqual(found("drop", "0", {}), [close, "set sysctl net.ipv4.ip_forward = 1 (was 0)", ...passages]);
   assert.deepEqual(found("drop", "1", {}), [], "it was on: others count on it");
   assert.deepEqual(found("drop", "1", { closed: new Set(["ip"]) }), [close, ...passages], "the chain is gone");
   assert.deepEqual(found("drop", "1", { closed: new Set(["ip"]), forwarding: chain(false) }), [], "an operator's");
   assert.deepEqual(found("accept", "0", {}), ["set sysctl net.ipv4.ip_forward = 1 (was 0)"]);
   const opened = found("accept", "1", { closed: new Set(["ip"]), forwarding: chain(true) });
-  assert.deepEqual(opened, ["set table ip filter to accept what the host forwards for others"]);
+  assert.deepEqual(opened, ["set table ip filter FORWARD policy to accept"]);
   assert.deepEqual(found("accept", "1", { forwarding: chain(true) }), passages, "somebody else's firewall");
 });
 

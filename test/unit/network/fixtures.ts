@@ -1,5 +1,5 @@
 /** States for tests: small, named, complete. */
-import { NetworkIndex } from "../../../src/network/networks/network-index.ts";
+import { NetworkIndex } from "../../../src/network/network-index.ts";
 import { nothingDiscovered, type PlanInputs } from "../../../src/network/plan/inputs.ts";
 import type { EndpointState, NetworkState, SandboxState } from "../../../src/network/state.ts";
 import type { IpamPool, NetworkSpec } from "../../../src/network/types.ts";

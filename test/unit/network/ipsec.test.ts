@@ -19,7 +19,7 @@ import {
   performAll,
   RENEWED_AFTER,
 } from "../../../src/network/reconcile/ipsec.ts";
-import { dropped, keysOf, statOf } from "../../../src/network/inspect/encryption.ts";
+import { dropped, keysOf, statOf } from "../../../src/network/datapath/encryption-stats.ts";
 
 const own = { dataPathAddress: "192.0.2.1", dataPathPort: 4789 };
 const key = (n: number): IpsecKey => ({ key: Buffer.alloc(16, n), lamportTime: BigInt(1000 + n) });

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Neigh } from "../../../src/kernel/types.ts";
-import { NetworkIndex } from "../../../src/network/networks/network-index.ts";
+import { NetworkIndex } from "../../../src/network/network-index.ts";
 import { Neighbours, outdated } from "../../../src/network/sandboxes/neighbours.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 

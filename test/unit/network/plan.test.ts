@@ -63,7 +63,7 @@ test("the host of a container on an overlay: its way out is a port of docker_gwb
   const plan = planHost(world([bridge, gwbridge, overlay], [container]), []);
   assert.equal(
     explain(plan),
-    `host: the host: bridges, published ports, ways out
+    `host: the host: bridges, published ports, outbound NAT
   docker0: bridge, mtu 1500
     address 172.17.0.1/16
   docker_gwbridge: bridge, mtu 1500

@@ -9,11 +9,12 @@ import { removeTree } from "../../../src/base/storage/remove-tree.ts";
 import { readSysctl, writeSysctl } from "../../../src/kernel/sysctl.ts";
 import type { Core } from "../../../src/network/core.ts";
 import { chain, tableOf } from "../../../src/network/plan/nft-table.ts";
-import { emptyPlan, type NamespaceKey } from "../../../src/network/plan/types.ts";
+import { emptyPlan } from "../../../src/network/plan/types.ts";
 import { Namespaces } from "../../../src/network/reconcile/namespaces.ts";
 import { Reconciler } from "../../../src/network/reconcile/reconciler.ts";
 import { Repairs } from "../../../src/network/maintenance/repairs.ts";
 import { PeriodicResync } from "../../../src/network/maintenance/resync.ts";
+import type { NamespaceKey } from "../../../src/network/state.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const TTL = "net.ipv4.ip_default_ttl";

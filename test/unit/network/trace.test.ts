@@ -117,9 +117,9 @@ test("by a service's name: the VIP, then each task, here and behind the tunnel",
     "web.1.aaa: arrives",
     "= 10.0.1.5 true",
     "box: eth0 on network net, to veth1",
-    "1-net: vxlan0 answers for 10.0.1.5: 02:42:00:00:00:05",
-    "1-net: vxlan0 sends 02:42:00:00:00:05 to host 192.0.2.2; told by aabbccddeeff",
-    "host: UDP to 192.0.2.2, VNI 4097, packets of up to 1500 bytes arrive",
+    "1-net: vxlan0 resolves 10.0.1.5 to 02:42:00:00:00:05",
+    "1-net: vxlan0 sends 02:42:00:00:00:05 to host 192.0.2.2; announced by aabbccddeeff",
+    "host: UDP to 192.0.2.2, VNI 4097, path MTU 1500",
     "web.2.bbb: arrives",
   ]);
   assert.deepEqual(
@@ -148,20 +148,20 @@ test("what is amiss on the way is marked where it is", () => {
   const bad = (to: string, more: Partial<TraceInputs>) => text(to, more).filter((line) => /^! |^= /.test(line));
   assert.deepEqual(bad("10.0.1.5", broken({ fdb: "203.0.113.1" })), [
     "= 10.0.1.5 false",
-    "! 1-net: vxlan0 sends 02:42:00:00:00:05 to host 192.0.2.2 (the kernel's fdb: 203.0.113.1); told by aabbccddeeff",
+    "! 1-net: vxlan0 sends 02:42:00:00:00:05 to host 192.0.2.2 (the kernel's fdb: 203.0.113.1); announced by aabbccddeeff",
   ]);
   assert.deepEqual(bad("10.0.1.5", broken({ neighbour: "missing" })), [
     "= 10.0.1.5 false",
-    "! 1-net: vxlan0 answers for 10.0.1.5: 02:42:00:00:00:05 (the kernel's neighbour: missing)",
+    "! 1-net: vxlan0 resolves 10.0.1.5 to 02:42:00:00:00:05 (the kernel's neighbour: missing)",
   ]);
   const suspect = { networks: [{ ...net, hosts: net.hosts.map((host) => ({ ...host, state: "suspect" as const })) }] };
-  assert.match(bad("10.0.1.5", suspect)[1] ?? "", /gossip has it as suspect/);
+  assert.match(bad("10.0.1.5", suspect)[1] ?? "", /gossip reports it as suspect/);
   const down = {
     networks: [{ ...net, links: [{ name: "veth1", kind: "veth", purpose: "", state: "down" as const }] }],
   };
   assert.match(bad("10.0.1.4", down)[1] ?? "", /veth1, which is down/);
   assert.match(bad("10.0.1.6", {})[1] ?? "", /10\.0\.1\.6 is unknown here: its record is not used: a later record/);
-  assert.match(bad("10.0.1.77", {})[1] ?? "", /unknown here: nobody has told of it/);
+  assert.match(bad("10.0.1.77", {})[1] ?? "", /unknown here: no node has announced it/);
 });
 
 test("on an encrypted network: by which key, or that there is none", () => {
@@ -169,23 +169,23 @@ test("on an encrypted network: by which key, or that there is none", () => {
     const hosts = net.hosts.map((host) => ({ ...host, keys: { sends, receives: "" } }));
     return text("10.0.1.5", { networks: [{ ...net, hosts }] }).find((line) => line.includes("UDP to")) ?? "";
   };
-  assert.match(sealed("12345"), /^host: UDP to 192\.0\.2\.2, VNI 4097, encrypted by key 12345, /);
+  assert.match(sealed("12345"), /^host: UDP to 192\.0\.2\.2, VNI 4097, encrypted with key 12345, /);
   assert.match(sealed(""), /^! host: UDP to 192\.0\.2\.2, VNI 4097, dropped: no key to encrypt it, /);
 });
 
 test("where it ends before it has begun", () => {
   assert.deepEqual(text("nix"), [
-    "! box: no network of the container knows nix: outside servers are asked, where there are any",
+    "! box: nix is not found on the container's networks: the query goes to the upstream DNS servers, if any",
   ]);
   assert.deepEqual(text("10.0.1.2", { services: [service([backend("10.0.1.7", "draining", 0)])] }), [
-    "! box: nft ip skein-vips: 10.0.1.2 is the VIP of web, no task serves: refused",
+    "! box: nft ip skein-vips: 10.0.1.2 is the VIP of web, no task is available: refused",
   ]);
   assert.deepEqual(text("198.51.100.1", { wayOut: undefined }), [
     "= 198.51.100.1 false",
     "! box: no route to 198.51.100.1",
   ]);
   assert.deepEqual(text("web", { sandbox: { ...box, path: undefined } }), [
-    "box: uses the host's own network: its routes decide",
+    "box: uses the host network: the host's routes apply",
   ]);
 });
 
@@ -195,6 +195,6 @@ test("to itself, to the gateway, to the outside", () => {
   assert.deepEqual(text("198.51.100.1"), [
     "= 198.51.100.1 true",
     "box: eth1 on network docker_gwbridge, default route via 172.18.0.1",
-    "host: masqueraded, then the host's own routes",
+    "host: masqueraded, then the host's routes",
   ]);
 });

@@ -124,3 +124,26 @@ test("others know the network and gossip by their doors only", () => {
   );
   assert.deepEqual(beside, []);
 });
+
+test("no import in src/network goes to a higher layer", () => {
+  // The README lists the layers from the top down, one numbered line each.
+  const layers = [...readFileSync(join(root, "src/network/README.md"), "utf8").matchAll(/^\d+\. (`.*?`): /gm)].map(
+    ([, names = ""]) => names.split(", ").map((name) => `src/network/${name.slice(1, -1)}`),
+  );
+  const inNetwork = (file: string) => file.startsWith("src/network/");
+  const folderOf = (file: string) => file.replace(/^(src\/network\/[^/]+\/).*/, "$1");
+  const depthOf = (file: string): number => {
+    const own = layers.findIndex((layer) => layer.includes(file));
+    const depth = own >= 0 ? own : layers.findIndex((layer) => layer.includes(folderOf(file)));
+    assert.ok(depth >= 0, `${file} is in no layer`);
+    return depth;
+  };
+  const upward = files
+    .filter(inNetwork)
+    .flatMap((file) =>
+      (imports.get(file) ?? [])
+        .filter((target) => inNetwork(target) && depthOf(target) < depthOf(file))
+        .map((target) => `${file} → ${target}`),
+    );
+  assert.deepEqual(upward, []);
+});

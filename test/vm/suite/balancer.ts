@@ -3,4 +3,4 @@ import "../../unit/kernel/conntrack.root.test.ts";
 import "../../unit/network/balancer/mesh.root.test.ts";
 import "../../unit/network/balancer/ports.root.test.ts";
 import "../../unit/network/balancer/vip.root.test.ts";
-import "../../unit/network/step.root.test.ts";
+import "../../unit/network/nft-diff.root.test.ts";

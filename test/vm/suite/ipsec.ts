@@ -17,7 +17,7 @@ import { type IpsecKey, planIpsec, encryptedSources } from "../../../src/network
 import { dropPlaintextTable } from "../../../src/network/plan/drop-plaintext.ts";
 import { replaceScript } from "../../../src/network/plan/nft-table.ts";
 import { describeIpsec, diffIpsec, HostIpsec, performAll } from "../../../src/network/reconcile/ipsec.ts";
-import { dropped } from "../../../src/network/inspect/encryption.ts";
+import { dropped } from "../../../src/network/datapath/encryption-stats.ts";
 import { closed, Wire } from "../wire.ts";
 
 const [port, vni] = [4790, 4097];

@@ -86,7 +86,7 @@ test("containers reach each other, encrypted, with packets that fill the device"
     await join(host, h1.address);
     await assert.rejects(
       host.call("create", sealed, { lbAddress: `10.0.1.${index + 2}/24` }),
-      /tell no keys of WireGuard/,
+      /do not distribute WireGuard keys/,
     );
     await tell(told, host);
     await host.call("create", sealed, { lbAddress: `10.0.1.${index + 2}/24` });

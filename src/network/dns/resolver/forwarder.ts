@@ -81,7 +81,7 @@ export class DnsForwarder {
     const late = new AbortController();
     const cancel = this.#clock.after(TIMEOUT_MS, () => {
       this.#silent.set(upstream.address, this.#clock.steady() + DEMOTED_MS);
-      late.abort(new Error(`no answer in ${TIMEOUT_MS / 1000} s`));
+      late.abort(new Error(`no response within ${TIMEOUT_MS / 1000} s`));
     });
     try {
       const reply = await this.#ask(upstream, query, transport, AbortSignal.any([late.signal, this.#closed.signal]));
@@ -90,7 +90,7 @@ export class DnsForwarder {
       // These say something about the server, not about the name.
       return code === SERVFAIL || code === REFUSED ? undefined : reply;
     } catch (error) {
-      this.#log.debug("name server failed", { server: upstream.address, error: messageOf(error) });
+      this.#log.debug("upstream DNS query failed", { server: upstream.address, error: messageOf(error) });
       return undefined;
     } finally {
       cancel();

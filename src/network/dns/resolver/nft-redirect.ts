@@ -10,7 +10,7 @@
  */
 import { memoize } from "../../../base/collections/memo.ts";
 import { baseChain, DSTNAT, FILTER, type PlannedTable, replaceScript, SRCNAT, tableOf } from "../../plan/nft-table.ts";
-import type { ResolverPorts } from "./types.ts";
+import type { ResolverPorts } from "../../state.ts";
 
 export const RESOLVER_ADDRESS = "127.0.0.11";
 const NAME = "skein-dns";

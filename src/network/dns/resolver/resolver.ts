@@ -10,8 +10,9 @@ import { resolveQuery } from "./answer.ts";
 import { DnsForwarder } from "./forwarder.ts";
 import { Framer, frame } from "./framing.ts";
 import { RESOLVER_ADDRESS } from "./nft-redirect.ts";
-import type { AnswerOptions, Resolver, ResolverOptions, ResolverPorts, ResolverStats, Upstream } from "./types.ts";
+import type { AnswerOptions, Resolver, ResolverOptions, ResolverStats, Upstream } from "./types.ts";
 import { ask } from "./upstream.ts";
+import type { ResolverPorts } from "../../state.ts";
 
 /** Connections that say nothing for so long are closed. */
 const IDLE_MS = 10_000;

@@ -4,6 +4,7 @@
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { NetNs } from "../../../kernel/types.ts";
+import type { ResolverPorts } from "../../state.ts";
 
 /**
  * The addresses of one name on one network. A record is immutable: a change is a new object, because its
@@ -65,11 +66,6 @@ export interface AnswerOptions {
   readonly transport?: "udp" | "tcp";
   /** For the order of several addresses: [0, 1). */
   readonly random?: () => number;
-}
-
-export interface ResolverPorts {
-  readonly udp: number;
-  readonly tcp: number;
 }
 
 export interface ResolverOptions {

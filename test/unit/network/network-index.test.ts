@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { NetworkIndex } from "../../../src/network/networks/network-index.ts";
+import { NetworkIndex } from "../../../src/network/network-index.ts";
 import { network } from "./fixtures.ts";
 
 test("networks are found by name and kind, as they come, change and go", () => {

@@ -1,8 +1,10 @@
-/** The networks of a host by id, and by what is asked of them at each change: a host may have thousands of plain bridges. */
-import type { NetworkState } from "../state.ts";
+/**
+ * The host's networks by ID, with secondary indexes that avoid scanning thousands of bridge networks on every change.
+ */
+import type { NetworkState } from "./state.ts";
 
 export class NetworkIndex extends Map<string, NetworkState> {
-  /** Those that are no bridges. */
+  /** The networks that are not bridges. */
   readonly #others = new Map<string, NetworkState>();
   readonly #byName = new Map<string, Set<string>>();
 
@@ -41,12 +43,12 @@ export class NetworkIndex extends Map<string, NetworkState> {
     if (ids?.size === 0) this.#byName.delete(name);
   }
 
-  /** Overlay networks, those on devices of the host, `host` and `none`. */
+  /** Returns the overlay, macvlan and ipvlan networks, `host` and `none`. */
   others(): MapIterator<NetworkState> {
     return this.#others.values();
   }
 
-  /** Names are free: several networks of the swarm, and one of this host, may share one. */
+  /** Names are not unique: several swarm networks and one local network may share one. */
   named(name: string): NetworkState[] {
     return [...(this.#byName.get(name) ?? [])].flatMap((id) => this.get(id) ?? []);
   }

@@ -1,4 +1,4 @@
-/** The network drivers there are, by Docker's names for them. */
+/** The supported network drivers, under Docker's names. */
 const names = ["bridge", "host", "null", "overlay", "macvlan", "ipvlan"] as const;
 export type DriverName = (typeof names)[number];
 const known: ReadonlySet<string> = new Set(names);

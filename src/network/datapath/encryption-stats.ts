@@ -1,10 +1,12 @@
-/** Encryption of overlay networks as people see it: by which keys hosts send, and what was dropped for being in clear. Pure. */
+/**
+ * Statistics of encrypted overlay networks: the IPsec keys in use per host, and the plaintext packets dropped. Pure.
+ */
 import { isObject } from "../../base/collections/object.ts";
 import type { XfrmState } from "../../kernel/types.ts";
 import { type IpsecKey, sendingKey, sorted, spiOf, stateId } from "../plan/ipsec.ts";
-import type { EncryptionInfo, HostKeys } from "./types.ts";
+import type { EncryptionInfo, HostKeys } from "../inspect/types.ts";
 
-/** Keys are told by their numbers, which only grow. */
+/** Identifies keys by their Lamport time, which only increases. */
 export function keysOf(
   own: string,
   host: string,
@@ -26,7 +28,7 @@ const within = (value: unknown, ...path: readonly string[]): unknown =>
   path.reduce<unknown>((at, name) => (isObject(at) ? at[name] : undefined), value);
 const numberAt = (value: unknown, ...path: readonly string[]): number => Number(within(value, ...path) ?? 0);
 
-/** Packets that a named counter of a table has seen; `table`: libnftables' listing. */
+/** Returns the packet count of a named counter. `table` is a JSON listing from libnftables. */
 export const countedBy = (table: readonly unknown[], name: string): number =>
   numberAt(
     table.find((item) => within(item, "counter", "name") === name),
@@ -34,7 +36,7 @@ export const countedBy = (table: readonly unknown[], name: string): number =>
     "packets",
   );
 
-/** The elements of a table's sets that count packets. */
+/** Returns the set elements of a table that have a packet counter. */
 export function sendersIn(table: readonly unknown[]): { host: string; packets: number }[] {
   const elements = table.flatMap((item) => {
     const found = within(item, "set", "elem");
@@ -46,7 +48,10 @@ export function sendersIn(table: readonly unknown[]): { host: string; packets: n
   }));
 }
 
-/** `table`: that of `drop-plaintext.ts`; `policyDrops`: what the kernel's policies blocked. */
+/**
+ * `table` is the listing of the table of `plan/drop-plaintext.ts`; `policyDrops` counts packets blocked by XFRM
+ * policies.
+ */
 export const dropped = (
   table: readonly unknown[],
   policyDrops: number,
@@ -55,6 +60,6 @@ export const dropped = (
   refused: { total: countedBy(table, "refused"), from: sendersIn(table) },
 });
 
-/** A line of /proc/net/xfrm_stat. */
+/** Reads one counter from the text of /proc/net/xfrm_stat. */
 export const statOf = (text: string, name: string): number =>
   Number(new RegExp(`^${name}\\s+(\\d+)$`, "m").exec(text)?.[1] ?? 0);

@@ -7,7 +7,7 @@ import { scratchNetNs } from "../../../src/kernel/netns.ts";
 import { openNft } from "../../../src/kernel/netfilter/nft.ts";
 import { dropPlaintextTable, DROP_PLAINTEXT_TABLE_NAME } from "../../../src/network/plan/drop-plaintext.ts";
 import { replaceScript } from "../../../src/network/plan/nft-table.ts";
-import { dropped } from "../../../src/network/inspect/encryption.ts";
+import { dropped } from "../../../src/network/datapath/encryption-stats.ts";
 
 test("plain VXLAN of an encrypted network is dropped and counted, both ways", { skip: !hasFeature("xfrm") }, () => {
   using ns = scratchNetNs();
