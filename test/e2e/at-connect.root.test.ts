@@ -28,7 +28,7 @@ test("virtual IPs at connect()", { skip }, async (t) => {
     "a host that cannot do it says so",
     { skip: (await hasUnified(lab, "a")) && "this one can" },
     async () => {
-      await assert.rejects(restartAtConnect(lab, "a", true), /--vip-at-connect needs .* version 2: none is mounted/);
+      await assert.rejects(restartAtConnect(lab, "a", true), /--vip-at-connect needs .* cgroup v2: none is mounted/);
     },
   );
 

@@ -89,7 +89,7 @@ test("the switch of an overlay network: ports of this host, one tunnel, what the
   ]);
   assert.equal(
     explain(plan),
-    `overlay/n1netaaaaaaaaaaaaaaaaaaaa: the switch of overlay network net1 on this host
+    `overlay/n1netaaaaaaaaaaaaaaaaaaaa: the bridge of overlay network net1 on this host
   lo
   br0: bridge, mtu 1450
     address 10.0.1.1/24

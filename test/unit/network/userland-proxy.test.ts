@@ -87,7 +87,7 @@ test("at the limit clients wait until somebody goes, which is told", async () =>
   const third = await connect(port);
   third.write("c");
   const answered = once(third, "data");
-  while (!lines.some((line) => line.includes("at their limit"))) await sleep(5);
+  while (!lines.some((line) => line.includes("reached its connection limit"))) await sleep(5);
   assert.equal(third.bytesRead, 0);
   first.destroy();
   assert.equal(String((await answered)[0]), "c");
