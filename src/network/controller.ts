@@ -1,7 +1,7 @@
 /**
- * The door of the network room; its parts are put together in `wiring.ts`. Start reading here: every call changes the
- * state in `Core`, then settles the namespaces that it concerns; what gossip tells (`propagation.ts`) and the 30-second pass
- * (`maintenance/resync.ts`) end in the same place.
+ * Implements `NetworkController`; `wiring.ts` assembles the components. Every call changes the state in `Core` and then
+ * reconciles the affected namespaces. Gossip updates (`propagation.ts`) and the 30-second resync
+ * (`maintenance/resync.ts`) use the same path.
  */
 import { isDeepStrictEqual } from "node:util";
 import { notFound } from "../base/errors.ts";
@@ -244,7 +244,8 @@ class Controller implements NetworkController {
 
   async restore(alive: ReadonlySet<string>): Promise<void> {
     const restore = new Restore(this.#core);
-    // The stored tasks are the ones that conntrack entries lead to: one that went meanwhile must be noticed as gone.
+    // Conntrack entries point to the stored tasks, so a task removed while the daemon was down must be detected as
+    // removed.
     for (const { spec } of this.#core.networks.others())
       if (spec.driver === "overlay") this.#parts.datapath.gone.follow(spec.id);
     for (const sandbox of [...this.#core.sandboxes.values()]) {
@@ -254,7 +255,7 @@ class Controller implements NetworkController {
     restore.sweepPins();
     await Promise.all([...this.#core.sandboxes.values()].map((sandbox) => this.#serveAgain(sandbox)));
     for (const network of this.#core.networks.values()) if (network.spec.ingress) this.#parts.datapath.changed(network);
-    await this.#parts.upkeep.restore();
+    await this.#parts.periodicResync.restore();
   }
 
   async #serveAgain(sandbox: SandboxState): Promise<void> {
@@ -273,7 +274,7 @@ class Controller implements NetworkController {
     for (const network of this.#core.networks.values()) {
       if (network.spec.driver === "overlay") this.#parts.datapath.changed(network);
     }
-    await this.#parts.upkeep.restore();
+    await this.#parts.periodicResync.restore();
   }
 
   cluster(): ClusterNetworking | undefined {
@@ -317,7 +318,7 @@ class Controller implements NetworkController {
   }
 
   reconcile(): Promise<string[]> {
-    return this.#parts.upkeep.pass();
+    return this.#parts.periodicResync.pass();
   }
 
   explain(options?: { tables: boolean }): { namespace: string; text: string }[] {
@@ -341,7 +342,7 @@ class Controller implements NetworkController {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#parts.upkeep.close();
+    this.#parts.periodicResync.close();
     this.#parts.propagation.close();
     this.#parts.tables[Symbol.dispose]();
     this.#parts.ports.close();

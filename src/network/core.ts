@@ -1,6 +1,6 @@
 /**
- * The state and the one way from it to the kernel: `settle` computes the plans of the named namespaces and
- * reconciles them. Everything that changes the state ends there.
+ * Holds the network state and the only path from it to the kernel: `settle` plans the given namespaces and reconciles
+ * them. Every state change ends in that call.
  */
 import { Emitter, KeyedMutex } from "../base/async.ts";
 import { createYielder } from "../base/yield.ts";
@@ -29,8 +29,8 @@ import { NetworkStore } from "./store.ts";
 import type { ClusterNetworking, NetworkControllerOptions, NetworkEvent } from "./types.ts";
 
 const ETHERNET_MTU = 1500;
-/** After a change of tables, until the next daemon would know of it. */
-const NOTE_MS = 1_000;
+/** Delay between an nftables change and writing the checkpoint for the next daemon. */
+const CHECKPOINT_DELAY_MS = 1_000;
 
 export class Core {
   readonly options: NetworkControllerOptions;
@@ -41,13 +41,16 @@ export class Core {
   readonly events: Emitter<NetworkEvent>;
   readonly networks = new NetworkIndex();
   readonly sandboxes = new Map<string, SandboxState>();
-  /** Sandboxes of an earlier daemon were taken over. */
+  /** Whether sandboxes of a previous daemon were adopted. */
   hasInherited = false;
   readonly pools = new Pools();
-  /** Changes of one sandbox, or of one network, one after another. */
+  /** Serializes changes per sandbox and per network. */
   readonly locks = new KeyedMutex();
   cluster: ClusterNetworking | undefined;
-  /** Of the device with the data path address, at most that of Ethernet: hosts with smaller devices are not alone. */
+  /**
+   * The MTU of the device with the data path address, capped at Ethernet's because other hosts may have smaller
+   * devices.
+   */
   deviceMtu = ETHERNET_MTU;
   /** See `PlanInputs.pathMtu`. */
   pathMtu = ETHERNET_MTU;
@@ -55,18 +58,21 @@ export class Core {
   tunnelEnd: TunnelEnd | undefined;
   /** See `PlanInputs.filtersFrames`. */
   filtersFrames = false;
-  /** See `PlanInputs.discovered`: set once, when the parts are there that know it. */
+  /** See `PlanInputs.discovered`. Set once, after the components that provide it exist. */
   discovered: Discovered = nothingDiscovered;
-  /** Called when the host is as planned. `touched`: others may have changed it. */
+  /** Called after the host was reconciled. `touched`: another program may have changed it. */
   hostSettled: (touched: boolean) => Promise<void> = async () => {};
-  /** Called when a sandbox is as planned. */
+  /** Called after a sandbox was reconciled. */
   sandboxSettled: (sandboxId: string) => void = () => {};
   readonly #reconciler: Reconciler;
-  readonly #breathe = createYielder();
-  /** The leg could not be made: the host and its other networks must not wait for it. */
-  #legless = false;
-  /** A port was published since the ingress network came. A new daemon knows it by the leg itself. */
-  #legWanted: boolean;
+  readonly #yield = createYielder();
+  /** Creating the ingress veth failed. The host and its other networks must not wait for it. */
+  #ingressVethFailed = false;
+  /**
+   * A port has been published since the ingress network was created. After a restart this is inferred from the veth's
+   * existence.
+   */
+  #ingressVethNeeded: boolean;
   readonly #leaving: VethCleanup;
   #cancelNote: (() => void) | undefined;
 
@@ -85,56 +91,59 @@ export class Core {
       );
     });
     this.#reconciler = new Reconciler(this.namespaces, options.log);
-    this.#legWanted = this.namespaces.host.rtnl.link(INGRESS_VETH_NAME) !== undefined;
+    this.#ingressVethNeeded = this.namespaces.host.rtnl.link(INGRESS_VETH_NAME) !== undefined;
     this.lookAtHost();
   }
 
-  /** What others may change of the host, and plans depend on. */
+  /** Reads the host settings that plans depend on and that other programs may change. */
   lookAtHost(): void {
-    this.filtersFrames = bridgeSwitches.some((name) => hostSysctl(name) === "1");
+    this.filtersFrames = bridgeSysctls.some((name) => hostSysctl(name) === "1");
   }
 
   get world(): PlanInputs {
     const { networks, sandboxes, cluster, discovered, pathMtu, filtersFrames, tunnelEnd } = this;
     const { meshRouting, forwardsAll = false } = this.options;
-    const legless = !this.#legWanted || this.#legless || !this.#hasIngress();
+    const legless = !this.#ingressVethNeeded || this.#ingressVethFailed || !this.#hasIngress();
     return {
       ...{ networks, sandboxes, cluster, discovered, pathMtu, legless, filtersFrames, tunnelEnd, forwardsAll },
       ...(meshRouting !== undefined && { meshRouting }),
     };
   }
 
-  /** The switch that the host's leg would lead to is there. */
+  /** Whether the ingress network's namespace, to which the ingress veth connects, exists. */
   #hasIngress(): boolean {
     for (const { spec } of this.networks.others())
       if (spec.ingress) return this.namespaces.find(overlayKey(spec.id)) !== undefined;
     return false;
   }
 
-  /** The routing mesh has a port: the host gets its leg in this network, and keeps it as long as the network. */
+  /** Creates the ingress veth when the routing mesh gets a port. It stays for the lifetime of the network. */
   async wantLeg(networkId: string): Promise<void> {
-    if (this.#legWanted) return;
-    this.#legWanted = true;
-    // The switch makes both halves.
+    if (this.#ingressVethNeeded) return;
+    this.#ingressVethNeeded = true;
+    // The overlay's plan creates both ends.
     await this.settle([overlayKey(networkId)]);
     await this.settle(["host"]);
   }
 
-  /** A network is gone. If it was the ingress network, the next one begins without a leg. */
+  /** Called when a network was removed. A new ingress network starts without an ingress veth. */
   forgetLeg(): void {
-    this.#legWanted &&= this.#hasIngress();
+    this.#ingressVethNeeded &&= this.#hasIngress();
   }
 
-  /** The host's leg is tried again. */
+  /** Allows another attempt to create the ingress veth. */
   retryLeg(): void {
-    this.#legless = false;
+    this.#ingressVethFailed = false;
   }
 
   planOf(key: NamespaceKey): NamespacePlan | undefined {
     return planOf(this.world, key);
   }
 
-  /** Reconciles these namespaces: those that make devices first. Gives what was done, as text by namespace. */
+  /**
+   * Reconciles the namespaces, starting with those that create devices. Returns the applied steps as text, by
+   * namespace.
+   */
   async settle(
     keys: Iterable<NamespaceKey>,
     depth: Depth = "quick",
@@ -146,8 +155,9 @@ export class Core {
     };
     const ordered = [...new Set(keys)].sort((a, b) => rank(a) - rank(b));
     for (const key of ordered) {
-      // A service's change goes to each container of its networks, and the next one waits already.
-      if (depth === "tables" && ordered.length > 1) await this.#breathe();
+      // Yield to the event loop: a service change touches every container on its networks, and more changes may be
+      // queued.
+      if (depth === "tables" && ordered.length > 1) await this.#yield();
       let steps = await this.#run(key, depth, drifted);
       note(key, steps);
       const plan = steps.some((step) => step.do === "await inner") ? this.planOf(key) : undefined;
@@ -166,29 +176,32 @@ export class Core {
     return done;
   }
 
-  /** What `settle` would do in a namespace now; nothing is done. */
+  /** Dry run of `settle` for one namespace. */
   compare(key: NamespaceKey): Promise<Comparison | undefined> {
     return this.#reconciler.compare(key, () => this.planOf(key));
   }
 
-  /** First of a pass: nobody waits for this namespace meanwhile. */
+  /** Verifies large tables at the start of a resync, without holding the namespace's lock. */
   async lookIntoLarge(key: NamespaceKey): Promise<void> {
     const open = this.namespaces.find(key);
     const isLarge = open && [...open.loaded.values()].some(({ table }) => table.body.length > BIG_TABLE);
     if (isLarge) await verifyLargeTables(open);
   }
 
-  /** Outer halves of pairs are left to the kernel. To be disposed of when the namespace of the inner halves has ended. */
+  /**
+   * Leaves the removal of outer veth ends to the kernel. Dispose of the result after destroying the namespace of the
+   * inner ends.
+   */
   letGo(links: readonly OuterLink[]): Disposable {
     for (const { key, name } of links) this.#reconciler.letGo(key, name);
     return { [Symbol.dispose]: () => this.#leaving.add(links) };
   }
 
-  /** Ends the namespace of an overlay network, or what lies below some; `file` is its pin. */
+  /** Destroys an overlay's namespace or the WireGuard namespace. `file` is its pin. */
   endOverlay(key: NamespaceKey, file: string): Promise<void> {
     return this.#reconciler.end(key, async ({ rtnl }) => {
-      // A namespace ends some time after its last user; until then its tunnel would keep the network's number busy, or its port.
-      // The host's leg would stay under the name that the next ingress network's leg wants.
+      // The kernel frees a namespace asynchronously. Until then its tunnel would hold the VNI or the port, and the
+      // ingress veth would hold the name that the next ingress network needs.
       for (const link of rtnl.links()) {
         const busy = link.kind === "vxlan" || link.kind === "wireguard" || link.name === INGRESS_VETH_PEER_NAME;
         if (busy) await rtnl.delLink(link.index);
@@ -197,7 +210,7 @@ export class Core {
     });
   }
 
-  /** Does now what was put off. */
+  /** Runs the deferred veth cleanup now. */
   sweep(): Promise<void> {
     return this.#removeLeft(this.#leaving.take());
   }
@@ -218,31 +231,31 @@ export class Core {
       depth === "tables" ? planForTables(this.world, key, this.namespaces.find(key)?.applied) : this.planOf(key);
     const run = async () => {
       const steps = await this.#reconciler.run(key, plan, depth, drifted);
-      if (steps.some((step) => step.do === "load table" || step.do === "delete table")) this.#noteLater();
+      if (steps.some((step) => step.do === "load table" || step.do === "delete table")) this.#scheduleCheckpoint();
       if (key.startsWith("sandbox/")) this.sandboxSettled(key.slice("sandbox/".length));
       return steps;
     };
     try {
       return await run();
     } catch (error) {
-      // The leg may be what was in the way; all else is tried without it.
+      // The ingress veth may have caused the failure, so retry without it.
       if (!key.startsWith("overlay/") || !ingressVethOf(this.world)) throw error;
       this.#withoutLeg(messageOf(error));
       return run();
     }
   }
 
-  /** Changes nftables of the host in what is no plan's: nobody else did it. */
+  /** Runs an nftables script on the host, outside any plan, without it counting as drift. */
   runOnHost(script: string): void {
     const { host } = this.namespaces;
     host.aboutToChange();
     host.nft.run(script);
     host.forget();
-    this.#noteLater();
+    this.#scheduleCheckpoint();
   }
 
-  #noteLater(): void {
-    this.#cancelNote ??= this.clock.after(NOTE_MS, () => this.#noteTables());
+  #scheduleCheckpoint(): void {
+    this.#cancelNote ??= this.clock.after(CHECKPOINT_DELAY_MS, () => this.#noteTables());
   }
 
   #noteTables(): void {
@@ -258,25 +271,27 @@ export class Core {
   }
 
   #withoutLeg(error: string): void {
-    this.#legless = true;
+    this.#ingressVethFailed = true;
     this.log.error("failed to create the host's ingress veth; published ports go through ingress_sbox", {
       error,
     });
   }
 
-  /** Looks where the data path leads now. `measured`: what the paths to the other hosts allow. */
+  /**
+   * Updates the tunnel endpoint and the MTU of the data path. `measured` is the smallest path MTU to the other hosts.
+   */
   measurePath(measured = Number.POSITIVE_INFINITY): void {
     const { rtnl } = this.namespaces.host;
     const { cluster } = this;
     const own = rtnl.addrs();
-    // Behind address translation the others are told an address that this host has not: it uses the one that gossip uses.
-    const told = cluster?.dataPathAddress ?? "";
-    const on = [told, cluster?.bindAddress]
-      .map((address) => own.find((addr) => addr.address === address && familyOf(address) === familyOf(told)))
+    // Behind NAT the advertised address is not local, so the host uses the address that gossip uses.
+    const advertised = cluster?.dataPathAddress ?? "";
+    const on = [advertised, cluster?.bindAddress]
+      .map((address) => own.find((addr) => addr.address === address && familyOf(address) === familyOf(advertised)))
       .find((addr) => addr !== undefined);
     const device = on && rtnl.link(on.link);
     const wired = device?.name !== "lo" && device?.kind !== "dummy";
-    const gsoMax = device?.gsoMax?.[familyOf(told)] ?? DEFAULT_GSO_MAX;
+    const gsoMax = device?.gsoMax?.[familyOf(advertised)] ?? DEFAULT_GSO_MAX;
     const isBig = wired && gsoMax > DEFAULT_GSO_MAX && hasFeature("bigTcpInVxlan");
     this.tunnelEnd = on && {
       address: on.address,
@@ -289,9 +304,9 @@ export class Core {
   }
 }
 
-const bridgeSwitches = ["net.bridge.bridge-nf-call-iptables", "net.bridge.bridge-nf-call-ip6tables"];
+const bridgeSysctls = ["net.bridge.bridge-nf-call-iptables", "net.bridge.bridge-nf-call-ip6tables"];
 
-/** Undefined where this kernel has no such setting. */
+/** Returns undefined if the kernel lacks the sysctl. */
 function hostSysctl(key: string): string | undefined {
   try {
     return readSysctl(key);

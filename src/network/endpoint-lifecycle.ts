@@ -1,7 +1,7 @@
 /**
- * What an endpoint's coming, standing and going means to the rest of the room: the daemon's own servers inside of the
- * sandbox, what the other nodes are told, what this host's names and balancers show. The endpoint itself is
- * `sandboxes/sandboxes.ts`.
+ * Handles the side effects of an endpoint joining, changing activity and leaving: the daemon's servers inside the
+ * sandbox, gossip announcements, and the local DNS records and load balancers. `sandboxes/sandboxes.ts` manages the
+ * endpoint itself.
  */
 import { messageOf } from "../base/errors.ts";
 import type { Core } from "./core.ts";
@@ -23,7 +23,7 @@ export interface EndpointLifecycleParts {
   readonly proxies: Proxies;
   /** Throws notFound. */
   readonly sandbox: (id: string) => SandboxState;
-  /** The last endpoint of a network may have gone. */
+  /** Called when a network's last endpoint may have been removed. */
   readonly emptied: (networkId: string) => Promise<void>;
 }
 
@@ -34,13 +34,13 @@ export class EndpointLifecycle {
     this.#parts = parts;
   }
 
-  /** What the daemon itself answers inside of a sandbox; before its tables lead there. */
+  /** Starts the daemon's servers inside a sandbox, before its tables point to them. */
   async serve(sandbox: SandboxState): Promise<void> {
     await this.#parts.names.ensure(sandbox);
     await this.#parts.proxies.ensure(sandbox);
   }
 
-  /** An endpoint is in the kernel. */
+  /** Called after an endpoint was created in the kernel. */
   async joined(sandbox: SandboxState, endpoint: EndpointState): Promise<void> {
     const { core, cluster, propagation, neighbours, advertiser } = this.#parts;
     advertiser.joined(sandbox, endpoint);
@@ -53,13 +53,13 @@ export class EndpointLifecycle {
     await propagation.changed(endpoint.networkId, "endpoints");
   }
 
-  /** An endpoint is about to go. */
+  /** Called before an endpoint is removed. */
   leaving(endpoint: EndpointState): void {
     this.#parts.advertiser.note(endpoint);
     this.#parts.cluster.own.withdraw(endpoint);
   }
 
-  /** An endpoint is gone; what follows is not waited for. */
+  /** Called after an endpoint was removed. The follow-up work runs in the background. */
   left(sandbox: SandboxState, { networkId }: EndpointState): void {
     const { core, emptied, propagation } = this.#parts;
     const follow = async () => {
@@ -79,7 +79,7 @@ export class EndpointLifecycle {
     await this.#parts.names.stop(id);
   }
 
-  /** Whether it takes connections; see `NetworkController.setActivity`. */
+  /** Sets whether the sandbox takes connections; see `NetworkController.setActivity`. */
   setActivity(sandboxId: string, activity: Activity): Promise<void> {
     const { own } = this.#parts.cluster;
     return this.#change(sandboxId, (sandbox) => {
@@ -94,14 +94,17 @@ export class EndpointLifecycle {
     return this.#change(sandboxId, (sandbox) => {
       for (const endpoint of sandbox.endpoints) if (endpoint.role === "user") endpoint.name = name;
       return (endpoint) => {
-        // Withdrawn and told anew, as by Docker: an update says nothing of the name that is over.
+        // Withdraw and announce again, as Docker does: an update would not remove the old name.
         own.activity(endpoint, "inactive");
         own.activity(endpoint, sandbox.activity);
       };
     });
   }
 
-  /** `change`: changes the state; gives how the others are told of each endpoint, undefined if there is nothing to tell. */
+  /**
+   * `change` mutates the state and returns a function that announces each endpoint, or undefined if there is nothing to
+   * announce.
+   */
   async #change(
     sandboxId: string,
     change: (sandbox: SandboxState) => ((endpoint: EndpointState) => void) | undefined,
@@ -109,10 +112,10 @@ export class EndpointLifecycle {
     const { core, propagation } = this.#parts;
     await core.locks.run(sandboxKey(sandboxId), async () => {
       const sandbox = this.#parts.sandbox(sandboxId);
-      const tell = change(sandbox);
-      if (!tell) return;
+      const announce = change(sandbox);
+      if (!announce) return;
       core.store.saveSandbox(sandbox);
-      for (const endpoint of sandbox.endpoints) tell(endpoint);
+      for (const endpoint of sandbox.endpoints) announce(endpoint);
       for (const { networkId } of sandbox.endpoints) await propagation.changed(networkId, "endpoints");
     });
   }

@@ -1,6 +1,6 @@
 /**
- * Names, backends or peers of a network changed, here or elsewhere: everything on this host that shows them follows, and
- * whoever waits for that is told. Changes that come while an earlier one is being followed are followed together.
+ * Applies changes of a network's DNS records, backends or peers to everything on this host that depends on them, and
+ * notifies waiting callers. Changes that arrive while an earlier one is being applied are coalesced.
  */
 import { sleep } from "../base/time/clock.ts";
 import { messageOf } from "../base/errors.ts";
@@ -25,25 +25,29 @@ export interface PropagationParts {
   readonly names: SandboxDns;
   readonly neighbours: Neighbours;
   readonly pathMtu: PathMtu;
-  /** The tables of a network are in the kernel. */
+  /** Called after a network's tables were loaded. */
   readonly applied: (networkId: string) => void;
 }
 
 /**
- * Beside hundreds of containers a change takes long, and while tasks come and go the next one waits already. So after one that took
- * more than the first of these, others have as much time, up to the second; what comes meanwhile is followed together.
+ * With hundreds of containers an update is slow, and during task churn the next one is already waiting. An update that
+ * took longer than `from` is followed by a pause of the same length, up to `most`. Changes during the pause are
+ * coalesced.
  */
-const restMs = { from: 10, most: 200 };
+const cooldownMs = { from: 10, most: 200 };
 
 export class Propagation {
   readonly #parts: PropagationParts;
-  /** Changes by network that wait for their turn. */
+  /** Queued changes, by network. */
   readonly #waiting = new Map<string, { changed: Set<Changed>; done: Promise<void> }>();
-  /** By network: the participants that the kernel's tables here were made of, and the endpoints of other nodes that they lead to. */
-  readonly #shown = new Map<string, { readonly participants: readonly Participant[]; readonly serving: Set<string> }>();
+  /** By network: the participants behind the loaded tables, and the remote endpoints that those tables use. */
+  readonly #applied = new Map<
+    string,
+    { readonly participants: readonly Participant[]; readonly serving: Set<string> }
+  >();
 
-  /** By network: not before then is the next change followed. */
-  readonly #restsUntil = new Map<string, number>();
+  /** By network: the earliest time for the next update. */
+  readonly #cooldownUntil = new Map<string, number>();
   readonly #closing = new AbortController();
 
   constructor(parts: PropagationParts) {
@@ -57,7 +61,7 @@ export class Propagation {
       const all = new Set<Changed>();
       const { clock, locks } = this.#parts.core;
       const done = locks.run(`follow ${networkId}`, async () => {
-        const rest = (this.#restsUntil.get(networkId) ?? 0) - clock.steady();
+        const rest = (this.#cooldownUntil.get(networkId) ?? 0) - clock.steady();
         if (rest > 0) await sleep(clock, rest, this.#closing.signal).catch(() => {});
         this.#waiting.delete(networkId);
         return await this.#follow(networkId, all);
@@ -69,7 +73,7 @@ export class Propagation {
     return next.done;
   }
 
-  /** Gossip found another host: the filter of tunnels lets it in before anything of it is heard. */
+  /** Called when gossip finds a new host. Adds it to the VXLAN filter before its records arrive. */
   hostCame(): void {
     const { core, datapath } = this.#parts;
     if (!datapath.tunnelsChanged()) return;
@@ -78,24 +82,24 @@ export class Propagation {
       .catch((error) => core.log.error("failed to add a new host to the VXLAN filter", { error: messageOf(error) }));
   }
 
-  /** What the kernel's tables here make of an endpoint of another node; undefined before they were first written. */
+  /** Returns the state of a remote endpoint in the local kernel tables, or undefined before their first load. */
   standing(networkId: string, endpointId: string): BackendState | undefined {
     if (!this.#parts.core.networks.has(networkId)) return "withdrawn";
-    const serving = this.#shown.get(networkId)?.serving;
+    const serving = this.#applied.get(networkId)?.serving;
     if (!serving) return undefined;
     return serving.has(endpointId) ? "serving" : "withdrawn";
   }
 
-  /** Nothing rests any more. */
+  /** Disables the pauses, for shutdown. */
   close(): void {
     this.#closing.abort();
   }
 
-  /** The network is gone. */
+  /** Call after a network was removed. */
   forget(networkId: string): void {
     const { datapath, names, neighbours } = this.#parts;
-    this.#shown.delete(networkId);
-    this.#restsUntil.delete(networkId);
+    this.#applied.delete(networkId);
+    this.#cooldownUntil.delete(networkId);
     names.changed(networkId);
     datapath.forget(networkId);
     neighbours.forget(networkId);
@@ -108,7 +112,7 @@ export class Propagation {
     if (changed.has("peers")) {
       await pathMtu.follow();
       const keys: NamespaceKey[] = [overlayKey(networkId)];
-      // The host first: keys are there before frames find their way.
+      // The host is reconciled first, so that the keys exist before the FDB entries.
       await core.settle(datapath.tunnelsChanged() || encryption.changed() ? [...keys, "host"] : keys);
       neighbours.follow(networkId);
     }
@@ -121,22 +125,22 @@ export class Propagation {
     const began = core.clock.steady();
     await datapath.show(network);
     const took = core.clock.steady() - began;
-    // It went meanwhile, and is forgotten.
+    // The network was removed in the meantime.
     if (!core.networks.has(networkId)) return;
-    if (took > restMs.from) this.#restsUntil.set(networkId, began + took + Math.min(took, restMs.most));
+    if (took > cooldownMs.from) this.#cooldownUntil.set(networkId, began + took + Math.min(took, cooldownMs.most));
     const early = network.spec.ingress && datapath.forgetEarly();
     this.#noteShown(networkId, participants);
     applied(networkId);
-    // On a local network nothing is translated, and the kernel tells the peers of a process that ends.
+    // Local networks use no VIPs, and the kernel itself closes the connections of a process that exits.
     if (network.spec.driver === "overlay") datapath.gone.follow(networkId);
     await early;
   }
 
   #noteShown(networkId: string, participants: readonly Participant[]): void {
-    const { participants: before = [], serving = new Set<string>() } = this.#shown.get(networkId) ?? {};
+    const { participants: before = [], serving = new Set<string>() } = this.#applied.get(networkId) ?? {};
     const { gone, came } = changesBetween(before, participants);
     for (const { endpointId } of gone) serving.delete(endpointId);
     for (const { endpointId, local, draining } of came) if (!local && !draining) serving.add(endpointId);
-    this.#shown.set(networkId, { participants, serving });
+    this.#applied.set(networkId, { participants, serving });
   }
 }

@@ -1,4 +1,4 @@
-/** After a start: the state is read back, what is pinned is opened again, what nobody knows is swept. */
+/** Restores the network at daemon start: loads the state, reopens pinned namespaces, and removes orphaned ones. */
 import { parseIp, plainIp } from "../base/net/address.ts";
 import { messageOf } from "../base/errors.ts";
 import type { Core } from "./core.ts";
@@ -15,7 +15,7 @@ export class Restore {
     this.#core = core;
   }
 
-  /** Reads the state; leases are the addresses of endpoints. */
+  /** Loads the state and rebuilds the address leases from the endpoints. */
   load(): void {
     const core = this.#core;
     const pinned = new Set(core.namespaces.pinned());
@@ -36,7 +36,7 @@ export class Restore {
     const core = this.#core;
     const file = sandbox.path?.split("/").at(-1);
     if (file && !pinned.has(file)) {
-      // The machine was started anew: nothing of it is left but the file.
+      // The host rebooted, so only the sandbox's file is left.
       core.store.deleteSandbox(sandbox.id);
       return;
     }
@@ -53,7 +53,7 @@ export class Restore {
         try {
           core.pools.allocate(network.spec, ip.family, endpoint.id, core.clock.steady(), plainIp(cidr));
         } catch (error) {
-          // It goes on with what it has; nobody else is given it as long as its first holder lives.
+          // The endpoint keeps the address. It is not allocated again while its first holder exists.
           core.log.error("an address is leased twice", { address: cidr, sandbox: sandbox.id, error: messageOf(error) });
         }
       }
@@ -72,7 +72,7 @@ export class Restore {
     }
   }
 
-  /** Removes pins that belong to nothing. The directory is ours alone. */
+  /** Removes orphaned pins. Skein owns the whole directory. */
   sweepPins(): void {
     const core = this.#core;
     const known = new Set<string>();

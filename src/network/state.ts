@@ -1,22 +1,22 @@
 /**
- * What the controller knows: networks, sandboxes and their endpoints. Plans are computed from this and from
- * the gossip tables, nothing else. Everything here is JSON, so that it can be kept and read back.
+ * The controller's state: networks, sandboxes and their endpoints. Plans are computed only from this and the gossip
+ * tables. All of it is JSON, so that it can be persisted.
  */
 import type { NameLink, NetworkSpec, PublishedPort, SandboxRequest, ServiceBinding } from "./types.ts";
 
 export interface NetworkState {
   spec: NetworkSpec;
-  /** Subnets were asked for by the user; only then may containers ask for addresses. */
+  /** The user configured the subnets. Only then may containers request addresses. */
   userSubnets: boolean;
-  /** The bridge, or the VLAN device below a macvlan network, was there before us and outlives the network. */
+  /** The bridge, or a macvlan network's VLAN device, existed before the network and outlives it. */
   bridgeByUser: boolean;
   /** This node's load balancer address, CIDR; swarm networks only. */
   lbAddress?: string | undefined;
 }
 
 /**
- * "container": what users see. "lb": the balancer sandbox of an overlay network on this node,
- * "ingress": that of the ingress network, which has a way to the host too.
+ * "container": a user's container. "lb": an overlay's load balancer sandbox on this node. "ingress": that of the
+ * ingress network, which is also connected to the host.
  */
 export type SandboxKind = "container" | "lb" | "ingress";
 export type Activity = "active" | "draining" | "inactive";
@@ -35,7 +35,7 @@ export interface SandboxState {
   activity: Activity;
   endpoints: EndpointState[];
   ports: PublishedPort[];
-  /** Where its DNS server listens: a later daemon listens there again, and the tables that lead there stay. */
+  /** The ports of its DNS server. The next daemon reuses them, so that the redirect table stays valid. */
   resolver?: ResolverPorts | undefined;
   /** A process in it may administer its network. */
   handedOver?: boolean | undefined;
@@ -50,7 +50,7 @@ export interface EndpointState {
   links?: NameLink[] | undefined;
   /** Name inside the sandbox, "" where there is no device (host, none). */
   ifName: string;
-  /** Name of the outer half of its veth pair, on the host or in the overlay's namespace. */
+  /** The name of the outer veth end, on the host or in the overlay's namespace. */
   outerName: string;
   mac: string;
   /** CIDR, "" where there is none. */
@@ -58,9 +58,9 @@ export interface EndpointState {
   ipv6: string;
   service?: ServiceBinding | undefined;
   gatewayPriority?: number | undefined;
-  /** Of its device, for which IFNAME stands. */
+  /** Per-interface sysctls, in which IFNAME stands for the interface. */
   sysctls?: Record<string, string> | undefined;
-  /** Made by us to give the sandbox its way out, or as the network's own. */
+  /** "gateway": added for external connectivity. "lb": the network's load balancer endpoint. */
   role: "user" | "gateway" | "lb";
 }
 

@@ -1,7 +1,7 @@
 /**
- * State that survives: one JSON file per network and per sandbox, written whole and renamed into place. What must survive
- * power loss (networks, the place in the cluster) waits for the disk.
- * Address leases are not kept apart: they are the addresses of the endpoints.
+ * Persists the network state as one JSON file per network and per sandbox, each replaced atomically. Data that must
+ * survive a power loss (networks, cluster membership) is fsynced. Address leases are not stored separately; they are
+ * derived from the endpoints.
  */
 import { mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
@@ -17,7 +17,7 @@ import type { ClusterNetworking, WireguardHost } from "./types.ts";
 const protocol = z.enum(["tcp", "udp", "sctp"]);
 const strings = z.record(z.string(), z.string());
 
-/** Values that a later version keeps beside the known ones stay in what is read, and are written back with it. */
+/** Loose objects preserve fields written by a later version, and write them back. */
 const pool = z.looseObject({
   subnet: z.string(),
   ipRange: z.string().optional(),
@@ -142,10 +142,10 @@ const records = z.array(
   }),
 );
 
-/** A gossip record as it was last heard. */
+/** The last received version of a gossip record. */
 export type CachedRecord = z.infer<typeof records>[number];
 
-/** File names are ids; anything else would leave the directory. */
+/** Sanitizes an ID for use as a file name, to prevent path traversal. */
 const fileOf = (id: string) => `${id.replaceAll(/[^\w.-]/g, "_")}.json`;
 
 export class NetworkStore {
@@ -184,7 +184,7 @@ export class NetworkStore {
     rmSync(path, { force: true });
   }
 
-  /** A sandbox does not outlive the machine's run, so its file need not either: no wait for the disk. */
+  /** Does not fsync, because sandboxes do not survive a reboot. */
   saveSandbox(state: SandboxState): void {
     replaceFile(join(this.#sandboxes, fileOf(state.id)), JSON.stringify(state));
   }
@@ -193,7 +193,7 @@ export class NetworkStore {
     this.#forget(join(this.#sandboxes, fileOf(id)));
   }
 
-  /** Where this node stood in a swarm; undefined when it was in none. */
+  /** Returns this node's swarm membership, or undefined if it was not in a swarm. */
   cluster(): ClusterNetworking | undefined {
     return this.#parse(this.#cluster, cluster);
   }
@@ -203,7 +203,7 @@ export class NetworkStore {
     else rmSync(this.#cluster, { force: true });
   }
 
-  /** Hosts by their keys for WireGuard, as the managers told them last. */
+  /** Returns the WireGuard hosts and keys that the managers last sent. */
   wireguardHosts(): WireguardHost[] | undefined {
     return this.#parse(this.#wireguard, wireguardHosts);
   }
@@ -213,7 +213,10 @@ export class NetworkStore {
     else rmSync(this.#wireguard, { force: true });
   }
 
-  /** What was heard of a network, for the time between a restart and the first sync. Loss of it costs only that. */
+  /**
+   * Caches a network's gossip records for the time between a restart and the first sync. Losing them is otherwise
+   * harmless.
+   */
   saveRecords(networkId: string, kept: readonly CachedRecord[]): void {
     replaceFile(join(this.#records, fileOf(networkId)), JSON.stringify(kept));
   }
@@ -230,13 +233,13 @@ export class NetworkStore {
     return this.#read("network", this.#networks, network);
   }
 
-  /** Networks whose files could not be read. Their names, ids and subnets are theirs. */
+  /** Returns the networks whose files are unreadable. Their names, IDs and subnets stay reserved. */
   unread(): UnreadableRecord[] {
     return [...this.#unread.values()];
   }
 
   sandboxes(): SandboxState[] {
-    // What a power cut has emptied, or a kill has left beside its file.
+    // Remove files that a power loss truncated, and temporary files that a crash left.
     for (const file of readdirSync(this.#sandboxes)) {
       const path = join(this.#sandboxes, file);
       if (file.endsWith(TEMPORARY_SUFFIX) || statSync(path, { throwIfNoEntry: false })?.size === 0) this.#forget(path);
@@ -244,7 +247,7 @@ export class NetworkStore {
     return this.#read<SandboxState>("sandbox", this.#sandboxes, sandbox);
   }
 
-  /** What stays means nothing after the machine's run, and is found again until then. */
+  /** Deletes a file on a best-effort basis. A leftover is meaningless after a reboot, and is found again until then. */
   #forget(path: string): void {
     try {
       rmSync(path, { force: true });
@@ -259,7 +262,7 @@ export class NetworkStore {
       .flatMap((file) => {
         const path = join(dir, file);
         const found = this.#parse(path, schema, (text, error) => {
-          // A sandbox does not outlive the machine's run: nobody waits for it.
+          // Sandboxes do not survive a reboot, so only networks are reported.
           if (kind === "network")
             this.#unread.set(path, unreadableRecord(kind, basename(file, ".json"), path, text, error));
         });
@@ -267,7 +270,7 @@ export class NetworkStore {
       });
   }
 
-  /** A file that is not what it should be is left where it is and passed over, loudly. */
+  /** Parses a file. An invalid one is logged, skipped and left in place. */
   #parse<T>(
     path: string,
     schema: z.ZodType<T>,

@@ -1,6 +1,6 @@
 /**
- * The door of the network room: networks, sandboxes (a container's network namespace) and endpoints.
- * Every call changes the wanted state, reconciles the kernel to it and resolves when the kernel agrees.
+ * The public interface of the network module: networks, sandboxes (a container's network namespace) and endpoints.
+ * Every call changes the desired state, reconciles the kernel, and resolves when the kernel matches.
  */
 import type { Emitter } from "../base/async.ts";
 import type { PublishOptions } from "../base/net/publish-labels.ts";
@@ -18,7 +18,7 @@ export interface IpamPool {
   readonly auxAddresses?: Record<string, string>;
 }
 
-/** What was asked for and decided about a network; pools are filled in by `create`. */
+/** A network's configuration. `create` fills in the pools. */
 export interface NetworkSpec {
   readonly id: string;
   readonly name: string;
@@ -48,7 +48,7 @@ export interface PortBinding {
   readonly hostPortEnd: number;
 }
 
-/** A binding in force, as `docker port` tells it. */
+/** An active binding, as `docker port` shows it. */
 export interface PublishedPort {
   readonly protocol: "tcp" | "udp" | "sctp";
   readonly containerPort: number;
@@ -73,7 +73,7 @@ export interface SandboxRequest {
   /** "name:ip" as of --add-host. */
   readonly extraHosts: string[];
   readonly ports: PortBinding[];
-  /** Those that the container is started with, by their dotted names: its runtime writes them, and nobody writes them back. */
+  /** The container's sysctls by dotted name. The runtime writes them, and the reconciler does not revert them. */
   readonly sysctls?: Record<string, string>;
 }
 
@@ -101,19 +101,19 @@ export interface ServiceBinding {
   readonly localAddresses?: readonly string[] | undefined;
 }
 
-/** A port of the routing mesh, and how it is to be answered. */
+/** A port of the routing mesh, with its publishing options. */
 export interface IngressPort extends PublishOptions {
   readonly name: string;
   readonly protocol: "tcp" | "udp" | "sctp";
   readonly targetPort: number;
   readonly publishedPort: number;
-  /** With the PROXY protocol: where our entry nodes connect, which say the header themselves. */
+  /** With the PROXY protocol: the port for Skein entry nodes that send the header themselves. */
   readonly headedPort?: number | undefined;
 }
 
 export interface NameLink {
   readonly alias: string;
-  /** What is looked up in its place. */
+  /** The name that the alias resolves to. */
   readonly name: string;
 }
 
@@ -123,16 +123,18 @@ export interface EndpointRequest {
   readonly name: string;
   /** Further DNS names on this network: user aliases, short id, hostname. */
   readonly aliases: string[];
-  /** What the container alone calls others on this network (`--link`). */
+  /** Aliases for other containers on this network, visible only to this container (`--link`). */
   readonly links?: readonly NameLink[];
   /** Plain or CIDR. For swarm networks the managers' choice. */
   readonly ipv4?: string;
   readonly ipv6?: string;
-  /** Plain addresses that others will ask for: this host chooses one of them only when no other is left. */
+  /**
+   * Plain addresses that other containers will request. They are allocated automatically only when no other is left.
+   */
   readonly spared?: readonly string[];
   readonly mac?: string;
   readonly driverOptions?: Record<string, string>;
-  /** The way out leads by the endpoint with the highest, 0 where none is given; then by the network's name. */
+  /** The endpoint with the highest priority (default 0) provides the default route. The network name breaks ties. */
   readonly gatewayPriority?: number;
   readonly service?: ServiceBinding;
 }
@@ -174,31 +176,31 @@ export interface VerboseService {
 export type NetworkEvent =
   | { kind: "create" | "destroy"; network: NetworkSpec }
   | { kind: "connect" | "disconnect"; network: NetworkSpec; containerId: string }
-  /** `total`: differences mended since the start, these included. */
+  /** `total`: the repairs since the daemon started, including these. */
   | { kind: "drift"; namespace: string; differences: string[]; total: number }
-  /** Packets of more than `mtu` bytes do not reach a host, though this host's device could send `expected`. */
+  /** The path MTU to a host is `mtu`, although the local device allows `expected`. */
   | { kind: "path"; host: string; mtu: number; expected: number }
-  /** The host has other name servers: a container's resolv.conf, where it still says `from`, is to say `to`. */
+  /** The host's DNS servers changed. A container's resolv.conf should become `to` if it still equals `from`. */
   | { kind: "dns"; containerId: string; from: string; to: string };
 
-/** Between a sandbox and one address that it talks with, since counting began. */
+/** The traffic between a sandbox and one peer address since counting began. */
 export interface PeerTraffic {
-  /** Who opened the connections. */
+  /** The direction: outbound ("calls") or inbound ("called"). */
   readonly way: "calls" | "called";
-  /** "" for all that are on none of its overlay networks. */
+  /** "" for all peers outside its overlay networks. */
   readonly peer: string;
-  /** Whose address that is: names, "" where it is on no network, or no service's. */
+  /** The names of the peer's network and service; "" if it has none. */
   readonly network: string;
   readonly service: string;
   /** Connections that were opened, and those that are open now (TCP). */
   readonly opened: number;
   readonly open: number;
-  /** Bytes, as packets. */
+  /** Bytes, including packet headers. */
   readonly sent: number;
   readonly received: number;
 }
 
-/** Where this node stands in the swarm's network; given when it joins. */
+/** This node's addresses in the swarm, set when it joins. */
 export interface ClusterNetworking {
   readonly bindAddress: string;
   readonly advertiseAddress: string;
@@ -207,24 +209,24 @@ export interface ClusterNetworking {
   readonly dataPathPort: number;
 }
 
-/** A host as the managers tell it to the others' WireGuard. */
+/** A WireGuard peer, as the managers distribute it. */
 export interface WireguardHost {
   /** In base64. */
   readonly publicKey: string;
   readonly port: number;
   /** Its data path address. */
   readonly address: string;
-  /** From where the managers see it come; "" where they do not. */
+  /** The source address that the managers see; "" if unknown. */
   readonly seen: string;
 }
 
 export interface NetworkController extends AsyncDisposable {
   readonly events: Emitter<NetworkEvent>;
-  /** Names of the drivers that this kernel can do, as in `docker info`. */
+  /** The drivers that this kernel supports, as in `docker info`. */
   drivers(): DriverName[];
-  /** How overlay networks can be encrypted by a host with this data path address. */
+  /** The overlay encryption methods that this host supports with this data path address. */
   encryption(dataPathAddress: string): ("esp" | "wireguard")[];
-  /** By what this host is known to the others' WireGuard; undefined where its kernel has none. */
+  /** This host's WireGuard public key and port; undefined if the kernel lacks WireGuard. */
   wireguard(): { readonly publicKey: string; readonly port: number } | undefined;
 
   /**
@@ -253,33 +255,36 @@ export interface NetworkController extends AsyncDisposable {
   disconnect(sandboxId: string, networkId: string): Promise<void>;
   sandboxEndpoints(sandboxId: string): Endpoint[];
   publishedPorts(sandboxId: string): PublishedPort[];
-  /** Contents of /etc/hosts and /etc/resolv.conf as they should be now. */
+  /** The desired contents of /etc/hosts and /etc/resolv.conf. */
   files(sandboxId: string): { hosts: string; resolvConf: string };
   renameEndpoints(sandboxId: string, name: string): Promise<void>;
 
-  /** A process in it may administer its network: what becomes of its devices, addresses, routes and sysctls is no drift. */
+  /**
+   * Marks a sandbox as administering its own network. Changes to its devices, addresses, routes and sysctls are then
+   * not drift.
+   */
   handOver(sandboxId: string): void;
   /**
-   * Discovery and balancing of a sandbox: "active" publishes its names (and its service bindings),
-   * "draining" withdraws them from everybody while connections go on, "inactive" deletes them.
+   * Sets a sandbox's state in discovery and load balancing. "active" publishes its names and service bindings,
+   * "draining" withdraws them while connections continue, and "inactive" deletes them.
    */
   setActivity(sandboxId: string, activity: "active" | "draining" | "inactive"): Promise<void>;
   /**
-   * Resolves when all nodes of the sandbox's overlay networks act on its present activity, at the latest after two
-   * seconds; gives the gossip names of nodes of ours that did not say so.
+   * Resolves when all nodes on the sandbox's overlays have applied its current activity, or after two seconds. Returns
+   * the gossip names of the Skein nodes that did not acknowledge.
    */
   acknowledged(sandboxId: string, signal?: AbortSignal): Promise<string[]>;
-  /** Whether programs in the sandbox listen on these TCP ports, for others than themselves. */
+  /** Whether programs in the sandbox listen on these TCP ports at a non-loopback address. */
   isListening(sandboxId: string, ports: readonly number[]): boolean;
-  /** Number of connections to the sandbox's programs that are in the middle of something. */
+  /** The number of inbound connections that are in use. */
   busyConnections(sandboxId: string): number;
   /** Whether it has an inbound TCP connection, idle or not, or a UDP server, whose clients cannot be seen. */
   mayHaveClients(sandboxId: string): boolean;
   /** Whether other tasks of its service take new connections in its place. `hostname`: from its spec, "" for none. */
   hasSubstitute(sandboxId: string, hostname: string): boolean;
 
-  /** Counts whom these sandboxes talk with, until the same asker names others; none ends it. */
-  countTraffic(asker: string, sandboxIds: ReadonlySet<string>): Promise<void>;
+  /** Sets the sandboxes whose traffic is counted for this requester. An empty set stops counting. */
+  countTraffic(requester: string, sandboxIds: ReadonlySet<string>): Promise<void>;
   /** Undefined where nothing is counted. */
   traffic(sandboxId: string): PeerTraffic[] | undefined;
 
@@ -287,62 +292,65 @@ export interface NetworkController extends AsyncDisposable {
   restore(alive: ReadonlySet<string>): Promise<void>;
 
   /**
-   * Joins the swarm's network: gossip starts as soon as keys are there. With other addresses than before, gossip and the tunnels
-   * move to them; containers keep their endpoints.
+   * Joins the swarm's network. Gossip starts as soon as the keys are known. If the addresses changed, gossip and the
+   * tunnels move to the new ones, and containers keep their endpoints.
    */
   startCluster(cluster: ClusterNetworking): Promise<void>;
   /** The argument of the last `startCluster`, also one before a restart. */
   cluster(): ClusterNetworking | undefined;
   setKeys(keys: { gossip: GossipKey[]; ipsec: GossipKey[] }): Promise<void>;
-  /** All hosts of the swarm that have WireGuard; undefined where its managers do not tell them. */
+  /** Sets the swarm's WireGuard hosts; undefined if the managers do not distribute them. */
   setWireguardHosts(hosts: readonly WireguardHost[] | undefined): Promise<void>;
   /** Hosts of the managers, for joining gossip; own address included or not. */
   setManagers(hosts: string[]): void;
-  /** Whether gossip has lost a host (suspected or failed); undefined where it knows nothing of it. */
+  /** Whether gossip considers a host suspect or dead; undefined if it does not know the host. */
   isSilent(host: string): boolean | undefined;
   /** The load balancer address (CIDR) of this node per swarm network id; networks that vanish are torn down. */
   setLoadBalancers(addresses: ReadonlyMap<string, string>): Promise<void>;
   /**
-   * Resolves when an overlay network is whole, or gone: it is still known while it is torn down. Until this is disposed of it is not
-   * torn down, so that it can be looked for, made and connected to.
+   * Resolves when an overlay is either complete or fully removed (it is still listed during teardown). Blocks its
+   * teardown until the result is disposed of, so that the caller can look it up, create it and connect to it.
    */
   hold(networkId: string): Promise<Disposable>;
   /** Leaves gossip and removes every swarm network. */
   stopCluster(): Promise<void>;
 
-  /** The paths to the other hosts of this node's overlays: what fits (undefined: nobody answers), what should. */
+  /**
+   * The measured MTU (undefined without a response) and the expected MTU of the path to each host on this node's
+   * overlays.
+   */
   paths(): { host: string; mtu: number | undefined; expected: number }[];
 
-  /** Connection tables of the kernel that are full: whose, how many entries, how many are allowed. */
+  /** The full conntrack tables, with their owner, size, limit and drop counts. */
   fullConnectionTables(): { owner: string; count: number; max: number; refused: number; displaced: number }[];
 
-  /** What else runs on the host and keeps packets from containers, in words. */
+  /** Warnings about other software on the host that blocks container traffic. */
   obstacles(): string[];
 
-  /** What people can see of all this; looking changes nothing. */
+  /** Read-only inspection. */
   readonly view: NetworkView;
 
-  /** One pass of plan and reconcile, as every 30 s; gives what was mended. */
+  /** Runs one resync pass, as every 30 s. Returns the applied steps. */
   reconcile(): Promise<string[]>;
-  /** The plan of every namespace as a person reads it, nftables included if asked for. */
+  /** Renders the plan of every namespace as text, optionally with nftables. */
   explain(options?: { tables: boolean }): { namespace: string; text: string }[];
 }
 
-/** The mark of the packets and connections that go by the host's own leg in the ingress network, and where it leads. */
+/** The fwmark and routing table for traffic through the host's ingress veth. */
 export interface MeshRouting {
   readonly mark: number;
-  /** The bits that the mark is in; the others stay whosever they are. */
+  /** The bits of the fwmark that Skein uses. The others are left unchanged. */
   readonly mask: number;
-  /** Of a routing table that nobody else uses. */
+  /** The ID of a routing table that no other program uses. */
   readonly table: number;
 }
 
-/** What is set of the network `bridge`. */
+/** The settings of the network `bridge`. */
 export interface DefaultBridge {
   readonly ipv6: boolean;
-  /** With subnets; a family without one has the first free pool. */
+  /** The configured subnets. A family without one gets the first free pool. */
   readonly pools: readonly IpamPool[];
-  /** By the names that `network create --opt` has for them. */
+  /** Driver options, named as in `network create --opt`. */
   readonly options: Readonly<Record<string, string>>;
 }
 
@@ -353,16 +361,19 @@ export interface NetworkControllerOptions {
   readonly netnsDir: string;
   /** Name server and hosts files of the host, default /etc/resolv.conf. */
   readonly resolvConf?: string;
-  /** The default bridge, as it is to be from this start on; by default as Docker has it, with the first free pool. */
+  /** The default bridge's settings. Defaults to Docker's, with the first free pool. */
   readonly bridge?: DefaultBridge;
   /** What "host-gateway" means in --add-host; default the address of the default bridge. */
   readonly hostGateway?: readonly string[];
   readonly defaultAddressPools?: { base: string; size: number }[];
-  /** How the routing mesh tells the host's routing of its packets; false: it goes by `ingress_sbox` alone. */
+  /** Policy routing for the ingress veth. False makes the mesh use only `ingress_sbox`. */
   readonly meshRouting?: MeshRouting | false;
-  /** Where forwarding was off until our networks needed it, the host may forward for others, too. */
+  /** Do not set the FORWARD policy to DROP when enabling forwarding. */
   readonly forwardsAll?: boolean;
-  /** TCP connections to virtual IPs get their task at `connect()`. The controller is not made where the kernel cannot do it. */
+  /**
+   * Load-balance TCP connections to virtual IPs at `connect()`. Creating the controller fails if the kernel lacks
+   * support.
+   */
   readonly vipAtConnect?: boolean;
   readonly log: import("../base/log.ts").Logger;
   readonly clock?: import("../base/time/clock.ts").Clock;

@@ -1,6 +1,6 @@
 /**
- * The parts of the network room, and who tells whom. Many know of each other; what one hands another is a function that
- * is called when all of them are there.
+ * Assembles the network module's components. Many depend on each other, so they are linked by callbacks that run only
+ * after all of them exist.
  */
 import { messageOf } from "../base/errors.ts";
 import { readSysctl } from "../kernel/sysctl.ts";
@@ -32,7 +32,7 @@ import { Repairs } from "./maintenance/repairs.ts";
 import { PeriodicResync } from "./maintenance/resync.ts";
 import { View } from "./inspect/view.ts";
 
-/** What calls come to. */
+/** The components that the controller delegates to. */
 export type Parts = ReturnType<typeof assemble>;
 
 export function assemble(core: Core) {
@@ -111,7 +111,7 @@ export function assemble(core: Core) {
   });
   const traffic = new Traffic(core, (networkId) => cluster.participants(networkId));
   const repairs = new Repairs();
-  const upkeep = new PeriodicResync({
+  const periodicResync = new PeriodicResync({
     core,
     repairs,
     before: () => compareAll(),
@@ -130,7 +130,8 @@ export function assemble(core: Core) {
   core.hostSettled = async (touched) => {
     const devices = core.namespaces.host.settled?.passages;
     const joined = devices && firewalld.follow(devices, touched);
-    // A new network's first container is to find it open. Otherwise nobody waits for it, least of all a start.
+    // Wait only for a new network, whose first container needs the zone. Nothing else waits, least of all daemon
+    // startup.
     if (!touched) await joined;
   };
   const view = new View({
@@ -154,7 +155,7 @@ export function assemble(core: Core) {
     try {
       return Number(readSysctl(key));
     } catch {
-      // Only the initial namespace has them.
+      // These sysctls exist only in the initial namespace.
       return undefined;
     }
   });
@@ -171,7 +172,7 @@ export function assemble(core: Core) {
     wireguard: () => wireguard.world(),
   };
 
-  /** What plans are computed from, and what no plan covers, compared with where it comes from. */
+  /** Resyncs the plans' inputs, and everything that no plan covers, with their sources. */
   async function compareAll(): Promise<void> {
     core.lookAtHost();
     ensureUserChain(core, ports);
@@ -191,11 +192,23 @@ export function assemble(core: Core) {
 
   return {
     ...{ acknowledgements, advertiser, cluster, datapath, encryption, liveness, names, networks, overlays, pathMtu },
-    ...{ firewalld, ports, presence, propagation, proxies, sandboxes, tables, traffic, upkeep, view, wireguard },
+    ...{
+      firewalld,
+      ports,
+      presence,
+      propagation,
+      proxies,
+      sandboxes,
+      tables,
+      traffic,
+      periodicResync,
+      view,
+      wireguard,
+    },
   };
 }
 
-/** Makes the operator's chain where it is missing, or somebody took away what leads to it. */
+/** Creates the operator's chain if it or a jump to it is missing. */
 export function ensureUserChain(core: Core, ports: HostPorts): void {
   const listed = core.namespaces.host.nft.list("table inet operator");
   if (!isUserChainIntact(listed)) core.runOnHost(userChainScript(ports.relayed()));

@@ -1,34 +1,35 @@
 /**
- * The routing mesh, first station: the host that a client asks. Table `ip skein-ingress`.
+ * Routing mesh, first hop: the host that the client connects to. Table `ip skein-ingress`.
  *
- * 1. client -> any address of this host, published port P. nat `prerouting` (local programs: `output`) finds where it
- *    goes, once per connection (`published`), P and the client's address kept. A port may be published at some addresses
- *    or subnets only (`bound`); at 127.0.0.1 it is for local programs, whatever packets from outside claim.
+ * 1. The client sends to published port P at any address of this host. nat `prerouting` (`output` for local programs)
+ *    picks the destination once per connection (`published`), and preserves P and the client's address. A port may be
+ *    restricted to some addresses or subnets (`bound`). At 127.0.0.1 only local programs can reach it.
  *
- * By the host's own leg in the ingress network (plan/ingress-veth.ts), the short way:
- * 2. The destination becomes one of the service's tasks at random, by its ingress address: all that ingress_sbox would do
- *    to such a connection. It gets the leg's mark, and every packet of it towards the task, too (`arriving`, `sending`):
- *    by the mark a routing rule leads to the leg. Local programs' packets are routed after their translation, so they
- *    need the mark before it.
- * 3. Out of the leg, over the ingress network to the task, here or on another host (mesh-task.ts). Packets there are
- *    smaller than elsewhere: `leaving` tells both ends of TCP connections. What has the mark and is about to leave by
- *    another device has missed its rule (somebody removed it): it would reach a stranger with the task's address. The table
- *    stays while there is a leg, also without any port, because connections end later than their port.
- * 4. The answer comes by the leg, and nothing else does (`answers`): whoever is on the ingress network cannot begin
- *    anything here. It is marked as well, so that the filter of return paths looks for its source by the leg's rule;
- *    unless the host's own policy has marked it, which then decides alone.
+ * Fast path, through the host's ingress veth (plan/ingress-veth.ts):
+ * 2. DNAT to the ingress address of a random task, which is all that ingress_sbox would do. The connection and each of
+ * its
+ * packets towards the task get the veth's fwmark (`arriving`, `sending`), and a policy rule routes the mark to the
+ * veth.
+ *    Packets of local programs are rerouted after DNAT, so they need the mark before it.
+ * 3. The packet crosses the ingress network to a local or remote task (mesh-task.ts). The MTU is smaller there, so
+ *    `leaving` clamps the TCP MSS. A marked packet that would leave by another device is dropped: the policy rule was
+ * removed, and it would reach a foreign host that has the task's address. The table stays as long as the veth does,
+ * even
+ *    without ports, because connections outlive their port.
+ * 4. The veth accepts only replies (`answers`), so the ingress network cannot open connections to the host. Replies are
+ *    marked too, so that the reverse path filter uses the veth's rule, unless the host's own policy has marked them.
  *
- * By ingress_sbox (mesh-sandbox.ts), Docker's way:
- * 2. The destination becomes ingress_sbox's address on docker_gwbridge: for clients whose address means nothing beyond
- *    this host, or something else there (`near`: loopback, containers, who has an address like the ingress network's),
- *    or that a task has itself (`local-to-tasks`), for ports with tasks that need the client masqueraded (those on real Docker
- *    nodes, `skein.mesh=masquerade`), and where there is no leg.
- * 3. host -> docker_gwbridge -> ingress_sbox. Loopback clients, containers on docker_gwbridge itself and addresses of the
- *    ingress network are masqueraded.
- * 4. Answers come back the same way and are translated back by connection tracking.
+ * Through ingress_sbox (mesh-sandbox.ts), as in Docker:
+ * 2. DNAT to the address of ingress_sbox on docker_gwbridge. This applies to clients whose address is meaningless or
+ *    ambiguous beyond this host (`near`: loopback, containers, the ingress subnet) or is local to a task
+ *    (`local-to-tasks`), to ports with tasks that need masquerading (on Docker nodes, or with `skein.mesh=masquerade`),
+ *    and to everything when there is no ingress veth.
+ * 3. host -> docker_gwbridge -> ingress_sbox. Loopback clients, containers on docker_gwbridge and addresses in the
+ *    ingress subnet are masqueraded.
+ * 4. Replies return on the same path, and conntrack reverses the NAT.
  *
- * Loopback clients need `route_localnet` on docker_gwbridge (`meshHostSysctls`), and that needs the bridges' own guard of
- * 127.0.0.0/8 (plan/firewall.ts).
+ * Loopback clients need `route_localnet` on docker_gwbridge (`meshHostSysctls`), which in turn needs the bridge
+ * firewall's guard for 127.0.0.0/8 (plan/firewall.ts).
  */
 import {
   baseChain,
@@ -46,7 +47,7 @@ import {
 import { CLAMP_MSS, portDnatRules, hex, portKey, quoted } from "./nft-fragments.ts";
 import type { MeshHost, MeshIngressVeth } from "./types.ts";
 
-/** After the host's own marks (-150), before translation (-100). */
+/** Chain priority: after the host's own marks (-150), before DNAT (-100). */
 const MARKING = -140;
 
 export function meshHostTable(state: MeshHost): PlannedTable {
@@ -56,7 +57,8 @@ export function meshHostTable(state: MeshHost): PlannedTable {
   const found = leg ? "goto published" : toSandbox;
   const publish = [
     `fib daddr type local meta l4proto . th dport @ports ${found}`,
-    // Not `meta l4proto`: in a set of intervals nft swaps the bytes of that one byte, which newer kernels refuse.
+    // Avoid `meta l4proto`: in an interval set, nft adds a byte swap for this one-byte field, which newer kernels
+    // reject.
     `fib daddr type local ip daddr . ip protocol . th dport @bound ${found}`,
   ];
   const ports: string[] = [];
@@ -68,8 +70,8 @@ export function meshHostTable(state: MeshHost): PlannedTable {
   return tableOf("ip", "skein-ingress", [
     namedSet("ports", "inet_proto . inet_service", ports),
     intervalSet("bound", "ipv4_addr . inet_proto . inet_service", bound),
-    ...(leg ? shortWay(leg, toSandbox) : []),
-    // Before routing nobody has asked yet whether a packet for 127.0.0.1 may come from outside.
+    ...(leg ? fastPath(leg, toSandbox) : []),
+    // The kernel's martian check runs only at routing, so external packets for 127.0.0.1 still get here.
     baseChain("prerouting", "nat", "prerouting", DSTNAT, ["ip daddr 127.0.0.0/8 return", ...publish]),
     baseChain("output", "nat", "output", DSTNAT, publish),
     baseChain(
@@ -84,7 +86,7 @@ export function meshHostTable(state: MeshHost): PlannedTable {
   ]);
 }
 
-function shortWay(leg: MeshIngressVeth, toSandbox: string): TablePart[] {
+function fastPath(leg: MeshIngressVeth, toSandbox: string): TablePart[] {
   const device = quoted(leg.device);
   const others = hex(~leg.mask >>> 0);
   const marked = `ct mark and ${hex(leg.mask)} == ${hex(leg.mark)}`;

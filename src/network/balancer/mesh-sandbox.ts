@@ -1,17 +1,18 @@
 /**
- * The routing mesh, second station: ingress_sbox. Table `ip skein-mesh`.
+ * Routing mesh, second hop: ingress_sbox. Table `ip skein-mesh`.
  *
- * 1. From docker_gwbridge, to this sandbox's address, port P. nat `prerouting`: one of the service's tasks at random,
- *    by its ingress address, port P kept: so do real Docker nodes, and so do tasks expect it. A port without tasks
- *    refuses.
- * 2. Over the ingress network to the task, here or on another host (mesh-task.ts). The client's address is kept,
- *    with these exceptions that get this sandbox's own:
- *    - tasks whose node cannot send answers back through the entry node (`hidden`: real Docker nodes), and tasks
- *      of a service that asks for it;
- *    - sources that a task has as an address of its own (`local-to-tasks`);
- *    - sources on docker_gwbridge, an address that every host has.
- *    Overlay packets are smaller than others: `clamping` tells both ends of TCP connections.
- * 3. The answer arrives here, is translated back and leaves by the default route, docker_gwbridge.
+ * 1. A packet arrives from docker_gwbridge for port P. nat `prerouting` DNATs it to the ingress address of a random
+ * task
+ *    and preserves P, as Docker nodes do and tasks expect. A port without tasks rejects the connection.
+ * 2. The packet crosses the ingress network to a local or remote task (mesh-task.ts). The client's address is
+ * preserved,
+ *    except that the sandbox SNATs to its own address for:
+ *    - tasks whose node cannot return replies through the entry node (`hidden`: Docker nodes), and tasks of a service
+ *      that requests masquerading;
+ *    - sources that are a local address of a task (`local-to-tasks`);
+ *    - sources on docker_gwbridge, whose addresses exist on every host.
+ *    The overlay has a smaller MTU, so `clamping` clamps the TCP MSS.
+ * 3. The reply arrives here, conntrack reverses the NAT, and it leaves by the default route through docker_gwbridge.
  */
 import {
   baseChain,

@@ -1,31 +1,30 @@
 /**
- * The routing mesh, third station: a task's namespace. Tables `ip skein-mesh` and `netdev skein-mesh`, one routing
- * rule, one route, one neighbour.
+ * Routing mesh, third hop: the task's namespace. Consists of the tables `ip skein-mesh` and `netdev skein-mesh`, one
+ * policy rule, one route and one neighbour entry.
  *
- * In: a packet for the task's ingress address, port P, from the ingress network.
- *   a. `marking`: if its source is not of the ingress network, the entry node kept the client's address. The frame's
- *      source MAC says which node that was, and by which of its two ways (ingress_sbox, the host's own leg); the
- *      connection gets that way's mark.
- *      And its own conntrack zone, for that direction only (`zoning`): a client may use one port for two
- *      entry nodes, which here would be one connection. Answers have no zone, so connection tracking gives the
- *      second another source port.
- *      The packet gets the mark, too: a stream's socket takes it over (`tcp_fwmark_accept`) and knows the way back,
- *      where `output` would have to find it anew for each packet.
- *   b. `prerouting`: port P becomes the target port. TCP replies from the address that accepted the connection; UDP needs
- *      more (mesh-udp.ts).
- * Out: the answer of a marked connection.
- *   c. `output`: the packet gets the connection's mark, unless its socket has it already (datagrams' have not, nor has a
- *      stream's that began with a SYN cookie, or whose namespace was given another `tcp_fwmark_accept`); by the rule and
- *      the route it leaves by the ingress device instead of the default route, towards a neighbour that does not exist.
- *      The rule is kept ahead of the task's own, such as a VPN's catch-all.
- *      `clamping`: TCP would go by the default route's packet size, which is larger than an overlay's.
- *   d. Connection tracking restores ingress address and port P.
- *   e. netdev `egress`, the last thing before the wire: the mark's node becomes the frame's destination MAC.
- *      One rule whatever the number of nodes; the overlay carries the frame by its MAC.
+ * Inbound: a packet from the ingress network for the task's ingress address, port P.
+ * a. `marking`: a source outside the ingress subnet means that the entry node preserved the client's address. The
+ * source
+ *      MAC identifies that node and its path (ingress_sbox or ingress veth), and the connection gets that path's mark.
+ *      It also gets a conntrack zone for the original direction (`zoning`), because a client may use one source port
+ *      towards two entry nodes, which would look like one connection here. Replies have no zone, so conntrack gives
+ *      the second connection another source port.
+ *      The packet is marked too. A TCP socket inherits the mark (`tcp_fwmark_accept`) and so has the return route,
+ *      which saves `output` from rerouting every packet.
+ *   b. `prerouting`: DNAT from port P to the target port. TCP replies from the address that accepted the connection;
+ *      UDP needs more (mesh-udp.ts).
+ * Outbound: a reply on a marked connection.
+ *   c. `output` copies the connection's mark to the packet, for sockets that lack it (UDP, SYN cookies, or a changed
+ * `tcp_fwmark_accept`). The policy rule and the route send it out of the ingress device to a dummy next hop instead
+ *      of the default route. The rule is kept ahead of the task's own rules, such as a VPN's catch-all.
+ *      `clamping` clamps the MSS, which TCP would derive from the default route's larger MTU.
+ *   d. Conntrack restores the ingress address and port P.
+ * e. netdev `egress` maps the mark to the entry node's MAC and sets it as the destination. This takes one rule for any
+ *      number of nodes, and the overlay forwards the frame by its MAC.
  *
- * `input` and `sending` close the ingress address for all but the published targets, as Docker does: the ingress
- * network connects every published task of the swarm. `headed` ports (proxy.ts) are open to our entry nodes only, by
- * address and MAC.
+ * `input` and `sending` block everything but the published targets on the ingress address, as Docker does, because the
+ * ingress network connects every published task in the swarm. `headed` ports (../datapath/proxy.ts) accept only Skein
+ * entry nodes, identified by address and MAC.
  */
 
 import {
@@ -45,54 +44,55 @@ import { CLAMP_MSS, hex, quoted, targetMap } from "./nft-fragments.ts";
 import type { MeshEntry, MeshTask, MeshWay } from "./types.ts";
 
 const MARK = 0x50000000;
-/** One bit is left for which of a node's two ways it was. */
+/** Leaves out the bit that distinguishes a node's two paths. */
 const MARK_MASK = 0xd0000000;
-const LEG = 0x20000000;
+const INGRESS_VETH_BIT = 0x20000000;
 const ADDRESS_MASK = 0x0fffffff;
-/** Of the routing table and of the rule that leads to it. */
+/** The routing table's ID, and the priority of the rule that selects it. */
 const TABLE = 5100;
-/** The neighbour that does not exist. */
-const nowhere = { address: "169.254.51.0", mac: "02:00:00:00:51:00" };
+/** The dummy next hop. */
+const dummyNextHop = { address: "169.254.51.0", mac: "02:00:00:00:51:00" };
 
-function waysOf(entry: MeshEntry): MeshWay[] {
+function pathsOf(entry: MeshEntry): MeshWay[] {
   const mark = markOf(entry);
   const zone = zoneOf(entry);
   const way = { address: entry.address, mac: entry.mac, mark, zone };
-  // A sender of datagrams that changes over from one way to the other is two connections, as with two nodes.
+  // Separate zones: a UDP sender that switches between the two paths counts as two connections, as with two nodes.
   return entry.leg === undefined
     ? [way]
-    : [way, { ...way, mac: entry.leg, mark: (mark | LEG) >>> 0, zone: zone ^ 0x8000 || 1 }];
+    : [way, { ...way, mac: entry.leg, mark: (mark | INGRESS_VETH_BIT) >>> 0, zone: zone ^ 0x8000 || 1 }];
 }
 
-/** A node's mark: its sandbox's address on the ingress network, which no two nodes share. */
+/** Derives a node's fwmark from the ingress address of its sandbox, which is unique. */
 export function markOf({ address }: Pick<MeshEntry, "address">): number {
   const number = address.split(".").reduce((value, part) => ((value << 8) | Number(part)) >>> 0, 0);
   return (MARK | (number & ADDRESS_MASK)) >>> 0;
 }
 
-/** Of the same uniqueness within 32767 addresses; 0 is the zone of everything else. */
+/** Derives a node's conntrack zone, which is unique within 32767 addresses. Zone 0 is for all other traffic. */
 function zoneOf({ address }: Pick<MeshEntry, "address">): number {
   const [, , high, low] = address.split(".").map(Number);
   return ((high ?? 0) << 8) | (low ?? 0) || 1;
 }
 
-/** What the mesh wants to have in a task's namespace. */
+/** Plans the routing mesh's part of a task's namespace. */
 export function planMeshTask(state: MeshTask): SandboxExtras {
   if (!state.egressHook) return { tables: [portsTable(state, false)] };
   const device = state.ingressDevice;
   return {
     tables: [portsTable(state, true), egressTable(state)],
     sysctls: {
-      // Clients' packets come by a device that their answers would not leave by.
+      // Client packets arrive on a device that is not on the route back to the client.
       "net.ipv4.conf.all.rp_filter": "0",
       [`net.ipv4.conf.${device.replaceAll(".", "/")}.rp_filter`]: "0",
       "net.ipv4.tcp_fwmark_accept": "1",
-      // Linux 6.1 would choose the socket before the second of two connections from one port has its other port: the first one's.
+      // For two connections from one source port, early demux in Linux 6.1 would pick the first one's socket before NAT
+      // changes the second one's port.
       "net.ipv4.ip_early_demux": "0",
     },
     rules: [{ family: 4, priority: TABLE, mark: MARK, mask: MARK_MASK, table: TABLE, first: true }],
-    routes: [{ family: 4, dst: "default", gateway: nowhere.address, link: device, table: TABLE, onlink: true }],
-    neighs: [{ link: device, ...nowhere }],
+    routes: [{ family: 4, dst: "default", gateway: dummyNextHop.address, link: device, table: TABLE, onlink: true }],
+    neighs: [{ link: device, ...dummyNextHop }],
   };
 }
 
@@ -101,7 +101,7 @@ function portsTable(state: MeshTask, returning: boolean): PlannedTable {
   const arriving = `iifname ${device} ip daddr ${state.ingressAddress}`;
   const targets = new Set(state.ports.map(({ protocol, targetPort }) => `${protocol} . ${targetPort}`));
   const outside = `${arriving} ip saddr != ${state.ingressSubnet}`;
-  const ways = state.entries.flatMap(waysOf);
+  const ways = state.entries.flatMap(pathsOf);
   const entries = ways.map(({ mac, mark }) => `${mac} : ${hex(mark)}`);
   const zones = ways.map(({ mac, zone }) => `${mac} : ${zone}`);
   const marked = `ct mark and ${hex(MARK_MASK)} == ${hex(MARK)}`;
@@ -113,9 +113,9 @@ function portsTable(state: MeshTask, returning: boolean): PlannedTable {
       ? [
           namedMap("entries", "ether_addr : mark", entries),
           baseChain("zoning", "filter", "prerouting", RAW, [
-            // The first zone that is set counts.
+            // The first rule that sets a zone wins.
             ...(udp?.zoning ?? []),
-            // An anonymous map: nft has no name for the type of a zone.
+            // The map is anonymous because nft has no type name for zones.
             ...(zones.length > 0 ? [`${outside} ct original zone set ether saddr map { ${zones.join(", ")} }`] : []),
           ]),
           baseChain("marking", "filter", "prerouting", MANGLE, [
@@ -146,7 +146,7 @@ function portsTable(state: MeshTask, returning: boolean): PlannedTable {
   ]);
 }
 
-/** Our entry nodes may say who their clients are; one is known by address and MAC. */
+/** Accepts connections with a PROXY header from Skein entry nodes, matched by address and MAC. */
 function headed({ ingressDevice, headed, entries }: MeshTask): string[] {
   if (headed.length === 0 || entries.length === 0) return [];
   const known = entries.map(({ address, mac }) => `${address} . ${mac}`).join(", ");
@@ -156,7 +156,7 @@ function headed({ ingressDevice, headed, entries }: MeshTask): string[] {
 }
 
 function egressTable(state: MeshTask): PlannedTable {
-  const entries = state.entries.flatMap(waysOf).map(({ mac, mark }) => `${hex(mark)} : ${mac}`);
+  const entries = state.entries.flatMap(pathsOf).map(({ mac, mark }) => `${hex(mark)} : ${mac}`);
   return tableOf("netdev", "skein-mesh", [
     namedMap("entries", "mark : ether_addr", entries),
     baseChain("egress", "filter", `egress device ${quoted(state.ingressDevice)}`, FILTER, [

@@ -1,30 +1,30 @@
 /**
- * UDP from clients that keep their address, in a task's table `ip skein-mesh` (mesh-task.ts).
+ * Rules for UDP from clients that are not masqueraded, in a task's table `ip skein-mesh` (mesh-task.ts).
  *
- * Conntrack recognises a reply only if it comes from the address that the request was translated to. The server's socket
- * decides on that address: one that is bound to an address or a device, or uses IP_PKTINFO, replies from the ingress address;
- * any other from the source address of the task's route to the client. Under Docker's masquerading both are the same.
+ * Conntrack matches a reply only if it comes from the address that the request was DNATed to. That source depends on
+ * the server's socket: one that is bound to an address or a device, or uses IP_PKTINFO, replies from the ingress
+ * address; any other uses the source address of the route to the client. With Docker's masquerading the two are the
+ * same.
  *
- * Where the route to the client is the default route:
- *   - `prerouting` translates to the default route's source address, which is thus the one in the conntrack entry.
- *   - `udp-requests` rewrites each request to the ingress address, where a server expects it, unless a socket is bound or
- *     connected at the other one. `udp-replies` rewrites replies from the ingress address before conntrack sees them. Both are
- *     stateless, so a server may start late or bind differently while a flow lasts.
- * Where it is another route or there is none (a client in the subnet of one of the task's networks, a VPN):
- *   - `udp-masquerade` replaces the client's address with its entry node's, as Docker does.
- *   - Such packets have a conntrack zone of their own. When the route changes, a steady sender's next packet therefore starts a
- *     new entry.
+ * If the route to the client is the default route:
+ *   - `prerouting` DNATs to the default route's source address, so the conntrack entry has that address.
+ *   - `udp-requests` rewrites each request to the ingress address, where servers expect it, unless a socket is bound or
+ * connected at the other address. `udp-replies` rewrites replies from the ingress address before conntrack sees them.
+ *     Both are stateless, so a server may start late or rebind during a flow.
+ * If it is another route or there is none (a VPN, or a client in the subnet of one of the task's networks):
+ *   - `udp-masquerade` replaces the client's address with the entry node's, as Docker does.
+ *   - These packets use a separate conntrack zone, so a continuous sender starts a new entry when the route changes.
  */
 import { baseChain, chain, DSTNAT, namedMap, namedSet, RAW, SRCNAT, type TablePart } from "../plan/nft-table.ts";
 import { quoted, targetMap } from "./nft-fragments.ts";
 import type { MeshTask, MeshWay } from "./types.ts";
 
-/** Flipped in the zone of a masqueraded flow. */
+/** The bit that is flipped in the conntrack zone of a masqueraded flow. */
 const MASQUERADED = 0x4000;
 
 interface UdpParts {
   readonly parts: readonly TablePart[];
-  /** Rules for the chains of these names. */
+  /** Rules to add to the chains with the same names. */
   readonly zoning: readonly string[];
   readonly prerouting: readonly string[];
 }

@@ -1,4 +1,4 @@
-/** Pieces of rules and elements that several tables have. */
+/** Rules and set elements that several nftables tables share. */
 
 import { familyOf } from "../../kernel/sockets/inet.ts";
 import { MAX_INLINE_BACKENDS } from "../../kernel/types.ts";
@@ -11,24 +11,24 @@ interface Port {
   readonly publishedPort: number;
 }
 
-/** As sets and maps have it. */
+/** Formats a port as a set or map key. */
 export const portKey = ({ protocol, publishedPort }: Port): string => `${protocol} . ${publishedPort}`;
 
 /**
- * Both ends of a TCP connection learn the path's real packet size from its first packets, instead of from
- * messages that many networks swallow. Only ever lowers.
+ * TCP MSS clamping: both ends learn the path MTU during the handshake and do not depend on ICMP, which many networks
+ * drop. The rule only ever lowers the MSS.
  */
 export const CLAMP_MSS = "tcp flags & (syn | rst) == syn tcp option maxseg size set rt mtu";
 
 /**
- * Nobody there: a refusal is kinder than silence. Refused before routing, a datagram leaves no connection entry that
- * would keep its successors from the task that comes later.
+ * Rejects traffic that has no backend, so that clients fail fast. A datagram rejected before routing leaves no
+ * conntrack entry that would keep later datagrams from reaching a new task.
  */
 export const refusalRules = ["meta l4proto tcp reject with tcp reset", "reject with icmp port-unreachable"];
 
 export const refusalRules6 = ["meta l4proto tcp reject with tcp reset", "reject with icmpv6 port-unreachable"];
 
-/** From published ports to their target ports at one address. */
+/** Maps published ports to their target ports at one address. */
 export const targetMap = (name: string, address: string, ports: readonly (Port & { targetPort: number })[]) =>
   namedMap(
     name,
@@ -36,20 +36,21 @@ export const targetMap = (name: string, address: string, ports: readonly (Port &
     ports.map((port) => `${portKey(port)} : ${address} . ${port.targetPort}`),
   );
 
-/** The addresses that tasks of these ports cannot reply to, each once. */
+/** Returns the distinct client addresses that the tasks of these ports cannot reply to. */
 export const localToTasks = (ports: readonly MeshPort[]): string[] => [
   ...new Set(ports.flatMap(({ backends }) => backends.flatMap(({ localAddresses }) => localAddresses ?? []))),
 ];
 
-/** A mark, or a mask of one. */
+/** Formats an fwmark or its mask. */
 export const hex = (value: number): string => `0x${value.toString(16).padStart(8, "0")}`;
 
 export const quoted = (name: string): string => JSON.stringify(name);
 
 /**
- * A chain that deals each new connection, whatever its protocol, to one of several addresses at random, or does something else where
- * there is none. Of few, each takes its share of what those before it have left. Many are in a map of the chain's name: a connection
- * that is in the chain while both change may draw a number that is gone, and goes to the first.
+ * Builds a chain that DNATs each new connection of any protocol to a random address, or runs `otherwise` if there is
+ * none. A few addresses get one rule each, which takes its share of the remaining connections. Many addresses go into a
+ * map named after the chain. During an update a connection may draw a key that no longer exists; it then goes to the
+ * first address.
  */
 export function dnatRules(name: string, addresses: readonly string[], otherwise: readonly string[]): TablePart[] {
   const [one] = addresses;
@@ -62,7 +63,7 @@ export function dnatRules(name: string, addresses: readonly string[], otherwise:
     return [{ ...chain(name, rules), deals: addresses }];
   }
   const deals = inSlots(addresses);
-  // Only the kinds of key and value count here, not the number.
+  // Only the key and value types matter here, not the modulus.
   const types = `numgen random mod 2 : ${familyOf(one) === 6 ? "ip6" : "ip"} daddr`;
   const elements = deals.map((address, slot) => `${slot} : ${address}`);
   const rules = [`dnat to numgen random mod ${deals.length} map @${name}`, `dnat to ${deals[0]}`];
@@ -70,8 +71,8 @@ export function dnatRules(name: string, addresses: readonly string[], otherwise:
 }
 
 /**
- * A verdict map from published ports to chains that deal, and those chains with their maps. Ports with the same tasks share the chain
- * of the first: the kernel walks all maps for every new one.
+ * Builds a verdict map from published ports to DNAT chains, plus those chains and their maps. Ports with the same tasks
+ * share the first one's chain, because the kernel walks all maps whenever one is added.
  */
 export function portDnatRules(
   name: string,

@@ -1,19 +1,20 @@
 /**
  * Published ports of containers on bridge networks: table `inet skein-ports` in the host's namespace.
  *
- * 1. client -> an address of this host, published port. nat `prerouting` (local programs: `output`): is the port
- *    published at this very address, else at every address? The destination becomes the container's.
- * 2. Forwarded to the container's bridge; filtering is the bridge networks' own table, which lets pass what was
- *    translated here. The client's address is kept, except where the answer would not come back:
- *    clients on the host's loopback, and containers of the same bridge.
+ * 1. The client sends to a published port of this host. nat `prerouting` (`output` for local programs) looks for a
+ * binding
+ *    to that address, then for a wildcard binding, and DNATs to the container.
+ * 2. The packet is forwarded to the container's bridge; the bridge firewall accepts DNATed connections. The client's
+ *    address is preserved, except where the reply would not return: loopback clients and containers on the same bridge.
  *
- * A port published at 127.0.0.1 is for local programs only: packets from outside for 127.0.0.0/8 are never
- * translated, wherever they claim to go. `[::1]` cannot be translated at all (Linux routes it nowhere else): there
- * the port refuses, and clients of "localhost" go on to 127.0.0.1.
+ * A port published at 127.0.0.1 is for local programs only: external packets for 127.0.0.0/8 are never DNATed. `[::1]`
+ * cannot be DNATed at all, because Linux routes it nowhere else. Unless ../datapath/relay.ts listens there, the
+ * connection is refused and clients of "localhost" fall back to 127.0.0.1.
  *
- * Where br_netfilter is on, the translation happens on the bridge already (plan/host.ts).
+ * With br_netfilter enabled, DNAT already happens on the bridge (plan/host.ts).
  *
- * Loopback clients need `route_localnet` on the bridge, and that needs the bridge's own guard of 127.0.0.0/8.
+ * Loopback clients need `route_localnet` on the bridge, which in turn needs the bridge firewall's guard for
+ * 127.0.0.0/8.
  */
 import { familyOf } from "../../kernel/sockets/inet.ts";
 import { baseChain, chain, DSTNAT, namedMap, type PlannedTable, SRCNAT, tableOf } from "../plan/nft-table.ts";

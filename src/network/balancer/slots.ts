@@ -1,17 +1,17 @@
 /**
- * The places of a service's tasks in the map that deals connections to them: 0 to one less than their number, without a gap. In their
- * own order, a task that comes or goes would move half of the others, in the table of each container that can call the service.
- * Here it moves about as many as the logarithm of their number, and the places are still a function of the tasks alone.
+ * Assigns a service's n tasks to the slots 0 to n-1 of its load-balancing map, by open addressing. With a sorted list,
+ * adding or removing one task would move half of the others, in the table of every container that can reach the
+ * service. Here it moves about log n of them, and the assignment still depends only on the set of tasks.
  */
 import { crc32 } from "node:zlib";
 
-/** Of a linear congruential generator that meets every number of 32 bits. */
+/** Parameters of a full-period 32-bit linear congruential generator. */
 const FACTOR = 1_664_525;
 const INCREMENT = 1_013_904_223;
 
 /**
- * Each address has its own row of wishes, and takes the first that exists and is free. The rows are those of the next power of two:
- * where the number of addresses passes one, all move.
+ * Each address has its own probe sequence and takes the first slot that exists and is free. The sequences range over
+ * the next power of two, so all addresses move when their number crosses one.
  */
 export function inSlots(addresses: readonly string[]): string[] {
   const { length } = addresses;

@@ -1,24 +1,24 @@
 /**
- * The door of the balancer: what is to be balanced and published, in four places. Functions of this room turn
- * these into nftables text; the caller runs the text through `Nft` of the right namespace.
+ * Inputs of the load balancer: virtual IPs, the three hops of the routing mesh, and published ports. This folder
+ * renders them as nftables tables, which the caller loads in the right namespace.
  */
 export type Protocol = "tcp" | "udp" | "sctp";
 
-/** A service's virtual address in one family on one network, as one container sees it. */
+/** A service's virtual IP in one address family on one network, as seen from one container. */
 export interface VipService {
   /** Unique in the namespace; letters, digits, `-`, `_`, `.`. Several networks: "<service>.<network>". */
   readonly id: string;
   readonly vip: string;
-  /** Addresses of the tasks in the VIP's family; none: connections are refused. */
+  /** Task addresses in the VIP's family. If empty, connections are refused. */
   readonly backends: readonly string[];
 }
 
-/** A published port of the routing mesh and where its tasks are. */
+/** A published port of the routing mesh, with its backends. */
 export interface MeshPort {
   readonly protocol: Protocol;
   readonly publishedPort: number;
   readonly backends: readonly MeshBackend[];
-  /** Subnets of host addresses at which it is answered, CIDR; undefined: all. */
+  /** CIDRs of the host addresses at which the port is published; undefined means all. */
   readonly bound?: readonly string[];
 }
 
@@ -26,19 +26,19 @@ export interface MeshBackend {
   /** The task's address on the ingress network. */
   readonly address: string;
   /**
-   * The task's node sends replies back through the entry node (a Skein node whose kernel can). Otherwise the
-   * client's address is hidden behind the entry node's, as Docker does.
+   * The task's node returns replies through the entry node (a Skein node with kernel support). Otherwise the entry node
+   * masquerades the client, as Docker does.
    */
   readonly returnsToEntry: boolean;
-  /** It does so for clients that come by the entry host's own leg, too. Absent: no. */
+  /** The same, for clients that enter through the entry host's ingress veth. Default false. */
   readonly returnsToLeg?: boolean;
-  /** The task expects the PROXY protocol; here our entry nodes say the header themselves. */
+  /** For a task that expects the PROXY protocol: the port for Skein entry nodes that send the header themselves. */
   readonly headedPort?: number;
   /** See `ServiceBinding.localAddresses`. */
   readonly localAddresses?: readonly string[];
 }
 
-/** The host's half of the mesh. */
+/** The host's part of the routing mesh. */
 export interface MeshHost {
   /** Device name of the gateway bridge: "docker_gwbridge". */
   readonly bridge: string;
@@ -49,21 +49,21 @@ export interface MeshHost {
   /** CIDR of the ingress network. */
   readonly ingressSubnet: string;
   readonly ports: readonly MeshHostPort[];
-  /** The host's own way to the tasks, where it has one. */
+  /** The host's direct path to the tasks, if it has one. */
   readonly leg?: MeshIngressVeth;
 }
 
-/** The host's own leg in the ingress network, and what goes by it. */
+/** The host's veth into the ingress network, and the traffic that uses it. */
 export interface MeshIngressVeth {
   readonly device: string;
-  /** Of packets and connections that go by it. */
+  /** The fwmark of packets and connections that use the veth. */
   readonly mark: number;
   readonly mask: number;
-  /** Subnets of clients that do not: CIDR, none within another. */
+  /** Client subnets that do not use the veth, as non-overlapping CIDRs. */
   readonly near: readonly string[];
-  /** Nor do clients with these addresses, which are local to a task. */
+  /** Client addresses that do not use the veth because they are local to a task. */
   readonly localToTasks: readonly string[];
-  /** Those of the published ports that do, and their tasks' addresses, one at least. */
+  /** The published ports that use the veth, each with at least one task address. */
   readonly ports: readonly {
     readonly protocol: Protocol;
     readonly publishedPort: number;
@@ -75,13 +75,13 @@ export interface MeshHostPort {
   readonly protocol: Protocol;
   readonly publishedPort: number;
   /**
-   * IPv4 subnets (CIDR, none within another) of host addresses at which it is published; none: nowhere. Undefined:
-   * everywhere, loopback included.
+   * Non-overlapping IPv4 CIDRs of the host addresses at which the port is published. Empty means nowhere; undefined
+   * means everywhere, including loopback.
    */
   readonly bound?: readonly string[];
 }
 
-/** ingress_sbox's half of the mesh. */
+/** The part of the routing mesh in ingress_sbox. */
 export interface MeshSandbox {
   /** Its device on the ingress network ("eth0") and its own address there. */
   readonly ingressDevice: string;
@@ -92,16 +92,16 @@ export interface MeshSandbox {
   readonly ports: readonly MeshPort[];
 }
 
-/** A node's entry into the mesh: its ingress_sbox on the ingress network, and its host's own leg there. */
+/** A node's entry points on the ingress network: its ingress_sbox and its ingress veth. */
 export interface MeshEntry {
-  /** Of ingress_sbox; a leg has none. */
+  /** The address of ingress_sbox. The ingress veth has none. */
   readonly address: string;
   readonly mac: string;
-  /** The leg's MAC. */
+  /** The MAC of the ingress veth. */
   readonly leg?: string;
 }
 
-/** One of the ways by which a client's packets come from a node, told by their frames' source MAC. */
+/** One path on which client packets arrive from a node, identified by the source MAC. */
 export interface MeshWay {
   /** The node's address on the ingress network. */
   readonly address: string;
@@ -110,7 +110,7 @@ export interface MeshWay {
   readonly zone: number;
 }
 
-/** A task's half of the mesh. */
+/** A task's part of the routing mesh. */
 export interface MeshTask {
   readonly ingressDevice: string;
   readonly ingressAddress: string;
@@ -125,13 +125,13 @@ export interface MeshTask {
     readonly publishedPort: number;
     readonly targetPort: number;
   }[];
-  /** Ports at which our entry nodes, and nobody else, say who their clients are. */
+  /** Ports at which only Skein entry nodes may connect, with their own PROXY header. */
   readonly headed: readonly number[];
   /** Every Skein node through which clients enter the mesh, this one included. */
   readonly entries: readonly MeshEntry[];
-  /** Feature "nftEgress" of the kernel. Without it entry nodes must hide clients (`returnsToEntry: false`). */
+  /** The kernel feature "nftEgress". Without it, entry nodes must masquerade clients (`returnsToEntry: false`). */
   readonly egressHook: boolean;
-  /** Feature "nftSocket" of the kernel. Without it a UDP server that is bound to its ingress address is not reached. */
+  /** The kernel feature "nftSocket". Without it, a UDP server bound to its ingress address is unreachable. */
   readonly socketLookup: boolean;
 }
 
@@ -149,7 +149,7 @@ export interface PublishedHostPort {
   /** "" for every address; "0.0.0.0" and "::" for every address of a family. */
   readonly hostIp: string;
   readonly hostPort: number;
-  /** The container's address; a port published on both families is two of these. */
+  /** The container's address. A port published in both families has two entries. */
   readonly address: string;
   readonly containerPort: number;
 }

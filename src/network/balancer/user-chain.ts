@@ -1,14 +1,14 @@
 /**
- * The operator's own rules: chain `skein-user` of table `inet operator`, ahead of every filter of ours. A drop there is
- * final. It is asked for all that is forwarded, to containers' ports above all, and for new connections to published
- * ports that the daemon carries itself (`datapath/relay.ts`): they end at this host and are never forwarded.
+ * The operator's firewall hook: chain `skein-user` in table `inet operator`, which runs before all of Skein's filters.
+ * A drop there is final. It sees all forwarded packets, and new connections to ports served by the userland proxy
+ * (`datapath/relay.ts`), which terminate on this host and are never forwarded.
  *
- * Made where it is missing; what is in `skein-user` is never touched. It is not part of any plan, and the table is not
- * named as ours are, so that nothing sweeps it away.
+ * The daemon creates the chain if it is missing and never modifies its rules. The table is not part of any plan and
+ * lacks Skein's name prefix, so the reconciler never deletes it.
  */
 import type { Protocol } from "./types.ts";
 
-/** Before `filter` (0), after connection tracking and destination translation. */
+/** Before `filter` (0), after conntrack and DNAT. */
 const PRIORITY = -10;
 const TABLE = "inet operator";
 const RELAYED_TYPE = "type inet_proto . inet_service;";
@@ -18,7 +18,7 @@ export interface RelayedPort {
   readonly port: number;
 }
 
-/** One transaction; what is in `skein-user` stays. */
+/** Builds one transaction that sets up the table and preserves the rules in `skein-user`. */
 export function userChainScript(relayed: readonly RelayedPort[] = []): string {
   return [
     `add table ${TABLE}`,
@@ -34,12 +34,12 @@ export function userChainScript(relayed: readonly RelayedPort[] = []): string {
   ].join("\n");
 }
 
-/** What the set of relayed ports should be now, or what comes to it. */
+/** Builds a script that replaces the set of relayed ports ("all") or adds to it ("more"). */
 export function relayedScript(relayed: readonly RelayedPort[], which: "all" | "more"): string {
   const elements = [...new Set(relayed.map(({ protocol, port }) => `${protocol} . ${port}`))];
   return [
     ...(which === "all" ? [`flush set ${TABLE} relayed`] : []),
-    // Not `add element`, for which libnftables reads others' sets (`confinedTo` in ../plan/nft-table.ts).
+    // Avoid `add element`, for which libnftables reads other programs' sets (`confinedTo` in ../plan/nft-table.ts).
     ...(elements.length > 0
       ? [`add set ${TABLE} relayed { ${RELAYED_TYPE} elements = { ${elements.join(", ")} }; }`]
       : []),
@@ -47,7 +47,7 @@ export function relayedScript(relayed: readonly RelayedPort[], which: "all" | "m
   ].join("\n");
 }
 
-/** Whether a listing of the table (`nft -j list table`) shows it whole: both ways lead to the operator's chain. */
+/** Checks in a listing (`nft -j list table`) that both base chains jump to the operator's chain. */
 export function isUserChainIntact(listed: readonly unknown[] | undefined): boolean {
   const leads = (chain: string) =>
     (listed ?? []).filter((item) => {

@@ -1,25 +1,26 @@
 /**
- * Services' virtual addresses at `connect()`: a BPF program puts a task's address in their place, once, and no packet is translated.
+ * Connect-time load balancing: a BPF cgroup program replaces a virtual IP with a task's address in `connect()`, so no
+ * packet needs NAT.
  *
- * The walk of a call: a TCP socket's connect(); the cookie of its network namespace is looked up in `callers`, which gives the group of
- * containers that call the same services; group and address in `tasks`, where place 0 says how many there are and the places
- * after it who. Whatever is not found goes on as it is and meets the table of `vip.ts`, as all other protocols do.
+ * For a TCP socket, the program looks up the network namespace cookie in `callers`, which yields the group of
+ * containers that reach the same services. It then looks up group and address in `tasks`, where slot 0 holds the number
+ * of tasks and the following slots their addresses. On a miss, and for other protocols, the table of `vip.ts` applies.
  */
 import { assemble, type Code, op, STACK } from "../../kernel/bpf/bpf-code.ts";
 import { toBytes } from "../../kernel/sockets/inet.ts";
 
 const IPPROTO_TCP = 6;
 const ALLOW = 1;
-/** In `struct bpf_sock_addr`. */
+/** Field offsets in `struct bpf_sock_addr`. */
 const [USER_IP4, USER_IP6, PROTOCOL] = [4, 8, 36];
-/** On the stack: the key of `callers`, then that of `tasks`. */
+/** Stack offsets: the key of `callers`, then the key of `tasks`. */
 const [COOKIE, GROUP, PLACE, ADDRESS] = [-32, -24, -20, -16];
 const [SOCKET, COUNT] = [6, 7] as const;
 
 export const callersShape = { keyBytes: 8, valueBytes: 4 };
 export const tasksShape = { keyBytes: 24, valueBytes: 16 };
 
-/** ::ffff:0:0/96: IPv4 is kept as sockets for both families say it, which thus find it, too. */
+/** IPv4 addresses are stored IPv4-mapped (::ffff:0:0/96), so that dual-stack sockets match them too. */
 const mapped = Buffer.from("00000000000000000000ffff", "hex");
 
 export function addressValue(address: string): Buffer {
@@ -27,7 +28,7 @@ export function addressValue(address: string): Buffer {
   return bytes.length === 4 ? Buffer.concat([mapped, bytes]) : bytes;
 }
 
-/** A group, a count, a place. */
+/** Encodes a group, a count or a slot. */
 export function numberValue(number: number): Buffer {
   const bytes = Buffer.alloc(4);
   bytes.writeUInt32LE(number);
@@ -37,15 +38,15 @@ export function numberValue(number: number): Buffer {
 export const taskKey = (group: number, vip: string, place: number): Buffer =>
   Buffer.concat([numberValue(group), numberValue(place), addressValue(vip)]);
 
-/** Register 0 points to the value afterwards. */
+/** Leaves a pointer to the value in register 0. */
 const lookUp = (map: number, key: number): Code => [
   [op.map(1, map), op.copy(2, STACK), op.add(2, key), op.call("mapLookup")],
   op.endIf(0, 0),
 ];
 
-/** `maps`: their descriptors. */
+/** `maps` holds the file descriptors of the maps. */
 export function vipProgram(family: 4 | 6, maps: { readonly callers: number; readonly tasks: number }): Buffer {
-  // Each word of the socket's address, and where it is among the sixteen bytes.
+  // Each 32-bit word of the socket address, with its offset in the 16-byte address.
   const words =
     family === 4 ? [{ field: USER_IP4, at: 12 }] : [0, 4, 8, 12].map((at) => ({ field: USER_IP6 + at, at }));
   return assemble(

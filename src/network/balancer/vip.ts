@@ -1,20 +1,19 @@
 /**
- * Services' virtual addresses, in the namespace of each container that can call them: table `ip skein-vips`, and
- * `ip6 skein-vips` on networks with IPv6, where a service's address is the twin of its IPv4 one as everybody's is.
+ * Client-side load balancing of virtual IPs, in the namespace of each container that can reach them: table `ip
+ * skein-vips`, plus `ip6 skein-vips` on IPv6 networks, where a VIP is derived from the IPv4 one like any other address.
  *
- * The walk of a packet: the container's connect() to a VIP; nat `output`, once per connection: the destination is
- * looked up in `services`, the chain `deal` rewrites it to one of the tasks at random. From there it is an
- * ordinary packet between two containers, on this host or another: the task sees the caller's own address, nothing
- * is kept in the middle, and no connection is cut for being idle. Ping works as everything else does. `prerouting`
- * does the same for what is only routed through (a container with containers of its own).
+ * When the container connects to a VIP, nat `output` finds the destination in `services`, and the chain `deal` DNATs it
+ * to a random task, once per connection. From then on it is ordinary traffic between two containers: the task sees the
+ * caller's address, no middlebox holds state, and idle connections are not dropped. Ping works too. `prerouting` does
+ * the same for routed traffic (nested containers).
  *
- * The map `task-3` has the third task of each service that has one. A connection goes there one time in three, else to the second one
- * time in two, else to the first: evenly, however many there are. So tasks and services come and go as elements, and the rules stay.
- * That matters because the kernel checks all rules of a table for each one that changes, and walks all maps for each new one.
- * Only a large service has a chain and a map of its own.
+ * The map `task-3` holds the third task of every service that has one. A connection uses it with probability 1/3,
+ * otherwise the second with probability 1/2, otherwise the first, which is uniform for any number of tasks. Task and
+ * service changes therefore touch only map elements. That matters because the kernel validates all rules of a table on
+ * each rule change, and walks all maps when one is added. Only a large service has its own chain and map.
  *
- * What a connection costs does not depend on the number of services. When a task goes, its connections are forgotten in conntrack:
- * their next packet is then dealt to another task, which resets what it does not know.
+ * The cost per connection is independent of the number of services. When a task is removed, its conntrack entries are
+ * flushed: the next packet goes to another task, which resets the unknown connection.
  */
 import { maxOf } from "../../base/collections/list.ts";
 import { memoize } from "../../base/collections/memo.ts";
@@ -33,31 +32,34 @@ import { inSlots } from "./slots.ts";
 import { dnatRules, refusalRules, refusalRules6 } from "./nft-fragments.ts";
 import type { VipService } from "./types.ts";
 
-const words = {
+const keywords = {
   4: { family: "ip", type: "ipv4_addr", refusal: refusalRules },
   6: { family: "ip6", type: "ipv6_addr", refusal: refusalRules6 },
 } as const;
 
-/** A service of more tasks is large. Each shared map adds to the start of every container. */
+/** A service with more tasks counts as large. Each shared map slows the start of every container. */
 export const MAX_SHARED_MAP_TASKS = 32;
-/** There are as many maps as one of these, so that their number seldom changes. */
+/** The number of maps is rounded up to one of these, so that it rarely changes. */
 const depths = [4, 8, 16, MAX_SHARED_MAP_TASKS];
 
 const mapOf = (slot: number): string => `task-${slot + 1}`;
 
-/** A large service keeps its first task among the others: a connection that meets its chain in the making finds that empty. */
+/**
+ * A large service keeps its first task in the shared maps, as a fallback for connections that find its chain empty
+ * while it is being created.
+ */
 const partsOf = memoize(({ id, vip, backends }: VipService) => {
   const isLarge = backends.length > MAX_SHARED_MAP_TASKS;
   return {
-    // Joined, each is one string: V8 keeps what a template makes in parts, which are slow to sort.
+    // `join` yields a flat string. A template literal yields a V8 rope, which is slow to sort.
     shared: (isLarge ? backends.slice(0, 1) : inSlots(backends)).map((task) => [vip, task].join(" : ")),
     own: isLarge ? { way: `${vip} : jump svc-${id}`, parts: dnatRules(`svc-${id}`, backends, []) } : undefined,
   };
 });
 
-/** All services are of the family. */
+/** All services must belong to the address family `of`. */
 export function vipTable(services: readonly VipService[], of: 4 | 6 = 4): PlannedTable {
-  const { family, type, refusal } = words[of];
+  const { family, type, refusal } = keywords[of];
   const all = services.map(partsOf);
   const large = all.flatMap(({ own }) => own ?? []);
   const most = maxOf(all.map(({ shared }) => shared.length));
@@ -84,7 +86,7 @@ export function vipTable(services: readonly VipService[], of: 4 | 6 = 4): Planne
     chain("deal", [
       `${family} daddr vmap @large`,
       ...slots.map((_, slot) => toTask(slot)).reverse(),
-      // Once more: a look-up finds neither element in the moment in which one takes the other's place.
+      // Retry: a lookup can miss while an element is being replaced.
       toTask(0),
       ...refusal,
     ]),
@@ -93,7 +95,7 @@ export function vipTable(services: readonly VipService[], of: 4 | 6 = 4): Planne
   ]);
 }
 
-/** A script that puts the whole table in place, whatever was there. */
+/** Builds a script that replaces the whole table. */
 export function renderVips(services: readonly VipService[], of: 4 | 6 = 4): string {
   return replaceScript(vipTable(services, of));
 }

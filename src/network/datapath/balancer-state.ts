@@ -1,4 +1,4 @@
-/** From discovery to what the balancer is asked for, in its own words. Pure. */
+/** Converts discovery data into the load balancer's inputs (`../balancer/types.ts`). Pure. */
 import { plainIp } from "../../base/net/address.ts";
 import { memoizeLast } from "../../base/collections/memo.ts";
 import { subnetsOf } from "../../base/net/publish-labels.ts";
@@ -24,14 +24,17 @@ import { GATEWAY_BRIDGE, INGRESS_SANDBOX_ID, type NetworkState, type SandboxStat
 import type { Reach } from "./host-ports.ts";
 import { type ServiceBackends, servicesOf } from "./services.ts";
 
-/** The virtual addresses of one overlay network in one family; each is the same object for as long as its tasks are. */
+/**
+ * Returns the virtual IPs of one overlay in one family. An entry keeps its object identity while its tasks are
+ * unchanged.
+ */
 export function vipsOf(networkId: string, participants: readonly Participant[], family: 4 | 6 = 4): VipService[] {
   const byVip = new Map<string, VipService>();
   for (const service of servicesOf(participants)) {
     const one = vipOf[family](service, networkId);
     if (!one.vip) continue;
     const known = byVip.get(one.vip);
-    // One service, two sets of ports: a rolling update on its way.
+    // During a rolling update one service may have two sets of ports.
     byVip.set(one.vip, known ? { ...one, backends: [...known.backends, ...one.backends] } : one);
   }
   return [...byVip.values()];
@@ -47,7 +50,7 @@ const vipIn = (family: 4 | 6) =>
   );
 const vipOf = { 4: vipIn(4), 6: vipIn(6) };
 
-/** The overlays whose virtual addresses a container can call. */
+/** Returns the overlays whose virtual IPs a container can reach. */
 export function callableNetworks(world: PlanInputs, sandbox: SandboxState): string[] {
   if (sandbox.kind !== "container") return [];
   return sandbox.endpoints.flatMap(({ networkId }) => {
@@ -59,11 +62,11 @@ export function callableNetworks(world: PlanInputs, sandbox: SandboxState): stri
 const serving = (service: ServiceBackends) => service.backends.filter((backend) => !backend.draining);
 
 /**
- * The published ports of the mesh that this node answers on, and where their tasks are.
+ * Returns the routing mesh ports that this node serves, with their backends.
  *
- * Tasks may differ about a port while their service is updated, or because some were told by nodes that do not know our
- * options. Whoever closes goes before who opens: one that is bound binds all, each to the addresses of all that are;
- * one that is local makes all of them so.
+ * Tasks may disagree about a port's options during a service update, or when a node that lacks Skein's options
+ * announced them. The more restrictive setting wins: if any task is bound, the port is bound to the addresses of all
+ * bound tasks, and if any task is local, the port is local.
  */
 export function meshPorts(
   participants: readonly Participant[],
@@ -105,7 +108,7 @@ export function meshPorts(
     .flatMap(([, { protocol, publishedPort, bound, local: onlyLocal, backends: byAddress }]) => {
       const all = [...byAddress.values()];
       const chosen = onlyLocal ? all.filter(({ local }) => local) : all;
-      // Without a task here it is as if nobody listened: the host itself refuses.
+      // Without a local task the port is not published, so the host refuses connections.
       if (onlyLocal && chosen.length === 0) return [];
       const backends = chosen.map(({ local: _, ...backend }) => backend);
       return [{ protocol, publishedPort, backends, ...(bound && { bound: [...new Set(bound)].sort() }) }];
@@ -132,7 +135,7 @@ function gatewayBridgeOf(world: PlanInputs): { name: string; subnet: string } | 
   return network && { name: bridgeName(network), subnet: network.spec.ipam.config[0]?.subnet ?? "" };
 }
 
-/** The mesh's sandbox on this host: its devices and addresses; undefined until both are there. */
+/** Returns the devices and addresses of ingress_sbox, or undefined until both of its endpoints exist. */
 export function meshSandboxOf(world: PlanInputs) {
   const sandbox = world.sandboxes.get(INGRESS_SANDBOX_ID);
   const ingress = sandbox?.endpoints.find((endpoint) => endpoint.role === "lb");
@@ -144,14 +147,14 @@ export function meshHost(world: PlanInputs, ports: readonly MeshPort[]): MeshHos
   const ends = meshSandboxOf(world);
   const bridge = gatewayBridgeOf(world);
   const leg = ingressVethOf(world);
-  // Connections by the leg end later than their port, and their packets are ours as long.
+  // Connections through the ingress veth outlive their port and still need the table.
   if (!ends || !bridge || (ports.length === 0 && !leg)) return undefined;
   return {
     bridge: bridge.name,
     bridgeSubnet: bridge.subnet,
     sandbox: plainIp(ends.gateway.ipv4),
     ingressSubnet: ingressOf(world)?.spec.ipam.config[0]?.subnet ?? "",
-    ...(leg && { leg: meshLeg(world, leg, ports) }),
+    ...(leg && { leg: meshIngressVeth(world, leg, ports) }),
     ports: ports.map(({ protocol, publishedPort, bound }) => ({
       protocol,
       publishedPort,
@@ -160,8 +163,12 @@ export function meshHost(world: PlanInputs, ports: readonly MeshPort[]): MeshHos
   };
 }
 
-/** What goes by the host's own leg: ports all of whose tasks can answer to it, whoever asks from beyond this host. */
-function meshLeg(world: PlanInputs, { routing, subnet }: IngressVeth, ports: readonly MeshPort[]): MeshIngressVeth {
+/** Selects the traffic for the ingress veth: external clients, on ports whose tasks can all reply to the veth. */
+function meshIngressVeth(
+  world: PlanInputs,
+  { routing, subnet }: IngressVeth,
+  ports: readonly MeshPort[],
+): MeshIngressVeth {
   const bridges = bridgesOf(world).networks.flatMap(({ spec }) => spec.ipam.config.map((pool) => pool.subnet));
   return {
     device: INGRESS_VETH_NAME,
@@ -193,8 +200,9 @@ export function meshSandbox(world: PlanInputs, ports: readonly MeshPort[]): Mesh
 }
 
 /**
- * Every Skein node's entry into the mesh: where replies to clients of that node go back through. No address and no MAC comes twice:
- * a host that came back with nothing left is told of under its former name, too, for a while. The last word counts.
+ * Returns the mesh entry of every Skein node; replies to a node's clients return through it. Addresses and MACs are
+ * deduplicated, and the latest announcement wins: a host that lost its state is also listed under its old name for a
+ * while.
  */
 export function meshEntries(world: PlanInputs, entryNodes: ReadonlyMap<string, EntryNode>): readonly MeshEntry[] {
   const own = meshSandboxOf(world)?.ingress;
@@ -202,16 +210,16 @@ export function meshEntries(world: PlanInputs, entryNodes: ReadonlyMap<string, E
 }
 
 const entriesWith = memoizeLast((entryNodes: ReadonlyMap<string, EntryNode>, ownIpv4?: string, ownMac?: string) => {
-  const told: MeshEntry[] = [...entryNodes.values()].map(({ address, mac, leg }) => ({
+  const announced: MeshEntry[] = [...entryNodes.values()].map(({ address, mac, leg }) => ({
     address,
     mac,
     ...(leg !== undefined && { leg }),
   }));
   if (ownIpv4 !== undefined && ownMac !== undefined) {
-    told.push({ address: plainIp(ownIpv4), mac: ownMac, leg: ingressVethMac(ownMac) });
+    announced.push({ address: plainIp(ownIpv4), mac: ownMac, leg: ingressVethMac(ownMac) });
   }
   const seen = new Set<string>();
-  const entries = told.reverse().filter(({ address, mac }) => {
+  const entries = announced.reverse().filter(({ address, mac }) => {
     const isNew = !seen.has(address) && !seen.has(mac);
     if (isNew) seen.add(address).add(mac);
     return isNew;
@@ -220,8 +228,8 @@ const entriesWith = memoizeLast((entryNodes: ReadonlyMap<string, EntryNode>, own
 });
 
 /**
- * A task's half of the mesh; undefined for containers without published ports there. `proxyOf`: where connections to a
- * port that speaks the PROXY protocol are taken.
+ * Returns a task's part of the mesh, or undefined if it publishes no mesh port. `proxyOf` gives the local proxy port
+ * for a published port that uses the PROXY protocol.
  */
 export function meshTask(
   world: PlanInputs,
@@ -242,7 +250,7 @@ export function meshTask(
     defaultSource: plainIp(out.ipv4 || endpoint.ipv4),
     defaultDevice: out.ipv4 ? out.ifName : endpoint.ifName,
     ports: ports.flatMap(({ protocol, publishedPort, targetPort, proxy }) => {
-      // Where a header is expected, nothing comes without one.
+      // A task that expects a PROXY header must never get a connection without one.
       const leadsTo = proxy ? (protocol === "tcp" ? proxyOf(publishedPort) : undefined) : targetPort;
       return leadsTo === undefined ? [] : [{ protocol, publishedPort, targetPort: leadsTo }];
     }),
@@ -252,7 +260,10 @@ export function meshTask(
   };
 }
 
-/** Where a container's published ports lead. An owner that is none, the routing mesh, is reached in `ingress_sbox` over IPv4. */
+/**
+ * Returns the target addresses of an owner's published ports. An owner that is not a container is the routing mesh,
+ * reached at `ingress_sbox` over IPv4.
+ */
 export function reachOf(world: PlanInputs, owner: string): Reach {
   const sandbox = world.sandboxes.get(owner);
   if (!sandbox) return { ipv4: plainIp(meshSandboxOf(world)?.gateway.ipv4 ?? "127.0.0.1"), ipv6: "", lingers: true };
@@ -260,7 +271,7 @@ export function reachOf(world: PlanInputs, owner: string): Reach {
   return { ipv4: plainIp(out?.ipv4 ?? ""), ipv6: plainIp(out?.ipv6 ?? "") };
 }
 
-/** Published ports of the host's own containers, and its bridges; undefined where there are no such ports. */
+/** Returns the published ports of local containers and the host's bridges, or undefined if no port is published. */
 export function hostState(world: PlanInputs): HostState | undefined {
   const ports: { protocol: Protocol; hostIp: string; hostPort: number; address: string; containerPort: number }[] = [];
   for (const sandbox of world.sandboxes.values()) {

@@ -1,6 +1,6 @@
 /**
- * What resolver and balancer contribute to plans, computed from discovery once per network and change, however many
- * sandboxes show it.
+ * Provides the DNS and load balancer parts of plans. They are computed from discovery once per network and change, and
+ * shared by all sandboxes.
  */
 import { isDeepStrictEqual } from "node:util";
 import { hasFeature } from "../../kernel/feature.ts";
@@ -36,16 +36,19 @@ export class Datapath {
   readonly #cluster: GossipCluster;
   readonly #names: SandboxDns;
   readonly #vips: VipTables;
-  /** Where it is asked for. */
+  /** Set only with `--vip-at-connect`. */
   readonly atConnect: VipBpfMaps | undefined;
   readonly gone: StaleConnectionReaper;
-  /** Networks whose services are other than their containers' tables may have them. */
-  readonly #unshown = new Set<string>();
+  /** Networks whose service changes may not have reached their containers' tables yet. */
+  readonly #outdated = new Set<string>();
   #mesh: readonly MeshPort[] | undefined;
-  /** A task's half of the mesh has lines for each node of the swarm, and its plan is asked for whenever any task comes or goes. */
+  /**
+   * Cached because a task's mesh tables have entries for every node, and its plan is recomputed whenever any task
+   * changes.
+   */
   readonly #meshTasks = new WeakMap<SandboxState, { readonly task: MeshTask; readonly mesh: SandboxExtras }>();
-  /** UDP ports of the mesh when its tables were last loaded, each with the addresses that it was published at. */
-  #datagrams: ReadonlyMap<number, MeshPort["bound"]> = new Map();
+  /** The mesh's UDP ports at the last table load, with the addresses at which each was published. */
+  #udpPorts: ReadonlyMap<number, MeshPort["bound"]> = new Map();
   readonly #reservations: MeshReservations;
   readonly #proxies: Proxies;
 
@@ -60,16 +63,16 @@ export class Datapath {
     this.#reservations = new MeshReservations(ports, core.log);
   }
 
-  /** The participants of a network changed. */
+  /** Called when the participants of a network changed. */
   changed(network: NetworkState): void {
     const { id, ingress } = network.spec;
-    if (this.#vips.changed(id) || ingress) this.#unshown.add(id);
+    if (this.#vips.changed(id) || ingress) this.#outdated.add(id);
     if (!ingress) return;
     this.#mesh = undefined;
     this.reserve();
   }
 
-  /** Before `changed`: the way to the tasks is there before the first port leads into it. */
+  /** Call before `changed`, so that the path to the tasks exists before the first port uses it. */
   async prepare({ spec }: NetworkState): Promise<void> {
     if (!spec.ingress || ingressVethOf(this.#core.world)) return;
     const services = servicesOf(this.#cluster.participants(spec.id));
@@ -96,7 +99,7 @@ export class Datapath {
     return { ...mesh, tables: [...tables, ...mesh.tables] };
   }
 
-  /** Its tables are in the kernel. */
+  /** Called after a sandbox's tables were loaded. */
   sandboxSettled(sandboxId: string): void {
     if (!this.atConnect) return;
     const sandbox = this.#core.sandboxes.get(sandboxId);
@@ -116,7 +119,7 @@ export class Datapath {
     return tables;
   }
 
-  /** The filter of VXLAN packets; undefined where there are no tunnels. */
+  /** Returns the VXLAN filter, or undefined if there are no tunnels. */
   #tunnels(): PlannedTable | undefined {
     const core = this.#core;
     const { cluster } = core;
@@ -127,7 +130,7 @@ export class Datapath {
     return tunnelTable(cluster, hosts, end, [...bridgesOf(core).names, INGRESS_VETH_NAME]);
   }
 
-  /** Whether hosts came or went since the filter was loaded. */
+  /** Whether the set of hosts changed since the filter was loaded. */
   tunnelsChanged(): boolean {
     const table = this.#tunnels();
     return table !== undefined && this.#core.namespaces.host.loaded.get(tableId(table))?.table.body !== table.body;
@@ -138,17 +141,17 @@ export class Datapath {
     return mesh ? meshHostSysctls(mesh) : {};
   }
 
-  /** This kernel can send a task's answers back through the node that the client asked. */
+  /** Whether this kernel can return a task's replies through the client's entry node. */
   get returns(): boolean {
     return hasFeature("nftEgress");
   }
 
-  /** The published ports of the routing mesh, as they are in the plans. */
+  /** The planned ports of the routing mesh. */
   get mesh(): readonly MeshPort[] {
     return this.#meshPorts();
   }
 
-  /** One of them by its place on this host. */
+  /** Finds a mesh port by protocol and host port. */
   meshPort({ protocol, hostPort }: Pick<PublishedPort, "protocol" | "hostPort">): MeshPort | undefined {
     return this.#meshPorts().find((port) => port.protocol === protocol && port.publishedPort === hostPort);
   }
@@ -160,35 +163,35 @@ export class Datapath {
     return this.#mesh;
   }
 
-  /** After `changed`: brings the tables that show who serves what on this network up to date, where they are not. */
+  /** Call after `changed`. Updates the outdated load balancer tables of this network. */
   async show({ spec }: NetworkState): Promise<void> {
-    if (!this.#unshown.delete(spec.id)) return;
+    if (!this.#outdated.delete(spec.id)) return;
     const keys: NamespaceKey[] = attachedTo(this.#core.world, spec.id).map(({ sandbox }) => sandboxKey(sandbox.id));
     try {
       await this.#core.settle(spec.ingress ? ["host", ...keys] : keys, "tables");
     } catch (error) {
-      this.#unshown.add(spec.id);
+      this.#outdated.add(spec.id);
       throw error;
     }
   }
 
-  /** Keeps the mesh's ports from other programs, and carries what cannot be translated. Again when addresses came or went. */
+  /** Reserves the mesh's ports and proxies what cannot be NATed. Call again when the host's addresses change. */
   reserve(): void {
     this.#reservations.follow(this.#meshPorts(), this.#core.namespaces.host.rtnl.addrs());
   }
 
-  /** The mesh's tables are in the kernel. */
+  /** Flushes the conntrack entries of UDP flows that predate their port. Call after the mesh's tables were loaded. */
   async forgetEarly(): Promise<void> {
     const ports = this.#meshPorts().filter(({ protocol }) => protocol === "udp");
-    const before = this.#datagrams;
-    this.#datagrams = new Map(ports.map(({ publishedPort, bound }) => [publishedPort, bound]));
+    const before = this.#udpPorts;
+    this.#udpPorts = new Map(ports.map(({ publishedPort, bound }) => [publishedPort, bound]));
     const added = ports
       .filter(
         ({ publishedPort, bound }) =>
           !before.has(publishedPort) || !isDeepStrictEqual(before.get(publishedPort), bound),
       )
       .map(({ publishedPort }) => publishedPort);
-    // A flow that the host still translates to ingress_sbox has ended there while the port was unpublished.
+    // A flow that the host still DNATs to ingress_sbox terminated there while the port was unpublished.
     for (const key of [sandboxKey(INGRESS_SANDBOX_ID), "host"] as const) {
       await flushUntranslated(this.#core, new Set(added), key);
     }
@@ -201,11 +204,11 @@ export class Datapath {
 
   forget(networkId: string): void {
     this.#vips.forget(networkId);
-    this.#unshown.delete(networkId);
+    this.#outdated.delete(networkId);
     this.#core.forgetLeg();
     this.gone.forget(networkId);
     this.#mesh = undefined;
-    if (!ingressOf(this.#core.world)) this.#datagrams = new Map();
+    if (!ingressOf(this.#core.world)) this.#udpPorts = new Map();
     this.reserve();
   }
 }

@@ -1,6 +1,7 @@
 /**
- * Encrypted overlay networks of this host: from the swarm's keys and the hosts that gossip tells to the host's IPsec
- * (`plan/ipsec.ts`) and the filter beside it (`plan/drop-plaintext.ts`). Where the kernel cannot encrypt, the network is refused.
+ * ESP-encrypted overlay networks: derives the host's IPsec configuration (`plan/ipsec.ts`) and plaintext filter
+ * (`plan/drop-plaintext.ts`) from the swarm's keys and the hosts known from gossip. A network is refused if the kernel
+ * cannot encrypt.
  */
 import { isDeepStrictEqual } from "node:util";
 import { unavailable } from "../../base/errors.ts";
@@ -26,7 +27,7 @@ export class NetworkEncryption {
   readonly #wireguard: WireguardTunnels;
   #keys: readonly IpsecKey[] = [];
   #planned: { readonly of: string; readonly plan: PlannedIpsec } | undefined;
-  /** What was computed for each host from these keys, at this place. */
+  /** Cached per-host plans, valid for the current keys and this `place`. */
   #known: { readonly place: string; readonly hosts: KnownHosts } = { place: "", hosts: new Map() };
 
   constructor(core: Core, cluster: GossipCluster, wireguard: WireguardTunnels) {
@@ -35,7 +36,7 @@ export class NetworkEncryption {
     this.#wireguard = wireguard;
   }
 
-  /** The swarm's ring; the host follows at once. */
+  /** Sets the swarm's key ring and reconciles the host immediately. */
   async setKeys(keys: readonly IpsecKey[]): Promise<void> {
     if (!isDeepStrictEqual(keys, this.#keys)) {
       this.#keys = keys;
@@ -65,7 +66,7 @@ export class NetworkEncryption {
     if (this.#planned?.of !== of) {
       const plan = planIpsec(cluster, this.#keys, hosts, this.#known.hosts);
       this.#planned = { of, plan };
-      // By chance, about once in a thousand swarms of a thousand hosts: Docker's way to number keys leaves no other.
+      // Happens in about one of a thousand swarms of a thousand hosts. Docker's SPI derivation makes it unavoidable.
       for (const host of plan.hosts?.colliding ?? []) {
         this.#core.log.error(
           "SPI collision between two hosts; one is unreachable on encrypted networks until the next key rotation",
@@ -88,12 +89,12 @@ export class NetworkEncryption {
     return esp.length + wireguard.length > 0 ? dropPlaintextTable(cluster.dataPathPort, esp, wireguard) : undefined;
   }
 
-  /** Whether the host's IPsec is to follow hosts or keys. */
+  /** Whether hosts or keys changed, so that IPsec needs reconciling. */
   changed(): boolean {
     return diffIpsec(this.plan(), this.#core.namespaces.host.ipsec.read(false)).length > 0;
   }
 
-  /** Looks how much each key was used, long before the kernel would send no more by it. */
+  /** Checks the packet count of each state, to renew it long before its sequence numbers run out. */
   async renew(): Promise<void> {
     if (this.#networks().length === 0) return;
     for (const { reqid: whose, sent } of this.#core.namespaces.host.ipsec.read(true)?.states.values() ?? []) {
@@ -101,7 +102,7 @@ export class NetworkEncryption {
     }
   }
 
-  /** What people see of it; undefined for networks that are not encrypted. */
+  /** Returns the encryption status for inspection, or undefined if the network is not encrypted. */
   look(spec: NetworkSpec): EncryptionInfo | undefined {
     const mode = encryptionOf(spec);
     if (mode === "none") return undefined;
@@ -109,7 +110,7 @@ export class NetworkEncryption {
     return { mode, ...dropped(table, statOf(readFileIfAny("/proc/self/net/xfrm_stat") ?? "", "XfrmOutPolBlock")) };
   }
 
-  /** The keys between this host and any other, as they are used now. */
+  /** Returns a lookup of the keys currently in use between this host and another. */
   keysInUse(spec: NetworkSpec): (host: string) => HostKeys {
     if (encryptionOf(spec) === "wireguard") return this.#wireguard.keysInUse();
     const states = this.#core.namespaces.host.ipsec.read(true)?.states ?? new Map();
@@ -117,7 +118,7 @@ export class NetworkEncryption {
     return (host) => keysOf(own, host, this.#keys, states);
   }
 
-  /** Throws where this host cannot take part in the network, with what it lacks. */
+  /** Throws, with the reason, if this host cannot join the network. */
   require(spec: NetworkSpec): void {
     const { cluster } = this.#core;
     const way = encryptionOf(spec);
@@ -127,13 +128,15 @@ export class NetworkEncryption {
   }
 }
 
-/** In which a host with this data path address can; its kernel alone counts while it has none. */
+/**
+ * Returns the methods that a host with this data path address supports. Without an address only the kernel is checked.
+ */
 export const encryptionMethods = (core: Core, dataPathAddress: string): ("esp" | "wireguard")[] => [
   ...(obstacle(core, { dataPathAddress }) === undefined ? (["esp"] as const) : []),
   ...(missingFeature("wireguard") === undefined ? (["wireguard"] as const) : []),
 ];
 
-/** What keeps this host from taking part in encrypted networks. */
+/** Returns the reason why this host cannot join encrypted networks, if any. */
 function obstacle({ namespaces }: Core, place: Pick<ClusterNetworking, "dataPathAddress">): string | undefined {
   const { dataPathAddress: own } = place;
   if (own !== "" && !namespaces.host.rtnl.addrs().some(({ address }) => address === own)) {
@@ -142,7 +145,7 @@ function obstacle({ namespaces }: Core, place: Pick<ClusterNetworking, "dataPath
   return missing(place);
 }
 
-/** What keeps this host from encrypting. */
+/** Returns the reason why the kernel cannot encrypt, if any. */
 function missing({ dataPathAddress }: Pick<ClusterNetworking, "dataPathAddress">): string | undefined {
   const six = dataPathAddress.includes(":");
   const why = missingFeature(six ? "esp6" : "esp");

@@ -1,7 +1,7 @@
 /**
- * Published ports of this host: who has which. A port is also kept on a socket, so that no other program
- * takes it and one that has it already is found out. Most traffic never reaches that socket, it is translated before;
- * what cannot be translated, IPv6 for a container without it, is carried from there by the daemon.
+ * The port allocator for published ports. Each port is also bound to a socket, which keeps other programs from taking
+ * it and detects those that already have it. Most traffic is DNATed before it reaches that socket. The userland proxy
+ * serves the rest, such as IPv6 clients of an IPv4-only container.
  */
 import { isIPv6 } from "node:net";
 import { parseIp, canonicalIp } from "../../base/net/address.ts";
@@ -14,50 +14,50 @@ import type { ProxyTarget, ProxyEndpoint } from "../userland-proxy/types.ts";
 import type { PortBinding, PublishedPort } from "../types.ts";
 import { openRelay } from "./relay.ts";
 
-/** Where ports are chosen from when none was asked for; Linux's own range for local ports. */
+/** The range for automatically assigned ports: Linux's default ephemeral range. */
 const ephemeral = { first: 32768, last: 60999 };
 
-/** Plain addresses at which an owner of ports is reached from the host, "" where it has none. */
+/** The plain addresses at which the host reaches a port's owner; "" if it has none in a family. */
 export interface Reach {
   readonly ipv4: string;
   readonly ipv6: string;
-  /** Others stand behind it, who end their connections themselves: those outlive the port. */
+  /** The owner fronts other backends, so connections outlive the port. */
   readonly lingers?: boolean;
-  /** A way to the port on which is said who the client is; undefined where that is not wanted. */
+  /** Returns a route that sends a PROXY header for this client, or undefined if none is needed. */
   readonly routeOf?: (port: PublishedPort, client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined;
 }
 
-/** How a network publishes. */
+/** How a network publishes ports. */
 export interface Publishing {
-  /** Stands in for a binding without address; "" for all. */
+  /** The address for bindings that specify none; "" for all. */
   readonly defaultIp: string;
-  /** The container is reached at its own address: no port of the host is taken, and what is shown is port 0. */
+  /** The container is reached at its own address: no host port is allocated, and port 0 is reported. */
   readonly routed4: boolean;
   readonly routed6: boolean;
 }
 
 export interface HostPortsOptions {
-  /** Where an owner's ports lead at this moment. */
+  /** Returns the current target addresses of an owner's ports. */
   readonly reach: (owner: string) => Reach;
-  /** Ports that the daemon carries itself, all or more of them: told before the first client can come. */
+  /** Reports all proxied ports ("all") or additional ones ("more"), before the first client can connect. */
   readonly relaying: (ports: readonly RelayedPort[], which: "all" | "more") => void;
   readonly log: Logger;
 }
 
-interface Held {
+interface Reservation {
   readonly owner: string;
   readonly port: PublishedPort;
   readonly relayed: boolean;
   release(): void;
 }
 
-/** Among how many ports of the host a binding may choose, less one. */
+/** The size of a binding's host port range, minus one. */
 const choices = ({ hostPort, hostPortEnd }: PortBinding): number =>
   hostPort === 0 ? 0x10000 : Math.max(0, hostPortEnd - hostPort);
 
 const anyAddress = new Set(["", "0.0.0.0", "::"]);
 
-const words: Record<string, string> = {
+const errnoMessages: Record<string, string> = {
   EADDRINUSE: "address already in use",
   EADDRNOTAVAIL: "cannot assign requested address",
   EACCES: "permission denied",
@@ -65,56 +65,59 @@ const words: Record<string, string> = {
 
 export class HostPorts {
   readonly #options: HostPortsOptions;
-  readonly #byOwner = new Map<string, Set<Held>>();
+  readonly #byOwner = new Map<string, Set<Reservation>>();
   /** By protocol and number. */
-  readonly #byPort = new Map<string, readonly Held[]>();
-  /** Relayed ports that were told of. */
-  #told = new Set<string>();
+  readonly #byPort = new Map<string, readonly Reservation[]>();
+  /** The relayed ports that were already reported. */
+  #reported = new Set<string>();
   #next = ephemeral.first;
 
   constructor(options: HostPortsOptions) {
     this.#options = options;
   }
 
-  /** Takes the ports of a container, all or none. */
+  /** Allocates all of a container's ports, or none. */
   take(owner: string, bindings: readonly PortBinding[], how: Publishing): PublishedPort[] {
-    const taken: Held[] = [];
-    const told = this.#told.size;
+    const taken: Reservation[] = [];
+    const reportedBefore = this.#reported.size;
     const ipv6 = bindings.some(({ hostIp }) => !hostIp) && hasIpv6();
     try {
-      const wishes = bindings.map((binding) => ({ binding, ...this.#addressesOf(owner, binding, how, ipv6) }));
+      const requests = bindings.map((binding) => ({ binding, ...this.#addressesOf(owner, binding, how, ipv6) }));
       this.#announceOf(
         owner,
-        wishes.flatMap(({ binding, addresses }) =>
+        requests.flatMap(({ binding, addresses }) =>
           binding.hostPortEnd > binding.hostPort ? [] : addresses.map((hostIp) => ({ ...binding, hostIp })),
         ),
       );
-      const heldFor = new Map<PortBinding, Held[]>();
-      // A port that is chosen must not be one that another binding names.
-      for (const { binding, addresses } of wishes.toSorted((a, b) => choices(a.binding) - choices(b.binding))) {
+      const heldFor = new Map<PortBinding, Reservation[]>();
+      // Allocate fixed ports first, so that an automatic choice cannot take a port that another binding names.
+      for (const { binding, addresses } of requests.toSorted((a, b) => choices(a.binding) - choices(b.binding))) {
         const held = addresses.length > 0 ? this.#takeAt(owner, binding, addresses) : [];
         taken.push(...held);
         heldFor.set(binding, held);
       }
-      return wishes.flatMap(({ binding, routed }) => {
+      return requests.flatMap(({ binding, routed }) => {
         const { protocol, containerPort } = binding;
         const open = routed.map((hostIp) => ({ protocol, containerPort, hostIp, hostPort: 0 }));
         return [...open, ...(heldFor.get(binding) ?? []).map(({ port }) => port)];
       });
     } catch (error) {
-      this.#give(taken, this.#told.size !== told);
+      this.#release(taken, this.#reported.size !== reportedBefore);
       throw error;
     }
   }
 
-  /** Ports of a container that outlived the daemon. One that was lost meanwhile is still translated. */
+  /**
+   * Adopts the ports of a container that outlived the daemon. A port that another program took meanwhile is still
+   * DNATed.
+   */
   adopt(owner: string, ports: readonly PublishedPort[]): void {
     for (const [index, port] of ports.entries()) {
       try {
         if (index === 0) this.#announceOf(owner, ports);
-        if (port.hostPort !== 0) this.#add(this.#keep(owner, port));
+        if (port.hostPort !== 0) this.#add(this.#bind(owner, port));
       } catch (error) {
-        // Someone else listens there now: the translation goes first, as it did.
+        // Another program listens on the port now. DNAT still takes precedence.
         this.#options.log.warn("a published port is in use by another program", {
           port: `${port.hostIp}:${port.hostPort}/${port.protocol}`,
           error: messageOf(error),
@@ -125,15 +128,15 @@ export class HostPorts {
   }
 
   release(owners: readonly string[]): void {
-    this.#give(owners.flatMap((owner) => [...(this.#byOwner.get(owner) ?? [])]));
+    this.#release(owners.flatMap((owner) => [...(this.#byOwner.get(owner) ?? [])]));
   }
 
-  /** Ports that will be taken: many of them are told of as one change, not one by one. */
+  /** Reports ports that are about to be allocated, as one batch. */
   announce(ports: readonly RelayedPort[]): void {
-    const more = ports.filter((port) => !this.#told.has(keyOf(port)));
+    const more = ports.filter((port) => !this.#reported.has(keyOf(port)));
     if (more.length === 0) return;
     this.#options.relaying(more, "more");
-    for (const port of more) this.#told.add(keyOf(port));
+    for (const port of more) this.#reported.add(keyOf(port));
   }
 
   #announceOf(owner: string, ports: readonly PublishedPort[]): void {
@@ -153,14 +156,14 @@ export class HostPorts {
     this.#byPort.clear();
   }
 
-  #add(held: Held): void {
+  #add(held: Reservation): void {
     const key = keyOf(numberOf(held.port));
     this.#byPort.set(key, [...(this.#byPort.get(key) ?? []), held]);
-    this.#byOwner.set(held.owner, (this.#byOwner.get(held.owner) ?? new Set<Held>()).add(held));
+    this.#byOwner.set(held.owner, (this.#byOwner.get(held.owner) ?? new Set<Reservation>()).add(held));
   }
 
-  /** `announced`: more than these may have been told of. */
-  #give(gone: readonly Held[], announced = false): void {
+  /** `announced`: more ports than these may have been reported. */
+  #release(gone: readonly Reservation[], announced = false): void {
     for (const held of gone) {
       held.release();
       const key = keyOf(numberOf(held.port));
@@ -174,10 +177,10 @@ export class HostPorts {
     if (!announced && !gone.some(({ relayed }) => relayed)) return;
     const ports = this.relayed();
     this.#options.relaying(ports, "all");
-    this.#told = new Set(ports.map(keyOf));
+    this.#reported = new Set(ports.map(keyOf));
   }
 
-  /** Where the container is reached at its own address, and at which addresses a port of the host is taken. */
+  /** Splits a binding into the addresses routed to the container and those that need a host port. */
   #addressesOf(owner: string, binding: PortBinding, how: Publishing, ipv6: boolean) {
     const hostIp = binding.hostIp ? hostAddressOf(binding) : how.defaultIp;
     const wanted = hostIp ? [hostIp] : this.#everywhere(owner, binding, ipv6);
@@ -185,7 +188,7 @@ export class HostPorts {
     return { routed: wanted.filter(isRouted), addresses: wanted.filter((address) => !isRouted(address)) };
   }
 
-  #takeAt(owner: string, binding: PortBinding, addresses: readonly string[]): Held[] {
+  #takeAt(owner: string, binding: PortBinding, addresses: readonly string[]): Reservation[] {
     const last = Math.max(binding.hostPort, binding.hostPortEnd);
     if (binding.hostPort !== 0) {
       for (let port = binding.hostPort; ; port++) {
@@ -204,14 +207,14 @@ export class HostPorts {
         return this.#hold(owner, binding, addresses, port);
       } catch (error) {
         if (!(error instanceof SkeinError) || error.code === "invalid") throw error;
-        // No other port helps where the address is not this host's.
+        // No other port can succeed if the address is not local.
         if (errnoOf(error.cause) === "EADDRNOTAVAIL") throw error;
       }
     }
     throw new SkeinError("internal", "all ports are allocated");
   }
 
-  /** All addresses of both families. What is not translated is relayed, and SCTP cannot be. */
+  /** Returns the wildcard addresses of both families. What cannot be NATed is relayed, except SCTP. */
   #everywhere(owner: string, { protocol }: PortBinding, hostHasIpv6: boolean): string[] {
     const { ipv4, ipv6 } = this.#options.reach(owner);
     const four = ipv4 !== "" || protocol !== "sctp";
@@ -219,20 +222,20 @@ export class HostPorts {
     return [...(four ? ["0.0.0.0"] : []), ...(six ? ["::"] : [])];
   }
 
-  #hold(owner: string, binding: PortBinding, addresses: readonly string[], hostPort: number): Held[] {
+  #hold(owner: string, binding: PortBinding, addresses: readonly string[], hostPort: number): Reservation[] {
     const { protocol, containerPort } = binding;
-    const taken: Held[] = [];
+    const taken: Reservation[] = [];
     try {
       for (const hostIp of addresses) {
         const rival = this.#byPort
           .get(keyOf({ protocol, port: hostPort }))
-          ?.some(({ port }) => meet(port.hostIp, hostIp));
+          ?.some(({ port }) => conflicts(port.hostIp, hostIp));
         const shown = formatHostPort({ host: hostIp, port: hostPort });
         if (rival) throw new SkeinError("internal", `Bind for ${shown} failed: port is already allocated`);
         try {
-          taken.push(this.#keep(owner, { protocol, containerPort, hostIp, hostPort }));
+          taken.push(this.#bind(owner, { protocol, containerPort, hostIp, hostPort }));
         } catch (error) {
-          const why = words[errnoOf(error) ?? ""];
+          const why = errnoMessages[errnoOf(error) ?? ""];
           if (!why) throw error;
           const family = hostIp.includes(":") ? 6 : 4;
           throw new SkeinError(
@@ -243,15 +246,15 @@ export class HostPorts {
         }
       }
     } catch (error) {
-      this.#give(taken);
+      this.#release(taken);
       throw error;
     }
     for (const held of taken) this.#add(held);
     return taken;
   }
 
-  /** The socket behind a port. */
-  #keep(owner: string, port: PublishedPort): Held {
+  /** Binds the socket for a port. */
+  #bind(owner: string, port: PublishedPort): Reservation {
     const { protocol, hostIp, hostPort, containerPort } = port;
     const relayed = isRelayed(port, this.#options.reach(owner));
     if (!relayed) {
@@ -279,9 +282,12 @@ export class HostPorts {
   }
 }
 
-/** Addresses are compared as text from here on. Docker takes what is no address for all of them, and opens the port to everybody. */
+/**
+ * Canonicalizes the address, because it is compared as text later. Docker treats an invalid address as a wildcard,
+ * which exposes the port; Skein rejects it.
+ */
 function hostAddressOf({ hostIp, containerPort, protocol }: PortBinding): string {
-  // With a zone it stays as it is.
+  // An address with a zone is left unchanged.
   const address = canonicalIp(hostIp) ?? (isIPv6(hostIp) ? hostIp : undefined);
   if (address) return address;
   throw invalid(`host address ${JSON.stringify(hostIp)} of port ${containerPort}/${protocol} is not an IP address`);
@@ -293,11 +299,11 @@ const numberOf = ({ protocol, hostPort }: PublishedPort): RelayedPort => ({ prot
 
 function isRelayed({ protocol, hostIp }: PublishedPort, { ipv4, ipv6 }: Reach): boolean {
   const translated = hostIp.includes(":") ? ipv6 !== "" && hostIp !== "::1" : ipv4 !== "";
-  // Linux translates [::1] nowhere else: programs of this host that say so come to the wildcard's socket.
+  // Linux cannot DNAT [::1], so local programs that use it reach the wildcard socket.
   return !translated || (hostIp === "::" && protocol !== "sctp");
 }
 
-/** Whether this host speaks IPv6 at all. Asked each time: it can be switched off while the daemon runs. */
+/** Whether the host has IPv6. Not cached, because it can be disabled while the daemon runs. */
 function hasIpv6(): boolean {
   try {
     bindHostPort("udp", "::", 0)[Symbol.dispose]();
@@ -307,7 +313,7 @@ function hasIpv6(): boolean {
   }
 }
 
-/** A kernel without SCTP sockets can still translate it. */
+/** A kernel without SCTP sockets can still NAT SCTP. */
 function reserve(protocol: "tcp" | "udp" | "sctp", hostIp: string, hostPort: number): Disposable | undefined {
   try {
     return bindHostPort(protocol, hostIp, hostPort);
@@ -317,8 +323,8 @@ function reserve(protocol: "tcp" | "udp" | "sctp", hostIp: string, hostPort: num
   }
 }
 
-/** Whether two host addresses exclude each other on one port. */
-function meet(a: string, b: string): boolean {
+/** Whether two host addresses conflict on the same port. */
+function conflicts(a: string, b: string): boolean {
   if (a === b) return true;
   if (!anyAddress.has(a) && !anyAddress.has(b)) return false;
   if (a === "" || b === "") return true;

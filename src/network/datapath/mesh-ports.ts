@@ -1,8 +1,7 @@
 /**
- * The routing mesh's ports on this host's sockets. A socket keeps a port from other programs; at IPv6 addresses it is
- * also where clients come in, whom the daemon carries to `ingress_sbox` (`relay.ts`): the ingress network has
- * IPv4 only. Each address is had or not had on its own: a host without IPv6, or a program that has the port already at
- * one address, takes nothing away from the others.
+ * Binds the routing mesh's ports on this host. A socket keeps other programs from taking the port. At IPv6 addresses it
+ * also accepts clients, which the daemon proxies to `ingress_sbox` (`relay.ts`) because the ingress network is IPv4
+ * only. Each address is bound independently, so missing IPv6 or a conflict at one address does not affect the others.
  */
 import { contains, formatIp, parseCidr, parseIp, sizeOf } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -23,7 +22,7 @@ export class MeshReservations {
   readonly #ports: Pick<HostPorts, "take" | "release" | "announce">;
   readonly #log: Logger;
   readonly #held = new Set<string>();
-  /** Not to be had; tried again, but told only once. */
+  /** Bindings that failed. They are retried, but logged only once. */
   readonly #missed = new Set<string>();
 
   constructor(ports: Pick<HostPorts, "take" | "release" | "announce">, log: Logger) {
@@ -31,7 +30,7 @@ export class MeshReservations {
     this.#log = log;
   }
 
-  /** Makes the sockets those of these ports, on a host with these addresses. */
+  /** Reconciles the sockets with these ports and host addresses. */
   follow(ports: readonly MeshPort[], host: readonly { readonly address: string }[]): void {
     const addresses = addressesOf(host);
     const wanted = new Map(ports.flatMap((port) => placesOf(port, addresses)).map((place) => [ownerOf(place), place]));
@@ -42,7 +41,7 @@ export class MeshReservations {
       if (gone.length > 0) this.#ports.release(gone);
       this.#ports.announce(added.map(([, { port }]) => ({ protocol: port.protocol, port: port.publishedPort })));
     } catch (error) {
-      // Those that are translated do not depend on it.
+      // DNATed ports do not depend on this.
       this.#log.error("failed to add proxied ports to the operator table; skein-user rules may not apply to them", {
         error: messageOf(error),
       });
@@ -58,7 +57,7 @@ export class MeshReservations {
       } catch (error) {
         if (this.#missed.has(owner)) continue;
         this.#missed.add(owner);
-        // What is translated is so all the same, as with Docker.
+        // DNAT still works, as in Docker.
         const what = { port: `${port.protocol} ${port.publishedPort}`, address, error: messageOf(error) };
         this.#log.warn("a port of the routing mesh is in use on this host", what);
       }
@@ -68,7 +67,7 @@ export class MeshReservations {
 
 const ownerOf = ({ port, address }: Place): string => `routing mesh ${port.protocol} ${port.publishedPort} ${address}`;
 
-/** Plain addresses of the host that mean something without their device. */
+/** The host's plain addresses that are valid without a zone. */
 interface Addresses {
   readonly all: readonly string[];
   readonly ipv6: readonly string[];
@@ -80,8 +79,8 @@ function addressesOf(host: readonly { readonly address: string }[]): Addresses {
 }
 
 /**
- * Datagrams over IPv6 have a socket at each address even where one would do for all: they would leave by the address that
- * the kernel prefers, not by the one that was asked.
+ * UDP over IPv6 gets one socket per address. A wildcard socket would reply from the kernel's preferred address instead
+ * of the one that the client used.
  */
 function placesOf({ protocol, publishedPort, bound }: MeshPort, host: Addresses): Place[] {
   const port = { protocol, publishedPort };
@@ -92,7 +91,7 @@ function placesOf({ protocol, publishedPort, bound }: MeshPort, host: Addresses)
   return [...ipv4, ...(hasIpv6 ? ipv6 : [])].map((address) => ({ port, address }));
 }
 
-/** The addresses of this host in a subnet. One that is named itself is taken at its word: 127.0.0.0/8 is all there. */
+/** Returns the host's addresses in a subnet. A single address is used as given, since all of 127.0.0.0/8 is local. */
 function addressesIn(subnet: string, everywhere: readonly string[], host: Addresses): readonly string[] {
   const parsed = parseCidr(subnet);
   if (!parsed) return [];

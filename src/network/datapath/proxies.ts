@@ -1,6 +1,6 @@
 /**
- * The PROXY protocol on this host: the tasks whose published ports speak it (`proxy.ts`), and connections to
- * such tasks, wherever they are, for clients whom the mesh cannot carry as themselves.
+ * Manages the PROXY protocol on this host: listeners for local tasks whose ports use it (`proxy.ts`), and routes to
+ * such tasks on any host for clients whose address the mesh cannot preserve.
  */
 import { randomInt } from "node:crypto";
 import { plainIp } from "../../base/net/address.ts";
@@ -21,7 +21,9 @@ export class Proxies {
     this.#core = core;
   }
 
-  /** Opens what the sandbox wants and has not; before its tables lead there and before others are told of it. */
+  /**
+   * Opens the sandbox's missing proxies. Must run before its tables point to them and before the endpoint is announced.
+   */
   async ensure(sandbox: SandboxState): Promise<void> {
     for (const endpoint of sandbox.endpoints) {
       const { service } = endpoint;
@@ -52,14 +54,14 @@ export class Proxies {
     return opened;
   }
 
-  /** Where in the sandbox a published port has to lead to, if it has a proxy. */
+  /** Returns the proxy's port in the sandbox for a published port, if it has a proxy. */
   port(sandboxId: string, publishedPort: number): number | undefined {
     return this.#open.get(sandboxId)?.get(publishedPort)?.port;
   }
 
   /**
-   * The way of this host's client to one of the port's tasks, which is told of the client; undefined where no task wants
-   * that.
+   * Returns a route with a PROXY header from a client of this host to one of the port's tasks, or undefined if no task
+   * expects a header.
    */
   routeOf(port: MeshPort | undefined, client: ProxyEndpoint, at: ProxyEndpoint): ProxyTarget | undefined {
     const tasks = port?.backends.filter(({ headedPort }) => headedPort !== undefined) ?? [];

@@ -1,20 +1,18 @@
 /**
- * The PROXY protocol, version 2, for a published port of one task: what the client said, preceded by a header that says
- * who the client is (the "spec" is proxy-protocol.txt of HAProxy, section 2.2).
+ * PROXY protocol v2 for one published port of one task: prefixes each connection with a header that identifies the
+ * client (HAProxy's proxy-protocol.txt, section 2.2).
  *
- * The walk of a connection: as in the routing mesh (mesh-task.ts) up to the task's namespace, where the published port
- * leads to a socket of this daemon instead of the target port. Its peer is the client itself, or the entry node where
- * that had to hide the client. A second connection, within the namespace and by the ingress address, leads to the task;
- * the header goes first, then both are one. Answers take the mesh's way back: the first connection has
- * its marks.
+ * A connection follows the routing mesh (mesh-task.ts) into the task's namespace, where the published port is DNATed to
+ * a socket of the daemon instead of the target port. The peer is the client, or the entry node if it masqueraded. The
+ * daemon opens a second connection to the task's ingress address inside the namespace, sends the header, and copies
+ * data between the two. Replies take the mesh's return path, because the first connection has its marks.
  *
- * A client that the mesh cannot carry as itself, one of IPv6, is carried by the entry node's daemon (relay.ts), which knows
- * it: that one says the header itself, from ingress_sbox to a second socket here (`headed`), behind which
- * nothing is added. Only our entry nodes get there.
+ * The mesh cannot preserve the address of an IPv6 client. The entry node's daemon proxies it (relay.ts) and sends the
+ * header itself, from ingress_sbox to a second socket here (`headed`) that adds none. Only Skein entry nodes can reach
+ * that socket.
  *
- * All of it happens in the carrier's thread (../userland-proxy), so that what passes here holds up nothing else of the daemon.
- * Nobody else gets past this: the target port itself is closed on the ingress network, so that no header can be forged
- * there. Connections end with the daemon, unlike those that the kernel translates.
+ * All of this runs in the userland proxy's thread and does not block the event loop. The target port is closed on the
+ * ingress network, so headers cannot be forged. Unlike NATed connections, these close when the daemon exits.
  */
 import type { Logger } from "../../base/log.ts";
 import { duplicate } from "../../kernel/sockets/epoll.ts";
@@ -25,19 +23,19 @@ import { type ProxiedListener, userlandProxy } from "../userland-proxy/proxy.ts"
 export interface ProxyOptions {
   /** The task's namespace. */
   readonly ns: NetNs;
-  /** The task's address on the ingress network, IPv4; it need not be there yet. */
+  /** The task's IPv4 address on the ingress network. It need not be assigned yet. */
   readonly address: string;
   readonly publishedPort: number;
   readonly targetPort: number;
   readonly log: Logger;
-  /** Connections at once; further clients wait. */
+  /** The limit on concurrent connections; further clients wait. */
   readonly most?: number;
 }
 
 export interface ProxiedPort extends Disposable {
-  /** Where the published port has to lead to. */
+  /** The port to which the published port must be DNATed. */
   readonly port: number;
-  /** Where the header has been said already. */
+  /** The port for connections that already have a header. */
   readonly headedPort: number;
 }
 

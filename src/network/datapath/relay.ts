@@ -1,10 +1,10 @@
 /**
- * A published port for those who cannot be translated: IPv6 clients of containers that have only IPv4, and local
- * programs that say [::1]. What Docker's userland proxy is for; everybody else is translated in the kernel and never
- * comes here. The listening socket also keeps the port from other programs. One that only did that would let clients
- * connect and never answer: `curl localhost`, which tries ::1 first, would hang.
+ * Proxies a published port for clients that cannot be NATed: IPv6 clients of IPv4-only containers, and local programs
+ * that use [::1]. This is the equivalent of Docker's userland proxy. The listening socket also reserves the port. A
+ * socket that only reserved it would accept clients and never respond, so `curl localhost`, which tries ::1 first,
+ * would hang.
  *
- * The container sees this host's address: that of the client cannot be told in the other family.
+ * The container sees the host's address, because the client's address is in the other family.
  */
 import dgram from "node:dgram";
 import net from "node:net";
@@ -20,11 +20,11 @@ export interface RelayOptions {
   /** "::" for every IPv6 address. */
   readonly address: string;
   readonly port: number;
-  /** Where it goes to, from the daemon's namespace; asked for each client. Nowhere: the client is turned away. */
+  /** Returns the target in the daemon's namespace; called for each client. Undefined rejects the client. */
   readonly target: () => { readonly address: string; readonly port: number } | undefined;
-  /** TCP: another way for this client, if there is one. */
+  /** TCP only: returns an alternative route for this client, if any. */
   readonly routeOf?: ((client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined) | undefined;
-  /** Connections go on when the relay is closed, until one of their ends ends them. */
+  /** Connections stay open after the relay is closed, until one side closes them. */
   readonly lingers?: boolean;
   readonly log: Logger;
   readonly clock?: Clock;
@@ -34,17 +34,17 @@ export interface Relay extends AsyncDisposable {
   readonly port: number;
 }
 
-/** Datagram clients at once; what further ones send is dropped. */
-const MOST_CLIENTS = 1024;
-/** A datagram client that says nothing for so long is forgotten; Docker's proxy has the same. */
+/** The limit on concurrent UDP clients. Datagrams from further clients are dropped. */
+const MAX_UDP_CLIENTS = 1024;
+/** A UDP client expires after this idle time, as in Docker's proxy. */
 const UDP_IDLE_MS = 90_000;
 
-/** Throws EADDRINUSE and its kin when the port is not to be had. */
+/** Throws EADDRINUSE or a similar error if the port cannot be bound. */
 export function openRelay(options: RelayOptions): Relay {
   return options.protocol === "tcp" ? relayTcp(options) : relayUdp(options);
 }
 
-/** Carried in a thread of its own (../userland-proxy), which asks for each client. */
+/** Runs in the userland proxy's thread, which requests a route for each client. */
 function relayTcp({ address, target, routeOf, lingers, log, ...options }: RelayOptions): Relay {
   const { fd, port } = hostSocket("tcp", address, options.port);
   const route = (client: ProxyEndpoint, at: ProxyEndpoint) => routeOf?.(client, at) ?? target();
@@ -81,7 +81,7 @@ function relayUdp(options: RelayOptions): Relay {
       touch(key);
       server.send(data, from.port, from.address);
     });
-    // The target's refusal; the client may try again.
+    // The target refused the datagram. The client may retry.
     socket.on("error", () => drop(key));
     const client = { socket, forget: () => {} };
     clients.set(key, client);
@@ -98,7 +98,7 @@ function relayUdp(options: RelayOptions): Relay {
     const key = `${from.address} ${from.port}`;
     const known = clients.get(key);
     const to = target();
-    if (!to || (!known && clients.size >= MOST_CLIENTS)) return;
+    if (!to || (!known && clients.size >= MAX_UDP_CLIENTS)) return;
     const { socket } = known ?? admit(key, from, to);
     touch(key);
     socket.send(data, to.port, to.address);

@@ -1,4 +1,4 @@
-/** From the participants of a network to its services and their backends, as the balancers want them. Pure. */
+/** Groups a network's participants into services and backends for the load balancers. Pure. */
 import { pushAll } from "../../base/collections/list.ts";
 import { memoizeList } from "../../base/collections/memo.ts";
 import { ownFirst } from "../discovery/participants.ts";
@@ -10,7 +10,7 @@ export interface ServiceBackends {
   readonly id: string;
   readonly name: string;
   readonly vip: string;
-  /** "" where the network has no IPv6, or no task of the service is reached over it. */
+  /** "" if the network has no IPv6 or no task is reachable over IPv6. */
   readonly vip6: string;
   readonly ports: readonly Omit<IngressPort, "name" | "headedPort">[];
   readonly backends: readonly {
@@ -28,9 +28,9 @@ export interface ServiceBackends {
 }
 
 /**
- * The services on a network in order of their ids, backends in order of addresses, so that equal states give equal
- * tables. A service whose tasks carry different ports (during an update) is one entry per set of ports. An entry is the same
- * object for as long as the tasks of its service are.
+ * Returns a network's services sorted by ID, with backends sorted by address, so that equal states yield equal tables.
+ * A service whose tasks have different ports (during an update) has one entry per set of ports. An entry keeps its
+ * object identity while the service's tasks are unchanged.
  */
 export function servicesOf(participants: readonly Participant[]): ServiceBackends[] {
   const byId = Map.groupBy(participants, ({ service }) => service?.id);
@@ -42,11 +42,11 @@ export function servicesOf(participants: readonly Participant[]): ServiceBackend
 
 type Backend = ServiceBackends["backends"][number];
 
-/** A task as its service's entry has it, and which entry that is. */
+/** Converts a task into a backend and the key of its service entry. */
 function taskOf({ service, address, address6, local, draining, owner }: Participant) {
-  const told = service?.ingressPorts ?? [];
-  const ports = told.map(({ name: _, headedPort: __, ...port }) => port);
-  const headed = told.flatMap(({ publishedPort, headedPort }) =>
+  const announced = service?.ingressPorts ?? [];
+  const ports = announced.map(({ name: _, headedPort: __, ...port }) => port);
+  const headed = announced.flatMap(({ publishedPort, headedPort }) =>
     headedPort === undefined ? [] : [[publishedPort, headedPort] as const],
   );
   const backend: Backend = {

@@ -1,9 +1,10 @@
 /**
- * Connections to tasks that are gone are forgotten: their next packet meets another task, which resets it, rather than silence;
- * those of this host's own containers end at once.
+ * Flushes the conntrack entries of connections to removed tasks. The next packet then reaches another task, which
+ * resets the connection instead of leaving it to time out. Sockets of local containers are aborted immediately.
  *
- * For each container that has connections the kernel walks the table of the whole machine, a second for seventy. So that goes on
- * beside the changes of a network, which wait for it only when they bring such an address back.
+ * For each container with connections the kernel walks the machine's whole conntrack table, which takes a second for
+ * seventy containers. The flush therefore runs in the background, and a network change waits for it only if it reuses
+ * one of the addresses.
  */
 import { type Deferred, deferred, coalesce } from "../../base/async.ts";
 import { sleep } from "../../base/time/clock.ts";
@@ -22,26 +23,28 @@ import { attachedTo, type PlanInputs } from "../plan/inputs.ts";
 import { sandboxKey } from "../state.ts";
 
 const IPPROTO_TCP = 6;
-/** How long the daemon of a node that left is given to come back. */
-const RETURN_MS = 5_000;
-/** While tasks keep ending, as in an update, a sweep is followed by as long a rest, up to this. */
-const REST_MS = 1_000;
+/** The grace period for the daemon of a node that left to come back. */
+const RETURN_GRACE_MS = 5_000;
+/**
+ * While tasks keep stopping, as in an update, each sweep is followed by a pause of the same length, up to this limit.
+ */
+const MAX_COOLDOWN_MS = 1_000;
 
 interface Gone {
   readonly address: string;
   readonly swept: Deferred<void>;
 }
 
-interface OfNetwork {
-  /** Who took part when the tables were last written. */
+interface PerNetwork {
+  /** The participants at the last table update. */
   known: readonly Participant[];
   readonly byAddress: IncrementalIndex<Participant>;
-  /** Those whose connections are still to be ended. */
+  /** Removed tasks whose connections have not been closed yet. */
   readonly pending: Set<Gone>;
   readonly sweep: (gone: readonly Gone[]) => Promise<void>;
 }
 
-function takenAmong({ byAddress }: OfNetwork, everybody: readonly Participant[]): (address: string) => boolean {
+function takenAmong({ byAddress }: PerNetwork, everybody: readonly Participant[]): (address: string) => boolean {
   byAddress.follow(everybody);
   return (address) => byAddress.get(address) !== undefined;
 }
@@ -49,7 +52,7 @@ function takenAmong({ byAddress }: OfNetwork, everybody: readonly Participant[])
 export class StaleConnectionReaper {
   readonly #core: Core;
   readonly #cluster: Pick<GossipCluster, "everybody" | "isFinal">;
-  readonly #networks = new Map<string, OfNetwork>();
+  readonly #networks = new Map<string, PerNetwork>();
   readonly #closing = new AbortController();
 
   constructor(core: Core, cluster: Pick<GossipCluster, "everybody" | "isFinal">) {
@@ -58,8 +61,8 @@ export class StaleConnectionReaper {
   }
 
   /**
-   * The network's tables are in the kernel. The tasks of a suspected node are not gone, nor those of a host whose daemon is down; those of a node that left may only have a daemon
-   * that is being restarted, which comes back under another name.
+   * Call after the network's tables were loaded. Tasks of a suspected node, or of a host whose daemon is down, do not
+   * count as removed. A node that left may only be restarting its daemon, which returns under another name.
    */
   follow(id: string): void {
     const network = this.#networks.get(id) ?? this.#add(id);
@@ -72,7 +75,7 @@ export class StaleConnectionReaper {
     const lost = gone.filter(([, owner]) => !this.#cluster.isFinal(owner)).map(([address]) => address);
     this.#end(network, dead);
     if (lost.length === 0) return;
-    void this.#after(RETURN_MS).then(() => {
+    void this.#after(RETURN_GRACE_MS).then(() => {
       if (this.#closing.signal.aborted) return;
       const isBack = takenAmong(network, this.#cluster.everybody(id));
       this.#end(
@@ -82,7 +85,10 @@ export class StaleConnectionReaper {
     });
   }
 
-  /** What to wait for before the tables may lead to the addresses of now: another task's connections would be ended with the former one's. */
+  /**
+   * Returns the flush that must finish before the tables use the current addresses. Otherwise it would close the
+   * connections of a new task that reuses an address.
+   */
   inTheWay(id: string): Promise<void> | undefined {
     const network = this.#networks.get(id);
     if (!network?.pending.size) return undefined;
@@ -93,7 +99,7 @@ export class StaleConnectionReaper {
   forget(id: string): void {
     this.#networks.delete(id);
     const { world } = this.#core;
-    // The leg went with it, and what was on its way there would now go anywhere.
+    // The ingress veth was removed with the network, and its connections would now be misrouted.
     if (!ingressVethOf(world)) void this.#flushMarked(world, {});
   }
 
@@ -101,7 +107,7 @@ export class StaleConnectionReaper {
     this.#closing.abort();
   }
 
-  #add(id: string): OfNetwork {
+  #add(id: string): PerNetwork {
     const { clock } = this.#core;
     const pending = new Set<Gone>();
     const sweep = coalesce<Gone>(async (batch) => {
@@ -112,7 +118,7 @@ export class StaleConnectionReaper {
         pending.delete(gone);
         gone.swept.resolve();
       }
-      await this.#after(Math.min(clock.steady() - began, REST_MS));
+      await this.#after(Math.min(clock.steady() - began, MAX_COOLDOWN_MS));
     });
     const network = {
       known: [],
@@ -124,7 +130,7 @@ export class StaleConnectionReaper {
     return network;
   }
 
-  #end({ pending, sweep }: OfNetwork, addresses: readonly string[]): void {
+  #end({ pending, sweep }: PerNetwork, addresses: readonly string[]): void {
     if (addresses.length === 0) return;
     const all = addresses.map((address) => ({ address, swept: deferred<void>() }));
     for (const gone of all) pending.add(gone);
@@ -135,15 +141,13 @@ export class StaleConnectionReaper {
     return sleep(this.#core.clock, ms, this.#closing.signal).catch(() => {});
   }
 
-  /**
-   * Each look at the kernel's connections takes milliseconds, however few there are: others get their turn in between.
-   */
+  /** Yields to the event loop between conntrack dumps, which take milliseconds even with few entries. */
   async #flush(networkId: string, addresses: readonly string[]): Promise<void> {
     const core = this.#core;
     const spec = core.networks.get(networkId)?.spec;
     const dual = spec && dualStack(spec);
     const twins = dual ? addresses.flatMap((address) => toIpv6(dual, address) ?? []) : [];
-    await this.#flushLeg(networkId, addresses);
+    await this.#flushIngressVeth(networkId, addresses);
     for (const { sandbox } of attachedTo(core.world, networkId)) {
       await new Promise(setImmediate);
       if (this.#closing.signal.aborted) return;
@@ -157,9 +161,9 @@ export class StaleConnectionReaper {
           ...(twins.length > 0 ? await conntrack.take({ family: 6, replySrc: twins }) : []),
         ];
         if (space() !== ns) continue;
-        // One that was not answered is dealt to another task when it is tried again.
+        // An unreplied connection goes to another task when the SYN is retransmitted.
         const streams = flows.filter(({ protocol, answered }) => protocol === IPPROTO_TCP && answered);
-        // Where nothing is translated nothing is tracked.
+        // A namespace without NAT has no conntrack entries, so check its sockets too.
         const ended = abortTcp(ns, [...streams, ...tcpConnectionsTo(ns, new Set([...addresses, ...twins]))]);
         if (ended > 0) core.log.info("closed connections to removed tasks", { sandbox: sandbox.id, ended });
       } catch (error) {
@@ -168,8 +172,10 @@ export class StaleConnectionReaper {
     }
   }
 
-  /** Connections that went by the host's own leg: those of the host's own to the same addresses elsewhere are not ours. */
-  async #flushLeg(networkId: string, replySrc: readonly string[]): Promise<void> {
+  /**
+   * Flushes only connections through the ingress veth. The host may have unrelated connections to the same addresses.
+   */
+  async #flushIngressVeth(networkId: string, replySrc: readonly string[]): Promise<void> {
     const { world } = this.#core;
     if (ingressVethOf(world)?.network.spec.id === networkId) await this.#flushMarked(world, { replySrc });
   }

@@ -1,8 +1,8 @@
 /**
- * Senders of datagrams that were there before a port was published. The tables are asked for the first packet of a
- * connection only, and one that ended at this host itself, because nothing was published yet, lives as long as its sender
- * goes on: who tells of logs or figures would not be heard again after the container is started anew. So it is forgotten
- * when the tables are in place, and its next packet is translated. What already is translated, or only passes by, stays.
+ * Flushes stale UDP conntrack entries. NAT rules see only the first packet of a flow. A flow that terminated at the
+ * host before its port was published stays that way as long as the sender continues, so a log or metrics sender would
+ * never reach a restarted container. Its entry is deleted once the tables are loaded, and the next packet is DNATed.
+ * Flows that are already NATed or only forwarded are left alone.
  */
 import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -11,10 +11,10 @@ import type { Core } from "../core.ts";
 import type { EndpointState, NamespaceKey } from "../state.ts";
 
 const IPPROTO_UDP = 17;
-/** To read about so many entries takes as long as the kernel's walk through its table. */
+/** Reading about this many entries takes as long as one kernel walk of the conntrack table. */
 const ENTRIES_PER_WALK = 2_000;
 
-/** Ports that a namespace translates from now on. */
+/** Flushes the untranslated flows to ports that a namespace DNATs from now on. */
 export async function flushUntranslated(
   core: Core,
   origDstPorts: ReadonlySet<number>,
@@ -39,8 +39,8 @@ export async function flushUntranslated(
 }
 
 /**
- * Translations outlive their rule, and would lead the next user's clients astray. Only when the rule is out of the kernel, or a
- * sender's next packet makes them anew; and before the addresses are another container's.
+ * NAT entries outlive their rule and would misdirect the clients of the port's next user. Call this after the rule is
+ * removed, or the next packet recreates them, and before the addresses are reused.
  */
 export async function flushTranslated(core: Core, endpoints: readonly EndpointState[]): Promise<void> {
   try {
@@ -51,7 +51,7 @@ export async function flushTranslated(core: Core, endpoints: readonly EndpointSt
     ] as const) {
       const addresses = endpoints.filter((endpoint) => endpoint[field]).map((endpoint) => plainIp(endpoint[field]));
       if (addresses.length === 0) continue;
-      // For one address the kernel picks the entries itself; for several it hands over all.
+      // The kernel filters by one address itself; for several it dumps all entries.
       const together = conntrack.count() < addresses.length * ENTRIES_PER_WALK;
       for (const replySrc of together ? [addresses] : addresses) await conntrack.flush({ family, replySrc });
     }

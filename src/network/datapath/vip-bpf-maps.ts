@@ -1,6 +1,6 @@
 /**
- * Keeps the maps of `balancer/vip-bpf.ts` as the containers' tables of virtual addresses are. The tables stay and do all that
- * the program does not. Program and maps end with this process, so they never know less than a daemon's last word.
+ * Keeps the BPF maps of `balancer/vip-bpf.ts` in sync with the containers' VIP tables. The nftables tables remain as
+ * the fallback. The program and its maps are released when this process exits, so they never serve stale data.
  */
 import { messageOf, unavailable } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
@@ -13,10 +13,13 @@ import type { VipService } from "../balancer/types.ts";
 import { addressValue, callersShape, numberValue, taskKey, tasksShape, vipProgram } from "../balancer/vip-bpf.ts";
 
 const MAX_CALLERS = 16_384;
-/** Services and their tasks, counted for each group that can call them. */
+/** Map capacity for services and their tasks, counted once per group that can reach them. */
 const MAX_TASKS = 131_072;
 
-/** What a container can call. Containers with the same `key` call the same; a list that has not changed is the same object. */
+/**
+ * The services that a container can reach. Containers with the same `key` reach the same ones. An unchanged list keeps
+ * its object identity.
+ */
 export interface Callable {
   readonly key: string;
   readonly lists: readonly (readonly VipService[])[];
@@ -27,7 +30,7 @@ interface Group {
   readonly number: number;
   callers: number;
   lists: Callable["lists"];
-  /** What the map has, by VIP. */
+  /** The map's current contents, by VIP. */
   readonly tasks: Map<string, readonly string[]>;
 }
 
@@ -41,7 +44,7 @@ export class VipBpfMaps implements Disposable {
   #groupsMade = 0;
   #hasWarned = false;
 
-  /** Throws what this host lacks. */
+  /** Throws if the host lacks support. */
   constructor(log: Logger, maps = attach()) {
     this.#log = log;
     this.#maps = maps;
@@ -74,7 +77,7 @@ export class VipBpfMaps implements Disposable {
     this.#groups.delete(known.group.key);
   }
 
-  /** Whether this container's TCP connections to this address get their task here. */
+  /** Whether BPF load-balances this container's TCP connections to this VIP. */
   translates(sandboxId: string, vip: string): boolean {
     return this.#callers.get(sandboxId)?.group.tasks.has(vip) ?? false;
   }
@@ -86,14 +89,17 @@ export class VipBpfMaps implements Disposable {
     for (const vip of group.tasks.keys()) if (!wanted.has(vip)) this.#write(group, vip, []);
     for (const [vip, tasks] of wanted) {
       if (this.#try(() => this.#write(group, vip, tasks))) continue;
-      // Half of it is written, perhaps: all of it goes.
+      // The entry may be partly written, so delete all of it.
       for (let place = Math.max(tasks.length, group.tasks.get(vip)?.length ?? 0); place >= 0; place--)
         this.#maps.tasks.delete(taskKey(group.number, vip, place));
       group.tasks.delete(vip);
     }
   }
 
-  /** In this order the count never points past the tasks. A service without any is the table's to refuse. */
+  /**
+   * Writes in an order that never lets the count exceed the tasks. A service without tasks is left to nftables, which
+   * rejects it.
+   */
   #write(group: Group, vip: string, tasks: readonly string[]): void {
     const map = this.#maps.tasks;
     const before = group.tasks.get(vip) ?? [];
@@ -129,7 +135,10 @@ export class VipBpfMaps implements Disposable {
   }
 }
 
-/** At the root: containers may have their cgroups anywhere, and the program knows its callers by their namespaces. */
+/**
+ * Attaches at the root cgroup, because containers may be in any cgroup. The program identifies callers by network
+ * namespace.
+ */
 function attach(): { readonly callers: Entries; readonly tasks: Entries } & Disposable {
   using held = new DisposableStack();
   try {

@@ -1,6 +1,6 @@
 /**
- * Services' virtual addresses as tables, one per family and combination of networks, computed once for however many
- * containers show it.
+ * Builds the VIP tables: one per address family and combination of networks, shared by all containers with that
+ * combination.
  */
 import { isDeepStrictEqual } from "node:util";
 import { toIpv4 } from "../../base/net/dual-stack.ts";
@@ -17,12 +17,12 @@ import { callableNetworks, vipsOf } from "./balancer-state.ts";
 type Family = 4 | 6;
 
 /**
- * For so long after its last task a service still refuses: connections that were open would otherwise wait for an
- * answer to their last packet as long as TCP is willing to.
+ * How long a VIP keeps rejecting packets after its last task is gone. Otherwise open connections would retransmit until
+ * TCP times out.
  */
-const LATE_MS = 10 * 60_000;
+const REMOVED_VIP_TTL_MS = 10 * 60_000;
 
-interface Late {
+interface RemovedService {
   readonly service: VipService;
   readonly until: number;
 }
@@ -30,11 +30,14 @@ interface Late {
 export class VipTables {
   readonly #core: Core;
   readonly #cluster: GossipCluster;
-  /** By family and network; made anew when the network's participants change. */
+  /** By family and network. Rebuilt when the network's participants change. */
   readonly #services = new Map<string, readonly VipService[]>();
-  /** By family and network: the services that had tasks at the last look, and by VIP those that had some lately. */
-  readonly #past = new Map<string, { readonly there: readonly VipService[]; readonly late: Map<string, Late> }>();
-  /** By family and the networks of a container, joined: the table that all such containers have. */
+  /** By family and network: the services that had tasks at the last check, and by VIP those that recently had some. */
+  readonly #past = new Map<
+    string,
+    { readonly there: readonly VipService[]; readonly late: Map<string, RemovedService> }
+  >();
+  /** The shared table, by family and the joined IDs of a container's networks. */
   readonly #tables = new Map<string, PlannedTable | undefined>();
 
   constructor(core: Core, cluster: GossipCluster) {
@@ -42,13 +45,16 @@ export class VipTables {
     this.#cluster = cluster;
   }
 
-  /** The participants of a network changed. True where that is news for a container: one that is no task changes no service. */
+  /**
+   * Called when a network's participants changed. Returns whether any service changed; a container that is not a task
+   * changes none.
+   */
   changed(networkId: string): boolean {
     const differ = ([4, 6] as const).filter((family) => {
       const key = keyOf(family, networkId);
       const before = this.#services.get(key);
       this.#services.delete(key);
-      // What nobody has asked for is in no table.
+      // Services that were never requested are not in any table.
       return before !== undefined && !isDeepStrictEqual(before, this.#servicesOf(networkId, family));
     });
     if (differ.length === 0) return false;
@@ -62,7 +68,7 @@ export class VipTables {
     return [this.#tableOf(4, networks), this.#tableOf(6, dual)].flatMap((table) => table ?? []);
   }
 
-  /** The same as its tables have. */
+  /** Returns the same services as the sandbox's tables contain. */
   callableBy(sandbox: SandboxState): Callable {
     const networks = callableNetworks(this.#core.world, sandbox);
     const lists = networks.flatMap((id) => [
@@ -92,27 +98,27 @@ export class VipTables {
     const known = this.#services.get(key);
     if (known) return known;
     const services = vipsOf(networkId, this.#cluster.participants(networkId), family);
-    const all = apart([...services, ...this.#lateBeside(networkId, family, services)]);
+    const all = apart([...services, ...this.#recentlyRemoved(networkId, family, services)]);
     this.#services.set(key, all);
     return all;
   }
 
-  /** The services that were there lately, and are not among these of now. */
-  #lateBeside(networkId: string, family: Family, services: readonly VipService[]): VipService[] {
+  /** Returns the recently removed services that are not among `services`. */
+  #recentlyRemoved(networkId: string, family: Family, services: readonly VipService[]): VipService[] {
     const key = keyOf(family, networkId);
     const now = this.#core.clock.steady();
-    const { there, late } = this.#past.get(key) ?? { there: [], late: new Map<string, Late>() };
+    const { there, late } = this.#past.get(key) ?? { there: [], late: new Map<string, RemovedService>() };
     this.#past.set(key, { there: services, late });
     const here = new Set(services.map(({ vip }) => vip));
     for (const service of there) {
       if (!here.has(service.vip))
-        late.set(service.vip, { service: { ...service, backends: [] }, until: now + LATE_MS });
+        late.set(service.vip, { service: { ...service, backends: [] }, until: now + REMOVED_VIP_TTL_MS });
     }
     if (late.size === 0) return [];
     const dual = family === 6 ? this.#dual(networkId) : undefined;
     const taken = new Set(this.#cluster.taken(networkId));
     for (const [vip, { until }] of late) {
-      // An address that somebody else has now is no late service's any more.
+      // A reused address no longer belongs to the removed service.
       if (until <= now || here.has(vip) || taken.has((dual && toIpv4(dual, vip)) ?? vip)) late.delete(vip);
     }
     return [...late.values()].map(({ service }) => service);
@@ -127,7 +133,10 @@ export class VipTables {
 
 const keyOf = (family: Family, ...networks: readonly string[]): string => [family, ...networks].join(" ");
 
-/** One service may have several addresses: while they change (`--endpoint-mode`, networks), and of the former ones, lately. */
+/**
+ * Makes service IDs unique. One service may have several VIPs while they change (`--endpoint-mode`, networks),
+ * including recently removed ones.
+ */
 export function apart(services: readonly VipService[]): VipService[] {
   const ids = new Set<string>();
   return services.map((service) => {

@@ -1,6 +1,6 @@
 /**
- * The host's WireGuard device, below overlay networks that ask for it (`plan/wireguard.ts`): its key, and the other hosts as
- * the managers tell them. The kernel keeps the key; a host that was started anew has another one.
+ * Manages the host's WireGuard device (`plan/wireguard.ts`): its key, and the peers that the managers distribute. Only
+ * the kernel stores the key, so a host has a new one after a reboot.
  */
 import { generateKeyPairSync } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
@@ -30,23 +30,23 @@ import type { HostKeys } from "../inspect/types.ts";
 export class WireguardTunnels {
   readonly #core: Core;
   #key: WireguardKey | undefined;
-  /** Undefined while no manager has told any. */
+  /** Undefined until a manager has sent the list. */
   #hosts: readonly WireguardHost[] | undefined;
   #endpoints = new Map<string, HostEndpoint>();
   #before = new Map<string, WireguardPeer>();
-  /** As hosts and endpoints are now; each plan of a network asks. */
+  /** Cached for the current hosts and endpoints, because every network plan reads it. */
   #world: WireguardInputs | undefined;
 
   constructor(core: Core) {
     this.#core = core;
   }
 
-  /** Of the last life: nobody is cut off until a manager is heard. */
+  /** Loads the stored hosts, so that no peer is cut off before a manager responds. */
   restore(): void {
     this.#hosts = this.#core.store.wireguardHosts();
   }
 
-  /** What the others need to know of this host; undefined where the kernel has no WireGuard. */
+  /** This host's public key and port, or undefined if the kernel lacks WireGuard. */
   get own(): { readonly publicKey: string; readonly port: number } | undefined {
     if (missingFeature("wireguard") !== undefined) return undefined;
     return { publicKey: this.#ownKey().public, port: WIREGUARD_PORT };
@@ -68,7 +68,7 @@ export class WireguardTunnels {
     return encryptedBy(this.#core, "wireguard");
   }
 
-  /** What keeps this host from taking part. */
+  /** Returns the reason why this host cannot use WireGuard, if any. */
   obstacle(): string | undefined {
     const why = missingFeature("wireguard");
     if (why !== undefined) return `this host's kernel has no WireGuard (module wireguard, and IPv6): ${why}`;
@@ -77,7 +77,7 @@ export class WireguardTunnels {
       : "the managers of this swarm do not distribute WireGuard keys: they are not Skein managers";
   }
 
-  /** The hosts of the swarm with their keys; who is not among them is cut off at once. */
+  /** Sets the swarm's hosts and keys. Any other peer is removed immediately. */
   async setHosts(hosts: readonly WireguardHost[] | undefined): Promise<void> {
     if (isDeepStrictEqual(hosts, this.#hosts)) return;
     this.#hosts = hosts;
@@ -100,7 +100,7 @@ export class WireguardTunnels {
     return this.#world;
   }
 
-  /** Whether others know this host by an address that is none of its own. */
+  /** Whether this host is behind NAT: the others know it by an address that is not local. */
   #isTranslated(hosts: readonly WireguardHost[], key: WireguardKey): boolean {
     const self = hosts.find(({ publicKey }) => publicKey === key.public);
     if (!self) return false;
@@ -108,12 +108,12 @@ export class WireguardTunnels {
     return endpointsOf(self).some(({ address }) => !own.has(address));
   }
 
-  /** Before the first network that needs it. */
+  /** Call before the first network that needs the device. */
   ensure(): void {
     this.#core.namespaces.ensure(WIREGUARD_KEY, WIREGUARD_KEY);
   }
 
-  /** After the last one. */
+  /** Removes the device after the last network that needed it. */
   sweep(): void {
     const core = this.#core;
     if (this.#networks().length > 0 || !core.namespaces.find(WIREGUARD_KEY)) return;
@@ -122,7 +122,7 @@ export class WireguardTunnels {
       .catch((error) => core.log.error("failed to remove the WireGuard device", { error: messageOf(error) }));
   }
 
-  /** Learns where hosts are, and looks elsewhere for those that do not answer. */
+  /** Learns the peers' current endpoints, and tries another endpoint for those that do not respond. */
   async follow(): Promise<void> {
     const device = this.#device();
     if (!device || !this.#hosts) return;
@@ -143,7 +143,9 @@ export class WireguardTunnels {
     if (moved) await this.#core.settle([WIREGUARD_KEY]);
   }
 
-  /** The keys between this host and any other: by their beginnings, as they are long and public. */
+  /**
+   * Returns a lookup of the keys between this host and another. The keys are public and long, so they are abbreviated.
+   */
   keysInUse(): (address: string) => HostKeys {
     const peers = new Map(this.#device()?.peers.map((peer) => [peer.publicKey, peer]));
     const short = (key: string | undefined) => key?.slice(0, 8) ?? "";

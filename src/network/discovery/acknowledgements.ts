@@ -1,11 +1,10 @@
 /**
- * Whether the others have understood: before a task takes its first request every balancer and name server should
- * know it, and before it is told to stop none should send it another one. Gossip says things; here nodes are asked
- * whether they act accordingly.
+ * Confirms that other nodes have applied an endpoint change. Every load balancer and DNS server should know a task
+ * before its first request, and should stop using it before it is stopped. Gossip alone gives no such confirmation.
  *
- * A question names an endpoint and what is wanted of it ("serving" or "withdrawn"). A node answers when its tables are
- * in the kernel, at once or as soon as they are. Questions and answers are single packets, asked again until the
- * answer comes or the time is up. Nodes of the real Docker Engine understand none of this: they are given a fixed time.
+ * A request names an endpoint and the expected state ("serving" or "withdrawn"). A node responds as soon as its kernel
+ * tables reflect that state. Requests and responses are single packets, retried until the response or the timeout.
+ * Docker nodes do not support this protocol and get a fixed delay instead.
  */
 import * as z from "zod";
 import { type Deferred, deferred } from "../../base/async.ts";
@@ -27,23 +26,23 @@ const message = z.union([
   }),
   z.object({ yes: z.number() }),
 ]);
-type Ask = Extract<z.infer<typeof message>, { ask: unknown }>["ask"];
+type AckRequest = Extract<z.infer<typeof message>, { ask: unknown }>["ask"];
 
-/** Longest wait for anybody. A node that is silent for longer is on its way to being suspected. */
-const BOUND_MS = 2_000;
-/** What real Docker nodes need to hear and to act, by experience. */
+/** The longest wait for a node. Gossip will soon suspect one that is unresponsive for longer. */
+const TIMEOUT_MS = 2_000;
+/** The empirical time that Docker nodes need to receive and apply a change. */
 const dockerMs = { serving: 500, withdrawn: 1_000 } as const;
-const AGAIN_MS = 100;
-/** Questions that wait here for the tables to change. */
-const MOST_WAITING = 1_000;
+const RETRY_INTERVAL_MS = 100;
+/** The limit on incoming requests that wait for the tables to change. */
+const MAX_WAITING = 1_000;
 
 export interface AcknowledgementsOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly gossip: () => Gossip | undefined;
-  /** Whether the node of this gossip name is one of ours. */
+  /** Whether the node with this gossip name is a Skein node. */
   readonly isOurs: (peer: string) => boolean;
-  /** What the kernel's tables here make of an endpoint of another node; undefined before they were first written. */
+  /** Returns the state of a remote endpoint in the local kernel tables, or undefined before their first load. */
   readonly standing: (networkId: string, endpointId: string) => BackendState | undefined;
 }
 
@@ -51,10 +50,10 @@ export class Acknowledgements {
   readonly #options: AcknowledgementsOptions;
   readonly #suspects = new Set<string>();
   readonly #asked = new Map<number, { silent: Set<string>; change: Deferred<void> }>();
-  readonly #waiting = new Map<string, { ask: Ask; peer: string; until: number }>();
+  readonly #waiting = new Map<string, { ask: AckRequest; peer: string; until: number }>();
   #gossip: Gossip | undefined;
   #id = 0;
-  /** How long it took where there was somebody to ask, and how many did not answer in time. */
+  /** The latency of rounds that had a node to query, and the number of nodes that timed out. */
   readonly took = new Histogram();
   late = 0;
 
@@ -62,7 +61,7 @@ export class Acknowledgements {
     this.#options = options;
   }
 
-  /** To be called whenever gossip may have begun or ended. */
+  /** Call whenever gossip may have started or stopped. */
   attach(): void {
     const gossip = this.#options.gossip();
     if (gossip === this.#gossip) return;
@@ -76,7 +75,7 @@ export class Acknowledgements {
     });
   }
 
-  /** The tables of a network are in the kernel as they should be: questions that waited for that are answered. */
+  /** Call after a network's tables were loaded. Responds to the requests that waited for that. */
   applied(networkId: string): void {
     this.attach();
     for (const [key, { ask, peer, until }] of this.#waiting) {
@@ -86,9 +85,9 @@ export class Acknowledgements {
   }
 
   /**
-   * Resolves when every node of the network acts on what this node told of its endpoint, or when the time is up; gives
-   * the names of nodes of ours that did not answer. Suspected nodes are not waited for: they get no answer themselves.
-   * `isGone`: the endpoint is no more, and nobody will ever say that it serves.
+   * Resolves when every node on the network has applied this endpoint's state, or on timeout. Returns the names of the
+   * Skein nodes that did not respond. Suspected nodes are not awaited. `isGone` reports that the endpoint was removed
+   * and will never be confirmed as serving.
    */
   async acknowledged(
     networkId: string,
@@ -117,7 +116,7 @@ export class Acknowledgements {
         const now = clock.steady();
         const here = new Set(others());
         for (const name of question.silent) if (!here.has(name)) question.silent.delete(name);
-        const until = question.silent.size > 0 ? began + BOUND_MS : strangersUntil;
+        const until = question.silent.size > 0 ? began + TIMEOUT_MS : strangersUntil;
         if (until <= now) {
           if (present.length > 0) this.took.add((now - began) / 1000);
           this.late += question.silent.size;
@@ -128,7 +127,7 @@ export class Acknowledgements {
         const woken = new AbortController();
         const pause = sleep(
           clock,
-          Math.min(AGAIN_MS, until - now),
+          Math.min(RETRY_INTERVAL_MS, until - now),
           signal ? AbortSignal.any([signal, woken.signal]) : woken.signal,
         );
         await Promise.race([pause.catch(() => {}), question.change.promise]);
@@ -159,12 +158,12 @@ export class Acknowledgements {
     const { ask } = parsed;
     const key = `${peer} ${ask.id}`;
     if (this.#answer(ask, peer)) this.#waiting.delete(key);
-    else if (this.#waiting.size < MOST_WAITING) {
-      this.#waiting.set(key, { ask, peer, until: this.#options.clock.steady() + BOUND_MS });
+    else if (this.#waiting.size < MAX_WAITING) {
+      this.#waiting.set(key, { ask, peer, until: this.#options.clock.steady() + TIMEOUT_MS });
     }
   }
 
-  #answer(ask: Ask, peer: string): boolean {
+  #answer(ask: AckRequest, peer: string): boolean {
     if (this.#options.standing(ask.network, ask.endpoint) !== ask.wanted) return false;
     this.#send(peer, { yes: ask.id });
     return true;

@@ -1,7 +1,7 @@
 /**
- * This node among the others: gossip, and what is known of the swarm's networks by it. What this node tells is
- * `own-records.ts`; what it hears comes in at `#heard` and `#node`, is decoded by `tables.ts` and
- * `ingress-nodes.ts`, and reaches the rest of the room in bursts, by `onChange`.
+ * Runs gossip and holds what it reports about the swarm's networks. `own-records.ts` publishes this node's records.
+ * Incoming table and node events are decoded by `tables.ts` and `ingress-nodes.ts`, and are delivered in batches
+ * through `onChange`.
  */
 import { isDeepStrictEqual } from "node:util";
 import { plainIp } from "../../base/net/address.ts";
@@ -27,16 +27,16 @@ import { ENDPOINT_TABLE, type Participant, PEER_TABLE } from "./records.ts";
 import { StaleRecords } from "./stale-records.ts";
 import { type Changed, type RemoteEndpointRecord, NetworkTables } from "./tables.ts";
 
-/** Changes that come within this many milliseconds are taken together. */
-const SETTLE_MS = 5;
+/** Changes within this window are batched. */
+const BATCH_WINDOW_MS = 5;
 
-const withLeg = memoizeLast((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
+const withIngressVeth = memoizeLast((peer: RemotePeer, leg: string): RemotePeer => ({ ...peer, leg }));
 
-const withLegs = memoizeLast((peers: readonly RemotePeer[], entryNodes: ReadonlyMap<string, EntryNode>) => {
+const withIngressVeths = memoizeLast((peers: readonly RemotePeer[], entryNodes: ReadonlyMap<string, EntryNode>) => {
   const legs = new Map([...entryNodes.values()].map(({ mac, leg }) => [mac, leg]));
   return peers.map((peer) => {
     const leg = legs.get(peer.mac);
-    return leg === undefined ? peer : withLeg(peer, leg);
+    return leg === undefined ? peer : withIngressVeth(peer, leg);
   });
 });
 
@@ -46,12 +46,14 @@ export class GossipCluster {
   readonly #tables = new Map<string, NetworkTables>();
   /** Entry nodes of the mesh, by their gossip names. */
   readonly #entryNodes = new EntryNodes();
-  /** Nodes that gossip suspects: their names and backends are withdrawn until they answer or are given up. */
+  /**
+   * Nodes that gossip suspects. Their DNS records and backends are withdrawn until they respond or are declared dead.
+   */
   readonly #suspended = new Set<string>();
   readonly #stale: StaleRecords;
   readonly #lastResort: LastResort;
-  readonly #kept: RecordCache;
-  /** What this node tells of its own endpoints. */
+  readonly #cache: RecordCache;
+  /** The records that this node announces. */
   readonly own: OwnRecords;
   readonly #dirty = new Map<string, Set<Changed>>();
   #cancelFlush: (() => void) | undefined;
@@ -59,14 +61,14 @@ export class GossipCluster {
   #keys: GossipKey[] = [];
   #managers: string[] = [];
   /**
-   * Hosts of the last life's records. A lone manager that comes back is told of no other, and would wait until the
-   * others have given it up and look for it. Forgotten as soon as somebody was found.
+   * Hosts from the cached records, used as gossip seeds. A restarted single manager has no other seeds, and would wait
+   * until the others declare it dead and try to reconnect. Cleared once a peer is found.
    */
-  #remembered = new Set<string>();
+  #cachedSeeds = new Set<string>();
 
   readonly #onJoin: () => void;
 
-  /** `onChange`: names, backends or peers of a network changed; `onJoin`: a host came. */
+  /** `onChange`: a network's DNS records, backends or peers changed. `onJoin`: a host joined. */
   constructor(core: Core, onChange: (networkId: string, changed: ReadonlySet<Changed>) => void, onJoin: () => void) {
     this.#core = core;
     this.#onChange = onChange;
@@ -79,7 +81,7 @@ export class GossipCluster {
       isJoined: (networkId) => this.#tables.has(networkId),
       log,
     });
-    this.#kept = new RecordCache({
+    this.#cache = new RecordCache({
       store,
       heard: (networkId) => this.#records(networkId),
       count: (networkId) => this.#tables.get(networkId)?.size ?? 0,
@@ -108,7 +110,9 @@ export class GossipCluster {
     return this.#gossip;
   }
 
-  /** After a restart: the place in the cluster and what was heard last, so that nothing is torn down meanwhile. */
+  /**
+   * Loads the cluster membership and the cached records after a restart, so that nothing is torn down in the meantime.
+   */
   restore(): void {
     const core = this.#core;
     core.cluster = core.store.cluster();
@@ -117,11 +121,11 @@ export class GossipCluster {
       if (spec.driver !== "overlay") continue;
       const tables = new NetworkTables();
       this.#tables.set(spec.id, tables);
-      for (const record of this.#kept.read(spec.id)) {
-        if (record.ownerAddress) this.#remembered.add(record.ownerAddress);
-        const told = { ...record, kind: "create", local: false } as const;
-        if (record.table === MESH_TABLE) this.#entryNodes.apply({ ...told, networkId: spec.id });
-        else tables.apply(told, core.clock.steady());
+      for (const record of this.#cache.read(spec.id)) {
+        if (record.ownerAddress) this.#cachedSeeds.add(record.ownerAddress);
+        const cachedEvent = { ...record, kind: "create", local: false } as const;
+        if (record.table === MESH_TABLE) this.#entryNodes.apply({ ...cachedEvent, networkId: spec.id });
+        else tables.apply(cachedEvent, core.clock.steady());
       }
     }
   }
@@ -138,14 +142,14 @@ export class GossipCluster {
         hint: "docker swarm join --data-path-addr",
       });
     }
-    await this.#begin();
+    await this.#start();
   }
 
-  /** Stops gossip as a restart of the daemon would: the known records stay in use until their hosts confirm or drop them. */
+  /** Stops gossip as a daemon restart would: known records stay in use until their hosts confirm or drop them. */
   async #suspend(): Promise<void> {
     const gossip = this.#gossip;
     if (!gossip) return;
-    for (const host of this.members()) this.#remembered.add(host);
+    for (const host of this.members()) this.#cachedSeeds.add(host);
     this.#gossip = undefined;
     this.own.clear();
     this.#suspended.clear();
@@ -161,7 +165,7 @@ export class GossipCluster {
   async setKeys(keys: GossipKey[]): Promise<void> {
     this.#keys = keys;
     if (this.#gossip) this.#gossip.setKeys(keys);
-    else await this.#begin();
+    else await this.#start();
   }
 
   setManagers(hosts: string[]): void {
@@ -170,11 +174,11 @@ export class GossipCluster {
   }
 
   #bootstrap(): void {
-    this.#gossip?.setBootstrap([...new Set([...this.#managers, ...this.#remembered])]);
+    this.#gossip?.setBootstrap([...new Set([...this.#managers, ...this.#cachedSeeds])]);
   }
 
-  /** Gossip runs from when both the place in the cluster and the keys are known. */
-  async #begin(): Promise<void> {
+  /** Starts gossip once both the cluster membership and the keys are known. */
+  async #start(): Promise<void> {
     const core = this.#core;
     const { cluster } = core;
     if (this.#gossip || !cluster || this.#keys.length === 0) return;
@@ -186,8 +190,8 @@ export class GossipCluster {
       clock: core.clock,
     });
     this.#gossip = gossip;
-    gossip.onTable((event) => this.#heard(event));
-    gossip.onNode((event) => this.#node(event));
+    gossip.onTable((event) => this.#onTableEvent(event));
+    gossip.onNode((event) => this.#onNodeEvent(event));
     this.#bootstrap();
     for (const { spec } of core.networks.values()) if (spec.driver === "overlay") this.join(spec.id);
     this.#stale.begin();
@@ -196,13 +200,13 @@ export class GossipCluster {
   async stop(): Promise<void> {
     this.#cancelFlush?.();
     this.#cancelFlush = undefined;
-    this.#kept.forgetAll(this.#tables.keys());
+    this.#cache.forgetAll(this.#tables.keys());
     this.#core.store.saveCluster(undefined);
     const gossip = this.#gossip;
     this.#gossip = undefined;
     this.#keys = [];
     this.#managers = [];
-    this.#remembered.clear();
+    this.#cachedSeeds.clear();
     this.#tables.clear();
     this.#entryNodes.clear();
     this.#suspended.clear();
@@ -217,11 +221,13 @@ export class GossipCluster {
     this.#cancelFlush?.();
     this.#stale.close();
     this.#lastResort.clear();
-    this.#kept.close();
+    this.#cache.close();
     await this.#gossip?.[Symbol.asyncDispose]();
   }
 
-  /** Joins a network's gossip and publishes what is here already. Sync with the others goes on behind. */
+  /**
+   * Joins a network's gossip and publishes the existing local endpoints. The initial sync continues in the background.
+   */
   join(networkId: string): void {
     if (!this.#tables.has(networkId)) this.#tables.set(networkId, new NetworkTables());
     const gossip = this.#gossip;
@@ -238,7 +244,7 @@ export class GossipCluster {
   leave(networkId: string): void {
     this.#tables.delete(networkId);
     this.#dirty.delete(networkId);
-    this.#kept.forget(networkId);
+    this.#cache.forget(networkId);
     this.#lastResort.forget(networkId);
     try {
       this.#gossip?.leaveNetwork(networkId);
@@ -247,20 +253,20 @@ export class GossipCluster {
     }
   }
 
-  /** Tells the others where an endpoint of an overlay is, and that this node is an entry to the mesh if it is that. */
+  /** Announces the location of an overlay endpoint and, for ingress_sbox, that this node is a mesh entry. */
   publish(sandbox: SandboxState, endpoint: EndpointState): void {
     this.own.peer(endpoint);
     const ingress = this.#core.networks.get(endpoint.networkId)?.spec.ingress;
     if (ingress && sandbox.kind === "ingress") this.own.entryNode(endpoint);
   }
 
-  #heard(event: TableEvent): void {
+  #onTableEvent(event: TableEvent): void {
     if (event.local) return;
     const covered = this.#stale.covers(event);
     if (event.table === MESH_TABLE) {
       if (covered || !this.#entryNodes.apply(event)) return;
       this.#mark(event.networkId, "peers", "endpoints");
-      // Who is one of ours decides who has an address in IPv6.
+      // Only endpoints on Skein nodes have IPv6 addresses, so these may have changed.
       for (const { spec } of this.#core.networks.values()) {
         if (dualStack(spec) && this.#tables.get(spec.id)?.owns(event.owner)) this.#mark(spec.id, "endpoints");
       }
@@ -277,14 +283,14 @@ export class GossipCluster {
     else this.#mark(networkId, changed);
   }
 
-  #node(event: NodeEvent): void {
+  #onNodeEvent(event: NodeEvent): void {
     const before = this.#suspended.has(event.name);
     if (event.kind === "suspect") this.#suspended.add(event.name);
     else this.#suspended.delete(event.name);
     this.#stale.node(event);
     if (event.kind === "join") {
-      if (this.#remembered.size > 0) {
-        this.#remembered.clear();
+      if (this.#cachedSeeds.size > 0) {
+        this.#cachedSeeds.clear();
         this.#bootstrap();
       }
       this.#onJoin();
@@ -297,17 +303,17 @@ export class GossipCluster {
     const set = this.#dirty.get(networkId) ?? new Set();
     this.#dirty.set(networkId, set);
     for (const one of changed) set.add(one);
-    this.#cancelFlush ??= this.#core.clock.after(SETTLE_MS, () => {
+    this.#cancelFlush ??= this.#core.clock.after(BATCH_WINDOW_MS, () => {
       this.#cancelFlush = undefined;
       const dirty = [...this.#dirty];
       this.#dirty.clear();
       for (const [id, kinds] of dirty) this.#onChange(id, kinds);
     });
-    // Leaving a network is the last that is heard of it, and nothing to be kept.
-    if (this.#tables.has(networkId)) this.#kept.changed(networkId);
+    // Do not cache the events that result from leaving a network.
+    if (this.#tables.has(networkId)) this.#cache.changed(networkId);
   }
 
-  /** All that was heard of a network and is believed. */
+  /** Returns all received records of a network that are still trusted. */
   #records(networkId: string): ReceivedRecord[] {
     const entryNodes = this.#entryNodes
       .entries(networkId)
@@ -315,7 +321,7 @@ export class GossipCluster {
     return [...(this.#tables.get(networkId)?.entries() ?? []), ...entryNodes];
   }
 
-  /** Compares what was heard with the database; gives the networks that differed. */
+  /** Compares the received records with the gossip database. Returns the networks that differed. */
   resync(): string[] {
     const gossip = this.#gossip;
     if (!gossip) return [];
@@ -340,15 +346,15 @@ export class GossipCluster {
   remotePeers(networkId: string): readonly RemotePeer[] {
     const peers = this.#tables.get(networkId)?.peers() ?? [];
     if (!this.#core.networks.get(networkId)?.spec.ingress) return peers;
-    return withLegs(peers, this.#entryNodes.byNode());
+    return withIngressVeths(peers, this.#entryNodes.byNode());
   }
 
-  /** The data path addresses in a network's peer records, each once. */
+  /** Returns the distinct data path addresses in a network's peer records. */
   hostsOn(networkId: string): readonly string[] {
     return this.#tables.get(networkId)?.hosts() ?? [];
   }
 
-  /** Data path addresses of the other hosts on any network of this one. */
+  /** Returns the data path addresses of the other hosts that share a network with this one. */
   hosts(): string[] {
     const own = this.#core.cluster?.dataPathAddress;
     const all = [...this.#tables.keys()].flatMap((id) => this.hostsOn(id));
@@ -360,7 +366,7 @@ export class GossipCluster {
     return this.#entryNodes.byNode();
   }
 
-  /** Everybody that takes part in discovery on a network: the others' endpoints, then this node's active ones. */
+  /** Returns a network's discovery participants: remote endpoints first, then the active local ones. */
   participants(networkId: string): Participant[] {
     const tables = this.#tables.get(networkId);
     const healthy = tables?.participants(this.#suspended) ?? [];
@@ -372,7 +378,7 @@ export class GossipCluster {
     return participantsOf(this.#core.world, networkId, remote, (node) => entryNodes.has(node));
   }
 
-  /** Addresses of a network that endpoints have, wherever they are and whatever they do. */
+  /** Returns the addresses of all of a network's endpoints, on any host and in any state. */
   taken(networkId: string): string[] {
     return [
       ...attachedTo(this.#core.world, networkId).map(({ endpoint }) => plainIp(endpoint.ipv4)),
@@ -380,13 +386,15 @@ export class GossipCluster {
     ];
   }
 
-  /** As `participants`, with those of suspected nodes and of hosts whose daemon is down, and in IPv4 only. */
+  /** Like `participants`, but includes suspected nodes and hosts whose daemon is down, and is IPv4 only. */
   everybody(networkId: string): readonly Participant[] {
     const remote = this.#tables.get(networkId)?.running() ?? [];
     return remote.concat(localParticipants(this.#core.world, networkId));
   }
 
-  /** Whether the deletion of a node's records is final. One that left may be restarting, and come back under a new name. */
+  /**
+   * Whether the deletion of a node's records is final. A node that left may be restarting and return under a new name.
+   */
   isFinal(owner: string): boolean {
     return owner === "" || this.#stale.isLost(owner) || this.#isMember(owner);
   }
@@ -400,12 +408,12 @@ export class GossipCluster {
     return this.#gossip?.peers().map((peer) => peer.address) ?? [];
   }
 
-  /** What other nodes told of a network, used or not. */
+  /** Returns all remote records of a network, including unused ones. */
   heard(networkId: string): RemoteEndpointRecord[] {
     return this.#tables.get(networkId)?.heard() ?? [];
   }
 
-  /** Whether gossip suspects a node just now, or has lost it. */
+  /** Whether gossip currently suspects the node or has declared it dead. */
   isSuspended(owner: string): boolean {
     return this.#suspended.has(owner) || (this.#stale.isLost(owner) && !this.#isMember(owner));
   }

@@ -1,6 +1,6 @@
 /**
- * Whether the kernel of a host that gossip has lost still responds. If it does, only its daemon is down, and its
- * containers keep running.
+ * Probes whether the kernel of a host that gossip has declared dead still responds. If so, only its daemon is down and
+ * its containers are still running.
  */
 import { connect } from "node:net";
 import type { Clock } from "../../base/time/clock.ts";
@@ -13,7 +13,7 @@ const INTERVAL_MS = 1_000;
 const TIMEOUT_MS = 700;
 const ECHO_BYTES = 64;
 /** A host is down after this many failed probes in a row. A count, not a time: this process may itself have been stalled. */
-const MOST_FAILURES = 5;
+const MAX_FAILURES = 5;
 
 /** `unknown`: no probe has succeeded yet, and too few have failed. */
 export type HostStatus = "up" | "down" | "unknown";
@@ -63,7 +63,7 @@ export class HostProbes {
         host.hasResponded ||= responded;
       });
     }
-    if (host.failures >= MOST_FAILURES) return "down";
+    if (host.failures >= MAX_FAILURES) return "down";
     return host.hasResponded ? "up" : "unknown";
   }
 

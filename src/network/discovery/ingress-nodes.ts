@@ -1,9 +1,8 @@
 /**
- * Entry nodes of the routing mesh, as the other nodes announce themselves: by which address on the ingress network their
- * clients come in. A node announces itself under another key when its `ingress_sbox` is made anew or the ingress network is
- * another, and the old entry's end may be heard after the new one's beginning: an end counts for that very key only. A
- * missing entry shuts out the clients of that node from this node's tasks, so the database is asked now and then, as for the
- * other tables.
+ * Tracks the routing mesh's entry nodes and the ingress address through which each node's clients arrive. A node uses a
+ * new key when its `ingress_sbox` or the ingress network is recreated. The old entry's delete may arrive after the new
+ * entry's create, so a delete applies only to its own key. A missing entry cuts that node's clients off from local
+ * tasks, so the entries are periodically resynced with the gossip database.
  */
 import type { TableEntry, TableEvent } from "../../gossip/types.ts";
 import { decodeEntryNode, type EntryNode, encodeEntryNode } from "./mesh-record.ts";
@@ -11,15 +10,15 @@ import { decodeEntryNode, type EntryNode, encodeEntryNode } from "./mesh-record.
 const same = (a: EntryNode, b: EntryNode): boolean =>
   a.address === b.address && a.mac === b.mac && a.returns === b.returns && a.leg === b.leg;
 
-type Heard = Pick<TableEvent, "kind" | "networkId" | "key" | "value" | "owner">;
+type EntryEvent = Pick<TableEvent, "kind" | "networkId" | "key" | "value" | "owner">;
 
 export class EntryNodes {
-  /** By node, then by network and key, the last told last. */
+  /** By node, then by network and key, in order of announcement. */
   readonly #announced = new Map<string, Map<string, EntryNode>>();
   #current: ReadonlyMap<string, EntryNode> | undefined;
 
-  /** Takes one event in; whether anything is different now. */
-  apply({ kind, networkId, key, value, owner }: Heard): boolean {
+  /** Applies one event. Returns whether anything changed. */
+  apply({ kind, networkId, key, value, owner }: EntryEvent): boolean {
     const path = `${networkId}/${key}`;
     const entries = this.#announced.get(owner) ?? new Map<string, EntryNode>();
     const entry = kind === "delete" ? undefined : decodeEntryNode(value);
@@ -29,7 +28,7 @@ export class EntryNodes {
       if (entries.size === 0) this.#announced.delete(owner);
     } else {
       if (had && same(had, entry)) return false;
-      // Deleted first, so that the newest word comes last, among a node's entries and among the nodes.
+      // Delete first, so that the latest announcement sorts last, both within a node and among nodes.
       entries.delete(path);
       entries.set(path, entry);
       this.#announced.delete(owner);
@@ -39,7 +38,7 @@ export class EntryNodes {
     return true;
   }
 
-  /** Forgets a node; whether it had an entry. */
+  /** Removes a node. Returns whether it had an entry. */
   drop(owner: string): boolean {
     this.#current = undefined;
     return this.#announced.delete(owner);
@@ -50,7 +49,7 @@ export class EntryNodes {
     this.#current = undefined;
   }
 
-  /** Each node's entry; of two that claim one address the later comes last. */
+  /** Returns each node's entry. If two claim one address, the later announcement comes last. */
   byNode(): ReadonlyMap<string, EntryNode> {
     if (!this.#current) {
       const current = new Map<string, EntryNode>();
@@ -63,7 +62,7 @@ export class EntryNodes {
     return this.#current;
   }
 
-  /** What was told on a network, to be kept over a restart. */
+  /** Returns a network's entries for the record cache. */
   entries(networkId: string): { key: string; owner: string; value: Uint8Array }[] {
     return [...this.#announced].flatMap(([owner, entries]) =>
       [...entries].flatMap(([path, entry]) => {
@@ -76,8 +75,8 @@ export class EntryNodes {
   }
 
   /**
-   * Makes a network's entries equal to the database's; gives the number that differed. Nodes that are not there, or have not
-   * told yet what they have, are left alone: they may come back under another name, and whoever judges that drops them.
+   * Syncs a network's entries with the database and returns how many differed. Skips nodes that are absent or have not
+   * synced yet: they may return under another name, and `stale-records.ts` expires them.
    */
   resync(networkId: string, entries: readonly TableEntry[], isThere: (owner: string) => boolean): number {
     let differences = 0;

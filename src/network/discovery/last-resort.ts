@@ -1,6 +1,6 @@
 /**
- * Endpoints of a node that gossip suspects or has lost leave DNS and the balancers. Where nothing takes their place, that
- * would turn a stalled daemon into an outage. So they remain in use for as long as their host's kernel responds.
+ * Endpoints of a suspected or dead node are removed from DNS and the load balancers. If nothing replaces them, that
+ * would turn a stalled daemon into an outage, so they stay in use as long as their host's kernel responds.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import { memoizeLast } from "../../base/collections/memo.ts";
@@ -15,7 +15,10 @@ export interface LastResortOptions {
   readonly changed: (networkId: string) => void;
 }
 
-/** What clients reach a task by, other than its own names. The managers may have given a port or VIP to another service. */
+/**
+ * The keys by which clients reach a task, other than its own names. The managers may have reassigned a port or VIP to
+ * another service.
+ */
 function serviceKeys({ service }: Participant): string[] {
   if (!service) return [];
   const ports = service.ingressPorts.map(({ protocol, publishedPort }) => `${protocol}/${publishedPort}`);

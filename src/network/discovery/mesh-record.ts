@@ -1,7 +1,7 @@
 /**
- * A table of our own on the ingress network: one entry per Skein node, by which clients enter the routing mesh. Real
- * Docker nodes carry it along and ignore it; a node without an entry is one of theirs, and gets Docker's
- * treatment (the entry node hides the client's address).
+ * A Skein-specific gossip table on the ingress network, with one entry per node that describes its routing mesh entry.
+ * Docker nodes replicate the table and ignore it. A node without an entry is treated as a Docker node, so the entry
+ * node masquerades the clients of its tasks.
  */
 import * as z from "zod";
 import { isMac, parseIp } from "../../base/net/address.ts";
@@ -12,11 +12,11 @@ export const MESH_TABLE = "skein_mesh";
 export interface EntryNode {
   readonly address: string;
   readonly mac: string;
-  /** The node's tasks can answer clients of other nodes through those nodes. */
+  /** The node's tasks can return replies through the client's entry node. */
   readonly returns: boolean;
   /**
-   * MAC of the host's own leg in the network, another way to the same node. A node that tells of its own understands the
-   * others': its tasks answer by whichever of the two their client came.
+   * The MAC of the host's ingress veth, a second path to the same node. A node that announces one also understands
+   * those of other nodes: its tasks reply on the path that the client used.
    */
   readonly leg?: string | undefined;
 }

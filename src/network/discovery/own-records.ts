@@ -1,8 +1,8 @@
 /**
- * What this node tells the others of its own endpoints. Order of words, as Docker's nodes expect it: join the network,
- * tell where the endpoint is (peer record), and only when the container is active what it is called (endpoint record);
- * backwards at the end. A draining task's record is updated as disabled: no names, no new connections. A peer record is
- * never updated: Docker's nodes take an update of `overlay_peer_table` for a delete.
+ * Announces this node's endpoints in the order that Docker nodes expect: join the network, publish the location (peer
+ * record), and publish the names (endpoint record) only once the container is active. Teardown is in reverse. A
+ * draining task's record is updated as disabled, which removes its names and stops new connections. A peer record is
+ * never updated, because Docker nodes treat an update in `overlay_peer_table` as a delete.
  */
 import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -15,7 +15,7 @@ import { encodeEntryNode, MESH_TABLE } from "./mesh-record.ts";
 import { encodeEndpoint, encodePeer, ENDPOINT_TABLE, PEER_TABLE } from "./records.ts";
 
 export interface OwnRecordsOptions {
-  /** Undefined as long as gossip does not run: nothing is told then, and all of it when a network is joined. */
+  /** Returns undefined while gossip is not running. Records are then published when the network is joined. */
   readonly gossip: () => Gossip | undefined;
   /** This host's data path address. */
   readonly vtep: () => string | undefined;
@@ -26,27 +26,27 @@ export interface OwnRecordsOptions {
 
 export class OwnRecords {
   readonly #options: OwnRecordsOptions;
-  /** "table endpoint" of what was told. */
+  /** The announced records, as "table endpoint". */
   readonly #announced = new Set<string>();
 
   constructor(options: OwnRecordsOptions) {
     this.#options = options;
   }
 
-  /** Where an endpoint is. */
+  /** Announces an endpoint's location. */
   peer(endpoint: EndpointState): void {
     const vtep = this.#options.vtep();
     if (vtep) this.#create(PEER_TABLE, endpoint, encodePeer(endpoint, vtep));
   }
 
-  /** That replies of this node's tasks to clients of the mesh find back through this endpoint of its `ingress_sbox`. */
+  /** Announces this endpoint of `ingress_sbox` as the node's entry into the routing mesh. */
   entryNode(endpoint: EndpointState): void {
     const { ipv4, mac } = endpoint;
     const entry = { address: plainIp(ipv4), mac, returns: hasFeature("nftEgress"), leg: ingressVethMac(mac) };
     this.#create(MESH_TABLE, endpoint, encodeEntryNode(entry));
   }
 
-  /** What an endpoint is called and serves, or that it is not to be called any more. */
+  /** Announces, disables or withdraws an endpoint's names and service. */
   activity(endpoint: EndpointState, activity: Activity): void {
     const { id, networkId } = endpoint;
     const gossip = this.#options.gossip();
@@ -63,14 +63,14 @@ export class OwnRecords {
     }
   }
 
-  /** Takes back all that was told of an endpoint. */
+  /** Withdraws all records of an endpoint. */
   withdraw(endpoint: EndpointState): void {
     for (const table of [ENDPOINT_TABLE, PEER_TABLE, MESH_TABLE]) {
       if (this.#has(table, endpoint)) this.#delete(table, endpoint);
     }
   }
 
-  /** Gossip ended, and what was told with it. */
+  /** Call when gossip stopped, which discards all announcements. */
   clear(): void {
     this.#announced.clear();
   }
@@ -94,7 +94,7 @@ export class OwnRecords {
     this.#attempt("delete", table, endpoint, () => gossip?.deleteEntry(table, endpoint.networkId, endpoint.id));
   }
 
-  /** A container goes on without its record rather than not at all. */
+  /** Logs a failure instead of throwing: a container without its record is better than no container. */
   #attempt(what: string, table: string, endpoint: EndpointState, fn: () => void): void {
     try {
       fn();

@@ -1,4 +1,6 @@
-/** Who takes part in discovery on a network, here and elsewhere. Pure; each is the same object for as long as it is the same. */
+/**
+ * Lists a network's local and remote discovery participants. Pure. An unchanged participant keeps its object identity.
+ */
 import { plainIp } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
 import { memoizeLast } from "../../base/collections/memo.ts";
@@ -9,8 +11,8 @@ import type { NetworkSpec, ServiceBinding } from "../types.ts";
 import type { Participant } from "./records.ts";
 
 /**
- * The other nodes' endpoints, then the active ones of this: they are few, so that most of the list stays where it is. `remote`: those
- * that were told, reachable and not suspected; `isSkeinNode`: whether a node, by its gossip name, is a Skein node.
+ * Returns remote endpoints first and the few active local ones last, which keeps most of the list stable. `remote`:
+ * announced, reachable and not suspected. `isSkeinNode` takes a gossip name.
  */
 export function participantsOf(
   world: PlanInputs,
@@ -26,13 +28,13 @@ export function participantsOf(
 const inBothFamilies = memoizeLast((p: Participant, spec: NetworkSpec, isOnOurs: boolean): Participant => {
   const dual = dualStack(spec);
   if (!dual) return p;
-  // Docker's nodes do not carry IPv6 over a tunnel, so that only what is here and on ours has an address to tell.
+  // Docker nodes do not tunnel IPv6, so only endpoints on Skein nodes get an IPv6 address.
   const address6 = p.local ? p.address6 : (isOnOurs && toIpv6(dual, p.address)) || "";
   const vip6 = address6 && p.service?.vip ? toIpv6(dual, p.service.vip) : undefined;
   return { ...p, address6, ...(vip6 !== undefined && { vip6 }) };
 });
 
-/** Of several that claim one thing, this node's own count first. */
+/** Puts local participants first, so that they win conflicts. */
 export const ownFirst = (participants: readonly Participant[]): Participant[] =>
   participants.toSorted((a, b) => Number(b.local) - Number(a.local));
 
@@ -46,7 +48,7 @@ export function localParticipants(world: PlanInputs, networkId: string): Partici
     });
 }
 
-/** An endpoint's state is changed in place: all that is read of it is an argument. */
+/** Endpoint state is mutated in place, so every field that is read must be a memoization argument. */
 const localOf = memoizeLast(
   (
     { id }: EndpointState,

@@ -1,20 +1,20 @@
 /**
- * What was heard from the others, on disk: after a restart names, balancers and the way to the others' containers are
- * there at once, and not only when gossip has found them again.
+ * Caches received gossip records on disk, so that DNS, load balancers and routes to remote containers work immediately
+ * after a restart, before gossip has resynced.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 import type { NetworkStore } from "../store.ts";
 
-/** What was heard is written down at most this often. */
-const KEEP_MS = 1000;
-/** Where much was written, the pause after it is so long for each record: all of a network is written for one that changed. */
-const PAUSE_MS_A_RECORD = 1;
-/** Beyond this, writing it down would hold up all else: it is left to an orderly stop. */
-const MOST_KEPT = 20_000;
+/** The minimum interval between writes. */
+const WRITE_INTERVAL_MS = 1000;
+/** The pause after a write, per record written. One changed record rewrites the whole network. */
+const PAUSE_MS_PER_RECORD = 1;
+/** Larger networks would block the event loop, so they are written only on a graceful shutdown. */
+const MAX_RECORDS = 20_000;
 
-/** A record as it was last heard. */
+/** The last received version of a record. */
 export interface ReceivedRecord {
   readonly table: string;
   readonly key: string;
@@ -25,9 +25,9 @@ export interface ReceivedRecord {
 
 export interface RecordCacheOptions {
   readonly store: Pick<NetworkStore, "records" | "saveRecords" | "deleteRecords">;
-  /** All that is known of a network now. */
+  /** Returns all current records of a network. */
   readonly heard: (networkId: string) => readonly ReceivedRecord[];
-  /** How many those are, at less cost. */
+  /** Returns their number, more cheaply. */
   readonly count: (networkId: string) => number;
   readonly clock: Clock;
   readonly log: Logger;
@@ -35,9 +35,9 @@ export interface RecordCacheOptions {
 
 export class RecordCache {
   readonly #options: RecordCacheOptions;
-  /** Networks that changed since they were written down. */
+  /** Networks that changed since their last write. */
   readonly #due = new Set<string>();
-  /** Networks that are too large to be written down meanwhile. */
+  /** Networks that are too large to write before shutdown. */
   readonly #large = new Set<string>();
   #cancel: (() => void) | undefined;
   #pauseEnds = 0;
@@ -46,20 +46,20 @@ export class RecordCache {
     this.#options = options;
   }
 
-  /** What the last life heard. */
+  /** Reads the records that the previous daemon cached. */
   read(networkId: string): ReceivedRecord[] {
     const kept = this.#options.store.records(networkId);
     return kept.map((record) => ({ ...record, value: Buffer.from(record.value, "base64") }));
   }
 
-  /** Something else was heard of a network: it is written down soon. */
+  /** Schedules a write of the network's records. */
   changed(networkId: string): void {
     this.#due.add(networkId);
     const { clock } = this.#options;
-    this.#cancel ??= clock.after(Math.max(KEEP_MS, this.#pauseEnds - clock.steady()), () => this.flush());
+    this.#cancel ??= clock.after(Math.max(WRITE_INTERVAL_MS, this.#pauseEnds - clock.steady()), () => this.flush());
   }
 
-  /** Writes down now what waits. */
+  /** Writes the pending networks now. */
   flush(): void {
     this.#cancel?.();
     this.#cancel = undefined;
@@ -67,7 +67,7 @@ export class RecordCache {
     let written = 0;
     for (const networkId of this.#due) {
       const records = count(networkId);
-      if (records > MOST_KEPT) {
+      if (records > MAX_RECORDS) {
         this.#large.add(networkId);
         store.deleteRecords(networkId);
         continue;
@@ -76,24 +76,24 @@ export class RecordCache {
       this.#write(networkId);
       written += records;
     }
-    this.#pauseEnds = clock.steady() + written * PAUSE_MS_A_RECORD;
+    this.#pauseEnds = clock.steady() + written * PAUSE_MS_PER_RECORD;
     this.#due.clear();
   }
 
-  /** The daemon stops. */
+  /** Writes everything that is pending, at shutdown. */
   close(): void {
     this.flush();
     for (const networkId of this.#large) this.#write(networkId);
   }
 
-  /** This node is on a network no more. */
+  /** Deletes the cache of a network that this node left. */
   forget(networkId: string): void {
     this.#large.delete(networkId);
     this.#due.delete(networkId);
     this.#options.store.deleteRecords(networkId);
   }
 
-  /** This node is in no cluster any more; these were its networks. */
+  /** Deletes the caches of these networks after this node left the swarm. */
   forgetAll(networkIds: Iterable<string>): void {
     for (const networkId of networkIds) this.forget(networkId);
     this.#due.clear();

@@ -1,6 +1,6 @@
 /**
- * What the nodes tell each other about endpoints: two gossip tables per overlay network, keyed by endpoint id.
- * `overlay_peer_table` says where an address is, `endpoint_table` what it is called and what it serves.
+ * Encodes and decodes the two gossip tables of an overlay network, both keyed by endpoint ID. `overlay_peer_table`
+ * holds an address's location; `endpoint_table` holds its names and service.
  */
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
@@ -19,19 +19,19 @@ import type { IngressPort, ServiceBinding } from "../types.ts";
 export const ENDPOINT_TABLE = "endpoint_table";
 export const PEER_TABLE = "overlay_peer_table";
 
-/** One participant of discovery on one network, local or told by another node. */
+/** A local or remote endpoint that takes part in service discovery on one network. */
 export interface Participant {
   readonly endpointId: string;
   readonly name: string;
   readonly aliases: readonly string[];
   /** Plain address. */
   readonly address: string;
-  /** Plain address, "" for none. Not told between nodes: it follows from the IPv4 one (`base/net/dual-stack.ts`). */
+  /** Plain address, "" for none. Not gossiped: it is derived from the IPv4 address (`base/net/dual-stack.ts`). */
   readonly address6: string;
-  /** The service's virtual address in IPv6, for participants who are reached over it. Follows from `service.vip`. */
+  /** The service's IPv6 VIP, for participants reachable over IPv6. Derived from `service.vip`. */
   readonly vip6?: string;
   readonly service: ServiceBinding | undefined;
-  /** About to stop: keeps its connections, gets no new ones, has no names. */
+  /** About to stop: keeps its connections, gets no new ones, and has no DNS records. */
   readonly draining: boolean;
   /** Data path or gossip address of its host. */
   readonly hostAddress: string;
@@ -85,7 +85,7 @@ export function encodeEndpoint(endpoint: EndpointState, draining: boolean): Uint
   );
 }
 
-/** Undefined for what receivers ignore: no name, no address, not a record at all. */
+/** Returns undefined for records that receivers ignore: malformed, or without a name or an address. */
 export function decodeEndpoint(
   endpointId: string,
   bytes: Uint8Array,
@@ -133,7 +133,7 @@ export function decodeEndpoint(
   };
 }
 
-/** Not for everybody: only nodes of ours are told. */
+/** Restricted ports are announced only to Skein nodes. */
 const isRestricted = ({ bound, local }: PublishOptions): boolean => bound !== undefined || local === true;
 
 const encodePort = (port: IngressPort) => ({
@@ -150,9 +150,9 @@ function decodePort(port: PortConfig | undefined): IngressPort[] {
 }
 
 function proxiedOf(proxied: readonly ProxiedPort[], { protocol, publishedPort }: IngressPort): Partial<IngressPort> {
-  const told = protocol === "tcp" ? proxied.find((one) => one.publishedPort === publishedPort) : undefined;
-  if (!told) return {};
-  return { proxy: true, ...(validPort(told.headedPort) && { headedPort: told.headedPort }) };
+  const announced = protocol === "tcp" ? proxied.find((one) => one.publishedPort === publishedPort) : undefined;
+  if (!announced) return {};
+  return { proxy: true, ...(validPort(announced.headedPort) && { headedPort: announced.headedPort }) };
 }
 
 const validPort = (port: number) => port > 0 && port < 65536;

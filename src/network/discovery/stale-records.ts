@@ -1,8 +1,7 @@
 /**
- * How long records count that nobody stands behind (`tables.ts`): a node that gossip lost, or that came back under
- * another name, has probably only a daemon that is being restarted, and what runs over there runs on. Its records stay
- * until the host has told all it has without them, or does not come back. While the host's kernel responds to probes, its
- * tasks keep their connections.
+ * Expires stale gossip records (`tables.ts`). A node that gossip declared dead, or that returned under another name, is
+ * probably only restarting its daemon while its containers keep running. Its records stay until the host has synced
+ * without them or fails to return. As long as the host's kernel responds to probes, its tasks keep their connections.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import type { Gossip, NodeEvent, TableEvent } from "../../gossip/types.ts";
@@ -11,17 +10,17 @@ import type { HostProbes, HostStatus } from "./host-probes.ts";
 import { PEER_TABLE } from "./records.ts";
 import type { Changed, NetworkTables, StaleRecord } from "./tables.ts";
 
-/** How often stale records are looked at while there are any. */
-const JUDGE_MS = 200;
+/** How often stale records are checked while there are any. */
+const CHECK_INTERVAL_MS = 200;
 /**
- * How long a stale record counts at most: while its host has not told yet what it has; while its host is not to be
- * seen, though others of the network are; while this host seems to be alone; after gossip lost the host.
+ * The lifetime of a stale record, by the state of its host: not synced yet (`syncing`, `joining`); not visible while
+ * other hosts are (`absent`); this host sees no others (`alone`); declared dead by gossip (`lost`).
  */
-const patienceMs = { syncing: 30_000, joining: 5_000, absent: 5_000, alone: 60_000, lost: 600_000 };
+const timeoutMs = { syncing: 30_000, joining: 5_000, absent: 5_000, alone: 60_000, lost: 600_000 };
 /** After a day the managers mark the tasks of a node that is down as orphaned, and release their addresses. */
 const ORPHANED_MS = 24 * 3_600_000;
-type Sight = keyof typeof patienceMs;
-type Sights = Map<string, { readonly as: Sight; readonly since: number }>;
+type HostState = keyof typeof timeoutMs;
+type HostStates = Map<string, { readonly as: HostState; readonly since: number }>;
 
 export interface StaleRecordsOptions {
   readonly clock: Clock;
@@ -31,31 +30,31 @@ export interface StaleRecordsOptions {
   readonly probes: Pick<HostProbes, "status" | "retain">;
   /** A record was withheld or dropped. */
   readonly changed: (networkId: string, key: string, changed: Changed | undefined) => void;
-  /** A node is no entry to the mesh any more. */
+  /** Called when a node is no longer a mesh entry. */
   readonly closed: () => void;
 }
 
 export class StaleRecords {
   readonly #options: StaleRecordsOptions;
   /**
-   * Nodes that gossip lost. Names and balancers forget them, the way to their containers stays: most likely only the
-   * daemon is away, and what talks to them over there goes on talking. Addresses rest before they are given again.
+   * Nodes that gossip declared dead. They leave DNS and the load balancers, but the routes to their containers stay:
+   * most likely only the daemon is down, and existing connections continue. Addresses have a cooldown before reuse.
    */
   readonly #lost = new Set<string>();
-  /** Names of nodes that came back under another: what they told is stale, not gone. */
+  /** Old names of nodes that rejoined under a new one. Their records are stale, not deleted. */
   readonly #replaced = new Set<string>();
   /**
-   * How hosts are seen now, and since when, by network and address: a host that comes back after a minute has as long to join
-   * its networks as any other.
+   * Each host's current state and its start time, by network and address. A host that returns after a minute gets the
+   * full time to rejoin its networks.
    */
-  #sights: Sights = new Map();
+  #hostStates: HostStates = new Map();
   #cancel: (() => void) | undefined;
 
   constructor(options: StaleRecordsOptions) {
     this.#options = options;
   }
 
-  /** Gossip runs from now on: what the last life heard is waited for from here, nobody could be heard before. */
+  /** Call when gossip starts. Timeouts of cached records start now, because no host could confirm them earlier. */
   begin(): void {
     const { clock, tables } = this.#options;
     for (const network of tables.values()) {
@@ -64,7 +63,7 @@ export class StaleRecords {
     this.#judgeSoon();
   }
 
-  /** What becomes of a node. The database drops a failed node's entries itself, event by event. */
+  /** Handles a node event. The database deletes a failed node's entries itself, one event each. */
   node({ kind, name }: NodeEvent): void {
     if (kind === "join") this.#replaced.delete(name);
     if (kind !== "failed" && kind !== "replaced") return;
@@ -72,7 +71,7 @@ export class StaleRecords {
     this.#judgeSoon();
   }
 
-  /** Whether the end of an entry is no word of its owner's, but only that of its node. */
+  /** Whether a delete event results from the loss of its node rather than from the owner's request. */
   covers({ kind, owner }: TableEvent): boolean {
     return kind === "delete" && (this.#replaced.has(owner) || this.#lost.has(owner));
   }
@@ -81,7 +80,7 @@ export class StaleRecords {
     return this.#lost.has(owner);
   }
 
-  /** Keeps a record whose end is covered. */
+  /** Keeps a record whose delete event `covers` accepted. */
   keep({ networkId, table, key, owner }: TableEvent): void {
     const { clock, tables, changed } = this.#options;
     const network = tables.get(networkId);
@@ -90,7 +89,7 @@ export class StaleRecords {
     this.#judgeSoon();
   }
 
-  /** Gossip ended. */
+  /** Call when gossip stopped. */
   clear(): void {
     this.close();
     this.#lost.clear();
@@ -103,14 +102,14 @@ export class StaleRecords {
   }
 
   #judgeSoon(): void {
-    this.#cancel ??= this.#options.clock.after(JUDGE_MS, () => {
+    this.#cancel ??= this.#options.clock.after(CHECK_INTERVAL_MS, () => {
       this.#cancel = undefined;
-      this.#judge();
+      this.#expire();
     });
   }
 
-  /** Withdraws stale records whose hosts have told all they have without them, or do not come back. */
-  #judge(): void {
+  /** Expires stale records whose hosts have synced without them or have not returned. */
+  #expire(): void {
     const { clock, entryNodes, changed, closed, tables, probes } = this.#options;
     const gossip = this.#options.gossip();
     if (!gossip) return;
@@ -118,37 +117,37 @@ export class StaleRecords {
     const there = gossip.peers();
     const alive = new Set(there.map((peer) => peer.address));
     const behind = new Set<string>();
-    const sights: Sights = new Map();
+    const sights: HostStates = new Map();
     const probed = new Set<string>();
     const down = new Set<string>();
     for (const [networkId, network] of tables) {
       const members = new Map(gossip.peers(networkId).map((peer) => [peer.address, peer.name]));
       for (const record of network.staleRecords()) {
         const host = members.get(record.ownerAddress);
-        const told = host !== undefined && gossip.synced(host, networkId);
+        const hasSynced = host !== undefined && gossip.synced(host, networkId);
         const status = alive.has(record.ownerAddress) ? undefined : probes.status(record.ownerAddress);
         if (status) probed.add(record.ownerAddress);
         if (status === "down") down.add(record.owner);
-        let as: Sight;
+        let as: HostState;
         if (host !== undefined) as = "syncing";
         else if (alive.has(record.ownerAddress)) as = "joining";
         else if (this.#lost.has(record.owner)) as = "lost";
         else as = members.size > 1 ? "absent" : "alone";
         const id = `${networkId} ${record.ownerAddress}`;
-        const had = sights.get(id) ?? this.#sights.get(id);
+        const had = sights.get(id) ?? this.#hostStates.get(id);
         const sight = had?.as === as ? had : { as, since: had ? now : record.since };
         sights.set(id, sight);
         const age = now - Math.max(record.since, sight.since);
         // This daemon started while the other one was down, so gossip never reported the failure.
-        if (status === "up" && age >= patienceMs[as]) this.#lost.add(record.owner);
+        if (status === "up" && age >= timeoutMs[as]) this.#lost.add(record.owner);
         if (status && this.#lost.has(record.owner)) changed(networkId, record.key, network.withhold(record));
-        if (!told && age < lifetimeMs(record, as, status)) behind.add(record.owner);
+        if (!hasSynced && age < lifetimeMs(record, as, status)) behind.add(record.owner);
         else changed(networkId, record.key, network.drop(record));
       }
     }
     probes.retain(probed);
-    this.#sights = sights;
-    // An entry leads nowhere without its node, and belongs to the records that name it.
+    this.#hostStates = sights;
+    // A mesh entry is useless without its node, and expires with that node's records.
     const names = new Set(there.map((peer) => peer.name));
     for (const owner of entryNodes.byNode().keys()) {
       if (names.has(owner) || (behind.has(owner) && !(down.has(owner) && this.#lost.has(owner)))) continue;
@@ -163,9 +162,9 @@ export class StaleRecords {
 }
 
 /** `status`: undefined for a host that takes part in gossip. */
-function lifetimeMs({ table }: StaleRecord, as: Sight, status: HostStatus | undefined): number {
+function lifetimeMs({ table }: StaleRecord, as: HostState, status: HostStatus | undefined): number {
   if (status === "up") return ORPHANED_MS;
-  if (as !== "lost") return patienceMs[as];
-  if (table === PEER_TABLE) return patienceMs.lost;
-  return status === "down" ? 0 : patienceMs.lost;
+  if (as !== "lost") return timeoutMs[as];
+  if (table === PEER_TABLE) return timeoutMs.lost;
+  return status === "down" ? 0 : timeoutMs.lost;
 }

@@ -1,13 +1,13 @@
 /**
- * The decoded gossip tables of one network. Fed by events; compared with the database itself now and then.
- * Records of a suspected node are kept aside: its names and backends vanish, and come back if it answers.
+ * The decoded gossip tables of one network, updated by events and periodically resynced with the database. Records of a
+ * suspected node are set aside: its DNS records and backends disappear, and return if it responds.
  *
- * A record is stale when nobody stands behind it any more but it is probably still true: this daemon or its
- * owner's was restarted. It counts until it is told anew, or until its host has told all it has without it.
- * An endpoint record is withheld while its owner's daemon is down: the task keeps its connections and gets no new ones.
+ * A record is stale if it is unconfirmed but probably still true, because this daemon or its owner's restarted. It
+ * stays valid until it is announced again or its host has synced without it. An endpoint record is withheld while its
+ * owner's daemon is down: the task keeps its connections and gets no new ones.
  *
- * A record is the same object for as long as it says the same, and a list for as long as nothing changes: what is made of them is
- * kept by that, so that one task of thousands costs little.
+ * Unchanged records and lists keep their object identity. Derived data is memoized on it, so a change to one task among
+ * thousands is cheap.
  */
 import type { TableEntry, TableEvent } from "../../gossip/types.ts";
 import type { RemotePeer } from "../plan/fdb.ts";
@@ -20,11 +20,11 @@ interface Owned<T> {
   readonly ownerAddress: string;
   readonly value: T;
   readonly bytes: Uint8Array;
-  /** Since when nobody stands behind it; undefined for what its owner says. */
+  /** When the record became stale; undefined if its owner has confirmed it. */
   readonly staleSince: number | undefined;
 }
 
-/** An endpoint of another node as it was told, for people who look. */
+/** A remote endpoint as announced, for inspection. */
 export interface RemoteEndpointRecord {
   readonly endpointId: string;
   readonly owner: string;
@@ -43,12 +43,12 @@ export interface StaleRecord {
   readonly since: number;
 }
 
-/** Values by key, and as a list in the order in which they came. */
+/** A map that also provides its values as a list in insertion order. */
 class Listed<T> {
   readonly #values = new Map<string, T>();
   #list: readonly T[] | undefined;
 
-  /** Undefined takes it away. Gives the former one. */
+  /** Sets the value, or deletes it if undefined. Returns the previous value. */
   put(key: string, value: T | undefined): T | undefined {
     const former = this.#values.get(key);
     if (former === value) return former;
@@ -67,14 +67,17 @@ class Listed<T> {
 export class NetworkTables {
   readonly #peers = new Map<string, Owned<RemotePeer>>();
   readonly #endpoints = new Map<string, Owned<Participant>>();
-  /** By endpoint: the peers, and those participants that have one. */
+  /** By endpoint: the peers, and the participants that have a peer record. */
   readonly #placed = new Listed<RemotePeer>();
   readonly #reachable = new Listed<Participant>();
   readonly #withheld = new Set<string>();
   /** How many peers each host has. */
   readonly #hosts = new Map<string, number>();
 
-  /** Takes one event in; tells which table changed in a way that matters. Own entries do not: they are state. */
+  /**
+   * Applies one event and returns which table changed, if any. This node's own entries are ignored, since they come
+   * from local state.
+   */
   apply(
     event: Pick<TableEvent, "kind" | "table" | "key" | "value" | "owner" | "ownerAddress" | "local">,
     staleSince?: number,
@@ -99,13 +102,13 @@ export class NetworkTables {
   ): Changed | undefined {
     const { key, owner, ownerAddress, value: bytes } = event;
     const had = table.get(key);
-    // A late delete of the one that had the key before must not take its successor away.
+    // A late delete from the key's previous owner must not remove the current record.
     if (event.kind === "delete") return had?.owner === owner && this.#delete(table, key) ? changed : undefined;
     if (had?.owner === owner && had.ownerAddress === ownerAddress && Buffer.compare(had.bytes, bytes) === 0) {
       if (had.staleSince !== staleSince) table.set(key, { ...had, staleSince });
       return changed === "endpoints" && this.#withheld.delete(key) ? changed : undefined;
     }
-    // Deleted first, so that the newest claim to an address comes last.
+    // Delete first, so that the latest claim to an address sorts last.
     this.#delete(table, key);
     const value = decode();
     if (value === undefined) return had && changed;
@@ -121,7 +124,7 @@ export class NetworkTables {
     return was;
   }
 
-  /** A record of this endpoint came or went. */
+  /** Updates the derived lists after a record of this endpoint was added or removed. */
   #follow(key: string): void {
     const peer = this.#peers.get(key)?.value;
     const former = this.#placed.put(key, peer);
@@ -137,7 +140,7 @@ export class NetworkTables {
     else this.#hosts.delete(host);
   }
 
-  /** Its owner was restarted, or this node: keeps the record, stale from now on. */
+  /** Marks a record as stale after its owner or this node restarted. */
   markStale(name: string, key: string, owner: string, now: number): void {
     const mark = <T>(table: Map<string, Owned<T>>) => {
       const had = table.get(key);
@@ -168,13 +171,13 @@ export class NetworkTables {
     return found;
   }
 
-  /** A stale record was not confirmed. */
+  /** Drops a stale record that was not confirmed. */
   drop({ table, key }: StaleRecord): Changed | undefined {
     if (table === PEER_TABLE) return this.#delete(this.#peers, key) ? "peers" : undefined;
     return this.#delete(this.#endpoints, key) ? "endpoints" : undefined;
   }
 
-  /** Makes the tables equal to the database's but for stale records; gives the number of entries that differed. */
+  /** Syncs the tables with the database, except for stale records. Returns how many entries differed. */
   resync(entries: { peers: readonly TableEntry[]; endpoints: readonly TableEntry[] }): number {
     let differences = 0;
     for (const [name, list, table] of [
@@ -194,14 +197,14 @@ export class NetworkTables {
     return this.#placed.list();
   }
 
-  /** The data path addresses in them, each once. */
+  /** Returns the distinct data path addresses of the peers. */
   hosts(): readonly string[] {
     return [...this.#hosts.keys()];
   }
 
   /**
-   * Participants of other nodes, without those that are withheld or of suspended owners, and without those whose peer record is not here
-   * (yet): a name or a balancer that leads to an address nobody can reach is worse than none.
+   * Returns the usable remote participants. Excludes withheld ones, those of suspended owners, and those without a peer
+   * record yet: a DNS record or backend with an unreachable address is worse than none.
    */
   participants(suspended: ReadonlySet<string>): readonly Participant[] {
     const all = this.running();
@@ -225,7 +228,7 @@ export class NetworkTables {
     return this.#reachable.list();
   }
 
-  /** Everything, joined by endpoint, whether it is used or not. */
+  /** Returns all records, used or not, joined by endpoint. */
   heard(): RemoteEndpointRecord[] {
     return [...new Set([...this.#peers.keys(), ...this.#endpoints.keys()])].flatMap((endpointId) => {
       const peer = this.#peers.get(endpointId);
@@ -238,12 +241,12 @@ export class NetworkTables {
     });
   }
 
-  /** Whether an endpoint takes part in discovery, be it reachable or not. */
+  /** Whether an endpoint takes part in discovery, reachable or not. */
   names(endpointId: string): boolean {
     return this.#endpoints.has(endpointId);
   }
 
-  /** Everything as it was heard, to be kept over a restart. */
+  /** Returns the raw records for the record cache. */
   entries(): { table: string; key: string; value: Uint8Array; owner: string; ownerAddress: string }[] {
     const of = (table: string, entries: ReadonlyMap<string, Owned<unknown>>) =>
       Array.from(entries, ([key, { bytes, owner, ownerAddress }]) => ({

@@ -24,7 +24,7 @@ export function parseResolvConf(text: string): ResolvConf {
   return { servers, search, options };
 }
 
-/** Name servers on the host's loopback mean something else inside a container. */
+/** A loopback name server of the host is not reachable at that address inside a container. */
 export const isLoopback = (server: string): boolean => {
   const ip = parseIp(server.split("%")[0] ?? "");
   return ip !== undefined && (ip.family === 4 ? ip.value >> 24n === 127n : ip.value === 1n);
@@ -38,7 +38,9 @@ export interface Families {
   readonly ipv6: boolean;
 }
 
-/** Servers that a container can ask by itself. A link-local one is behind a device that the container has not. */
+/**
+ * Returns the servers that a container can query directly. A link-local server is on a link that the container lacks.
+ */
 function reachable(servers: readonly string[], { ipv4, ipv6 }: Families): string[] {
   const found = servers.filter((server) => {
     const family = parseIp(server)?.family;
@@ -47,7 +49,7 @@ function reachable(servers: readonly string[], { ipv4, ipv6 }: Families): string
   return found.length > 0 ? found : [...(ipv4 || !ipv6 ? publicServers[4] : []), ...(ipv6 ? publicServers[6] : [])];
 }
 
-/** What a container's resolver is made of: the user's settings where given, else the host's. */
+/** Returns a container's DNS configuration: the user's settings where given, otherwise the host's. */
 export function effectiveDns(dns: DnsConfig, host: ResolvConf): ResolvConf {
   return {
     servers: dns.servers.length > 0 ? dns.servers : host.servers,
@@ -57,8 +59,8 @@ export function effectiveDns(dns: DnsConfig, host: ResolvConf): ResolvConf {
 }
 
 /**
- * "embedded": the resolver at 127.0.0.11 (user-defined networks); "direct": name servers that the container can
- * reach itself (default bridge); "host": the host's own file (host mode, no network).
+ * Renders resolv.conf. "embedded": the resolver at 127.0.0.11 (user-defined networks). "direct": servers that the
+ * container queries itself (default bridge). "host": the host's configuration (host mode, no network).
  */
 export function resolvConf(
   kind: "embedded" | "direct" | "host",
@@ -95,7 +97,7 @@ const localhost = [
 ];
 
 export interface HostsInput {
-  /** The host's own file, for containers in its network. */
+  /** The host's /etc/hosts, for containers in host mode. */
   readonly base?: string | undefined;
   readonly hostname: string;
   readonly domainname: string;

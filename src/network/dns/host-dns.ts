@@ -1,14 +1,14 @@
 /**
- * The host's name servers. Where systemd-resolved runs, resolv.conf names only its stub, 127.0.0.53, which means nothing to a
- * container; the real servers are in a file of its own.
+ * Reads the host's DNS servers. With systemd-resolved, resolv.conf lists only the stub 127.0.0.53, which a container
+ * cannot reach; the real servers are in a separate file.
  */
 import { readFileIfAny } from "../../base/storage/file.ts";
 import { isLoopback, parseResolvConf, type ResolvConf } from "./files.ts";
 
 export interface HostDns {
-  /** As programs of the host see it. */
+  /** The configuration that programs on the host use. */
   readonly own: ResolvConf;
-  /** As containers can use it. */
+  /** The configuration that containers can use. */
   readonly real: ResolvConf;
 }
 
@@ -19,7 +19,7 @@ const stubs = new Set(["127.0.0.53", "127.0.0.54"]);
 export function hostDns(own: ResolvConf, behindStub: () => ResolvConf): HostDns {
   if (own.servers.length === 0 || !own.servers.every((server) => stubs.has(server))) return { own, real: own };
   const real = behindStub();
-  // It may know of no server yet, and its stub is still the one to ask.
+  // systemd-resolved may have no servers yet; keep the stub in that case.
   return { own, real: real.servers.length > 0 ? real : own };
 }
 
@@ -29,8 +29,8 @@ export const readHostDns = (path: string | undefined): HostDns =>
   hostDns(read(path ?? RESOLV_CONF), () => read(REAL_SERVERS));
 
 /**
- * Whom the engine asks for its containers: the stub first, because it alone knows which server to ask for which domain (a
- * VPN's names), and the real servers where it does not answer.
+ * Returns the upstreams for the embedded DNS server. The stub comes first, because only it knows the split DNS routes
+ * (such as a VPN's domains). The real servers are the fallback.
  */
 export function hostServers({ own, real }: HostDns): string[] {
   return [...new Set([...own.servers, ...real.servers.filter((server) => !isLoopback(server))])];

@@ -1,6 +1,6 @@
 /**
- * From the participants of a network to its names: containers, services, and SRV records of what services publish. Who bears a name
- * is kept up as they come and go; its record is made when somebody asks.
+ * Derives a network's DNS records from its participants: containers, services, and SRV records for published ports. The
+ * name index is updated incrementally, and records are built on demand.
  */
 import { IncrementalIndex } from "../../base/collections/incremental-index.ts";
 import { memoizeLast } from "../../base/collections/memo.ts";
@@ -9,13 +9,13 @@ import type { Participant } from "../discovery/records.ts";
 import type { NameNetwork, NameRecord, SrvTarget } from "./resolver/types.ts";
 import type { ServiceBinding } from "../types.ts";
 
-/** What it answers by are properties, not methods: a sandbox with names of its own has a copy. */
+/** The lookups are properties, not methods, because a sandbox with link aliases uses a shallow copy. */
 export class DnsRecords implements NameNetwork {
   readonly name: string;
   readonly #isIngress: boolean;
   readonly #portsOf: (serviceId: string) => readonly ServicePort[];
   readonly #byName = new IncrementalIndex<Participant>((p) => claimsOf(p).map(({ name }) => name));
-  /** Follows when it is asked: few do. */
+  /** Updated lazily, because reverse lookups are rare. */
   readonly #byAddress = new IncrementalIndex<Participant>((p) =>
     p.draining ? [] : [p.address, p.address6].filter(Boolean),
   );
@@ -30,17 +30,17 @@ export class DnsRecords implements NameNetwork {
     this.#portsOf = portsOf;
   }
 
-  /** These take part now. */
+  /** Sets the current participants. */
   follow(participants: readonly Participant[]): this {
-    // Ingress is for the mesh only: its addresses are nobody's business.
+    // The ingress network serves only the mesh, so its addresses are not in DNS.
     if (!this.#isIngress) this.#participants = participants;
     this.#byName.follow(this.#participants);
     return this;
   }
 
   readonly lookup = (name: string): NameRecord | undefined => {
-    const bearers = this.#byName.get(name);
-    return bearers && recordOf(bearers, name);
+    const owners = this.#byName.get(name);
+    return owners && recordOf(owners, name);
   };
 
   readonly reverse = (address: string): string | undefined => {
@@ -56,8 +56,8 @@ export class DnsRecords implements NameNetwork {
 }
 
 /**
- * Container names and aliases -> their address; `tasks.<service>` -> every task; `<service>` -> its VIP, or every task where it has
- * none. A draining task has no names, but its service keeps its VIP while any task is known.
+ * Container names and aliases resolve to their address, `tasks.<service>` to every task, and `<service>` to its VIP, or
+ * to every task if it has none. A draining task has no names, but its service keeps the VIP while any task is known.
  */
 function claimsOf(p: Participant): { name: string; address: string }[] {
   const claims: { name: string; address: string }[] = [];
@@ -76,21 +76,21 @@ function claimsOf(p: Participant): { name: string; address: string }[] {
   return claims;
 }
 
-const recordOf = memoizeLast((bearers: readonly Participant[], name: string): NameRecord => {
+const recordOf = memoizeLast((owners: readonly Participant[], name: string): NameRecord => {
   const addresses = new Set<string>();
-  for (const p of bearers) for (const claim of claimsOf(p)) if (claim.name === name) addresses.add(claim.address);
+  for (const p of owners) for (const claim of claimsOf(p)) if (claim.name === name) addresses.add(claim.address);
   const all = [...addresses];
   return { ipv4: all.filter((one) => !one.includes(":")), ipv6: all.filter((one) => one.includes(":")) };
 });
 
 export type ServicePort = ServiceBinding["ingressPorts"][number];
 
-/** What people call the targets that services publish most. */
+/** Service names of the most common target ports. */
 const wellKnown: Readonly<Record<number, string>> = { 53: "domain", 80: "http", 443: "https" };
 
 /**
- * `_<port>._<protocol>.<service>`: every task with the target port. The port by its name in the service, by its
- * number, or by what everybody calls it: `_web._tcp.shop`, `_8080._tcp.shop`, `_http._tcp.shop`.
+ * Resolves `_<port>._<protocol>.<service>` to every task with the target port. The port is given by its name in the
+ * service, its number, or its well-known name: `_web._tcp.shop`, `_8080._tcp.shop`, `_http._tcp.shop`.
  */
 function srvOf(
   name: string,

@@ -1,6 +1,6 @@
 /**
- * Names in each sandbox: the embedded DNS (which sandboxes have one, what it sees, where it forwards to) and the files
- * that the container's programs read first.
+ * Manages DNS per sandbox: which sandboxes get an embedded server, its records and upstreams, and the contents of
+ * /etc/hosts and /etc/resolv.conf.
  */
 import { isDeepStrictEqual } from "node:util";
 import { plainIp } from "../../base/net/address.ts";
@@ -19,9 +19,12 @@ import { type HostDns, hostServers, readHostDns } from "./host-dns.ts";
 import { inSearchOrder } from "./search-order.ts";
 import { DnsRecords, type ServicePort } from "./records.ts";
 
-/** Where a server of `--dns` is asked from. One on a loopback address is the container's own, or else the host's. */
+/**
+ * Returns the namespaces from which a `--dns` server is queried. A loopback address is tried in the container, then on
+ * the host.
+ */
 function placesOf(address: string): Upstream["from"][] {
-  // From inside, the resolver would ask itself.
+  // Inside the sandbox, the resolver would query itself.
   if (address === RESOLVER_ADDRESS) return ["host"];
   return isLoopback(address) ? ["sandbox", "host"] : ["sandbox"];
 }
@@ -37,14 +40,14 @@ export class SandboxDns {
   readonly #core: Core;
   readonly #participants: (networkId: string) => readonly Participant[];
   readonly #networks = new Map<string, DnsRecords>();
-  /** Networks whose names are as their participants are; the others follow when somebody asks. */
+  /** Networks whose DNS records are up to date. The others are updated on the next query. */
   readonly #current = new Set<string>();
-  /** By service; made anew when somebody asks. */
+  /** By service; rebuilt on demand. */
   #ports: Map<string, readonly ServicePort[]> | undefined;
   readonly #resolvers = new Map<string, Resolver>();
-  /** The host's name servers as they were when last looked at. */
+  /** The host's DNS servers at the last check. */
   #host: HostDns;
-  /** Of resolvers that are gone. */
+  /** The accumulated counters of closed resolvers. */
   #before: ResolverStats = { queries: 0, forwarded: 0, failed: 0, pending: 0 };
 
   constructor(core: Core, participants: (networkId: string) => readonly Participant[]) {
@@ -53,7 +56,7 @@ export class SandboxDns {
     this.#host = this.#hostDns();
   }
 
-  /** What is published is told on the ingress network, and is part of the answers on all others. */
+  /** Published ports are announced on the ingress network, but affect the SRV records of all networks. */
   changed(networkId: string): void {
     const spec = this.#core.networks.get(networkId)?.spec;
     this.#current.delete(networkId);
@@ -62,8 +65,8 @@ export class SandboxDns {
   }
 
   /**
-   * Containers have a resolver, on the default bridge alone they have none: names do not resolve there. On ingress alone
-   * it only forwards, as with Docker.
+   * Whether a sandbox needs a resolver. A container that is only on the default bridge has none. One that is only on
+   * ingress has a resolver that just forwards, as in Docker.
    */
   wants(sandbox: SandboxState): boolean {
     return (
@@ -85,7 +88,7 @@ export class SandboxDns {
     return names;
   }
 
-  /** What a service publishes: told on the ingress network only. */
+  /** Returns a service's published ports, which are announced only on the ingress network. */
   #portsOf(serviceId: string): readonly ServicePort[] {
     this.#ports ??= new Map(
       [...this.#core.networks.values()]
@@ -95,7 +98,7 @@ export class SandboxDns {
     return this.#ports.get(serviceId) ?? [];
   }
 
-  /** Starts the sandbox's resolver when it wants one and has none. */
+  /** Starts the sandbox's resolver if it needs one and has none. */
   async ensure(sandbox: SandboxState): Promise<void> {
     const core = this.#core;
     if (!this.wants(sandbox)) return;
@@ -121,7 +124,7 @@ export class SandboxDns {
     this.#resolvers.set(sandbox.id, resolver);
   }
 
-  /** The networks whose names a sandbox sees: in the order in which they are searched. */
+  /** Returns the networks that a sandbox resolves names on, in search order. */
   #view(sandboxId: string): NameNetwork[] {
     const core = this.#core;
     const seen = (core.sandboxes.get(sandboxId)?.endpoints ?? []).filter(({ networkId, role }) => {
@@ -135,15 +138,18 @@ export class SandboxDns {
     });
   }
 
-  /** What the resolver of a sandbox says to a name, in IPv4; undefined for what it would ask others. */
+  /**
+   * Resolves a name to IPv4 addresses as the sandbox's resolver would. Returns undefined if it would forward the query.
+   */
   lookup(sandboxId: string, name: string): readonly string[] | undefined {
     const asked = name.toLowerCase().replace(/\.$/, "");
     return lookup(asked, A, { networks: () => this.#view(sandboxId) })?.ipv4;
   }
 
   /**
-   * Where unknown names are asked for. The host's own servers are asked from the host, wherever the container's
-   * routes lead; servers given for the container are asked from inside. Nobody, where there is no way out.
+   * Returns the upstreams for unknown names. The host's servers are queried from the host, regardless of the
+   * container's routes. Servers configured for the container are queried from inside it. A sandbox without external
+   * connectivity gets none.
    */
   #upstreams(sandbox: SandboxState): Upstream[] {
     const core = this.#core;
@@ -158,7 +164,7 @@ export class SandboxDns {
     return readHostDns(this.#core.options.resolvConf);
   }
 
-  /** Looks whether the host has other name servers now, as after a change of networks, and tells whoever uses them. */
+  /** Checks whether the host's DNS servers changed, and updates the resolvers and containers that use them. */
   followHost(): void {
     const before = this.#host;
     const now = this.#hostDns();
@@ -182,7 +188,7 @@ export class SandboxDns {
     });
   }
 
-  /** Contents of /etc/hosts and /etc/resolv.conf as they should be now. */
+  /** Returns the desired contents of /etc/hosts and /etc/resolv.conf. */
   files(sandbox: SandboxState): { hosts: string; resolvConf: string } {
     const { networks } = this.#core;
     const { request, endpoints } = sandbox;
@@ -203,7 +209,7 @@ export class SandboxDns {
     };
   }
 
-  /** All questions since the start. */
+  /** Returns the query counters since the daemon started. */
   stats(): ResolverStats {
     return [...this.#resolvers.values()].reduce((sum, resolver) => sumOf(sum, resolver.stats()), this.#before);
   }

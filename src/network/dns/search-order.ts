@@ -1,4 +1,6 @@
-/** The order in which a container's networks are searched for a name: Docker's. It does not depend on the order of connecting. Pure. */
+/**
+ * Sorts a container's networks into Docker's DNS search order, which is independent of the order of connection. Pure.
+ */
 import type { EndpointState, NetworkState } from "../state.ts";
 
 export function inSearchOrder(

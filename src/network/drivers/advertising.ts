@@ -1,19 +1,22 @@
-/** Options of local networks: how often a wire is told of an address that has come. Names, ranges and words are Docker's. */
+/**
+ * Options of local networks for gratuitous ARP and unsolicited neighbour advertisements. Names, ranges and messages are
+ * Docker's.
+ */
 import { invalid } from "../../base/errors.ts";
 
 type Options = Readonly<Record<string, string>>;
 
-interface Whole {
+interface IntegerOption {
   readonly name: string;
   readonly least: number;
   readonly most: number;
   readonly usual: number;
 }
 
-const times: Whole = { name: "com.docker.network.advertise_addr_nmsgs", least: 0, most: 3, usual: 3 };
-const pause: Whole = { name: "com.docker.network.advertise_addr_ms", least: 100, most: 2000, usual: 1000 };
+const times: IntegerOption = { name: "com.docker.network.advertise_addr_nmsgs", least: 0, most: 3, usual: 3 };
+const pause: IntegerOption = { name: "com.docker.network.advertise_addr_ms", least: 100, most: 2000, usual: 1000 };
 
-function given(options: Options, { name, least, most }: Whole): number | undefined {
+function given(options: Options, { name, least, most }: IntegerOption): number | undefined {
   const value = /^[+-]?\d+$/.test(options[name] ?? "") ? Number(options[name]) : Number.NaN;
   return value >= least && value <= most ? value : undefined;
 }
@@ -25,7 +28,7 @@ export function checkAdvertising(options: Options): void {
   }
 }
 
-/** A stored network may have any words there. */
+/** Tolerates invalid values, which a stored network may contain. */
 export const advertisingOf = (options: Options): { times: number; pauseMs: number } => ({
   times: given(options, times) ?? times.usual,
   pauseMs: given(options, pause) ?? pause.usual,

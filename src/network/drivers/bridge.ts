@@ -22,9 +22,9 @@ const bridgeOption = {
 
 const gatewayModes = ["nat", "nat-unprotected", "routed", "isolated"] as const;
 /**
- * How a network meets the world. "nat": behind the host's address, published ports are translated. "nat-unprotected":
- * besides, every port of a container can be reached at its own address. "routed": no translation, published ports are
- * reached at the container's address. "isolated" (internal networks only): the host itself has no address on it.
+ * How a network connects to the outside. "nat": masqueraded, with DNAT for published ports. "nat-unprotected": in
+ * addition, every container port is reachable at the container's address. "routed": no NAT; published ports are reached
+ * at the container's address. "isolated" (internal networks only): the host has no address on the network.
  */
 export type GatewayMode = (typeof gatewayModes)[number];
 
@@ -32,7 +32,7 @@ export interface BridgeOptions {
   /** The device's name on the host. */
   readonly bridge: string;
   readonly defaultBridge: boolean;
-  /** Containers on it may talk to each other. */
+  /** Inter-container communication is allowed. */
   readonly icc: boolean;
   readonly masquerade: boolean;
   /** Host address that ports are bound to when none is given; "" for all. */
@@ -40,13 +40,13 @@ export interface BridgeOptions {
   readonly mtu: number;
   /** Prefix of device names in containers. */
   readonly ifPrefix: string;
-  /** Source addresses of connections to the outside, instead of masquerading. */
+  /** SNAT addresses for outbound connections, instead of masquerading. */
   readonly hostIpv4: string | undefined;
   readonly hostIpv6: string | undefined;
-  /** The bridge has no IPv4 address: somebody else on the wire is the gateway. */
+  /** The bridge has no IPv4 address; another host on the segment is the gateway. */
   readonly inhibitIpv4: boolean;
   readonly modes: { readonly 4: GatewayMode; readonly 6: GatewayMode };
-  /** Devices of the host from which published ports may be asked for at the container's own address. */
+  /** Host interfaces from which published ports are reachable at the container's own address. */
   readonly trusted: readonly string[];
 }
 
@@ -71,7 +71,7 @@ export function parseBridge(spec: Pick<NetworkSpec, "id" | "options" | "internal
     if (value && parseIp(value)?.family !== family) throw invalid(`invalid ${name}: ${value}`);
     return value || undefined;
   };
-  // Of either family, whatever its name says.
+  // Accepts either address family, despite the option's name.
   const binding = get(bridgeOption.hostBinding);
   const hostBinding = binding ? canonicalIp(binding) : "";
   if (hostBinding === undefined) throw invalid(`invalid ${bridgeOption.hostBinding}: ${binding}`);
@@ -93,7 +93,7 @@ export function parseBridge(spec: Pick<NetworkSpec, "id" | "options" | "internal
   };
 }
 
-/** What Linux takes as a device's name, without what would end a quoted word of nftables. */
+/** Accepts Linux device names, except those with characters that would end a quoted nftables string. */
 const isDeviceName = (name: string) => name.length <= 15 && /^[^\s/"\\]+$/.test(name) && name !== "." && name !== "..";
 
 /** The options that `network inspect bridge` shows. */
@@ -106,7 +106,7 @@ export const defaultBridgeOptions: Readonly<Record<string, string>> = {
   "com.docker.network.driver.mtu": "1500",
 };
 
-/** Those of the gateway bridge as Docker makes it. */
+/** Docker's options for the gateway bridge. */
 export const gatewayBridgeOptions: Readonly<Record<string, string>> = {
   [bridgeOption.icc]: "false",
   [bridgeOption.masquerade]: "true",

@@ -1,12 +1,12 @@
-/** Options that a container gives for its place on one network, whatever its driver: Docker's names and rules. */
+/** Parses the driver-independent endpoint options, with Docker's names and rules. */
 import { invalid } from "../../base/errors.ts";
 
 const PREFIX = "com.docker.network.endpoint.";
 
 export interface EndpointOptions {
-  /** The name of its device in the container; undefined: the next free one. */
+  /** The interface name in the container; undefined picks the next free one. */
   readonly ifName?: string;
-  /** By sysctl, in which IFNAME stands for the device. */
+  /** Values by sysctl name, in which IFNAME stands for the interface. */
   readonly sysctls?: Record<string, string>;
 }
 
@@ -23,7 +23,7 @@ function checkName(name: string): string {
   return name;
 }
 
-/** "net.ipv4.conf.IFNAME.log_martians=1,…"; command lines write the word in small letters. */
+/** Parses "net.ipv4.conf.IFNAME.log_martians=1,…". The CLI lower-cases IFNAME. */
 function parseSysctls(text: string): Record<string, string> {
   const found: Record<string, string> = {};
   for (const entry of text.split(",")) {

@@ -3,10 +3,10 @@ import { invalid, notImplemented } from "../../base/errors.ts";
 import type { NetworkSpec } from "../types.ts";
 import { mtuOption } from "./options.ts";
 
-/** The host's device below the containers': one that was named, a VLAN of one, or a dummy of our own. */
+/** The parent device on the host: a named device, a VLAN of one, or a dummy that Skein creates. */
 export type Parent =
   | { readonly kind: "device"; readonly name: string }
-  /** "eth0.10"; made by us unless the host has it. */
+  /** For example "eth0.10". Created if the host does not have it. */
   | { readonly kind: "vlan"; readonly name: string; readonly lower: string; readonly id: number }
   | { readonly kind: "dummy"; readonly name: string };
 

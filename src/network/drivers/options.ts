@@ -1,4 +1,4 @@
-/** What the options of several drivers have in common. */
+/** Option parsing shared by several drivers. */
 import { invalid } from "../../base/errors.ts";
 
 /** Go's strconv.ParseBool. */
@@ -10,7 +10,7 @@ export function booleanOption(value: string | undefined, name: string, otherwise
 }
 
 const MTU_OPTION_NAME = "com.docker.network.driver.mtu";
-/** An old spelling that users still write (for `ingress`); Docker ignores it, here it means what it says. */
+/** An old spelling that users still write (for `ingress`). Docker ignores it; Skein applies it. */
 const OLD_MTU_OPTION_NAME = "com.docker.network.mtu";
 
 export function mtuOption(options: Readonly<Record<string, string>>, otherwise: number): number {

@@ -6,15 +6,15 @@ import type { IpamPool, NetworkSpec } from "../types.ts";
 import { mtuOption } from "./options.ts";
 
 const VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list";
-/** Bytes that VXLAN puts around a frame's payload: inner Ethernet 14, VXLAN 8, UDP 8, IPv4 20 or IPv6 40. */
+/** VXLAN overhead in bytes: inner Ethernet 14, VXLAN 8, UDP 8, and IPv4 20 or IPv6 40. */
 const vxlanOverhead = (dataPathAddress = ""): number => (dataPathAddress.includes(":") ? 70 : 50);
-/** And ESP around that: header 8, initialisation vector 8, check value 8; its trailer, 2, ends on a multiple of four. */
+/** Additional ESP overhead: header 8, IV 8, ICV 8. The 2-byte trailer is padded to end on a multiple of four. */
 const espOverhead = { around: 24, trailer: 2 } as const;
 
-/** Bytes that WireGuard puts around a packet: its header 16, check value 16, UDP 8, IPv4 20 or IPv6 40. */
+/** WireGuard overhead in bytes: header 16, authentication tag 16, UDP 8, and IPv4 20 or IPv6 40. */
 export const wireguardOverhead = (dataPathAddress = ""): number => (dataPathAddress.includes(":") ? 80 : 60);
 
-/** What lies under the networks of a host. */
+/** The properties of the underlay network that determine an overlay's MTU. */
 export interface Underlay {
   readonly pathMtu: number;
   readonly cluster: { readonly dataPathAddress: string } | undefined;
@@ -28,9 +28,9 @@ export interface OverlaySubnet {
 }
 
 export interface OverlayOptions {
-  /** Of IPv4, each with a bridge and a tunnel of its own. */
+  /** The IPv4 subnets, each with its own bridge and tunnel. */
   readonly subnets: readonly OverlaySubnet[];
-  /** Where the addresses of the first subnet lie in IPv6; undefined for networks of IPv4 only. */
+  /** The mapping of the first subnet to IPv6; undefined for IPv4-only networks. */
   readonly dual: DualStack | undefined;
   /** Plain address of `br0` in IPv6, "" where it has none. */
   readonly gateway6: string;
@@ -38,7 +38,10 @@ export interface OverlayOptions {
   readonly mtu: number;
 }
 
-/** How a network's packets travel between hosts. Docker looks only whether the option is there; what else it may say is ours. */
+/**
+ * How traffic between hosts is encrypted. Docker only checks that the option is present; its value is a Skein
+ * extension.
+ */
 export type EncryptionMode = "none" | "esp" | "wireguard";
 export const encryptionOf = ({ options }: Pick<NetworkSpec, "options">): EncryptionMode => {
   if (!Object.hasOwn(options, "encrypted")) return "none";
@@ -47,15 +50,15 @@ export const encryptionOf = ({ options }: Pick<NetworkSpec, "options">): Encrypt
 
 export type OverlaySpec = Pick<NetworkSpec, "options" | "ipam" | "enableIPv6">;
 
-/** IPv6 of an overlay network. */
+/** Returns an overlay's IPv4-to-IPv6 mapping, if it has IPv6. */
 export const dualStack = (spec: Pick<OverlaySpec, "ipam" | "enableIPv6">): DualStack | undefined =>
   spec.enableIPv6 ? dualStackOf(spec.ipam.config) : undefined;
 
-/** By option, or what the path takes. */
+/** Returns the MTU from the network's options, or else the path MTU. */
 export const underlayMtu = (spec: Pick<OverlaySpec, "options">, underlay: Underlay): number =>
   mtuOption(spec.options, underlay.pathMtu);
 
-/** Whether the network's packets are larger than the path takes, because the user said so. */
+/** Whether the user configured an MTU that exceeds the path MTU. */
 export const isTooLarge = (spec: Pick<OverlaySpec, "options">, underlay: Underlay): boolean =>
   underlayMtu(spec, underlay) > underlay.pathMtu;
 
@@ -91,11 +94,11 @@ export function parseOverlay(spec: OverlaySpec, underlay: Underlay = anyUnderlay
   };
 }
 
-/** What is left for a container's packet of one between hosts. */
+/** Returns the container MTU: the underlay MTU minus the tunnel overhead. */
 function innerMtu(outer: number, encryption: EncryptionMode, dataPathAddress: string | undefined): number {
   const around = vxlanOverhead(dataPathAddress);
   if (encryption === "none") return outer - around;
-  // Inside, hosts have addresses of IPv6.
+  // Hosts use IPv6 addresses inside the WireGuard tunnel.
   if (encryption === "wireguard") return outer - wireguardOverhead(dataPathAddress) - vxlanOverhead("::");
   const header = dataPathAddress?.includes(":") ? 40 : 20;
   const payload = outer - header - espOverhead.around;

@@ -1,4 +1,4 @@
-/** Gossip as people see it. Pure. */
+/** Builds the gossip status for inspection. Pure. */
 import type { KeyId } from "../../gossip/keys.ts";
 import type { Gossip } from "../../gossip/types.ts";
 import type { ClusterNetworking } from "../types.ts";

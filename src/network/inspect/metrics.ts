@@ -1,4 +1,4 @@
-/** Figures of the network room for those who measure it again and again: what is known already, and no look at the kernel. */
+/** Network metrics. They are scraped often, so they use only in-memory state and never query the kernel. */
 import type { Core } from "../core.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { BackendCount } from "./types.ts";
@@ -12,7 +12,7 @@ export function backendCounts(
     if (spec.scope !== "swarm") continue;
     for (const { service, draining } of participants(spec.id)) {
       if (!service) continue;
-      // By name, as people ask: a service that was made anew stands beside its old tasks for a while.
+      // Group by name: a recreated service coexists with its predecessor's tasks for a while.
       const key = `${service.name} ${spec.name}`;
       const entry = found.get(key) ?? { service: service.name, network: spec.name, serving: 0, draining: 0 };
       entry[draining ? "draining" : "serving"]++;

@@ -1,4 +1,6 @@
-/** An overlay network as people see it: what was told, what became of it in the plan, what the kernel has. Pure. */
+/**
+ * Describes an overlay network for inspection: the gossip records, the resulting plan, and the kernel's state. Pure.
+ */
 import { plainIp } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
 import type { Link } from "../../kernel/types.ts";
@@ -12,7 +14,7 @@ import type { Actual } from "../reconcile/diff.ts";
 import type { NetworkState } from "../state.ts";
 import type { LinkInfo, LocalEndpoint, NodeState, RemoteEndpoint } from "./types.ts";
 
-/** What is known of who told something. */
+/** The node that announced a record. */
 interface Announcer {
   stateOf(node: string): NodeState;
   isSuspended(node: string): boolean;
@@ -33,9 +35,9 @@ export function localEndpoints(world: PlanInputs, networkId: string): LocalEndpo
   }));
 }
 
-/** `actual` is undefined where the network's namespace was not looked at. */
+/** `actual` is undefined if the network's namespace was not dumped. */
 export function remoteEndpoints(
-  told: readonly RemoteEndpointRecord[],
+  announced: readonly RemoteEndpointRecord[],
   network: NetworkState,
   world: PlanInputs,
   plan: NamespacePlan | undefined,
@@ -48,7 +50,7 @@ export function remoteEndpoints(
   const answered = new Set(plan?.neighs.map(({ address, mac }) => `${address} ${mac}`));
   const neighs = new Map(actual?.neighs.filter((one) => one.permanent).map((one) => [one.address, one.mac]));
   const fdb = new Map(actual?.fdb.flatMap(({ owner, mac, dst }) => (owner === "self" && dst ? [[mac, dst]] : [])));
-  const found = told.map(({ endpointId, owner, ownerAddress, peer, participant, stale }): RemoteEndpoint => {
+  const found = announced.map(({ endpointId, owner, ownerAddress, peer, participant, stale }): RemoteEndpoint => {
     const vtep = (peer && endOf(peer, way)) ?? "";
     const used =
       peer !== undefined && planned.has(`${peer.mac} ${vtep}`) && answered.has(`${peer.address} ${peer.mac}`);
@@ -130,7 +132,7 @@ function purposeOf(link: PlannedLink): string {
   }
 }
 
-/** By their numbers, IPv4 before IPv6. */
+/** Orders addresses numerically, IPv4 before IPv6. */
 export function compareAddresses(a: string, b: string): number {
   const key = (text: string) =>
     text

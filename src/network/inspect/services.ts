@@ -1,4 +1,4 @@
-/** Services and published ports as this node's tables have them. Pure. */
+/** Describes services and published ports as configured in this node's tables. Pure. */
 import { plainIp } from "../../base/net/address.ts";
 import { portKey } from "../balancer/nft-fragments.ts";
 import type { MeshIngressVeth, MeshPort } from "../balancer/types.ts";
@@ -8,7 +8,7 @@ import type { PlanInputs } from "../plan/inputs.ts";
 import { compareAddresses } from "./overlay.ts";
 import type { BackendView, PortInfo, ServiceInfo } from "./types.ts";
 
-/** Who takes part on a network: those that count, and those of suspected nodes. */
+/** A network's participants: those in use, and those of suspected nodes. */
 export interface Participants {
   readonly networkId: string;
   readonly name: string;
@@ -84,7 +84,7 @@ function backends(counting: readonly Participant[], suspended: readonly Particip
   ].sort((a, b) => compareAddresses(a.address, b.address));
 }
 
-/** The ports of the routing mesh: `mesh` as it is planned here, `participants` of the ingress network. */
+/** Describes the routing mesh's ports from the local plan (`mesh`) and the ingress network's `participants`. */
 export function meshInfos(
   mesh: readonly MeshPort[],
   participants: Participants,
@@ -97,10 +97,10 @@ export function meshInfos(
   return [...publishers].flatMap(([key, { counting, suspended }]) => {
     const planned = plannedBy.get(key);
     const all = [...counting, ...suspended];
-    const told = all.flatMap(({ service }) => service?.ingressPorts.filter((port) => portKey(port) === key) ?? []);
-    if (!told[0]) return [];
-    const { protocol, publishedPort } = told[0];
-    // Who is asked here is what is planned: with the policy "local" only tasks of this host.
+    const announced = all.flatMap(({ service }) => service?.ingressPorts.filter((port) => portKey(port) === key) ?? []);
+    if (!announced[0]) return [];
+    const { protocol, publishedPort } = announced[0];
+    // Use the planned backends: with the policy "local" these are only this host's tasks.
     const asked = new Map(planned?.backends.map((one) => [one.address, one.returnsToEntry]));
     const share = asked.size === 0 ? 0 : 1 / asked.size;
     const sandbox = { gateway: plainIp(ends?.gateway.ipv4 ?? ""), ingress: plainIp(ends?.ingress.ipv4 ?? "") };
@@ -110,10 +110,10 @@ export function meshInfos(
       protocol,
       port: publishedPort,
       ...(planned?.bound && { addresses: planned.bound }),
-      policy: told.some(({ local }) => local) ? "local" : "mesh",
-      proxy: told.some(({ proxy }) => proxy === true),
+      policy: announced.some(({ local }) => local) ? "local" : "mesh",
+      proxy: announced.some(({ proxy }) => proxy === true),
       services: [...new Set(all.map(({ service }) => service?.name ?? ""))],
-      target: [...new Set(told.map(({ targetPort }) => targetPort))],
+      target: [...new Set(announced.map(({ targetPort }) => targetPort))],
       entry: { ...sandbox, ingressVeth },
       door: { ...sandbox, leg: ingressVeth },
       backends: backends(counting, suspended).map((one) => ({
@@ -125,7 +125,7 @@ export function meshInfos(
   });
 }
 
-/** Ports that containers of this host publish on it. */
+/** Describes the host ports that local containers publish. */
 export function containerPortInfos(
   world: PlanInputs,
   reach: (sandboxId: string) => { ipv4: string; ipv6: string },

@@ -1,6 +1,6 @@
 /**
- * The way of a packet from a container of this host to a name or an address, step by step, out of what is planned, told
- * and in the kernel. No packet is sent: what is wrong on other hosts or between them is not seen from here. Pure.
+ * Traces the path of a packet from a local container to a name or address, using the plan, the gossip records and the
+ * kernel's state. It sends no packet, so it cannot see faults on or between other hosts. Pure.
  */
 import { contains, parseCidr, parseIp, plainIp } from "../../base/net/address.ts";
 import type { EndpointState, SandboxState } from "../state.ts";
@@ -8,19 +8,19 @@ import type { BackendView, NetworkInfo, ServiceInfo, Trace, TraceStep } from "./
 
 export interface TraceInputs {
   readonly sandbox: SandboxState;
-  /** What the sandbox is called. */
+  /** The sandbox's display name. */
   readonly from: string;
   readonly networks: readonly NetworkInfo[];
   readonly services: readonly ServiceInfo[];
-  /** Addresses as the sandbox's resolver gives them; undefined for names that no network of its knows. */
+  /** Resolves a name as the sandbox's resolver does; undefined if none of its networks has the name. */
   readonly resolve: (name: string) => readonly string[] | undefined;
-  /** Whether its TCP connections to a virtual IP get their task before the first packet. */
+  /** Whether TCP connections to this virtual IP are load-balanced at `connect()`. */
   readonly atConnect?: (vip: string) => boolean;
-  /** The gateway of the default route and its network, where there is a way out. */
+  /** The default route's gateway and network, if the sandbox has external connectivity. */
   readonly wayOut: { readonly gateway: string; readonly ifName: string; readonly network: string } | undefined;
 }
 
-interface Way {
+interface TracedPath {
   readonly steps: TraceStep[];
   readonly reaches: boolean;
 }
@@ -46,7 +46,7 @@ export function trace(to: string, inputs: TraceInputs): Trace {
   }
   const ways = addresses.flatMap((address): Trace["ways"] => {
     const called = serviceAt(address, inputs);
-    if (!called) return [{ address, share: 1 / addresses.length, ...wayTo(address, inputs) }];
+    if (!called) return [{ address, share: 1 / addresses.length, ...pathTo(address, inputs) }];
     const { service, backends } = called;
     const serving = backends.filter(({ state }) => state === "serving");
     const choice =
@@ -59,7 +59,7 @@ export function trace(to: string, inputs: TraceInputs): Trace {
     );
     return serving.map((one) => {
       const at = address.includes(":") ? one.address6 : one.address;
-      return { address: at, share: one.share, ...wayTo(at, inputs) };
+      return { address: at, share: one.share, ...pathTo(at, inputs) };
     });
   });
   return result(ways);
@@ -80,7 +80,7 @@ function serviceAt(
   return undefined;
 }
 
-function wayTo(address: string, inputs: TraceInputs): Way {
+function pathTo(address: string, inputs: TraceInputs): TracedPath {
   const { sandbox, from, networks } = inputs;
   for (const endpoint of sandbox.endpoints) {
     if ([endpoint.ipv4, endpoint.ipv6].some((cidr) => plainIp(cidr) === address)) {
@@ -100,8 +100,8 @@ function isOn(network: NetworkInfo, address: string): boolean {
   });
 }
 
-/** From the container's device over its network's switch. */
-function through(network: NetworkInfo, endpoint: EndpointState, address: string, from: string): Way {
+/** Traces from the container's interface through its network's bridge. */
+function through(network: NetworkInfo, endpoint: EndpointState, address: string, from: string): TracedPath {
   const overlay = network.namespace?.split("/").at(-1);
   const where = overlay ?? "host";
   const steps: TraceStep[] = [];
@@ -125,8 +125,8 @@ function through(network: NetworkInfo, endpoint: EndpointState, address: string,
   }
   const remote = network.elsewhere.find((one) => has(one) && one.unused === "" && one.host !== "");
   if (!overlay || !remote) {
-    const told = network.elsewhere.find(has);
-    const why = told ? `its record is not used: ${told.unused || told.state}` : "no node has announced it";
+    const record = network.elsewhere.find(has);
+    const why = record ? `its record is not used: ${record.unused || record.state}` : "no node has announced it";
     steps.push({ where, what: `${address} is unknown here: ${why}`, ok: false });
     return { steps, reaches: false };
   }
@@ -158,12 +158,12 @@ function through(network: NetworkInfo, endpoint: EndpointState, address: string,
 const wrong = (what: string, verdict: string) =>
   verdict === "ok" || verdict === "" ? "" : ` (the kernel's ${what}: ${verdict})`;
 
-function end(steps: TraceStep[], name: string): Way {
+function end(steps: TraceStep[], name: string): TracedPath {
   steps.push({ where: name, what: "arrives", ok: true });
   return { steps, reaches: steps.every(({ ok }) => ok) };
 }
 
-function outside(address: string, { from, wayOut }: TraceInputs): Way {
+function outside(address: string, { from, wayOut }: TraceInputs): TracedPath {
   if (!wayOut) return { steps: [{ where: from, what: `no route to ${address}`, ok: false }], reaches: false };
   const { gateway, ifName, network } = wayOut;
   return {

@@ -1,6 +1,6 @@
 /**
- * What people can see of the network room: plain data, made on demand, nothing secret in it. It goes to clients as it
- * stands, so that names and meanings here are kept.
+ * The network module's inspection data: plain values, built on demand, without secrets. They are sent to clients
+ * unchanged, so field names and meanings must stay stable.
  */
 import type { Histogram } from "../../base/collections/histogram.ts";
 import type { DriverName } from "../driver-names.ts";
@@ -8,33 +8,33 @@ import type { DriverName } from "../driver-names.ts";
 export interface NetworkView {
   readonly differences: () => Promise<NamespaceDifferences[]>;
   readonly repairs: () => RepairsView;
-  /** Costs little, however much there is. */
+  /** Cheap at any scale. */
   readonly measures: () => NetworkMetrics;
-  /** Undefined while this host is in no swarm. */
+  /** Undefined while this host is not in a swarm. */
   readonly gossip: () => GossipView | undefined;
   /** VXLAN packets that were dropped on arrival. */
   readonly refusedTunnels: () => RefusedTunnels;
   readonly networks: () => Promise<NetworkInfo[]>;
-  /** Of an encrypted network of this host, with the keys by host. */
+  /** The encryption status of a local network, with the keys per host. */
   readonly encryption: (
     networkId: string,
   ) => (EncryptionInfo & { readonly keys: Record<string, HostKeys> }) | undefined;
   readonly services: () => ServiceInfo[];
   readonly ports: () => PortInfo[];
-  /** Undefined for sandboxes that are not here. `from`: what the sandbox is called. */
+  /** Undefined for unknown sandboxes. `from` is the sandbox's display name. */
   readonly trace: (sandboxId: string, from: string, to: string) => Promise<Trace | undefined>;
 }
 
 export interface RefusedTunnels {
-  /** They came from nobody of the swarm. */
+  /** Packets from hosts outside the swarm. */
   readonly strangers: number;
-  /** Who that was of late. */
+  /** The recent senders of those packets. */
   readonly from: readonly { readonly host: string; readonly packets: number }[];
-  /** They came by a device by which no host of the swarm is expected. */
+  /** Packets that arrived on an unexpected interface. */
   readonly elsewhere: number;
 }
 
-/** What plan and kernel differ in now, in the words of what would be done about it. */
+/** The current differences between plan and kernel, described as repair steps. */
 export interface NamespaceDifferences {
   /** "host", "overlay/<network id>", "sandbox/<container id>". */
   readonly namespace: string;
@@ -48,7 +48,7 @@ export interface Repair {
   readonly difference: string;
 }
 
-/** What can differ from its plan. */
+/** The kinds of kernel object that can drift. */
 export type RepairKind =
   | "sysctl"
   | "table"
@@ -62,7 +62,7 @@ export type RepairKind =
   | "wireguard"
   | "namespace";
 
-/** What others changed in the kernel and was put right, since the daemon's start. */
+/** Drift that was repaired since the daemon started. */
 export interface RepairsView {
   readonly total: number;
   readonly byKind: Partial<Record<RepairKind, number>>;
@@ -73,11 +73,13 @@ export interface RepairsView {
 export type NodeState = "alive" | "suspect" | "dead" | "left" | "unknown";
 
 export interface GossipView {
-  /** Undefined while it waits for its keys. */
+  /** Undefined while gossip waits for its keys. */
   readonly name: string | undefined;
   readonly address: string;
   readonly port: number;
-  /** Lifeguard's awareness: 0 is well; each point slows this node's own probes and judgements. */
+  /**
+   * Lifeguard's local health multiplier: 0 is healthy, and each point lengthens this node's probe and suspicion timing.
+   */
   readonly health: number;
   /** Never the keys themselves. */
   readonly keys: readonly { readonly id: string; readonly lamportTime: string; readonly use: "send" | "read" }[];
@@ -89,15 +91,15 @@ export interface GossipView {
     readonly sinceMs: number;
     readonly incarnation: number;
     readonly self: boolean;
-    /** A node of ours; false for real Docker ones. */
+    /** True for Skein nodes, false for Docker nodes. */
     readonly skein: boolean;
     readonly networks: number;
   }[];
-  /** Messages that wait, by queue. */
+  /** Queue lengths, by queue. */
   readonly queues: Readonly<Record<string, number>>;
-  /** Messages that were not used, by reason. */
+  /** Dropped messages, by reason. */
   readonly dropped: Readonly<Record<string, number>>;
-  /** Everything else that is counted. */
+  /** All other counters. */
   readonly counters: Readonly<Record<string, number>>;
 }
 
@@ -109,7 +111,7 @@ export interface NetworkInfo {
   readonly ingress: boolean;
   readonly internal: boolean;
   readonly subnets: readonly { readonly subnet: string; readonly gateway: string; readonly vni?: number }[];
-  /** Of an overlay network. */
+  /** Overlay networks only. */
   readonly mtu?: number;
   readonly encryption?: EncryptionInfo;
   /** Where the namespace of an overlay network is pinned. */
@@ -120,33 +122,36 @@ export interface NetworkInfo {
   readonly elsewhere: readonly RemoteEndpoint[];
   readonly hosts: readonly NetworkHost[];
   readonly links: readonly LinkInfo[];
-  /** Between plan and kernel, in the network's own namespace, now. */
+  /** The current differences between plan and kernel in the network's namespace. */
   readonly differences: readonly string[];
-  /** In the network's own namespace. */
+  /** Recent repairs in the network's namespace. */
   readonly repairs: readonly Repair[];
 }
 
-/** Of an encrypted network; what is counted is of all encrypted networks of this host. */
+/** The status of an encrypted network. The counters cover all encrypted networks on this host. */
 export interface EncryptionInfo {
   readonly mode: "esp" | "wireguard";
-  /** Packets that were not sent, as nothing would have encrypted them. */
+  /** Outbound packets that were dropped because they would have been sent unencrypted. */
   readonly blocked: number;
-  /** Packets that came in clear and were dropped, and who sent them of late. */
+  /** Inbound plaintext packets that were dropped, and their recent senders. */
   readonly refused: { readonly total: number; readonly from: readonly { host: string; packets: number }[] };
 }
 
-/** Numbers of keys, of which a newer one is larger, or with WireGuard the beginning of the host's; "" where there is none, or nothing was received yet. */
+/**
+ * Key numbers (newer is larger), or with WireGuard a prefix of the public key. "" if there is no key or nothing was
+ * received yet.
+ */
 export interface HostKeys {
   readonly sends: string;
-  /** The newest by which the other host was heard. */
+  /** The newest key with which a packet from the other host was received. */
   readonly receives: string;
 }
 
 export interface LinkInfo {
   readonly name: string;
-  /** "bridge", "vxlan", "veth": what is planned, or what stands there unplanned. */
+  /** "bridge", "vxlan" or "veth": the planned kind, or the actual kind of an unplanned link. */
   readonly kind: string;
-  /** What it leads to, for a person. */
+  /** A human-readable description of what the link connects to. */
   readonly purpose: string;
   readonly mtu?: number;
   readonly state: "up" | "down" | "missing" | "unplanned";
@@ -161,50 +166,49 @@ export interface LocalEndpoint {
   readonly address: string;
   readonly address6: string;
   readonly mac: string;
-  /** Its end of the pair in the network's switch. */
+  /** The endpoint's veth end on the network's bridge. */
   readonly link: string;
-  /** In discovery: with names and balanced, withdrawn before its end, or not (yet). */
+  /** The discovery state: in DNS and load-balanced, withdrawn before stopping, or not announced. */
   readonly state: "active" | "draining" | "inactive";
   readonly service: string;
 }
 
 export interface RemoteEndpoint {
   readonly endpointId: string;
-  /** "" where only its address is told: balancers, and tasks that do not serve (yet). */
+  /** "" if only the address is announced: load balancers, and tasks that are not serving. */
   readonly name: string;
   readonly service: string;
   readonly address: string;
-  /** Its twin in IPv6, "" where the network has none. */
+  /** The corresponding IPv6 address; "" if the network has no IPv6. */
   readonly address6: string;
   readonly mac: string;
-  /** The host behind which it is: where its frames are sent. */
+  /** The host to which its frames are sent (VTEP). */
   readonly host: string;
-  /** Who told it. */
   readonly announcedBy: { readonly node: string; readonly address: string; readonly state: NodeState };
   readonly state: "active" | "draining" | "suspended" | "address only" | "no address";
-  /** Nobody stands behind the record any more, but it is probably still true: a daemon was restarted. */
+  /** The record is stale: unconfirmed since a daemon restart, but probably still true. */
   readonly doubted: boolean;
   /** "" when it is in the plan; otherwise why not. */
   readonly unused: string;
-  /** What the kernel has of it: "ok", "missing", or the other value that is there. */
+  /** The kernel's entry: "ok", "missing", or the differing value. */
   readonly neighbour: string;
   readonly fdb: string;
 }
 
 export interface NetworkHost {
   readonly address: string;
-  /** Its name in gossip; "" where only records speak of it. */
+  /** The gossip name; "" if the host is known only from records. */
   readonly node: string;
   readonly state: NodeState;
   readonly self: boolean;
   readonly skein: boolean;
-  /** Tables of this network were exchanged with it. */
+  /** Whether this network's tables were synced with the host. */
   readonly synced: boolean;
   readonly endpoints: number;
-  /** Largest packet that arrives there; undefined where that is not known. */
+  /** The path MTU; undefined if unknown. */
   readonly pathMtu?: number;
   readonly expectedMtu?: number;
-  /** To and from this host on an encrypted network. */
+  /** The keys in use with this host, on an encrypted network. */
   readonly keys?: HostKeys;
 }
 
@@ -233,27 +237,27 @@ export interface BackendView {
   readonly host: string;
   readonly here: boolean;
   readonly state: "serving" | "draining" | "suspended";
-  /** Its part of new connections through the VIP or the mesh, as this node's tables give it: 0 to 1. */
+  /** The backend's share of new connections through the VIP or the mesh on this node, from 0 to 1. */
   readonly share: number;
 }
 
-/** Who answers at a port of this host. */
+/** What serves a port of this host. */
 export type PortInfo =
   | {
       readonly kind: "mesh";
       readonly protocol: string;
       readonly port: number;
-      /** Subnets of host addresses at which it answers; absent: all addresses, none: nowhere. */
+      /** The host subnets at which the port is published. Absent means all addresses; empty means none. */
       readonly addresses?: readonly string[];
-      /** "local": only tasks of this host are asked, and without one connections are refused. */
+      /** "local": only this host's tasks are used, and connections are refused if there is none. */
       readonly policy: "mesh" | "local";
-      /** Tasks are told the client's address by the PROXY protocol. */
+      /** Tasks receive the client's address through the PROXY protocol. */
       readonly proxy: boolean;
       readonly services: readonly string[];
       readonly target: readonly number[];
       /**
-       * Where it comes in: `ingress_sbox` on `docker_gwbridge`, and on the ingress network; and the host's own device there,
-       * "" where clients from outside do not go by it.
+       * The entry points: the addresses of `ingress_sbox` on `docker_gwbridge` and on the ingress network, and the
+       * host's ingress veth ("" if external clients do not use it).
        */
       readonly entry: { readonly gateway: string; readonly ingress: string; readonly ingressVeth: string };
       /** The same as `entry`, under the names that older clients read. */
@@ -270,19 +274,19 @@ export type PortInfo =
       readonly target: number;
     };
 
-/** The way of a packet, as far as this host knows it. */
+/** The path of a packet, as far as this host knows it. */
 export interface Trace {
   readonly from: string;
   readonly to: string;
-  /** What comes before the ways part. */
+  /** The steps before the path branches. */
   readonly steps: readonly TraceStep[];
-  /** One per task of a service, or per address of a name; none where it ends before. */
+  /** One branch per task of a service or per address of a name; empty if the trace ends earlier. */
   readonly ways: readonly {
     readonly address: string;
-    /** Its part of new connections, 0 to 1. */
+    /** The branch's share of new connections, from 0 to 1. */
     readonly share: number;
     readonly steps: readonly TraceStep[];
-    /** Nothing on it is amiss, as far as this host knows. */
+    /** This host knows of no fault on the branch. */
     readonly reaches: boolean;
   }[];
 }
@@ -294,7 +298,7 @@ export interface TraceStep {
   readonly ok: boolean;
 }
 
-/** Of one service on one network, as this host's balancers have them. */
+/** The backend counts of one service on one network in this host's load balancers. */
 export interface BackendCount {
   readonly service: string;
   readonly network: string;
@@ -303,19 +307,19 @@ export interface BackendCount {
 }
 
 export interface NetworkMetrics {
-  /** Of all containers since the start, those that are gone included. */
+  /** Totals for all containers since the daemon started, including removed ones. */
   readonly dns: {
     readonly queries: number;
     readonly forwarded: number;
     readonly failed: number;
     readonly pending: number;
   };
-  /** At the last look, at most some seconds ago. */
+  /** Conntrack usage at the last poll, at most a few seconds ago. */
   readonly tables: readonly { readonly owner: string; readonly count: number; readonly max: number }[];
   readonly backends: readonly BackendCount[];
-  /** How long all nodes of a network took to act on a change of a task's part in it. */
+  /** The time until all nodes of a network acknowledged a task's state change. */
   readonly agreement: Histogram;
-  /** Nodes that had not done so in time, counted each time. */
+  /** The number of times that a node did not acknowledge in time. */
   readonly late: number;
   readonly networks: number;
   readonly endpoints: number;

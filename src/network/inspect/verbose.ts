@@ -1,4 +1,4 @@
-/** What `docker network inspect --verbose` tells of a network's services. Pure. */
+/** Builds the service list of `docker network inspect --verbose`. Pure. */
 import { ownFirst } from "../discovery/participants.ts";
 import type { Participant } from "../discovery/records.ts";
 import type { VerboseService } from "../types.ts";

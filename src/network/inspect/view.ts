@@ -1,4 +1,4 @@
-/** Puts together what people can see. It reads state, gossip and kernel; it changes none of them. */
+/** Implements `NetworkView`. It reads the state, gossip and the kernel, and changes none of them. */
 
 import { plainIp } from "../../base/net/address.ts";
 import type { Core } from "../core.ts";
@@ -146,7 +146,7 @@ export class View implements NetworkView {
     });
   };
 
-  /** Of the swarm's networks that are on this node. */
+  /** Returns the participants of the swarm networks on this node. */
   #participants(): Participants[] {
     const { core, cluster } = this.#parts;
     return [...core.networks.values()]
@@ -218,7 +218,7 @@ export class View implements NetworkView {
     return (node) => states.get(node) ?? "unknown";
   }
 
-  /** Members of the network's gossip, and hosts that only records speak of. */
+  /** Lists the network's gossip members, and the hosts that are known only from records. */
   #hosts(networkId: string, elsewhere: NetworkInfo["elsewhere"]): NetworkHost[] {
     const { core, cluster, paths } = this.#parts;
     const { gossip } = cluster;
@@ -228,7 +228,7 @@ export class View implements NetworkView {
     for (const { host } of elsewhere) count.set(host, (count.get(host) ?? 0) + 1);
     const own = core.cluster?.dataPathAddress ?? "";
     count.set(own, localEndpoints(core.world, networkId).length);
-    // Gossip tells a node's address for gossip; the records it announces, where its data path is.
+    // Gossip knows a node's gossip address; its data path address comes from its records.
     const pathOf = new Map(elsewhere.map(({ announcedBy, host }) => [announcedBy.node, host]));
     const members = gossip?.peers(networkId) ?? [];
     const hosts = members.map(({ name, address }): NetworkHost => {

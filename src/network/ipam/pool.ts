@@ -1,18 +1,21 @@
-/** The addresses of one subnet of this host, leased in Docker's words; a released one rests (`base/net/address-pool.ts`). */
+/**
+ * Leases the addresses of one local subnet, with Docker's error messages. A released address has a cooldown
+ * (`base/net/address-pool.ts`).
+ */
 import { contains, type Ip, lastOf, type Subnet, sizeOf } from "../../base/net/address.ts";
 import { AddressPool } from "../../base/net/address-pool.ts";
 import { conflict, forbidden, invalid, SkeinError } from "../../base/errors.ts";
 
 export interface PoolOptions {
   readonly subnet: Subnet;
-  /** Only addresses in here are chosen; others of the subnet can be asked for. */
+  /** Restricts automatic allocation. Other addresses in the subnet can still be requested. */
   readonly range?: Subnet | undefined;
-  /** Never handed out: gateway and auxiliary addresses. */
+  /** Never allocated: the gateway and auxiliary addresses. */
   readonly reserved: readonly bigint[];
   readonly restMs?: number;
 }
 
-/** Nobody's name: who has the reserved addresses. */
+/** The pseudo-owner of reserved addresses. */
 const RESERVED = "";
 
 export class LeasePool {
@@ -31,21 +34,23 @@ export class LeasePool {
     this.#reserved = this.#pool.owners().size;
   }
 
-  /** Leases an address to `owner`: the one asked for, or the lowest that is free and rested, and not `spared`. */
-  allocate(owner: string, now: number, wanted?: Ip, spared?: ReadonlySet<bigint>): Ip {
-    if (wanted) return this.#take(wanted, owner);
+  /**
+   * Leases an address to `owner`: the requested one, or the lowest free one that is past its cooldown and not in
+   * `spared`.
+   */
+  allocate(owner: string, now: number, requested?: Ip, spared?: ReadonlySet<bigint>): Ip {
+    if (requested) return this.#take(requested, owner);
     const value = this.#pool.next(now, undefined, spared);
     if (value === undefined) throw new SkeinError("conflict", "no available addresses on this pool");
     this.#pool.take(value, owner);
     return { family: this.subnet.family, value };
   }
 
-  /** Gives an address back; it rests from now on. Unknown addresses are no error. */
+  /** Releases an address and starts its cooldown. Unknown addresses are ignored. */
   release(address: Ip, now: number): void {
     if (this.ownerOf(address) !== undefined) this.#pool.giveBack(address.value, now);
   }
 
-  /** Who holds an address. */
   ownerOf(address: Ip): string | undefined {
     return this.#pool.ownerOf(address.value) || undefined;
   }
@@ -54,12 +59,12 @@ export class LeasePool {
     return this.#pool.owners().size - this.#reserved;
   }
 
-  #take(wanted: Ip, owner: string): Ip {
-    if (!contains(this.subnet, wanted)) throw invalid("Requested address is out of range");
-    const current = this.#pool.ownerOf(wanted.value);
+  #take(requested: Ip, owner: string): Ip {
+    if (!contains(this.subnet, requested)) throw invalid("Requested address is out of range");
+    const current = this.#pool.ownerOf(requested.value);
     if (current !== undefined && current !== owner) throw forbidden("Address already in use");
-    if (current === undefined) this.#pool.take(wanted.value, owner);
-    return wanted;
+    if (current === undefined) this.#pool.take(requested.value, owner);
+    return requested;
   }
 }
 

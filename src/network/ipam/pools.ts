@@ -1,4 +1,4 @@
-/** The address pools of all networks whose addresses are decided on this host. */
+/** The address pools of all networks whose addresses this host allocates. */
 import { type Family, formatIp, parseIp, type Subnet } from "../../base/net/address.ts";
 import { SkeinError } from "../../base/errors.ts";
 import type { NetworkSpec } from "../types.ts";
@@ -23,7 +23,7 @@ export class Pools {
     if (this.#pools.delete(networkId)) this.#subnets = undefined;
   }
 
-  /** Of all networks together. */
+  /** Returns the subnets of all networks. */
   subnets(): readonly Subnet[] {
     this.#subnets ??= [...this.#pools.values()].flatMap((pools) => pools.map(({ subnet }) => subnet));
     return this.#subnets;
@@ -33,18 +33,22 @@ export class Pools {
     return (this.#pools.get(networkId) ?? []).some((pool) => pool.subnet.family === family);
   }
 
-  /** An address with its prefix length, as CIDR. `wanted` and `spared` are plain; pools are tried in order. */
+  /**
+   * Allocates an address and returns it as CIDR. `requested` and `spared` are plain addresses. Pools are tried in
+   * order.
+   */
   allocate(
     network: NetworkSpec,
     family: Family,
     owner: string,
     now: number,
-    wanted?: string,
+    requested?: string,
     spared: readonly string[] = [],
   ): string {
     const pools = (this.#pools.get(network.id) ?? []).filter((pool) => pool.subnet.family === family);
-    const ip = wanted ? parseIp(wanted) : undefined;
-    if (wanted && ip?.family !== family) throw new SkeinError("invalid", `invalid IPv${family} address: ${wanted}`);
+    const ip = requested ? parseIp(requested) : undefined;
+    if (requested && ip?.family !== family)
+      throw new SkeinError("invalid", `invalid IPv${family} address: ${requested}`);
     const others = new Set(
       spared.map((text) => parseIp(text)).flatMap((one) => (one?.family === family ? [one.value] : [])),
     );
@@ -53,7 +57,7 @@ export class Pools {
       try {
         return `${formatIp(pool.allocate(owner, now, ip, others))}/${pool.subnet.prefix}`;
       } catch (error) {
-        // An address outside of this subnet may lie in the next; one in use is in use.
+        // An address outside this subnet may belong to the next one. An address that is in use is a final error.
         if (ip) refusal = error;
         if (error instanceof SkeinError && error.code === "forbidden") throw error;
       }

@@ -1,6 +1,6 @@
 /**
- * From what a user asked for to complete pools: validation with Docker's messages, the choice of a
- * subnet where none was given, of a gateway where none was given.
+ * Completes a user's IPAM configuration: validates it with Docker's messages, and picks a subnet and a gateway if none
+ * was given.
  */
 import {
   contains,
@@ -18,7 +18,7 @@ import {
 import { forbidden, invalid, notFound } from "../../base/errors.ts";
 import type { IpamPool } from "../types.ts";
 
-/** A block of addresses from which networks get pieces of `size` bits. */
+/** An address block that is split into subnets with prefix length `size`. */
 export interface AddressPoolBlock {
   readonly base: string;
   readonly size: number;
@@ -41,7 +41,7 @@ export function uniqueLocalBlock(seed: Uint8Array): AddressPoolBlock {
   return { base: `fd${hex.slice(0, 2)}:${hex.slice(2, 6)}:${hex.slice(6, 10)}::/48`, size: 64 };
 }
 
-/** A pool checked and parsed. */
+/** A validated and parsed pool. */
 export interface ParsedPool {
   readonly subnet: Subnet;
   readonly range: Subnet | undefined;
@@ -49,7 +49,9 @@ export interface ParsedPool {
   readonly aux: readonly bigint[];
 }
 
-/** Checks one pool of a request; throws Docker's messages. Host bits in the subnet are allowed, as users write them. */
+/**
+ * Validates one pool and throws Docker's messages. The subnet may have host bits set, because users write it that way.
+ */
 export function parsePool(pool: IpamPool): ParsedPool {
   const parsed = parseCidr(pool.subnet);
   if (!parsed) throw invalid(`invalid network config:\ninvalid subnet ${pool.subnet}: invalid CIDR block notation`);
@@ -73,10 +75,10 @@ export function parsePool(pool: IpamPool): ParsedPool {
 
   let range: Subnet | undefined;
   if (pool.ipRange) {
-    const asked = parseCidr(pool.ipRange);
+    const requested = parseCidr(pool.ipRange);
     const bad = (why: string) => invalid(`invalid network config:\ninvalid ip-range ${pool.ipRange}: ${why}`);
-    if (!asked) throw bad("invalid CIDR block notation");
-    range = asked.subnet;
+    if (!requested) throw bad("invalid CIDR block notation");
+    range = requested.subnet;
     if (range.family !== subnet.family) throw bad(`parent subnet is an ${family} block`);
     if (range.prefix < subnet.prefix) throw bad(`CIDR block is bigger than its parent subnet ${shown}`);
     if (!containsSubnet(subnet, range)) throw bad(`parent subnet ${shown} doesn't contain ip-range`);
@@ -91,7 +93,7 @@ export function parsePool(pool: IpamPool): ParsedPool {
   return { subnet, range, gateway, aux };
 }
 
-/** The first piece of `blocks` that meets none of `taken`; undefined when all are used. */
+/** Returns the first subnet of `blocks` that overlaps none of `taken`, or undefined if all are used. */
 export function chooseSubnet(
   blocks: readonly AddressPoolBlock[],
   taken: readonly Subnet[],
@@ -106,14 +108,14 @@ export function chooseSubnet(
     if (!parsed || parsed.subnet.family !== family || block.size < parsed.subnet.prefix) continue;
     const end = lastOf(parsed.subnet);
     let piece = subnetOf({ family, value: parsed.subnet.base }, block.size);
-    // Both go upwards: each of the taken ones is passed once.
+    // Both sequences ascend, so each taken subnet is visited once.
     let at = 0;
     while (piece.base <= end) {
       const last = lastOf(piece);
       let hit = busy[at];
       while (hit && hit.last < piece.base) hit = busy[++at];
       if (!hit || hit.first > last) return piece;
-      // Go on behind whichever is larger: the piece itself or what it met.
+      // Continue after the candidate or the overlapping subnet, whichever ends later.
       const next = (hit.last > last ? hit.last : last) + 1n;
       const aligned = subnetOf({ family, value: next }, block.size);
       piece = aligned.base < next ? { ...aligned, base: aligned.base + sizeOf(aligned) } : aligned;
@@ -122,21 +124,21 @@ export function chooseSubnet(
   return undefined;
 }
 
-/** What else lies in the way when pools are chosen. */
+/** The subnets to avoid when choosing a pool. */
 export interface TakenSubnets {
   /** Subnets of networks that exist. */
   readonly networks: readonly Subnet[];
-  /** Destinations of the host's routes; asked-for subnets may meet them, chosen ones avoid them. */
+  /** Destinations of the host's routes. Requested subnets may overlap them; chosen ones avoid them. */
   readonly hostRoutes: readonly Subnet[];
   readonly blocks: readonly AddressPoolBlock[];
 }
 
 /**
- * Completes the pools of a local network: at least one per wanted family, each with a gateway
- * (the first address of the range or subnet) unless the driver needs none.
+ * Completes the pools of a local network: at least one per enabled family, each with a gateway (the first address of
+ * the range or subnet) unless the driver needs none.
  */
 export function completePools(
-  asked: readonly IpamPool[],
+  requested: readonly IpamPool[],
   wants: { ipv4: boolean; ipv6: boolean; gateway: boolean },
   around: TakenSubnets,
 ): IpamPool[] {
@@ -156,7 +158,7 @@ export function completePools(
       ...(pool.auxAddresses && Object.keys(pool.auxAddresses).length > 0 ? { auxAddresses: pool.auxAddresses } : {}),
     });
   };
-  for (const pool of asked) {
+  for (const pool of requested) {
     if (pool.subnet) add(pool);
     else if (pool.ipRange || pool.gateway || Object.keys(pool.auxAddresses ?? {}).length > 0) {
       throw invalid("invalid network config:\nan ip-range, gateway or auxiliary address needs its subnet");
@@ -178,7 +180,7 @@ export function completePools(
 
 function firstFree(pool: ParsedPool): bigint {
   const skip = new Set(pool.aux);
-  // A range keeps its addresses for containers; Docker takes the gateway from the range's start all the same.
+  // A range is meant for containers, but Docker still takes the gateway from its start.
   const start = pool.range?.base ?? pool.subnet.base;
   let value = start === pool.subnet.base ? start + 1n : start;
   while (skip.has(value)) value++;

@@ -1,8 +1,8 @@
 /**
- * How full the kernel's connection tables are. Each namespace counts its own; the limit, `nf_conntrack_max`, is the
- * machine's. In a full table the kernel makes room by dropping connections that nobody has answered yet, so that a flood
- * of them mostly displaces itself; where it finds none, new connections are lost without a word. So it is said here: in the
- * log when a table fills up and when it is over, and for as long as it lasts by `docker info`, with what was lost meanwhile.
+ * Monitors conntrack table usage. Each namespace has its own count, and the limit `nf_conntrack_max` is machine-wide.
+ * When a table is full, the kernel evicts unreplied connections (early drop), so a flood mostly displaces itself. If it
+ * finds none, it drops new connections. This module logs when a table fills up and when it recovers, and `docker info`
+ * warns in between, with the number of drops.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import type { Logger } from "../../base/log.ts";
@@ -13,28 +13,27 @@ import type { NetNs, ConntrackDrops } from "../../kernel/types.ts";
 import type { Core } from "../core.ts";
 import { sandboxKey } from "../state.ts";
 
-/** How often the tables are looked at. */
-const LOOK_MS = 5_000;
-/** Parts of the limit from which a table counts as full, and below which it does not any more. */
+const POLL_INTERVAL_MS = 5_000;
+/** Hysteresis: the fractions of the limit at which a table becomes full and stops being full. */
 const FULL = 0.9;
 const RELIEVED = 0.75;
 
 export interface ConntrackFill {
-  /** Whose it is, in words: "this host", "the routing mesh", "container 0123456789ab". */
+  /** A description of the namespace: "this host", "the routing mesh", "container 0123456789ab". */
   readonly owner: string;
   readonly count: number;
   readonly max: number;
 }
 
 export interface ConntrackTable extends ConntrackFill {
-  /** What it could not keep until now. */
+  /** Reads the cumulative drop counters. */
   readonly losses: () => ConntrackDrops;
 }
 
-/** A table that is full, with what it could not keep since it became so. */
+/** A full table, with its drops since it became full. */
 export type FullConntrackTable = ConntrackFill & ConntrackDrops;
 
-/** The tables of this host and of its sandboxes; none where the kernel tracks nothing. */
+/** Returns the conntrack tables of the host and its sandboxes; empty if the kernel has no conntrack. */
 export function tablesOf({ namespaces, sandboxes }: Pick<Core, "namespaces" | "sandboxes">): ConntrackTable[] {
   const read = (name: "count" | "max", ns = namespaces.host.ns) =>
     Number(readSysctl(`net.netfilter.nf_conntrack_${name}`, ns));
@@ -67,11 +66,11 @@ export class ConntrackUsage implements Disposable {
   readonly #cancel: () => void;
   #seen: readonly ConntrackTable[] = [];
 
-  /** `read` gives all tables as they are now. */
+  /** `read` returns the current state of all tables. */
   constructor(options: { clock: Clock; log: Logger; read: () => readonly ConntrackTable[] }) {
     this.#log = options.log;
     this.#read = options.read;
-    this.#cancel = options.clock.every(LOOK_MS, () => this.look());
+    this.#cancel = options.clock.every(POLL_INTERVAL_MS, () => this.look());
   }
 
   look(): void {
@@ -100,12 +99,11 @@ export class ConntrackUsage implements Disposable {
     }
   }
 
-  /** All of them, as they were at the last look. */
+  /** Returns all tables as of the last poll. */
   seen(): readonly ConntrackFill[] {
     return this.#seen;
   }
 
-  /** Those that are full. */
   full(): FullConntrackTable[] {
     return [...this.#full.values()].map(({ now }) => now);
   }

@@ -1,25 +1,25 @@
 /**
- * Looks twice a second whether somebody else changed one of our namespaces, so that it is mended at once and not only
- * by the next pass. A look is three system calls per namespace; only what was touched is compared with its plan.
+ * Polls twice a second for external changes to Skein's namespaces, so that drift is repaired before the next periodic
+ * resync. A poll costs three system calls per namespace, and only changed namespaces are compared with their plan.
  */
 import type { Core } from "../core.ts";
 import type { Depth } from "../reconcile/snapshot.ts";
 import type { NamespaceKey } from "../state.ts";
 
 export const DRIFT_POLL_INTERVAL_MS = 500;
-/** A namespace that is touched all the time is compared so often at most. */
-const REST_MS = 1_000;
+/** The minimum interval between comparisons of a namespace that keeps changing. */
+const COOLDOWN_MS = 1_000;
 
 export class Drift {
   readonly #core: Core;
-  readonly #mend: (key: NamespaceKey, depth: Depth) => Promise<void>;
+  readonly #repair: (key: NamespaceKey, depth: Depth) => Promise<void>;
   readonly #touched = new Map<NamespaceKey, Depth>();
   readonly #mendedAt = new Map<NamespaceKey, number>();
   #busy = false;
 
-  constructor(core: Core, mend: (key: NamespaceKey, depth: Depth) => Promise<void>) {
+  constructor(core: Core, repair: (key: NamespaceKey, depth: Depth) => Promise<void>) {
     this.#core = core;
-    this.#mend = mend;
+    this.#repair = repair;
   }
 
   async look(): Promise<void> {
@@ -34,10 +34,10 @@ export class Drift {
       }
       for (const key of this.#mendedAt.keys()) if (!namespaces.find(key)) this.#mendedAt.delete(key);
       for (const [key, depth] of [...this.#touched]) {
-        if (clock.steady() - (this.#mendedAt.get(key) ?? -REST_MS) < REST_MS) continue;
+        if (clock.steady() - (this.#mendedAt.get(key) ?? -COOLDOWN_MS) < COOLDOWN_MS) continue;
         this.#touched.delete(key);
         this.#mendedAt.set(key, clock.steady());
-        await this.#mend(key, depth);
+        await this.#repair(key, depth);
       }
     } finally {
       this.#busy = false;

@@ -1,10 +1,10 @@
 /**
- * firewalld refuses what is forwarded between devices that it does not know. So the devices of our networks are in its zone
- * `docker`, which Docker's have as well: what comes from there is accepted, and by the policy `docker-forwarding` what goes
- * there. What may really pass, our own firewall decides (plan/firewall.ts).
+ * Integrates with firewalld, which rejects traffic forwarded between interfaces that it does not know. Skein adds its
+ * interfaces to the zone `docker`, as Docker does. The zone accepts traffic from them, and the policy
+ * `docker-forwarding` accepts traffic to them. Skein's own firewall does the actual filtering (plan/firewall.ts).
  *
- * Devices are members at run time only, and lose that whenever firewalld is started or reloaded. Each time it makes its
- * nftables table anew, by which we know. A call of `firewall-cmd` takes half a second: there is one for each such change.
+ * Zone membership is runtime configuration and is lost when firewalld starts or reloads. Both recreate its nftables
+ * table, which is how they are detected. `firewall-cmd` takes half a second, so it is called once per such change.
  */
 import { execFile } from "node:child_process";
 import { Mutex } from "../../base/async.ts";
@@ -14,7 +14,7 @@ import type { Nft } from "../../kernel/types.ts";
 
 const ZONE = "docker";
 const POLICY = "docker-forwarding";
-/** Both are made once in a host's life, and stay. */
+/** The zone and the policy are permanent and are created once per host. */
 const zoneCommands = [
   ["--permanent", `--new-zone=${ZONE}`],
   ["--permanent", `--zone=${ZONE}`, "--set-target=ACCEPT"],
@@ -28,7 +28,7 @@ const policyCommands = [
 
 const TIMEOUT_MS = 20_000;
 
-/** `firewall-cmd …`: what it says; throws what it complains of. */
+/** Runs `firewall-cmd` and returns its output; throws its error output. */
 export type FirewallCmd = (args: readonly string[]) => Promise<string>;
 
 export const firewallCmd: FirewallCmd = (args) =>
@@ -39,7 +39,7 @@ export const firewallCmd: FirewallCmd = (args) =>
     });
   });
 
-/** Another one after each start and reload; undefined where firewalld does not filter. */
+/** Identifies firewalld's table; the value changes on each start and reload. Undefined if firewalld is not active. */
 export const firewalldTable = (nft: Pick<Nft, "tables">): number | undefined =>
   nft.tables().find(({ family, name }) => family === "inet" && name === "firewalld")?.handle;
 
@@ -54,16 +54,22 @@ export class Firewalld {
   readonly #calls = new Mutex();
   #members: readonly string[] = [];
   #table: number | undefined;
-  /** nft's answer takes the longer the more networks there are: it is asked at first, and when somebody touched the firewall. */
-  #asked = false;
-  /** Why our networks may be cut off. */
+  /**
+   * Listing tables gets slower with the number of networks, so it is done once and then only after external firewall
+   * changes.
+   */
+  #listed = false;
+  /** The reason why firewalld may be blocking the networks. */
   problem: string | undefined;
 
   constructor(options: FirewalldOptions) {
     this.#options = options;
   }
 
-  /** Sees to it that exactly these devices of ours are in the zone. `touched`: others changed the host's firewall. */
+  /**
+   * Ensures that exactly these Skein interfaces are in the zone. `touched`: another program changed the host's
+   * firewall.
+   */
   async follow(devices: readonly string[], touched: boolean): Promise<void> {
     if (!touched && sameList(devices, this.#members)) return;
     await this.#calls.run(() => this.#join(devices, touched));
@@ -71,8 +77,8 @@ export class Firewalld {
 
   async #join(devices: readonly string[], touched: boolean): Promise<void> {
     const { run, table, log } = this.#options;
-    const now = touched || !this.#asked ? table() : this.#table;
-    this.#asked = true;
+    const now = touched || !this.#listed ? table() : this.#table;
+    this.#listed = true;
     if (now === this.#table && (now === undefined || sameList(devices, this.#members))) {
       this.#members = devices;
       return;
@@ -101,7 +107,7 @@ export class Firewalld {
         });
       this.problem = `firewalld blocks container traffic: failed to add network interfaces to zone ${ZONE}: ${reason}`;
     }
-    // Making the zone reloads firewalld: its table is another one by now. What failed is tried again when it is reloaded.
+    // Creating the zone reloads firewalld, so read its table again. A failure is retried at the next reload.
     this.#table = table();
     this.#members = devices;
   }
@@ -119,7 +125,7 @@ export class Firewalld {
     await run(["--reload"]);
   }
 
-  /** An interrupted start may have made it: it is there and not loaded yet. */
+  /** Tolerates an existing object, which an interrupted start may have created without reloading. */
   async #once(args: readonly string[]): Promise<void> {
     try {
       await this.#options.run(args);

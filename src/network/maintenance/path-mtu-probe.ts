@@ -1,35 +1,35 @@
 /**
- * How large packets to the other hosts may be. A peer's path is tried when it appears, with echoes that may not be
- * fragmented, and again now and then; overlay networks take the smallest, because what does not fit is lost without a
- * word. Silence is no finding: a host that answers no small echo is taken to be like its neighbours.
+ * Path MTU discovery between hosts. Each path is probed with ICMP echoes that have the DF bit set, when the peer
+ * appears and periodically after that. Overlay networks use the smallest result, because oversized packets are dropped
+ * silently. A host that does not respond to a small echo is ignored.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Logger } from "../../base/log.ts";
 
-/** Every host can receive this much (RFC 791, RFC 8200); nothing smaller is tried. */
-const least = { 4: 576, 6: 1280 } as const;
+/** The minimum that every host can receive (RFC 791, RFC 8200). Smaller sizes are not probed. */
+const minMtu = { 4: 576, 6: 1280 } as const;
 const SMALL_BYTES = 100;
 const TRIES = 3;
 const FIRST_TIMEOUT_MS = 1_000;
-/** An echo may take so many times what the small one took, and so long at least. */
+/** A probe's timeout is a multiple of the small echo's round-trip time, with a lower bound. */
 const slack = { factor: 4, leastMs: 150 } as const;
 export const REPROBE_INTERVAL_MS = 2 * 60_000;
 
 export interface Path {
   readonly host: string;
-  /** Largest packet that arrives; undefined where nobody answers. */
+  /** The path MTU; undefined if the host does not respond. */
   readonly mtu: number | undefined;
 }
 
 export interface PathsOptions {
-  /** Whether a packet of `size` bytes to `host` is answered in time. */
+  /** Whether `host` responds in time to an echo of `size` bytes. */
   readonly echo: (host: string, size: number, timeoutMs: number) => Promise<boolean>;
-  /** Bytes that this host's own device can send. */
+  /** The MTU of this host's own device. */
   readonly deviceMtu: () => number;
   readonly clock: Clock;
   readonly log: Logger;
-  /** A path was measured, and is not what it was. */
+  /** Called when a path's MTU changed. */
   readonly changed: (path: Path) => void;
 }
 
@@ -43,7 +43,7 @@ export class PathMtus {
     this.#options = options;
   }
 
-  /** The hosts of now. New ones are tried, and those whose turn it is; those that are gone no longer count. */
+  /** Sets the current hosts. Probes new ones and those that are due, and forgets the others. */
   follow(hosts: readonly string[]): void {
     const { clock, deviceMtu, changed } = this.#options;
     const wanted = new Set(hosts);
@@ -92,8 +92,8 @@ export class PathMtus {
     if (!(await reaches(SMALL_BYTES, FIRST_TIMEOUT_MS))) return undefined;
     const timeoutMs = Math.max(slack.leastMs, slack.factor * (clock.steady() - began));
     if (await reaches(device, timeoutMs)) return device;
-    let low: number = least[host.includes(":") ? 6 : 4];
-    // Where not even that arrives, something else is wrong than the size.
+    let low: number = minMtu[host.includes(":") ? 6 : 4];
+    // If even the minimum fails, the problem is not the MTU.
     if (low >= device || !(await reaches(low, timeoutMs))) return undefined;
     for (let high = device; high - low > 1; ) {
       const middle = (low + high) >> 1;
@@ -103,7 +103,7 @@ export class PathMtus {
     return low;
   }
 
-  /** The smallest path that is known. */
+  /** Returns the smallest known path MTU. */
   smallest(): number {
     return Math.min(this.#options.deviceMtu(), ...this.list().map(({ mtu }) => mtu ?? Number.POSITIVE_INFINITY));
   }

@@ -1,6 +1,6 @@
 /**
- * What the paths to the other hosts take (`path-mtu-probe.ts`) becomes the size of overlay networks' packets: they take what fits
- * between all hosts. Networks whose size the user chose keep it, and it is said that it does not fit.
+ * Sets the MTU of overlay networks from the smallest path MTU to the other hosts (`path-mtu-probe.ts`). A network with
+ * a user-configured MTU keeps it, and a warning is logged if it is too large.
  */
 import { isDeepStrictEqual } from "node:util";
 import { messageOf } from "../../base/errors.ts";
@@ -28,14 +28,14 @@ export class PathMtu {
     });
   }
 
-  /** Looks which hosts there are, and what this host's own device and the paths to them take. */
+  /** Refreshes the host list, the local device's MTU and the path MTUs. */
   async follow(): Promise<void> {
     const core = this.#core;
     if (!core.cluster) return;
     const before = [core.pathMtu, core.tunnelEnd];
     core.measurePath(this.paths.smallest());
     this.paths.follow(this.#hosts());
-    // Another device is no drift.
+    // Reconcile now, so that a device change is not reported as drift.
     if (!isDeepStrictEqual([core.pathMtu, core.tunnelEnd], before)) await core.settle(core.namespaces.keys());
   }
 

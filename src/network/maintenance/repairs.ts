@@ -1,7 +1,7 @@
-/** How often what was mended since the start, by kind of thing. */
+/** Counts drift repairs since the daemon started, by kind of object. */
 import type { RepairKind } from "../inspect/types.ts";
 
-/** The first of these words in a difference tells what it is about. */
+/** The first of these keywords in a step's description determines its kind. */
 const kinds: Readonly<Record<RepairKind | "fwmark", RepairKind>> = {
   sysctl: "sysctl",
   table: "table",
@@ -18,8 +18,8 @@ const kinds: Readonly<Record<RepairKind | "fwmark", RepairKind>> = {
 };
 const known: ReadonlyMap<string, RepairKind> = new Map(Object.entries(kinds));
 
-/** So many are remembered one by one. */
-const MOST_RECENT = 200;
+/** The number of recent repairs that are retained. */
+const MAX_RECENT = 200;
 
 export interface RepairRecord {
   /** Milliseconds since the epoch. */
@@ -32,10 +32,10 @@ export class Repairs {
   readonly #counts = new Map<RepairKind, number>();
   #recent: RepairRecord[] = [];
 
-  /** Takes differences as the reconciler tells them: "set fdb 02:42:… to 192.0.2.1 on vxlan0". */
+  /** Records steps as the reconciler describes them: "set fdb 02:42:… to 192.0.2.1 on vxlan0". */
   add(namespace: string, differences: readonly string[], at: number): void {
     const added = differences.map((difference) => ({ at, namespace, difference }));
-    this.#recent = [...this.#recent, ...added].slice(-MOST_RECENT);
+    this.#recent = [...this.#recent, ...added].slice(-MAX_RECENT);
     for (const text of differences) {
       const word = text.split(" ").find((one) => known.has(one)) ?? "";
       const kind = known.get(word);
@@ -47,7 +47,7 @@ export class Repairs {
     return Object.fromEntries(this.#counts);
   }
 
-  /** The last ones, oldest first. */
+  /** Returns the recent repairs, oldest first. */
   recent(): readonly RepairRecord[] {
     return this.#recent;
   }

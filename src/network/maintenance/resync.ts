@@ -1,6 +1,7 @@
 /**
- * The kernel is held to the state: every 30 s all namespaces are compared with their plans, tables of nftables included,
- * many sandboxes in turns, and those that somebody touched (`drift.ts`) at once. What differed is mended, counted, logged and told.
+ * Periodic resync: every 30 s all namespaces are compared with their plans, including nftables. Large numbers of
+ * sandboxes are compared round-robin, and namespaces with external changes (`drift.ts`) immediately. Differences are
+ * repaired, counted, logged and emitted as events.
  */
 import { Mutex } from "../../base/async.ts";
 import { createYielder } from "../../base/yield.ts";
@@ -17,23 +18,23 @@ import type { Repairs } from "./repairs.ts";
 import type { NamespaceKey } from "../state.ts";
 
 /** How often every namespace is compared with its plan. */
-const PASS_MS = 30_000;
+const RESYNC_INTERVAL_MS = 30_000;
 const MANY_LINKS = 300;
 const MANY_PEERS = 1_000;
 const PASSES_AT_MANY = 20;
-/** Of so many sandboxes a pass lists all that is in them, whether or not anything has happened there. */
-const SANDBOXES_A_PASS = 20;
+/** The number of sandboxes that each pass dumps in full, even if no change was reported. */
+const SANDBOXES_PER_PASS = 20;
 
 export interface PeriodicResyncParts {
   readonly core: Core;
   readonly repairs: Repairs;
-  /** First of a pass: what plans are computed from, and what no plan covers. */
+  /** Runs at the start of a pass: refreshes the plans' inputs and everything that no plan covers. */
   readonly before: () => Promise<void>;
-  /** Puts back pins of namespaces that somebody removed, and the namespaces themselves; gives what was missing. */
+  /** Restores removed namespace pins and, with "all", the namespaces themselves. Returns what was missing. */
   readonly repin: (which: "pins" | "all") => readonly (readonly [NamespaceKey, string])[];
-  /** Of each look: cheap. */
+  /** Runs on every drift poll and must be cheap. */
   readonly look: () => void;
-  /** Last of a pass. */
+  /** Runs at the end of a pass. */
   readonly after: () => void;
 }
 
@@ -43,19 +44,19 @@ export class PeriodicResync {
   readonly #cancelPass: () => void;
   readonly #passes = new Mutex();
   readonly #mounts = new MountWatch();
-  /** What was there before the daemon was compared once; only from then on is a difference somebody's doing. */
+  /** Set after the first pass. Only later differences count as drift. */
   #restored = false;
   #closed = false;
-  /** By namespace that is large: how many passes have come by. */
+  /** The number of passes so far, for each large namespace. */
   readonly #visits = new WeakMap<OpenNamespace, number>();
-  /** The sandboxes, that which has waited longest first. */
+  /** The sandboxes, least recently dumped first. */
   readonly #queue = new Set<NamespaceKey>();
 
   constructor(parts: PeriodicResyncParts) {
     this.#parts = parts;
     const { clock, log } = parts.core;
     const drift = new Drift(parts.core, (key, depth) =>
-      this.#passes.run(() => this.#mend(key, depth, "drift").then(() => {})),
+      this.#passes.run(() => this.#repair(key, depth, "drift").then(() => {})),
     );
     const look = async () => {
       parts.look();
@@ -66,18 +67,21 @@ export class PeriodicResync {
       if (!this.#restored) return;
       look().catch((error) => log.error("failed to check for drift", { error: messageOf(error) }));
     });
-    this.#cancelPass = clock.every(PASS_MS, () => {
+    this.#cancelPass = clock.every(RESYNC_INTERVAL_MS, () => {
       if (!this.#restored) return;
       this.pass().catch((error) => log.error("periodic network resync failed", { error: messageOf(error) }));
     });
   }
 
-  /** The first pass. What it finds is no drift: it was never there, or the daemon was away. */
+  /** The first pass. Its differences are not drift: they are new, or arose while the daemon was down. */
   async restore(): Promise<void> {
     await this.#passes.run(() => this.#pass("restored"));
   }
 
-  /** One pass over every namespace; gives what it did, be it for a change of our own that was on its way. */
+  /**
+   * Runs one pass over every namespace. Returns all applied steps, including those for the daemon's own pending
+   * changes.
+   */
   pass(): Promise<string[]> {
     return this.#passes.run(() => this.#pass("drift"));
   }
@@ -87,26 +91,32 @@ export class PeriodicResync {
     core.retryLeg();
     await core.sweep();
     await before();
-    const mended = this.#repin(reason, "all");
-    // Nothing is known to be loaded yet, so all tables are: a listing would only delay it.
+    const repaired = this.#repin(reason, "all");
+    // No table is known to be loaded yet, so all will be loaded. Listing them first would only add delay.
     const depth = reason === "drift" ? "deep" : "quick";
-    // Nothing here waits by itself, and the containers' name server is on this thread.
-    const breathe = createYielder();
+    // These steps never yield by themselves, and the containers' DNS server shares this event loop.
+    const maybeYield = createYielder();
     const keys = core.namespaces.keys();
     const waiting = reason === "drift" ? this.#waiting(keys) : undefined;
     for (const key of keys) {
-      await breathe();
-      if (this.#closed) return mended;
+      await maybeYield();
+      if (this.#closed) return repaired;
       if (depth === "deep") await core.lookIntoLarge(key);
-      pushAll(mended, await this.#mend(key, this.#spared(key) ?? (waiting?.has(key) ? "plan" : depth), reason));
+      pushAll(
+        repaired,
+        await this.#repair(key, this.#reducedDepth(key) ?? (waiting?.has(key) ? "plan" : depth), reason),
+      );
     }
     after();
     this.#restored = true;
-    return mended;
+    return repaired;
   }
 
-  /** The kernel tells who touches devices and their entries, so that thousands are listed by one pass of several only. */
-  #spared(key: NamespaceKey): Depth | undefined {
+  /**
+   * The kernel reports changes to links and their entries, so large namespaces are dumped in only one of several
+   * passes.
+   */
+  #reducedDepth(key: NamespaceKey): Depth | undefined {
     const open = this.#parts.core.namespaces.find(key);
     const hasManyLinks = key === "host" && (open?.settled?.links.length ?? 0) > MANY_LINKS;
     if (!open || !(hasManyLinks || (open.entries?.fdb.length ?? 0) > MANY_PEERS)) return undefined;
@@ -116,27 +126,30 @@ export class PeriodicResync {
     return hasManyLinks ? "change" : "quick";
   }
 
-  /** Likewise sandboxes are listed in turns, for the little that it does not tell of: sysctls, sizes of packets. */
+  /**
+   * Sandboxes are dumped round-robin, for the few changes that the kernel does not report: sysctls and packet size
+   * limits.
+   */
   #waiting(keys: readonly NamespaceKey[]): ReadonlySet<NamespaceKey> {
     const sandboxes = new Set(keys.filter((key) => key.startsWith("sandbox/")));
     for (const key of this.#queue) if (!sandboxes.has(key)) this.#queue.delete(key);
     for (const key of sandboxes) this.#queue.add(key);
     const waiting = [...this.#queue];
-    const due = waiting.splice(0, Math.max(SANDBOXES_A_PASS, Math.ceil(waiting.length / PASSES_AT_MANY)));
+    const due = waiting.splice(0, Math.max(SANDBOXES_PER_PASS, Math.ceil(waiting.length / PASSES_AT_MANY)));
     for (const key of due) this.#queue.delete(key);
     for (const key of due) this.#queue.add(key);
     return new Set(waiting);
   }
 
   #repin(reason: "restored" | "drift", which: "pins" | "all"): string[] {
-    const mended = this.#parts.repin(which);
-    if (reason === "drift") for (const [namespace, difference] of mended) this.#tell(namespace, [difference]);
-    return mended.map(([namespace, difference]) => `${namespace}: ${difference}`);
+    const repaired = this.#parts.repin(which);
+    if (reason === "drift") for (const [namespace, difference] of repaired) this.#report(namespace, [difference]);
+    return repaired.map(([namespace, difference]) => `${namespace}: ${difference}`);
   }
 
-  async #mend(key: NamespaceKey, depth: Depth, reason: "restored" | "drift"): Promise<string[]> {
+  async #repair(key: NamespaceKey, depth: Depth, reason: "restored" | "drift"): Promise<string[]> {
     const { core } = this.#parts;
-    const mended: string[] = [];
+    const repaired: string[] = [];
     const drift = new Map<NamespaceKey, string[]>();
     const drifted: Drifted = (namespace, steps) => {
       if (steps.length > 0) drift.set(namespace, [...(drift.get(namespace) ?? []), ...steps.map(describe)]);
@@ -144,17 +157,17 @@ export class PeriodicResync {
     try {
       for (const [namespace, differences] of await core.settle([key], depth, drifted))
         pushAll(
-          mended,
+          repaired,
           differences.map((difference) => `${namespace}: ${difference}`),
         );
-      if (reason === "drift") for (const [namespace, differences] of drift) this.#tell(namespace, differences);
+      if (reason === "drift") for (const [namespace, differences] of drift) this.#report(namespace, differences);
     } catch (error) {
       core.log.error("failed to reconcile a network namespace", { namespace: key, error: messageOf(error) });
     }
-    return mended;
+    return repaired;
   }
 
-  #tell(namespace: NamespaceKey, differences: string[]): void {
+  #report(namespace: NamespaceKey, differences: string[]): void {
     const { core, repairs } = this.#parts;
     repairs.add(namespace, differences, core.clock.now());
     const text = differences.join("; ");

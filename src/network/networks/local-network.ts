@@ -1,6 +1,6 @@
 /**
- * From the network that a user asks for to the one that is made here: checks in Docker's words and order, the driver's
- * options, complete pools. State and kernel are read and left as they are.
+ * Turns a request for a local network into its complete state: validation with Docker's messages and order, driver
+ * options, and address pools. It reads the state and the kernel without changing them.
  */
 import { createHash } from "node:crypto";
 import { formatSubnet, parseCidr } from "../../base/net/address.ts";
@@ -25,50 +25,50 @@ import { bridgesOf } from "../plan/bridges.ts";
 import type { NetworkState } from "../state.ts";
 import type { IpamPool, NetworkSpec } from "../types.ts";
 
-/** What is looked at. */
+/** The parts of `Core` that validation reads. */
 type LocalWorld = Pick<Core, "namespaces" | "networks" | "options" | "pools" | "store" | "world">;
 
-/** As free as Docker's, spaces and all; only what would break the lines of a list is refused. */
+/** Accepts what Docker accepts, including spaces, except characters that would break line-based output. */
 function checkName(name: string): void {
   if (name.trim() === "") throw invalid("invalid network name: name is empty");
   if (/\p{Cc}/u.test(name)) throw invalid(`invalid network name: ${JSON.stringify(name)}`);
 }
 
 /** Checks and completes the description of a local network. */
-export function completeLocal(host: LocalWorld, asked: NetworkSpec): NetworkState {
-  checkName(asked.name);
-  if (asked.scope === "local" && host.networks.named(asked.name).some(({ spec }) => spec.scope === "local")) {
-    throw conflict(`network with name ${asked.name} already exists`);
+export function completeLocal(host: LocalWorld, requested: NetworkSpec): NetworkState {
+  checkName(requested.name);
+  if (requested.scope === "local" && host.networks.named(requested.name).some(({ spec }) => spec.scope === "local")) {
+    throw conflict(`network with name ${requested.name} already exists`);
   }
-  if (asked.configOnly) {
-    if (asked.ingress || asked.internal || asked.attachable) {
+  if (requested.configOnly) {
+    if (requested.ingress || requested.internal || requested.attachable) {
       throw forbidden(
         "configuration network can only contain network specific fields. " +
           "Network operator fields like [ ingress | internal | attachable | scope ] are not supported.",
       );
     }
-    for (const pool of asked.ipam.config) if (pool.subnet) parsePool(pool);
-    return { spec: { ...asked, driver: "null" }, userSubnets: false, bridgeByUser: false };
+    for (const pool of requested.ipam.config) if (pool.subnet) parsePool(pool);
+    return { spec: { ...requested, driver: "null" }, userSubnets: false, bridgeByUser: false };
   }
-  if (!isDriver(asked.driver)) throw notFound(`plugin "${asked.driver}" not found`);
-  if (asked.driver === "host" || asked.driver === "null") {
-    throw forbidden(`only one instance of "${asked.driver}" network is allowed`);
+  if (!isDriver(requested.driver)) throw notFound(`plugin "${requested.driver}" not found`);
+  if (requested.driver === "host" || requested.driver === "null") {
+    throw forbidden(`only one instance of "${requested.driver}" network is allowed`);
   }
-  if (asked.ingress) throw forbidden("ingress network can only be created in swarm scope");
-  if (!["", "default"].includes(asked.ipam.driver)) {
-    throw notFound(`plugin "${asked.ipam.driver}" not found`);
+  if (requested.ingress) throw forbidden("ingress network can only be created in swarm scope");
+  if (!["", "default"].includes(requested.ipam.driver)) {
+    throw notFound(`plugin "${requested.ipam.driver}" not found`);
   }
-  const spec = asked.configFrom ? configured(host, asked) : asked;
+  const spec = requested.configFrom ? configured(host, requested) : requested;
   checkAdvertising(spec.options);
   const device = checkDriver(host, spec);
-  // As Docker, a bridge without IPv6 makes no use of an IPv6 subnet.
+  // As in Docker, a bridge without IPv6 ignores an IPv6 subnet.
   const named = spec.ipam.config.filter(
     (pool) => spec.driver !== "bridge" || spec.enableIPv6 || parseCidr(pool.subnet)?.subnet.family !== 6,
   );
   const asks = named.some((pool) => pool.subnet) ? named : (device.pools ?? named);
-  // Networks of devices on the host's own segments have no gateway of ours, unless one was named.
+  // Decide whether the network gets a default gateway address when none was given.
   const gateway = spec.driver === "bridge" || (spec.driver === "macvlan" && !spec.internal) || spec.driver === "ipvlan";
-  const config = completePools(asks, { ipv4: spec.enableIPv4, ipv6: spec.enableIPv6, gateway }, around(host));
+  const config = completePools(asks, { ipv4: spec.enableIPv4, ipv6: spec.enableIPv6, gateway }, takenSubnets(host));
   return {
     spec: { ...spec, ipam: { ...spec.ipam, driver: spec.ipam.driver || "default", config } },
     userSubnets: named.some((pool) => pool.subnet !== ""),
@@ -76,7 +76,7 @@ export function completeLocal(host: LocalWorld, asked: NetworkSpec): NetworkStat
   };
 }
 
-/** Takes pools, options and labels over from a configuration-only network. */
+/** Inherits pools, options and labels from a config-only network. */
 function configured(host: LocalWorld, spec: NetworkSpec): NetworkSpec {
   if (
     spec.ipam.config.length > 0 ||
@@ -98,7 +98,7 @@ function configured(host: LocalWorld, spec: NetworkSpec): NetworkSpec {
   return { ...spec, ipam, options, enableIPv4, enableIPv6, labels: { ...spec.labels, ...source.labels } };
 }
 
-/** Checks the driver's options. Gives the pools of a bridge device that a user made beforehand. */
+/** Validates the driver's options. Returns the pools of a pre-existing bridge that the user created. */
 function checkDriver(host: LocalWorld, spec: NetworkSpec): { byUser: boolean; pools?: IpamPool[] } {
   switch (spec.driver) {
     case "bridge": {
@@ -130,13 +130,13 @@ function checkDriver(host: LocalWorld, spec: NetworkSpec): { byUser: boolean; po
   }
 }
 
-/** A device that is there, and not by our doing. */
+/** Returns the device if it exists and Skein did not create it. */
 function deviceOfUser(host: LocalWorld, name: string): Link | undefined {
   const link = host.namespaces.host.rtnl.link(name);
   return link?.alias.startsWith(ALIAS_PREFIX) ? undefined : link;
 }
 
-/** Whether this kernel and this host have what the network would be made of. */
+/** Checks that the kernel supports the driver and that the parent device exists. */
 function checkParent(host: LocalWorld, driver: "macvlan" | "ipvlan", parent: Parent, byUser: boolean): void {
   needFeature(driver, `${driver} networks`);
   if (byUser) return;
@@ -148,7 +148,7 @@ function checkParent(host: LocalWorld, driver: "macvlan" | "ipvlan", parent: Par
   }
 }
 
-/** The pools of a bridge that a user made beforehand: its own address and subnet, if it has one. */
+/** Derives pools from the address of a user-created bridge, if it has one. */
 function bridgeOfUser(host: LocalWorld, name: string): IpamPool[] | undefined {
   const link = deviceOfUser(host, name);
   if (!link) return undefined;
@@ -160,10 +160,10 @@ function bridgeOfUser(host: LocalWorld, name: string): IpamPool[] | undefined {
   return parsed ? [{ subnet: formatSubnet(parsed.subnet), gateway: addr.address }] : [];
 }
 
-/** What chosen and asked-for pools are to keep clear of. */
-function around(host: LocalWorld): TakenSubnets {
+/** Collects the subnets that new pools must avoid. */
+function takenSubnets(host: LocalWorld): TakenSubnets {
   const networks = [...host.pools.subnets()];
-  // A network that cannot be read now wants its addresses when it can be.
+  // Reserve the subnets of unreadable networks, which need them once they are readable again.
   for (const { text } of host.store.unread()) {
     for (const [, subnet = ""] of text.matchAll(/"subnet":\s*"([^"]+)"/g)) {
       networks.push(...[parseCidr(subnet)?.subnet].filter((one) => one !== undefined));
@@ -173,21 +173,21 @@ function around(host: LocalWorld): TakenSubnets {
   return {
     networks,
     blocks,
-    /** A host's table may be long, and only who chooses a subnet wants to know. */
+    /** Lazy: the routing table may be large and is needed only to choose a subnet. */
     get hostRoutes() {
       return (
         host.namespaces.host.rtnl
           .routesMeeting(blocks.flatMap(({ base }) => parseCidr(base)?.subnet ?? []).map(formatSubnet))
           .filter((route) => route.type === "unicast")
           .flatMap((route) => parseCidr(route.dst)?.subnet ?? [])
-          // A route to half of the world is a default route in disguise.
+          // A /1 route is effectively a default route.
           .filter((subnet) => subnet.prefix > 1)
       );
     },
   };
 }
 
-/** Derived from the id of the default bridge, which is random and kept. */
+/** Derives the host's ULA block from the default bridge's ID, which is random and persistent. */
 function uniqueLocal(host: LocalWorld): AddressPoolBlock {
   const first = host.networks.named("bridge")[0]?.spec.id;
   return uniqueLocalBlock(
@@ -198,7 +198,7 @@ function uniqueLocal(host: LocalWorld): AddressPoolBlock {
   );
 }
 
-/** A network of the swarm has its labels from the managers, not from who makes it here. */
+/** A swarm network's labels come from the managers, not from the local request. */
 const labelled = (spec: NetworkSpec): boolean => spec.scope === "local" && Object.keys(spec.labels).length > 0;
 
 const kernelOptions = { macvlan: "MACVLAN", ipvlan: "IPVLAN", dummy: "DUMMY", vlan: "VLAN_8021Q" } as const;

@@ -1,4 +1,4 @@
-/** Life of networks, local and swarm-wide: what every host has, creation, removal. */
+/** Creates and removes local and swarm-scoped networks, including the predefined ones. */
 import { randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import { parseCidr } from "../../base/net/address.ts";
@@ -33,7 +33,7 @@ const blank = {
   labels: {},
 } as const;
 
-/** Whether this host gives out the network's addresses. */
+/** Whether this host allocates the network's addresses. */
 export const hasPools = (spec: NetworkSpec): boolean => spec.driver !== "overlay" && !spec.configOnly;
 
 export class NetworkLifecycle {
@@ -44,12 +44,12 @@ export class NetworkLifecycle {
     this.#core = core;
   }
 
-  /** Makes what every host has: bridge, host, none. No kernel yet. */
+  /** Creates the predefined networks bridge, host and none in the state, without touching the kernel. */
   async ensureDefaults(): Promise<void> {
     const core = this.#core;
     const have = (name: string) => core.networks.named(name).length > 0;
     const created = () => timestamp(core.clock.now());
-    /** One that is there and cannot be read is stood in for, under its id, and not written. */
+    /** An unreadable predefined network gets an in-memory substitute with the same ID, which is not persisted. */
     const unread = (name: string) => core.store.unread().find((one) => one.name === name);
     const ipam = { driver: "default", options: null, config: [] };
     for (const [name, driver] of [
@@ -80,14 +80,14 @@ export class NetworkLifecycle {
     await this.#keep(completeLocal(core, spec));
   }
 
-  /** The settings may be others than those that it was made by. Its addresses stay while containers have some of them. */
-  async #adaptBridge(there: NetworkState, wanted: DefaultBridge): Promise<void> {
+  /** Applies changed settings to the default bridge. Its addresses stay as long as containers use them. */
+  async #adaptBridge(there: NetworkState, desired: DefaultBridge): Promise<void> {
     const core = this.#core;
     const { spec } = there;
-    const options = { ...spec.options, ...wanted.options };
+    const options = { ...spec.options, ...desired.options };
     const sameAddresses =
-      spec.enableIPv6 === wanted.ipv6 &&
-      wanted.pools.every(({ subnet, gateway, ipRange }) =>
+      spec.enableIPv6 === desired.ipv6 &&
+      desired.pools.every(({ subnet, gateway, ipRange }) =>
         spec.ipam.config.some(
           (pool) =>
             pool.subnet === subnet && pool.ipRange === ipRange && (gateway === undefined || pool.gateway === gateway),
@@ -109,14 +109,18 @@ export class NetworkLifecycle {
     const kept = spec.ipam.config.filter(({ subnet }) => {
       const family = parseCidr(subnet)?.subnet.family;
       return (
-        (family === 4 || wanted.ipv6) && !wanted.pools.some((pool) => parseCidr(pool.subnet)?.subnet.family === family)
+        (family === 4 || desired.ipv6) &&
+        !desired.pools.some((pool) => parseCidr(pool.subnet)?.subnet.family === family)
       );
     });
-    const ipam = { ...spec.ipam, config: [...wanted.pools, ...kept] };
-    await this.#keep(completeLocal(core, { ...spec, enableIPv6: wanted.ipv6, options, ipam }));
+    const ipam = { ...spec.ipam, config: [...desired.pools, ...kept] };
+    await this.#keep(completeLocal(core, { ...spec, enableIPv6: desired.ipv6, options, ipam }));
   }
 
-  /** The bridge by which containers on overlays reach the outside; one that a user made is left as it is. */
+  /**
+   * Creates docker_gwbridge, which gives containers on overlays external connectivity. A user-created one is left
+   * unchanged.
+   */
   async ensureGatewayBridge(): Promise<NetworkState> {
     const core = this.#core;
     return core.locks.run(`network ${GATEWAY_BRIDGE}`, async () => {
@@ -135,7 +139,7 @@ export class NetworkLifecycle {
     });
   }
 
-  /** A local network: checked, completed, made. */
+  /** Validates, completes and creates a local network. */
   async createLocal(spec: NetworkSpec): Promise<NetworkState> {
     const core = this.#core;
     const unread = core.store.unread().find(({ name }) => name === spec.name);
@@ -144,8 +148,8 @@ export class NetworkLifecycle {
   }
 
   /**
-   * A swarm network. An overlay arrives complete and is only checked; of other drivers the managers know no more than
-   * the name, and this host's own configuration decides.
+   * Creates a swarm network. An overlay arrives complete and is only validated. For other drivers the managers know
+   * only the name, and this host's configuration supplies the rest.
    */
   async createSwarm(spec: NetworkSpec, lbAddress: string | undefined): Promise<NetworkState> {
     return this.#core.locks.run(`swarm network ${spec.id}`, () => this.#ensureSwarm(spec, lbAddress));
@@ -166,14 +170,14 @@ export class NetworkLifecycle {
     }
     parseOverlay(spec);
     const state: NetworkState = { spec, userSubnets: true, bridgeByUser: false, lbAddress };
-    // Known only when it is stored: whoever sees it may put a balancer on it.
+    // Persist before publishing: any caller that sees the network may add a load balancer to it.
     await this.#store(state);
     core.networks.set(spec.id, state);
     core.events.emit({ kind: "create", network: spec });
     return state;
   }
 
-  /** Networks of the swarm that are this host's own matter, and that nobody here is on. */
+  /** Returns the swarm-scoped networks with node-local drivers that have no endpoints. */
   #unused(): NetworkState[] {
     const { networks, world } = this.#core;
     return [...networks.values()].filter(
@@ -181,7 +185,10 @@ export class NetworkLifecycle {
     );
   }
 
-  /** Removes those that were unused the last time too: one just made waits for its first container. */
+  /**
+   * Removes networks that were also unused at the previous sweep. A new network thus has time to get its first
+   * container.
+   */
   async sweepUnused(all = false): Promise<void> {
     const unused = this.#unused();
     const due = unused.filter(({ spec }) => all || this.#idle.has(spec.id));
@@ -206,7 +213,7 @@ export class NetworkLifecycle {
     return state;
   }
 
-  /** Its name and subnets are taken at once. */
+  /** Persists a network. Its name and subnets are reserved immediately. */
   #keep(state: Pick<NetworkState, "spec"> & Partial<NetworkState>): Promise<void> {
     const full: NetworkState = { userSubnets: false, bridgeByUser: false, ...state };
     this.#core.networks.set(full.spec.id, full);
@@ -220,13 +227,13 @@ export class NetworkLifecycle {
   }
 
   #forget(state: NetworkState): void {
-    // First the file: a network that comes back at the next start is not told to be gone.
+    // Delete the file first, so that a network reported as removed cannot return at the next start.
     this.#core.store.deleteNetwork(state.spec.id);
     this.#core.networks.delete(state.spec.id);
     this.#core.pools.remove(state.spec.id);
   }
 
-  /** Throws when the network may not go. `isAwaited`: an endpoint is on its way. */
+  /** Throws if the network cannot be removed. `isAwaited`: an endpoint is being created. */
   checkRemovable(state: NetworkState, isAwaited = false): void {
     const { spec } = state;
     if (predefined.has(spec.name) && spec.scope === "local") {

@@ -1,6 +1,6 @@
 /**
- * Overlay networks on this host: namespace, gossip, and the sandbox of this node's load balancer address.
- * The ingress network's balancer is `ingress_sbox`, which also has a way to the host.
+ * Manages the overlay networks on this host: namespace, gossip membership, and the sandbox that holds this node's load
+ * balancer address. For the ingress network that sandbox is `ingress_sbox`, which is also connected to the host.
  */
 import { KeyedMutex } from "../../base/async.ts";
 import { sleepWhile } from "../../base/time/clock.ts";
@@ -23,8 +23,8 @@ import {
 import type { NetworkSpec } from "../types.ts";
 import type { NetworkLifecycle } from "./networks.ts";
 
-/** How long a network waits for its VXLAN ids: three times what a container has for stopping. */
-const IDS_MS = 30_000;
+/** How long a network waits for its VNIs: three times a container's default stop timeout. */
+const VNI_TIMEOUT_MS = 30_000;
 
 const idsOf = (spec: NetworkSpec): number[] => parseOverlay(spec).subnets.map(({ vni }) => vni);
 
@@ -40,12 +40,12 @@ export class Overlays {
   readonly #sandboxes: Sandboxes;
   readonly #cluster: GossipCluster;
   readonly #wireguard: WireguardTunnels;
-  /** Addresses told before their network was created here. */
+  /** Load balancer addresses that arrived before their network was created here. */
   #addresses: ReadonlyMap<string, string> = new Map();
   readonly #vanished = new Set<string>();
-  /** Those of them that are being taken apart. */
+  /** The networks that are being torn down. */
   readonly #leaving = new KeyedMutex();
-  /** How many keep each network from that. */
+  /** Reference counts that block a network's teardown. */
   readonly #holds = new Map<string, number>();
 
   constructor(
@@ -63,8 +63,9 @@ export class Overlays {
   }
 
   /**
-   * The kernel has one tunnel for a VXLAN id. A network that is removed stays here until its last container has ended, and another
-   * one may have been given its id by then. The ingress network does not wait: it is asked for again, and others wait behind it.
+   * Waits until the network's VNIs are free. The kernel allows one tunnel per VNI, and a removed network stays on this
+   * host until its last container stops, by which time its VNI may have been reassigned. The ingress network does not
+   * wait: its caller retries, and it would block other networks.
    */
   async awaitIds(spec: NetworkSpec): Promise<void> {
     const { clock, events, networks } = this.#core;
@@ -75,7 +76,7 @@ export class Overlays {
     if (!spec.ingress)
       await sleepWhile(
         clock,
-        IDS_MS,
+        VNI_TIMEOUT_MS,
         () => owner() !== undefined,
         (changed) => events.on(changed),
       );
@@ -110,7 +111,7 @@ export class Overlays {
     }
   }
 
-  /** The namespace with its switch. */
+  /** Creates the network's namespace and bridge. */
   async ensure(network: NetworkState): Promise<void> {
     const core = this.#core;
     const key = overlayKey(network.spec.id);
@@ -118,16 +119,16 @@ export class Overlays {
     core.namespaces.ensure(key, overlayPin(network.spec.id));
     const encryption = encryptionOf(network.spec);
     if (encryption === "wireguard") this.#wireguard.ensure();
-    // What keeps plain text in comes before the tunnel.
+    // Install the protection against plaintext before creating the tunnel.
     const before = { none: [], esp: ["host"], wireguard: ["host", WIREGUARD_KEY] } as const;
     await core.settle([...before[encryption], key]);
   }
 
-  /** Gossip first, then the switch, then the balancer, whose peer record all others need. */
+  /** Joins gossip, then creates the bridge, then the load balancer, whose peer record all other nodes need. */
   async bringUp(network: NetworkState, lbAddress: string | undefined): Promise<void> {
     if (!this.#core.cluster) return;
     this.#cluster.join(network.spec.id);
-    // The filter of tunnels before there is one.
+    // Load the VXLAN filter before creating a tunnel.
     await this.#core.settle(["host"], "tables");
     await this.ensure(network);
     await this.#balancer(network, this.#addresses.get(network.spec.id) ?? lbAddress ?? network.lbAddress);
@@ -138,7 +139,7 @@ export class Overlays {
       try {
         await this.bringUp(network, undefined);
       } catch (error) {
-        // The others do not wait for one that this host's kernel cannot have (any more).
+        // A network that this kernel cannot support must not block the others.
         this.#core.log.error("failed to bring up a network", { network: network.spec.name, error: messageOf(error) });
       }
     }
@@ -196,14 +197,14 @@ export class Overlays {
         using _ = await this.hold(id);
         if (core.networks.get(id) === network) await this.#balancer(network, address);
       } else if (network.lbAddress !== undefined) {
-        // One that never had an address here is new: its address is on the way.
+        // A network that never had an address here is new, and its address is still to come.
         this.#vanished.add(id);
         await this.removeIfVanished(id);
       }
     }
   }
 
-  /** A network that the managers took away from this node goes with the last container on it. */
+  /** Removes a network that the managers withdrew from this node, once its last container is gone. */
   async removeIfVanished(networkId: string): Promise<void> {
     const core = this.#core;
     if (!this.#vanished.has(networkId)) return;
@@ -215,7 +216,7 @@ export class Overlays {
     });
   }
 
-  /** At somebody's wish. */
+  /** Removes an unused network on request. */
   removeUnused(network: NetworkState): Promise<void> {
     const { id } = network.spec;
     return this.#leaving.run(id, async () => {
@@ -247,17 +248,20 @@ export class Overlays {
   async #remove(network: NetworkState): Promise<void> {
     const core = this.#core;
     const id = balancerId(network);
-    // The sandbox goes by a name: a network that took this one's place (a new ingress) may have it by now.
+    // The sandbox is identified by name, so it may now belong to a replacement network (a new ingress).
     const mine = core.sandboxes.get(id)?.endpoints.some((endpoint) => endpoint.networkId === network.spec.id);
     if (mine) await this.#sandboxes.remove(id);
     this.#cluster.leave(network.spec.id);
-    // The keys go before the tunnel, and so before the table that keeps the kernel from quoting what it has decrypted.
+    // Remove the keys before the tunnel and the table, which stops the kernel from quoting decrypted packets in ICMP
+    // errors.
     if (encryptionOf(network.spec) === "esp") await core.settle(["host"]);
     await core.endOverlay(overlayKey(network.spec.id), overlayPin(network.spec.id));
     await this.#networks.remove(network);
   }
 
-  /** Leaving the swarm: every overlay goes, and whoever is on another network of the swarm, with whatever is still on it. */
+  /**
+   * Called on leaving the swarm. Removes every overlay with its endpoints, and the endpoints on other swarm networks.
+   */
   async tearDownAll(): Promise<void> {
     const core = this.#core;
     this.#addresses = new Map();
@@ -278,8 +282,8 @@ export class Overlays {
   }
 
   /**
-   * Namespaces whose pin somebody removed are pinned again; with "all" those that vanished are made anew, which must
-   * not happen while networks come and go.
+   * Restores removed namespace pins. With "all" it also recreates vanished namespaces, which is not safe while networks
+   * are being created or removed.
    */
   repin(which: "pins" | "all"): [NamespaceKey, string][] {
     const { cluster, namespaces, sandboxes } = this.#core;

@@ -1,6 +1,6 @@
 /**
- * What one bridge network is on the host, apart from who is on it. A network's description never changes, so each is worked
- * out once: a host with a thousand networks plans the one that is new.
+ * Plans the host side of one bridge network, without its endpoints. A network's spec is immutable, so the result is
+ * cached: a host with a thousand networks plans only the new one.
  */
 import { createHash } from "node:crypto";
 import { formatSubnet, parseCidr, randomMac } from "../../base/net/address.ts";
@@ -12,16 +12,16 @@ import { ALIAS_PREFIX, type PlannedAddr, type DeviceSettings, type PlannedLink }
 export interface BridgePart {
   readonly options: BridgeOptions;
   readonly link: PlannedLink;
-  /** The same, with the firewall between its ports. */
+  /** The same link, with traffic between its ports passing through the firewall. */
   readonly filteredLink: PlannedLink;
   readonly addrs: readonly PlannedAddr[];
   readonly internal: boolean;
-  /** The device as nftables take it, and as its own neighbour where containers may talk to each other. */
+  /** The device name quoted for nftables, and paired with itself if inter-container traffic is allowed. */
   readonly quoted: string;
   readonly within: string | undefined;
-  /** Some of it can be reached from elsewhere without translation. */
+  /** Whether any of it is reachable from outside without NAT. */
   readonly isEntered: boolean;
-  /** Rules that give what leaves by other devices the host's address. */
+  /** Rules that masquerade traffic leaving through other devices. */
   readonly masquerade: readonly string[];
 }
 
@@ -45,7 +45,7 @@ function make(spec: NetworkSpec, byUser: boolean): BridgePart {
     mtu: options.mtu,
     alias: `${ALIAS_PREFIX}network ${spec.name}`,
     settings: settingsOf(spec),
-    // Left to itself a bridge takes its MAC from its ports, and neighbours lose it whenever a port goes.
+    // Pin the MAC. By default a bridge takes one from its ports, and neighbour caches break when that port is removed.
     ...(byUser ? { byUser: true } : { mac: stableMac(spec.id), filtersFrames: false }),
   };
   return {
@@ -65,7 +65,7 @@ const stableMac = (id: string): string =>
 function addrsOf(spec: NetworkSpec, options: BridgeOptions): PlannedAddr[] {
   return spec.ipam.config.flatMap((pool): PlannedAddr[] => {
     const subnet = parseCidr(pool.subnet)?.subnet;
-    // The gateway may be somebody else on the same wire, or nobody.
+    // The gateway may be another host on the segment, or absent.
     if (subnet && (options.modes[subnet.family] === "isolated" || (subnet.family === 4 && options.inhibitIpv4)))
       return [];
     return subnet && pool.gateway ? [{ link: options.bridge, address: pool.gateway, prefix: subnet.prefix }] : [];
@@ -74,17 +74,17 @@ function addrsOf(spec: NetworkSpec, options: BridgeOptions): PlannedAddr[] {
 
 function settingsOf(spec: NetworkSpec): DeviceSettings {
   return {
-    // Published ports answer on 127.0.0.1 too: such packets may leave through the bridge after their DNAT.
+    // Ports are published on 127.0.0.1 too, and those packets must be routable to the bridge after DNAT.
     "ipv4.route_localnet": "1",
     "ipv6.disable_ipv6": spec.enableIPv6 ? "0" : "1",
-    // Nobody has our addresses. The kernel looks for that all the same, for up to two seconds from the bridge's first
-    // port on, and meanwhile asks for no neighbour (it would ask from the bridge's link-local address) and drops what is
-    // to be forwarded. The delay is one that it keeps even where it sends no probe.
+    // Skip duplicate address detection, since the addresses are unique. DAD takes up to two seconds after the first
+    // port is added. Meanwhile the kernel sends no neighbour solicitations (they need the link-local address) and drops
+    // forwarded packets. The solicitation delay applies even when no probe is sent.
     ...(spec.enableIPv6 && { "ipv6.dad_transmits": "0", "ipv6.router_solicitation_delay": "0" }),
   };
 }
 
-/** A name as nftables take it between quotes: whatever a user called his network, it ends no word and no line. */
+/** Sanitizes a user-chosen name for a quoted nftables string. */
 const commentOf = (name: string): string => name.replace(/[^ !#-[\]-~]/g, "?").slice(0, 100);
 
 function masqueradeOf(spec: NetworkSpec, options: BridgeOptions): string[] {

@@ -1,6 +1,6 @@
 /**
- * What all bridge networks of a host are together: lists that grow with them. A host may have thousands, and most changes are
- * one more: that is added to what was worked out for the others. Pure but for that memory.
+ * Aggregates the plans of all bridge networks. A host may have thousands, and most changes add one, so the cached
+ * result is extended incrementally. Pure apart from that cache.
  */
 import type { NetworkState } from "../state.ts";
 import { type BridgePart, bridgePart } from "./bridge.ts";
@@ -11,14 +11,14 @@ export interface Bridges {
   readonly networks: readonly NetworkState[];
   readonly names: readonly string[];
   readonly links: readonly PlannedLink[];
-  /** The same, with the firewall between the ports of those that keep containers apart. */
+  /** The same links, with firewalling between the ports of bridges that isolate their containers. */
   readonly filteredLinks: readonly PlannedLink[];
   readonly addrs: readonly PlannedAddr[];
-  /** Some have IPv6. */
+  /** Whether any bridge has IPv6. */
   readonly ipv6: boolean;
-  /** Those of which something can be reached from elsewhere without translation. */
+  /** The bridges that are reachable from outside without NAT. */
   readonly entered: readonly BridgePart[];
-  /** For nftables: members of sets and rules, and each list as text. */
+  /** The nftables set members and rules, each also as joined text. */
   readonly sets: Readonly<Record<"bridges" | "internal" | "within", Listed>>;
   readonly masquerade: Listed;
 }
@@ -32,7 +32,7 @@ const none: Bridges = {
 
 const isBridge = ({ spec }: NetworkState): boolean => spec.driver === "bridge" && !spec.configOnly;
 
-/** By the map that a host keeps its networks in. */
+/** Cached per network map. */
 const known = new WeakMap<ReadonlyMap<string, NetworkState>, Bridges>();
 
 export function bridgesOf({ networks }: { readonly networks: ReadonlyMap<string, NetworkState> }): Bridges {
@@ -76,7 +76,7 @@ function extended(from: Bridges, more: readonly NetworkState[]): Bridges {
   };
 }
 
-/** The text is joined by `+`, which copies nothing. */
+/** Concatenates with `+`, which V8 does without copying. */
 function listed({ members, text }: Listed, more: readonly string[], joint: string): Listed {
   if (more.length === 0) return { members, text };
   return { members: members.concat(more), text: (text === "" ? "" : text + joint) + more.join(joint) };

@@ -1,15 +1,13 @@
 /**
- * Connection tracking, kept on. Linux tracks a namespace's connections only while some rule there needs it. Were the
- * last translation to go (a service without tasks, the last published port), tracking would end with it, and the answers
- * of every open connection would arrive untranslated and be reset. So this table comes with the first translation, and
- * stays until the namespace goes.
+ * Keeps conntrack enabled in a sandbox. Linux tracks a namespace's connections only while some rule there needs it. If
+ * the last NAT rule were removed (a service without tasks, the last published port), replies on open connections would
+ * arrive untranslated and be reset. This table is therefore added with the first NAT rule and stays for the namespace's
+ * lifetime. Before that, a container's packets pass no rule at all.
  *
- * Likewise it applies the translations of open connections only while some NAT chain exists; an empty one is enough.
+ * Likewise, the kernel applies NAT to open connections only while a NAT chain exists; an empty one is enough.
  *
- * Without it a container's packets meet no rule at all.
- *
- * The rule is in a chain that no packet passes: that it is there is enough. The host's own namespace needs none: the
- * firewall of its bridges asks for connections' states whatever networks there are.
+ * The rule is in a chain that no packet traverses, since its presence is enough. The host's namespace does not need the
+ * table, because the bridge firewall always matches on connection state.
  */
 import { baseChain, chain, DSTNAT, type PlannedTable, tableId, tableOf } from "./nft-table.ts";
 

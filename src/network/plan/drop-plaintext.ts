@@ -1,18 +1,18 @@
 /**
- * Table `inet skein-sealed`: what belongs to an encrypted network and is not encrypted is dropped, on arrival and, should the
- * policy of `ipsec.ts` be missing, when it leaves. It is told by the network's number in the VXLAN header, whose first
- * bytes follow the UDP header. In base chains of its own, where nobody's `accept` comes before it. A container has a table of that
- * name too, for what never reaches the tunnel.
+ * Table `inet skein-sealed` drops plaintext packets of encrypted networks: on input, and on output in case the policy
+ * of `ipsec.ts` is missing. It matches the VNI in the VXLAN header, which follows the UDP header. It has its own base
+ * chains, so no other `accept` can bypass it. Containers have a table of the same name for packets that never reach the
+ * tunnel.
  */
 import { formatSubnet, type Subnet } from "../../base/net/address.ts";
 import { REQID } from "./ipsec.ts";
 import { baseChain, chain, counter, FILTER, filledSet, type PlannedTable, RAW, tableOf } from "./nft-table.ts";
 
 export const DROP_PLAINTEXT_TABLE_NAME = "skein-sealed";
-/** How long it is remembered who sent in clear. */
-const REMEMBERED = "1h";
+/** How long senders of plaintext are remembered. */
+const SENDER_TTL = "1h";
 
-/** Numbers of networks, by how they are encrypted. What WireGuard carries does not pass here (`wireguard.ts`). */
+/** Takes the VNIs by encryption method. Traffic inside WireGuard does not pass this table (`wireguard.ts`). */
 export function dropPlaintextTable(
   dataPathPort: number,
   esp: readonly number[],
@@ -24,7 +24,7 @@ export function dropPlaintextTable(
   };
   const refuse = "counter name refused jump refuse";
   const senders = (family: 4 | 6) =>
-    filledSet(`clear${family}`, `ipv${family}_addr`, "size 1024", "flags dynamic,timeout", `timeout ${REMEMBERED}`);
+    filledSet(`clear${family}`, `ipv${family}_addr`, "size 1024", "flags dynamic,timeout", `timeout ${SENDER_TTL}`);
   return tableOf("inet", DROP_PLAINTEXT_TABLE_NAME, [
     counter("refused"),
     counter("blocked"),
@@ -38,25 +38,29 @@ export function dropPlaintextTable(
     baseChain("output", "filter", "output", RAW, [
       ...rules(esp, "rt ipsec missing counter name blocked drop"),
       ...rules(wireguard, "counter name blocked drop"),
-      ...(esp.length > 0 ? noRefusals(dataPathPort) : []),
+      ...(esp.length > 0 ? dropIcmpErrors(dataPathPort) : []),
     ]),
   ]);
 }
 
 /**
- * Where no tunnel takes a packet, or a firewall rejects it, the kernel tells its sender so and quotes it: decrypted, and in clear.
- * Offsets are bits behind ICMP's beginning, to the protocol and the destination port of what is quoted.
+ * Drops ICMP errors about the data path port. If no tunnel accepts a packet or a firewall rejects it, the kernel's ICMP
+ * error would quote the decrypted packet in plaintext. The offsets are in bits from the start of the ICMP header, to
+ * the quoted protocol and destination port.
  */
-const noRefusals = (port: number): string[] => [
+const dropIcmpErrors = (port: number): string[] => [
   `icmp type destination-unreachable icmp code != frag-needed @th,136,8 17 @th,240,16 ${port} drop`,
   `icmpv6 type destination-unreachable @th,112,8 17 @th,400,16 ${port} drop`,
 ];
 
-/** Should a container lose its device on an encrypted network, what it sends there would take its default route, by `egressRoute`. */
-export function keptInTable(subnets: readonly Subnet[], wayOut: string): PlannedTable {
+/**
+ * Keeps traffic for an encrypted network from leaking through the default route (`egressRoute`) if the container loses
+ * its interface on that network.
+ */
+export function keptInTable(subnets: readonly Subnet[], egressDevice: string): PlannedTable {
   const rules = subnets.map(
     (subnet) =>
-      `oifname ${JSON.stringify(wayOut)} ${subnet.family === 6 ? "ip6" : "ip"} daddr ${formatSubnet(subnet)} drop`,
+      `oifname ${JSON.stringify(egressDevice)} ${subnet.family === 6 ? "ip6" : "ip"} daddr ${formatSubnet(subnet)} drop`,
   );
   return tableOf("inet", DROP_PLAINTEXT_TABLE_NAME, [baseChain("postrouting", "filter", "postrouting", FILTER, rules)]);
 }

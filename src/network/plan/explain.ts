@@ -1,4 +1,4 @@
-/** A plan as a person reads it: what is there, line by line, in the order of how a packet meets it. */
+/** Renders a plan as text, one object per line, in the order in which a packet passes them. */
 import { pushAll } from "../../base/collections/list.ts";
 import { tableId } from "./nft-table.ts";
 import { type NamespacePlan, type PlannedLink, settingPath, settingsOf } from "./types.ts";

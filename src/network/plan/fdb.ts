@@ -1,6 +1,6 @@
 /**
- * FDB and neighbour entries of an overlay network's switch: which host each container elsewhere is on, and which MAC it
- * has, from the peer records of gossip. `reconcile/` writes them into the kernel, by `kernel/rtnl/fdb.ts` and `neighs.ts`.
+ * Plans an overlay's FDB and neighbour entries from the gossip peer records: the host and the MAC of each remote
+ * container. `reconcile/` writes them with `kernel/rtnl/fdb.ts` and `neighs.ts`.
  */
 import { contains, parseCidr } from "../../base/net/address.ts";
 import { toIpv6 } from "../../base/net/dual-stack.ts";
@@ -9,7 +9,7 @@ import { memoizeLast, memoize } from "../../base/collections/memo.ts";
 import { type OverlayOptions, type OverlaySpec, parseOverlay } from "../drivers/overlay.ts";
 import type { NamespacePlan, PlannedFdb, PlannedNeigh } from "./types.ts";
 
-/** Where an endpoint of another host is, from its PeerRecord. */
+/** The location of a remote endpoint, from its PeerRecord. */
 export interface RemotePeer {
   readonly endpointId: string;
   /** Plain address. */
@@ -18,17 +18,17 @@ export interface RemotePeer {
   readonly mac: string;
   /** The other host's data path address. */
   readonly vtep: string;
-  /** Of an entry node of the routing mesh: the MAC of its host's own leg in the network. */
+  /** For a mesh entry node: the MAC of its host's ingress veth. */
   readonly leg?: string;
 }
 
 export type TunnelEntries = Pick<NamespacePlan, "fdb" | "neighs">;
 
-/** How this host reaches the others on a network. */
+/** The tunnel endpoints (VTEPs) of a network. */
 export interface TunnelEnds {
-  /** This host's end of the tunnels; undefined while it is in no swarm. */
+  /** The local VTEP; undefined while this host is not in a swarm. */
   readonly own: string | undefined;
-  /** Where the ends are not the hosts' data path addresses: the others' by those. A host without one is not reached. */
+  /** Remote VTEPs by data path address, if the two differ. A host without an entry is unreachable. */
   readonly ends?: ReadonlyMap<string, string> | undefined;
 }
 
@@ -36,8 +36,8 @@ export const endOf = ({ vtep }: RemotePeer, { ends }: Pick<TunnelEnds, "ends">):
   ends ? ends.get(vtep) : vtep;
 
 /**
- * Entries of the forwarding table (which host a MAC is behind) and of the neighbour table (which MAC an address has). Each is the same
- * object for as long as its record is, and so are the lists.
+ * Returns the FDB entries (MAC to host) and neighbour entries (IP to MAC). Entries and lists keep their object identity
+ * while their records are unchanged.
  */
 export function routeToPeers(
   spec: OverlaySpec,
@@ -51,11 +51,11 @@ const peersOf = memoizeLast(
   (spec: OverlaySpec, own: string, ends: TunnelEnds["ends"]) => new Peers(parseOverlay(spec), { own, ends }),
 );
 
-/** Works out anew only what a record that came or went has a say in. */
+/** Recomputes only the entries that an added or removed record affects. */
 class Peers {
   readonly #options: OverlayOptions;
   readonly #way: TunnelEnds;
-  /** Of the records that can be programmed, by what they claim. */
+  /** The usable records, indexed by the address and the MAC that they claim. */
   readonly #claims = new IncrementalIndex<RemotePeer>((peer) => this.#claimsOf(peer));
   readonly #planned = new Map<RemotePeer, TunnelEntries>();
   readonly #fdb = new Set<PlannedFdb>();
@@ -71,17 +71,17 @@ class Peers {
     const { gone, came } = this.#claims.follow(remote);
     if (gone.length + came.length === 0) return this.#entries;
     const changed = [...gone, ...came];
-    // Who gains or loses an address by it does so with a MAC, which a third may claim.
+    // A record that wins or loses an address does so with its MAC, which a third record may also claim.
     const atAddress = [...changed, ...changed.flatMap(({ address }) => this.#claims.get(address) ?? [])];
     for (const peer of new Set([...atAddress, ...atAddress.flatMap((peer) => this.#withMacOf(peer))])) {
-      if (this.#counts(peer)) this.#plan(peer);
+      if (this.#wins(peer)) this.#plan(peer);
       else this.#drop(peer);
     }
     this.#entries = { fdb: [...this.#fdb], neighs: [...this.#neighs] };
     return this.#entries;
   }
 
-  /** Undefined for a record that cannot be programmed: of this host, outside of the subnets, or with another mask. */
+  /** Undefined for an unusable record: one of this host, outside the subnets, or with another prefix length. */
   readonly #placeOf = memoize((peer: RemotePeer): { index: number; dst: string } | undefined => {
     const dst = endOf(peer, this.#way);
     const index = subnetIndex(this.#options, peer.address);
@@ -89,7 +89,7 @@ class Peers {
     return fits && dst !== undefined && dst !== this.#way.own ? { index, dst } : undefined;
   });
 
-  /** Its address, and its MAC in its subnet. */
+  /** Returns the record's address, and its MAC qualified by subnet. */
   #claimsOf(peer: RemotePeer): [address: string, mac: string] | [] {
     const place = this.#placeOf(peer);
     return place ? [peer.address, place.index === 0 ? peer.mac : `${place.index} ${peer.mac}`] : [];
@@ -100,8 +100,11 @@ class Peers {
     return this.#claims.get(mac) ?? [];
   }
 
-  /** Where two claim one address, or one MAC, the later word counts: the earlier one is a leftover that its owner has not withdrawn. */
-  #counts(peer: RemotePeer): boolean {
+  /**
+   * If two records claim one address or MAC, the later one wins. The earlier is a leftover that its owner has not
+   * withdrawn.
+   */
+  #wins(peer: RemotePeer): boolean {
     return this.#withMacOf(peer).findLast((one) => this.#claims.get(one.address)?.at(-1) === one) === peer;
   }
 
@@ -128,7 +131,7 @@ class Peers {
   }
 }
 
-/** Which of the network's subnets an address (plain or CIDR) lies in; -1 for none. */
+/** Returns the index of the subnet that contains an address (plain or CIDR), or -1. */
 export function subnetIndex(options: OverlayOptions, address: string): number {
   const ip = parseCidr(address.includes("/") ? address : `${address}/32`)?.ip;
   return ip ? options.subnets.findIndex(({ subnet }) => contains(subnet, ip)) : -1;

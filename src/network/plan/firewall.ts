@@ -1,13 +1,13 @@
 /**
- * Filtering and masquerading of bridge networks: table `inet skein_bridge`.
+ * Filtering and masquerading for bridge networks: table `inet skein_bridge`.
  *
- * forward (priority filter): answers pass; packets within one bridge pass; internal networks end here;
- * what was DNATed (published ports) passes; the rest from one network to another, or from outside to an
- * unpublished port, is dropped. postrouting (srcnat): the way out gets the host's address.
- * Containers' packets for 127.0.0.0/8, which route_localnet would let in, are dropped before routing.
+ * `forward` (priority filter) accepts replies and traffic within one bridge, drops other traffic of internal networks,
+ * and accepts DNATed connections (published ports). It drops the rest: traffic between networks, and from outside to
+ * unpublished ports. `postrouting` (srcnat) masquerades outbound traffic. Container packets for 127.0.0.0/8, which
+ * route_localnet would admit, are dropped before routing.
  *
- * Networks in a gateway mode other than "nat" are entered at the container's own address as well: "routed" ones, and
- * those of trusted devices, at published ports; "nat-unprotected" ones at every port.
+ * Some networks are also reachable at the container's own address: on published ports in gateway mode "routed" or from
+ * trusted interfaces, and on every port in mode "nat-unprotected".
  */
 
 import { plainIp } from "../../base/net/address.ts";
@@ -41,12 +41,12 @@ const families = [
   { family: 6, type: "ipv6_addr", word: "ip6", icmp: "ipv6-icmp", nfproto: "ipv6" },
 ] as const;
 
-/** What comes in without translation: sets and rules; nothing where no network wants it. */
+/** Returns the sets and rules for direct access without NAT; empty if no network allows it. */
 function direct(bridges: readonly BridgePart[], open: OpenPorts): { sets: TablePart[]; rules: string[] } {
   const list = (names: readonly string[]) => `{ ${names.map(quoted).join(", ")} }`;
   const sets: TablePart[] = [];
   const rules: string[] = [];
-  for (const { family, type, word, icmp, nfproto } of families) {
+  for (const { family, type, word: keyword, icmp, nfproto } of families) {
     const of = (mode: string) => bridges.filter((b) => b.options.modes[family] === mode).map((b) => b.options.bridge);
     const unprotected = of("nat-unprotected");
     const routed = of("routed");
@@ -54,7 +54,7 @@ function direct(bridges: readonly BridgePart[], open: OpenPorts): { sets: TableP
     if (unprotected.length > 0) rules.push(`meta nfproto ${nfproto} oifname ${list(unprotected)} accept`);
     if (routed.length === 0 && trusting.length === 0) continue;
     sets.push(namedSet(`open${family}`, `${type} . inet_proto . inet_service`, open[family]));
-    const published = `${word} daddr . meta l4proto . th dport @open${family} accept`;
+    const published = `${keyword} daddr . meta l4proto . th dport @open${family} accept`;
     if (routed.length > 0) {
       rules.push(`oifname ${list(routed)} ${published}`, `oifname ${list(routed)} meta l4proto ${icmp} accept`);
     }
@@ -73,7 +73,7 @@ export function bridgeFirewall(bridges: Bridges, open: OpenPorts = { 4: [], 6: [
     namedSet("internal", "ifname", sets.internal),
     namedSet("within", "ifname . ifname", sets.within),
     ...entries.sets,
-    // Every packet of the host comes by: the comparison first, the search in a set last.
+    // Every packet of the host passes this rule, so the cheap comparison precedes the set lookup.
     baseChain("prerouting", "filter", "prerouting", RAW, ["ip daddr 127.0.0.0/8 iifname @bridges drop"]),
     baseChain("forward", "filter", "forward", FILTER, [
       "iifname != @bridges oifname != @bridges accept",

@@ -1,14 +1,14 @@
 /**
- * The host's own namespace.
+ * Plans the host's namespace.
  *
- * A packet of a container on a bridge network: eth0 -> veth -> bridge. To a neighbour on the same network it
- * stays on the bridge. To elsewhere it is routed by the host: filter `forward` keeps networks apart, `postrouting`
- * gives it the host's address. What comes in is let through only as an answer or when it was published (DNAT).
+ * A packet from a container on a bridge network goes eth0 -> veth -> bridge. Traffic within the network stays on the
+ * bridge. The host routes everything else: `forward` isolates networks from each other, and `postrouting` masquerades.
+ * Inbound traffic is accepted only for replies and published ports (DNAT).
  *
- * Where br_netfilter is on, for Kubernetes' sake or Docker's, frames within a bridge pass the firewall like packets. It
- * stays on: the switch is the whole host's. Then what asks for a published port is translated on the bridge already, and may
- * have to leave by the port that it came by (hairpin); isolated ports would keep it from their like. So the firewall, which
- * sees all frames then, keeps containers apart, and is told to by the bridge itself, lest somebody turn the host's switch off.
+ * If br_netfilter is enabled, for Kubernetes or Docker, bridged frames pass the firewall too. Skein leaves that
+ * host-wide sysctl alone. Traffic to a published port is then DNATed on the bridge and may have to leave through its
+ * ingress port (hairpin), which port isolation would block. In that case the firewall isolates containers instead, and
+ * frame filtering is also enabled on the bridge itself, in case the sysctl is turned off later.
  */
 import type { BridgeOptions } from "../drivers/bridge.ts";
 import { parseIpvlan, parseMacvlan } from "../drivers/macvlan.ts";
@@ -59,15 +59,14 @@ export function planHost(
       ...leg.sysctls,
     },
     tables: [bridgeFirewall(bridges, openPorts(world)), ...tables],
-    strangers: world.forwardsAll ? "accept" : "drop",
-    // Which packets pass between them, that firewall decides.
-    // And by the leg comes only what is asked for.
+    forwardPolicy: world.forwardsAll ? "accept" : "drop",
+    // The bridge firewall decides what passes between bridges. The ingress veth admits only replies.
     passages: bridges.names.concat(leg.links.map(({ name }) => name)),
     ipsec,
   };
 }
 
-/** Devices that we make below macvlan and ipvlan networks. Networks may share a VLAN. */
+/** Plans the parent devices that Skein creates for macvlan and ipvlan networks. Networks may share a VLAN. */
 function parents(world: PlanInputs): PlannedLink[] {
   const links = new Map<string, PlannedLink>();
   for (const { spec, bridgeByUser } of world.networks.others()) {
@@ -95,7 +94,7 @@ function byNetwork({ sandboxes }: PlanInputs): Map<string, Attached[]> {
   return found;
 }
 
-/** The host's halves of the veth pairs on all bridges. */
+/** Plans the host ends of the veth pairs on all bridges. */
 function ports(world: PlanInputs): PlannedLink[] {
   return [...byNetwork(world)].flatMap(([id, here]) => {
     const network = world.networks.get(id);

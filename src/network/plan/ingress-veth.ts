@@ -1,17 +1,16 @@
 /**
- * The host's own leg in the ingress network: a pair between the host (`veth-ingress`) and the network's switch, by which
- * the routing mesh sends to tasks without passing `ingress_sbox` (balancer/mesh-host.ts). What goes there is marked, and a
- * rule leads marked packets to a routing table of the leg's own: the host's main table may have other plans for the
- * subnet, or none.
+ * Plans the ingress veth: a veth pair between the host (`veth-ingress`) and the ingress network's bridge, through which
+ * the routing mesh reaches tasks without passing `ingress_sbox` (balancer/mesh-host.ts). Its traffic has an fwmark, and
+ * a policy rule selects a dedicated routing table, because the main table may route the subnet elsewhere or not at all.
  *
- * It comes with the first published port: its chains see every packet of the host, and from the first routing rule on the kernel
- * asks two tables for each route. It stays after the last, because connections end later than their port.
+ * It is created only with the first published port: its chains see every packet of the host, and any policy rule makes
+ * the kernel consult two tables per route lookup. It stays after the last port, because connections outlive their port.
  *
- * Nobody is to talk to the host by it. It has no address on the network and answers no ARP; its own questions are asked
- * from an address that means nothing to anybody, lest the tasks here take the leg's MAC for that of whoever has one of
- * the host's addresses on the network. The node's address there stays the sandbox's, which gets the replies of Docker's
- * tasks. The leg's MAC is the sandbox's with one bit more, announced with the node's entry: two devices with one MAC on one bridge take
- * each other's frames.
+ * The host must not be reachable through it. It has no address in the network and does not respond to ARP. Its own ARP
+ * requests use a link-local source, so that tasks do not associate its MAC with an ingress address that equals one of
+ * the host's. The node's address on the network stays with the sandbox, which receives the replies of Docker's tasks.
+ * The veth's MAC is the sandbox's with one more bit set, and is announced in the node's mesh entry; two ports with the
+ * same MAC on one bridge would take each other's frames.
  */
 import { formatSubnet, parseCidr } from "../../base/net/address.ts";
 import { parseOverlay } from "../drivers/overlay.ts";
@@ -29,21 +28,21 @@ export interface IngressVeth {
   readonly subnet: string;
 }
 
-/** Of the host's half. Programs that manage devices are mostly told to leave `veth*` alone. */
+/** The name of the host end. Network managers are usually configured to ignore `veth*`. */
 export const INGRESS_VETH_NAME = "veth-ingress";
 export const INGRESS_VETH_PEER_NAME = "veth-host";
-/** Link-local, and the same on every host. */
-const asks = { address: "169.254.51.1", prefix: 32, scope: "link" } as const;
+/** The source address of its ARP requests: link-local, and the same on every host. */
+const arpSource = { address: "169.254.51.1", prefix: 32, scope: "link" } as const;
 
 export const defaultRouting: MeshRouting = { mark: 0x50000000, mask: 0xf0000000, table: 5100 };
 const IPV6_MTU = 1280;
-/** Of the rule: before those of whoever routes by other marks, as this one is never on anybody else's packets. */
+/** The policy rule's priority. It can precede other fwmark rules, because no other traffic has this mark. */
 const PRIORITY = 51;
 
-/** The leg's MAC: that of its node's ingress_sbox, 02:…, as 06:…: no other of ours begins so. */
+/** Derives the veth's MAC from that of ingress_sbox, by changing 02:… to 06:…. No other Skein MAC has that prefix. */
 export const ingressVethMac = (mac: string): string => `06${mac.slice(2)}`;
 
-/** Undefined without `ingress_sbox`, and where the ingress network is more than one switch. */
+/** Returns undefined without `ingress_sbox`, or if the ingress network has more than one bridge. */
 export function ingressVethOf({
   networks,
   sandboxes,
@@ -59,7 +58,7 @@ export function ingressVethOf({
   return routing ? { network, routing, mac: ingressVethMac(entry.mac), subnet: formatSubnet(subnet) } : undefined;
 }
 
-/** The switch's half, which makes both. */
+/** Plans the bridge end, whose creation creates the pair. */
 export function ingressVethOnBridge(world: PlanInputs, { spec }: NetworkState): PlannedLink[] {
   const leg = spec.ingress ? ingressVethOf(world) : undefined;
   if (!leg || leg.network.spec.id !== spec.id) return [];
@@ -76,7 +75,7 @@ export function ingressVethOnBridge(world: PlanInputs, { spec }: NetworkState): 
   ];
 }
 
-/** The host's half. */
+/** Plans the host end. */
 export function ingressVethOnHost(
   world: PlanInputs,
 ): Pick<NamespacePlan, "links" | "addrs" | "routes" | "rules" | "sysctls" | "ownTable"> {
@@ -96,17 +95,17 @@ export function ingressVethOnHost(
         outer: { namespace: overlayKey(spec.id), name: INGRESS_VETH_PEER_NAME },
       },
     ],
-    addrs: [{ link: INGRESS_VETH_NAME, ...asks }],
+    addrs: [{ link: INGRESS_VETH_NAME, ...arpSource }],
     routes: [{ family: 4, dst: leg.subnet, link: INGRESS_VETH_NAME, table }],
     rules: [{ family: 4, priority: PRIORITY, mark, mask, table, asKernel: true }],
     sysctls: {
-      // Answers are looked up by their mark, so that also a strict filter sees that they come from where tasks are. Where
-      // the host's own marks replace ours, any way to their source is enough.
+      // Include the fwmark in reverse path lookups, so that replies pass even a strict filter. If the host's own marks
+      // replace Skein's, any route to the source is enough.
       [`${of}.src_valid_mark`]: "1",
       [`${of}.rp_filter`]: "2",
       [`${of}.arp_ignore`]: "8",
       [`${of}.arp_announce`]: "2",
-      // On smaller devices the kernel has no IPv6 to switch off.
+      // Below this MTU the device has no IPv6 sysctls.
       ...(mtu >= IPV6_MTU && { [`net.ipv6.conf.${INGRESS_VETH_NAME}.disable_ipv6`]: "1" }),
       ...neighbourTimeouts(INGRESS_VETH_NAME, ["ipv4"]),
     },

@@ -1,6 +1,6 @@
 /**
- * The state of the network room as the planners see it, both halves: what this host decided (networks, sandboxes), and what
- * it heard and makes of it (peers, names, balancers). A plan is a function of it. And the small questions planners ask.
+ * The planners' input: local state (networks, sandboxes) and discovered state (peers, DNS, load balancers). A plan is a
+ * function of it. Also contains small queries that several planners share.
  */
 import { type EncryptionMode, encryptionOf } from "../drivers/overlay.ts";
 import type { NetworkIndex } from "../network-index.ts";
@@ -14,18 +14,20 @@ import type { TunnelEnd } from "./vxlan-filter.ts";
 import { type InnerHalf, type SandboxExtras, DEFAULT_GSO_MAX } from "./types.ts";
 import type { WireguardInputs } from "./wireguard.ts";
 
-/** What gossip tells and load balancing makes of it, worked out for whoever asks: a namespace needs little of it. */
+/**
+ * State derived from gossip and load balancing. It is computed lazily, because each namespace needs only a small part.
+ */
 export interface Discovered {
   remotePeers(networkId: string): readonly RemotePeer[];
   sandboxExtras(sandbox: SandboxState): SandboxExtras;
   hostTables(): readonly PlannedTable[];
   hostSysctls(): Record<string, string>;
   hostIpsec(): PlannedIpsec | undefined;
-  /** Undefined where no network needs it, or this host cannot. */
+  /** Undefined if no network needs WireGuard or this host lacks it. */
   wireguard(): WireguardInputs | undefined;
 }
 
-/** Before anything is heard. */
+/** The value before any gossip is received. */
 export const nothingDiscovered: Discovered = {
   remotePeers: () => [],
   sandboxExtras: () => ({ tables: [] }),
@@ -40,17 +42,17 @@ export interface PlanInputs {
   readonly sandboxes: ReadonlyMap<string, SandboxState>;
   readonly cluster: ClusterNetworking | undefined;
   readonly discovered: Discovered;
-  /** Bytes of an IP packet that fit between this host and all others of its overlay networks, at most 1500. */
+  /** The smallest path MTU to the other hosts on this host's overlays, at most 1500. */
   readonly pathMtu: number;
-  /** The host's leg in the ingress network is not needed yet, or not to be had (now): the mesh goes through `ingress_sbox` alone. */
+  /** The ingress veth is not needed yet or could not be created, so the mesh uses only `ingress_sbox`. */
   readonly legless?: boolean;
   /** Undefined while the host has no address to send from. */
   readonly tunnelEnd?: TunnelEnd | undefined;
-  /** The host's br_netfilter shows its firewall the frames within bridges, as Kubernetes wants it. */
+  /** br_netfilter passes bridged frames to the host's firewall, as Kubernetes requires. */
   readonly filtersFrames?: boolean;
-  /** The host may route for others than our networks although we switched that on. */
+  /** The host may forward unrelated traffic even though Skein enabled forwarding. */
   readonly forwardsAll?: boolean;
-  /** False: it is not wanted. */
+  /** False disables the ingress veth. */
   readonly meshRouting?: MeshRouting | false;
 }
 
@@ -59,7 +61,7 @@ export interface Attached {
   readonly endpoint: EndpointState;
 }
 
-/** The endpoints of one network on this host, in the order in which they came. */
+/** Returns a network's local endpoints in order of creation. */
 export function attachedTo(world: PlanInputs, networkId: string): Attached[] {
   const found: Attached[] = [];
   for (const sandbox of world.sandboxes.values()) {
@@ -68,7 +70,7 @@ export function attachedTo(world: PlanInputs, networkId: string): Attached[] {
   return found;
 }
 
-/** The endpoint through which a sandbox reaches the outside: the first by priority and network name that is not internal. */
+/** Returns the endpoint for the sandbox's default route: the first non-internal one by priority and network name. */
 export function egressRoute(world: PlanInputs, sandbox: SandboxState): Attached | undefined {
   const candidates = sandbox.endpoints
     .map((endpoint) => ({ sandbox, endpoint, network: world.networks.get(endpoint.networkId)?.spec }))
@@ -84,16 +86,16 @@ export function egressRoute(world: PlanInputs, sandbox: SandboxState): Attached 
 
 const compare = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
 
-/** Overlay networks that are encrypted that way. */
-export const encryptedBy = (world: Pick<PlanInputs, "networks">, way: EncryptionMode): NetworkState[] =>
+/** Returns the overlay networks that use this encryption mode. */
+export const encryptedBy = (world: Pick<PlanInputs, "networks">, mode: EncryptionMode): NetworkState[] =>
   [...world.networks.others()].filter(
-    ({ spec }) => spec.driver === "overlay" && !spec.configOnly && encryptionOf(spec) === way,
+    ({ spec }) => spec.driver === "overlay" && !spec.configOnly && encryptionOf(spec) === mode,
   );
 
 /**
- * Containers hand over as much TCP at once as the host's device takes (BIG TCP), and never more: the kernel would cut what is too
- * large for it into single packets, at a fifth of the speed. So not for what is encrypted, nor for answers to the routing mesh's
- * clients, which may leave by any device.
+ * Returns the GSO size limit for containers (BIG TCP), which matches the host's device and never exceeds it: the kernel
+ * would segment oversized packets in software, at a fifth of the throughput. Encrypted networks keep the default, and
+ * so does ingress, whose replies may leave through any device.
  */
 export const gsoMaxOf = ({ tunnelEnd }: Pick<PlanInputs, "tunnelEnd">, { spec }: NetworkState): number =>
   (spec.ingress || encryptionOf(spec) !== "none" ? undefined : tunnelEnd?.gsoMax) ?? DEFAULT_GSO_MAX;

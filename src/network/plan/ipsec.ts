@@ -1,23 +1,23 @@
 /**
- * IPsec of encrypted overlay networks, as Docker's nodes speak it: ESP around the whole VXLAN datagram, its keys made of the
- * swarm's ring and the two hosts' data path addresses. Pure.
+ * Plans IPsec for encrypted overlays, compatibly with Docker: ESP around the whole VXLAN datagram, with keys derived
+ * from the swarm's key ring and the two hosts' data path addresses. Pure.
  *
- * Nothing leaves in clear, whatever else fails: VXLAN devices of encrypted networks send from source ports of their own, and
- * a policy drops everything from those ports that no other host's policy encrypts. It depends on no mark, no firewall
- * and no list of hosts. What comes in, and a second look at what goes out, is `drop-plaintext.ts`.
+ * The design fails closed. VXLAN devices of encrypted networks use a dedicated source port range, and a catch-all
+ * policy drops everything from that range that no per-host policy encrypts. This depends on no fwmark, firewall rule or
+ * host list. `drop-plaintext.ts` filters inbound traffic and checks outbound traffic a second time.
  */
 
 import { toBytes } from "../../kernel/sockets/inet.ts";
 import type { PortRange, XfrmPolicy, XfrmState } from "../../kernel/types.ts";
 import type { ClusterNetworking } from "../types.ts";
 
-/** What our states and policies are known by ("skn"). Docker clears its own, of another number, when it starts. */
+/** Identifies Skein's states and policies ("skn"). Docker uses another reqid and clears its own entries at startup. */
 export const REQID = 0x736b6e;
 
-/** Source ports of encrypted networks' tunnels: what has 61440 in the upper six bits. */
+/** The source ports of encrypted tunnels: those whose upper six bits match 61440. */
 export const encryptedPorts = { value: 61440, mask: 0xfc00 } as const;
 export const encryptedSources: PortRange = { from: 61440, to: 62464 };
-/** Those of the others: as the kernel would choose by itself, unless somebody widened `ip_local_port_range`. */
+/** The source ports of other tunnels: the kernel's default range, unless `ip_local_port_range` was widened. */
 export const plainSources: PortRange = { from: 32768, to: 61000 };
 
 const priorities = { host: 0, seal: 1 } as const;
@@ -30,9 +30,9 @@ export interface IpsecKey {
 export type PlannedState = Pick<XfrmState, "src" | "dst" | "spi"> & { readonly key: Buffer };
 
 export interface PlannedIpsec {
-  /** Drops what is not encrypted. */
+  /** The catch-all policy that drops plaintext. */
   readonly seal: XfrmPolicy;
-  /** Undefined while the keys are not known: what is there stays. */
+  /** Undefined while the keys are unknown; existing entries then stay. */
   readonly hosts: PlannedHosts | undefined;
 }
 
@@ -41,9 +41,9 @@ export interface PlannedHosts {
   readonly states: ReadonlyMap<string, PlannedState>;
   /** By `policyId`. */
   readonly policies: ReadonlyMap<string, XfrmPolicy>;
-  /** For each sending state the one that stands in while it is made anew. */
+  /** For each outbound state, the substitute that is used while it is recreated. */
   readonly standIns: ReadonlyMap<string, PlannedState>;
-  /** Hosts whose SPI is another's, too: the kernel could not tell them apart. */
+  /** Hosts whose SPI collides with another host's, so that the kernel could not distinguish them. */
   readonly colliding: readonly string[];
 }
 
@@ -72,13 +72,13 @@ function stateOf(src: string, dst: string, { key, lamportTime }: IpsecKey): Plan
   return { src, dst, spi, key: Buffer.concat([key, salt]) };
 }
 
-/** Oldest first. Nodes send with the middle one of three and receive with all. */
+/** Sorts keys oldest first. Nodes send with the middle one of three and receive with all. */
 export const sorted = (keys: readonly IpsecKey[]): IpsecKey[] =>
   [...keys].sort((a, b) => (a.lamportTime < b.lamportTime ? -1 : 1));
 
 export const sendingKey = (ring: readonly IpsecKey[]): IpsecKey | undefined => ring[1] ?? ring[0];
 
-/** What one other host needs. */
+/** The states and policy for one remote host. */
 interface HostPlan {
   readonly inbound: readonly (readonly [string, PlannedState])[];
   readonly outbound: readonly [string, PlannedState];
@@ -86,10 +86,10 @@ interface HostPlan {
   readonly policy: readonly [string, XfrmPolicy];
 }
 
-/** Hosts that were planned before, for the same place and keys: with a thousand of them each new one costs its own share. */
+/** A cache of host plans for the same local address and keys, so that adding one host among a thousand is cheap. */
 export type KnownHosts = Map<string, HostPlan>;
 
-/** `hosts`: data path addresses of the others that are on an encrypted network of this host. */
+/** `hosts`: the data path addresses of the other hosts that share an encrypted network with this one. */
 export function planIpsec(
   { dataPathAddress: own, dataPathPort: port }: Pick<ClusterNetworking, "dataPathAddress" | "dataPathPort">,
   keys: readonly IpsecKey[],

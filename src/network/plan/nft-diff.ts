@@ -1,18 +1,17 @@
 /**
- * The step from a table that is loaded to the one that should be: what is new comes, what is gone goes, and all else stays where it
- * is. A table is not replaced for that. Between the hooks of the old one and those of the new one the kernel switches from one
- * to the other, and a packet that is on its way right then meets neither: a new connection to a published port is refused, and
- * a filter lets by what it should drop.
+ * Computes an in-place update from a loaded nftables table to the desired one. Replacing the table is not safe: a
+ * packet in flight while the kernel swaps the hooks can miss both the old and the new table. A new connection to a
+ * published port would be refused, and a filter would pass what it should drop.
  */
 import { commonEnd, commonStart, sameList } from "../../base/collections/list.ts";
 import { memoize } from "../../base/collections/memo.ts";
 import type { AddressElement, TableChange } from "../../kernel/types.ts";
 import { type PlannedTable, type TablePart, type TableStep, tableId, tableOf, textOf } from "./nft-table.ts";
 
-/** Many containers have the same tables: worked out once for all. */
+/** Cached, because many containers have the same tables. */
 const known = new WeakMap<PlannedTable, WeakMap<PlannedTable, { readonly step: TableStep | undefined }>>();
 
-/** Undefined where something would have to change that cannot: the type of a set, the hook of a chain. */
+/** Returns undefined if an immutable property differs, such as a set's type or a chain's hook. */
 export function diffNftTables(from: PlannedTable, to: PlannedTable): TableStep | undefined {
   const steps = known.get(from) ?? new WeakMap();
   known.set(from, steps);
@@ -21,7 +20,7 @@ export function diffNftTables(from: PlannedTable, to: PlannedTable): TableStep |
   return found.step;
 }
 
-/** The table with its sets and maps of addresses empty. */
+/** Returns the table with its address sets and maps emptied. */
 export const withoutAddresses = memoize(
   (table: PlannedTable): PlannedTable =>
     tableOf(
@@ -31,7 +30,7 @@ export const withoutAddresses = memoize(
     ),
 );
 
-/** Chains have their names to themselves; so do counters. */
+/** Sets and maps share a namespace; chains and counters each have their own. */
 const placeOf = ({ kind, name }: TablePart): string => `${kind === "map" ? "set" : kind} ${name}`;
 
 interface Changed {
@@ -55,7 +54,7 @@ function work(from: PlannedTable, to: PlannedTable): TableStep | undefined {
   return direct ?? scriptOf(tableId(to), added, changed, [...gone.values()]);
 }
 
-/** Undefined where it takes a script. */
+/** Returns undefined if the change needs a script. */
 function changesOf({ family, name }: PlannedTable, changed: readonly Changed[]): TableChange[] | undefined {
   if ((family !== "ip" && family !== "ip6") || changed.length === 0) return undefined;
   if (!changed.every(({ part }) => part.deals || part.isOfAddresses)) return undefined;
@@ -65,11 +64,11 @@ function changesOf({ family, name }: PlannedTable, changed: readonly Changed[]):
     const { added, gone } = difference(was.members, part.members);
     return [placeOf(part), { ...place, set: part.name, gone: gone.map(elementOf), came: added.map(elementOf) }];
   });
-  // A chain that deals and its map are one.
+  // A DNAT chain and its map are one change.
   return [...new Map(changes).values()];
 }
 
-/** What something else leads to comes before it, and goes after it. */
+/** Adds referenced objects before their users, and deletes them after. */
 function scriptOf(
   id: string,
   added: readonly TablePart[],
@@ -102,7 +101,7 @@ function scriptOf(
   return lines.map((line) => `${line}\n`).join("");
 }
 
-/** The rules that are written; all of them where the chain begins anew. */
+/** Returns the rules to write: all of them if the chain is flushed. */
 function rulesBetween({ was, part }: Changed): { name: string; isNew: boolean; rules: readonly string[] } {
   const { name, members } = part;
   if (part.isUnordered) {

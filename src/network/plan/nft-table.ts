@@ -1,47 +1,47 @@
 /**
- * An nftables table as a plan holds it: its parts, by which it is compared with what is loaded (`nft-diff.ts`), and their text.
- * Members come in the order given: equal states give equal text.
+ * Models an nftables table as parts that can be diffed against the loaded table (`nft-diff.ts`) and rendered as text.
+ * Members keep their given order, so equal states yield equal text.
  */
 import { memoize } from "../../base/collections/memo.ts";
 import type { TableChange } from "../../kernel/types.ts";
 
-/** What makes one table of another: a script, or what the kernel is told directly. */
+/** A table update: an nft script, or changes sent directly over netlink. */
 export type TableStep = string | readonly TableChange[];
 
 export interface PlannedTable {
   readonly family: "inet" | "ip" | "ip6" | "netdev" | "bridge" | "arp";
   readonly name: string;
   readonly parts: readonly TablePart[];
-  /** What stands between the braces of `table family name { … }`: equal tables have equal ones. */
+  /** The text between the braces of `table family name { … }`. Equal tables have equal bodies. */
   readonly body: string;
-  /** Id of the table that did this before in namespaces that are still there: it goes in the same moment. */
+  /** The ID of a predecessor table that existing namespaces may still have. It is deleted in the same transaction. */
   readonly supersedes?: string;
 }
 
 export interface TablePart {
   readonly kind: "set" | "map" | "chain" | "counter";
   readonly name: string;
-  /** Type and flags of a set, hook of a chain: they stay for as long as it is there. */
+  /** A set's type and flags, or a chain's hook. They are immutable. */
   readonly head: readonly string[];
   /** Elements, or rules. */
   readonly members: readonly string[];
   /** The members joined. */
   readonly text: string;
-  /** Its rules may stand in any order. */
+  /** The order of the rules does not matter. */
   readonly isUnordered?: true;
-  /** All that the chain does, with the map of its name if it has one, is to deal connections to one of these addresses. */
+  /** The chain, with its map of the same name if any, only DNATs connections to one of these addresses. */
   readonly deals?: readonly string[];
   /** Its keys, and its values if it is a map, are single addresses of the table's family. */
   readonly isOfAddresses?: true;
 }
 
-/** A list that grows, with its text. */
+/** An append-only list with its joined text. */
 export interface Listed {
   readonly members: readonly string[];
   readonly text: string;
 }
 
-/** Texts of lists are joined so. */
+/** The separators for joining lists. */
 export const between = { elements: ", ", rules: "\n    " } as const;
 
 /** Priorities are numbers: nft 1.0.6 knows `dstnat` and `srcnat` only at some hooks. */
@@ -65,14 +65,14 @@ export const namedSet = (name: string, type: string, elements: readonly string[]
 export const intervalSet = (name: string, type: string, elements: readonly string[]): TablePart =>
   holder("set", name, [`type ${type}`, "flags interval"], elements);
 
-/** A set that the kernel fills. */
+/** A dynamic set, which rules fill at run time. */
 export const filledSet = (name: string, type: string, ...options: string[]): TablePart =>
   holder("set", name, [`type ${type}`, ...options], []);
 
 export const namedMap = (name: string, type: string, elements: readonly string[]): TablePart =>
   holder("map", name, [`type ${type}`], elements);
 
-/** For keys whose type has no name: by an expression of each type. */
+/** A map declared with `typeof`, for key types that have no name. */
 export const mapTypedAs = (name: string, expressions: string, elements: readonly string[]): TablePart =>
   holder("map", name, [`typeof ${expressions}`], elements);
 
@@ -107,28 +107,29 @@ export function tableOf(
   return { family, name, parts, body: parts.map(textOf).join("\n"), ...more };
 }
 
-/** A table of a thousand services is made anew for each task that comes, of the same parts but one. */
+/** Memoized: a table of a thousand services is rebuilt for each new task, with only one part changed. */
 export const textOf = memoize(({ kind, name, head, text }: TablePart): string => {
   const members = text === "" ? [] : [kind === "chain" ? text : `elements = { ${text} }`];
   return [`  ${kind} ${name} {`, ...[...head, ...members].map((line) => `    ${line}`), "  }"].join("\n");
 });
 
-/** Every table of ours is named so; others are never touched. */
+/** The name prefix of all Skein tables. Other tables are never touched. */
 export const TABLE_PREFIX = "skein";
 
 export const tableId = (table: { family: string; name: string }): string => `${table.family} ${table.name}`;
 
 /**
- * Last lines for a script that changes elements of this table only, to be tried in turn; `chain` is any of its chains. For such a script
- * libnftables reads the intervals of everybody's sets, a second for each 100,000 of a blocklist, unless it ends with a listing of one
- * table. In 1.0.6 only the first confines it. With that, 1.1 reads no intervals at all, and finds none to delete.
+ * Returns alternative last lines, to be tried in order, for a script that changes only this table's elements; `chain`
+ * is any of its chains. Unless such a script ends by listing one table, libnftables reads the intervals of all sets,
+ * which takes a second per 100,000 entries of a blocklist. In 1.0.6 only the first form limits the read. With that
+ * form, 1.1 reads no intervals at all and cannot delete any.
  */
 export const confinedTo = (id: string, chain: string): string[] => [
   `list chain ${id} ${chain}\n`,
   `list limits table ${id}\n`,
 ];
 
-/** A script that replaces the table, whatever was in it, in one transaction. */
+/** Builds a script that replaces the table in one transaction. */
 export function replaceScript(table: PlannedTable): string {
   const id = tableId(table);
   const gone = [table.supersedes ?? [], id].flat().map((one) => `table ${one} {}\ndelete table ${one}\n`);

@@ -1,10 +1,10 @@
 /**
- * The namespace `1-<network>` of an overlay network on this host: a switch with a port to the other hosts.
+ * Plans an overlay's namespace `1-<network>`: a bridge with a VXLAN port to the other hosts.
  *
- * A frame to a container elsewhere: eth0 -> veth<n> -> br0 -> vxlan0, whose forwarding table names the other host
- * by the destination MAC; UDP to that host in the host's own namespace, where the device was made. Questions for
- * MACs never leave: vxlan0 answers them, of ARP and of IPv6, from its neighbour table. Both tables hold what the peers told by gossip and
- * nothing that was learned (`fdb.ts`), so an address without a record is unreachable rather than flooded.
+ * A frame to a remote container goes eth0 -> veth<n> -> br0 -> vxlan0, whose FDB maps the destination MAC to a host.
+ * The UDP packet leaves from the host's namespace, where the device was created. ARP requests and neighbour
+ * solicitations stay local: vxlan0 responds from its neighbour table. Both tables come only from gossip, with learning
+ * disabled (`fdb.ts`), so an address without a record is unreachable rather than flooded.
  */
 
 import { type EncryptionMode, parseOverlay } from "../drivers/overlay.ts";
@@ -16,7 +16,7 @@ import { ALIAS_PREFIX, bridgedIsNotRouted, type NamespacePlan, type PlannedAddr,
 import { insideAddress, WIREGUARD_KEY } from "./wireguard.ts";
 import { attachedTo, encryptedBy, gsoMaxOf, innerHalf, type PlanInputs } from "./inputs.ts";
 
-/** Beside an encrypted network the others must keep out of its ports. */
+/** If the host has an encrypted network, other tunnels must avoid its source port range. */
 function sourcesOf(world: PlanInputs, encryption: EncryptionMode) {
   if (encryption === "esp") return { sources: encryptedSources, sealed: true } as const;
   const plain = { sources: plainSources, sealed: false } as const;
@@ -24,7 +24,9 @@ function sourcesOf(world: PlanInputs, encryption: EncryptionMode) {
   return { ...plain, ...(encryptedBy(world, "esp").length === 0 && { anySources: true }) } as const;
 }
 
-/** A host whose key for WireGuard is not known is not reached in any other way. */
+/**
+ * Returns the network's tunnel endpoints. A host whose WireGuard key is unknown is unreachable; there is no fallback.
+ */
 export function wayOf(
   { cluster, discovered, tunnelEnd }: Pick<PlanInputs, "cluster" | "discovered" | "tunnelEnd">,
   encryption: EncryptionMode,

@@ -1,4 +1,4 @@
-/** What should be in a namespace: a function of the state and nothing else. */
+/** Computes the desired contents of a namespace as a pure function of the state. */
 import { planHost } from "./host.ts";
 import { planOverlay } from "./overlay.ts";
 import { planSandbox, sandboxTables } from "./sandbox.ts";
@@ -8,7 +8,10 @@ import { planWireguard } from "./wireguard-netns.ts";
 import { encryptedBy, type PlanInputs } from "./inputs.ts";
 import type { NamespaceKey } from "../state.ts";
 
-/** For who brings only tables up to date: of a sandbox the rest stays that of `last`. A service's change concerns hundreds. */
+/**
+ * For table-only updates: a sandbox reuses everything else from `last`, since a service change affects hundreds of
+ * sandboxes.
+ */
 export function planForTables(world: PlanInputs, key: NamespaceKey, last?: NamespacePlan): NamespacePlan | undefined {
   const sandbox = key.startsWith("sandbox/") ? world.sandboxes.get(idIn(key)) : undefined;
   if (!last || !sandbox?.path) return planOf(world, key);
@@ -17,7 +20,7 @@ export function planForTables(world: PlanInputs, key: NamespaceKey, last?: Names
 
 const idIn = (key: NamespaceKey): string => key.slice(key.indexOf("/") + 1);
 
-/** Undefined for a namespace that should not be there. */
+/** Returns undefined for a namespace that should not exist. */
 export function planOf(world: PlanInputs, key: NamespaceKey): NamespacePlan | undefined {
   const { discovered, networks, sandboxes } = world;
   if (key === "host") return planHost(world, discovered.hostTables(), discovered.hostSysctls(), discovered.hostIpsec());

@@ -1,8 +1,9 @@
 /**
- * The namespace of a container, of a network's balancer (`lb_<id>`) or of the routing mesh (`ingress_sbox`).
+ * Plans the namespace of a container, of a network's load balancer (`lb_<id>`), or of the routing mesh
+ * (`ingress_sbox`).
  *
- * One device per network, `eth0` first, the way out last; the default route leads through a bridge
- * network, or docker_gwbridge where there are only overlays; internal networks give none.
+ * There is one interface per network, starting with `eth0` and ending with the gateway interface. The default route
+ * uses a bridge network, or docker_gwbridge if there are only overlays. Internal networks provide none.
  */
 import { overlaps, parseCidr } from "../../base/net/address.ts";
 import { parseBridge } from "../drivers/bridge.ts";
@@ -26,7 +27,7 @@ export function planSandbox(world: PlanInputs, sandbox: SandboxState, extras: Sa
   const links: PlannedLink[] = [{ kind: "loopback", name: "lo" }];
   const addrs: PlannedAddr[] = [];
   const routes: PlannedRoute[] = [];
-  const patience: Record<string, string> = {};
+  const neighbourSysctls: Record<string, string> = {};
   const asked: Record<string, string> = {};
   let ipv6 = false;
   for (const endpoint of sandbox.endpoints) {
@@ -36,7 +37,7 @@ export function planSandbox(world: PlanInputs, sandbox: SandboxState, extras: Sa
     links.push(linkOf(network, endpoint, world));
     if (network.spec.driver === "overlay") {
       Object.assign(
-        patience,
+        neighbourSysctls,
         neighbourTimeouts(endpoint.ifName, network.spec.enableIPv6 ? ["ipv4", "ipv6"] : ["ipv4"]),
       );
     }
@@ -51,14 +52,14 @@ export function planSandbox(world: PlanInputs, sandbox: SandboxState, extras: Sa
   }
   routes.push(...defaultRoutes(world, sandbox));
   const usual = {
-    // A new namespace copies these from the initial one, whatever that happens to say.
+    // Set these explicitly, because a new namespace inherits them from the initial one.
     "net.ipv4.ip_forward": "1",
     "net.ipv6.conf.default.disable_ipv6": ipv6 ? "0" : "1",
     "net.ipv6.conf.all.disable_ipv6": ipv6 ? "0" : "1",
     ...(sandbox.kind === "container"
       ? { "net.ipv4.ip_unprivileged_port_start": "0", "net.ipv4.ping_group_range": "0 2147483647" }
       : {}),
-    ...patience,
+    ...neighbourSysctls,
   };
   return {
     key: sandboxKey(sandbox.id),
@@ -79,10 +80,10 @@ export function planSandbox(world: PlanInputs, sandbox: SandboxState, extras: Sa
 export const sandboxTables = (world: PlanInputs, sandbox: SandboxState, extras: SandboxExtras): PlannedTable[] => [
   ...(translates(sandbox, extras) ? [conntrackPinTable] : []),
   ...extras.tables,
-  ...keptIn(world, sandbox),
+  ...leakGuards(world, sandbox),
 ];
 
-function keptIn(world: PlanInputs, sandbox: SandboxState): PlannedTable[] {
+function leakGuards(world: PlanInputs, sandbox: SandboxState): PlannedTable[] {
   const sealed = sandbox.endpoints.flatMap(({ networkId }) => {
     const spec = world.networks.get(networkId)?.spec;
     // Clients of the routing mesh may have addresses of `ingress`.
@@ -105,14 +106,14 @@ const alsoSetBy: Readonly<Record<string, string>> = {
 const withoutOwn = (usual: Record<string, string>, own: Record<string, string> = {}): Record<string, string> =>
   Object.fromEntries(Object.entries(usual).filter(([key]) => !(key in own) && !((alsoSetBy[key] ?? key) in own)));
 
-/** Tables of single devices translate no connections. */
+/** netdev tables do no NAT. */
 const translates = (sandbox: SandboxState, { tables }: SandboxExtras): boolean =>
   sandbox.kind === "ingress" || tables.some(({ family }) => family !== "netdev");
 
 /**
- * On an overlay nobody is asked but this host's own table, and who is not in it yet will be in a moment: a question is
- * said again after 100 ms instead of a second, for three seconds in all as ever. That happens to each container that starts
- * on a fresh overlay: others know it before its own host knows them, and it has to answer.
+ * Shortens neighbour retransmits on overlays. Requests are served from this host's own table, and a missing entry
+ * usually arrives within moments, so they are retried after 100 ms instead of a second, for the usual three seconds in
+ * total. This affects every container that starts on a new overlay: other hosts reach it before its host knows them.
  */
 export function neighbourTimeouts(link: string, families: readonly ("ipv4" | "ipv6")[]): Record<string, string> {
   const found: Record<string, string> = {};
@@ -171,7 +172,7 @@ function linkOf(network: NetworkState, endpoint: EndpointState, world: PlanInput
   }
 }
 
-/** The other subnets of a network with several lie behind its own bridge. */
+/** Routes a network's other subnets through its bridge. */
 function otherSubnets(network: NetworkState, endpoint: EndpointState): PlannedRoute[] {
   const own = parseCidr(endpoint.ipv4)?.subnet;
   if (!own || network.spec.driver !== "overlay") return [];

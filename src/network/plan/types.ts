@@ -1,6 +1,6 @@
 /**
- * What should be in a network namespace, as plain data. Links are named, never numbered: a plan
- * can be made, compared, printed and tested without a kernel.
+ * The desired contents of a network namespace, as plain data. Links are identified by name, never by index, so plans
+ * can be built, compared, printed and tested without a kernel.
  */
 import type { DeviceSetting, PortRange } from "../../kernel/types.ts";
 import type { PlannedIpsec } from "./ipsec.ts";
@@ -11,13 +11,13 @@ import type { IpvlanMode, MacvlanMode } from "../drivers/macvlan.ts";
 
 export type DeviceSettings = Readonly<Partial<Record<DeviceSetting, string>>>;
 
-/** Bytes of TCP that a device takes at once unless it is told otherwise. */
+/** A device's default GSO size limit in bytes. */
 export const DEFAULT_GSO_MAX = 65_536;
 
 interface LinkBase {
   readonly name: string;
   readonly mtu: number;
-  /** Above the usual size, exactly so much; the usual size, no more than that. Undefined: nobody's matter. */
+  /** Above the default: the exact value. At the default: an upper bound. Undefined: unmanaged. */
   readonly gsoMax?: number;
 }
 
@@ -25,7 +25,7 @@ export interface InnerHalf {
   readonly namespace: NamespaceKey;
   readonly name: string;
   readonly mac: string;
-  /** It is made so: by that a new one is told from one whose addresses the container took away. */
+  /** Create the link down, which distinguishes a new link from one whose addresses the container removed. */
   readonly down?: boolean;
 }
 
@@ -36,7 +36,7 @@ export type PlannedLink =
       readonly alias: string;
       readonly byUser?: boolean;
       readonly settings?: DeviceSettings;
-      /** Frames within it pass the firewall. Undefined: nobody's matter. */
+      /** Bridged frames pass the firewall. Undefined: unmanaged. */
       readonly filtersFrames?: boolean;
     })
   | (LinkBase & {
@@ -47,31 +47,31 @@ export type PlannedLink =
       readonly local: string;
       readonly master: string;
       readonly sources: PortRange;
-      /** Source ports of the kernel's choice do as well: devices that are there need not be made anew. */
+      /** The kernel's default source ports are acceptable too, so existing devices need not be recreated. */
       readonly anySources?: boolean;
-      /** Only where the host drops what this device would send in clear. */
+      /** Create the device only if the host drops the plaintext that it would send. */
       readonly sealed: boolean;
-      /** Its packets leave by that namespace instead of the host's. */
+      /** The underlay namespace, if it is not the host's. */
       readonly below?: "wireguard";
     })
   | (LinkBase & { readonly kind: "wireguard"; readonly alias: string })
-  /** The outer half of a veth pair; making it makes the inner half in the other namespace too. */
+  /** The outer end of a veth pair. Creating it also creates the inner end in the other namespace. */
   | (LinkBase & {
       readonly kind: "veth";
       readonly master: string;
       readonly isolated: boolean;
-      /** Frames may go back to where they came from. */
+      /** Frames may leave through the port on which they arrived. */
       readonly hairpin?: boolean;
       readonly alias: string;
       readonly inner: InnerHalf;
     })
-  /** The inner half of a veth pair, made by the plan of the namespace that has the outer half. */
+  /** The inner end of a veth pair, created by the plan of the namespace that has the outer end. */
   | (LinkBase & {
       readonly kind: "inner";
       readonly mac: string;
       readonly outer: { readonly namespace: NamespaceKey; readonly name: string };
     })
-  /** Made on a device of the host and moved in. */
+  /** Created on a host device and moved into the namespace. */
   | (LinkBase & { readonly kind: "macvlan"; readonly mac: string; readonly lower: string; readonly mode: MacvlanMode })
   | (LinkBase & { readonly kind: "ipvlan"; readonly lower: string; readonly mode: IpvlanMode })
   | (LinkBase & { readonly kind: "dummy"; readonly alias: string })
@@ -82,7 +82,7 @@ export interface PlannedAddr {
   readonly link: string;
   readonly address: string;
   readonly prefix: number;
-  /** "link": no source for what leaves by other devices. */
+  /** "link": the address is not used as a source on other devices. */
   readonly scope?: "link";
 }
 
@@ -102,7 +102,7 @@ export interface PlannedRule {
   readonly mask: number;
   readonly table: number;
   readonly asKernel?: boolean;
-  /** `priority` is the highest number that it may have: it gets a lower one where another program's rule would precede it. */
+  /** `priority` is an upper bound: the rule gets a lower number if another program's rule would precede it. */
   readonly first?: boolean;
 }
 
@@ -120,14 +120,17 @@ export interface PlannedFdb {
 
 export interface NamespacePlan {
   readonly key: NamespaceKey;
-  /** One line for a person: what this namespace is for. */
+  /** A one-line description of the namespace. */
   readonly purpose: string;
   /**
-   * Who else may put things here. "ours": nobody, all that is not planned goes. "shared": the host's or
-   * a container's own things stay; only what carries our alias is ours.
+   * "ours": Skein owns the namespace and deletes everything unplanned. "shared": Skein manages only objects with its
+   * alias, and leaves those of the host or the container alone.
    */
   readonly ownership: "ours" | "shared";
-  /** Of a container that administers its own network: each thing is put there once, but for these sysctls (`reconcile/net-admin.ts`). */
+  /**
+   * Set for a container that administers its own network. Objects are created once and not repaired, except these
+   * sysctls (`reconcile/net-admin.ts`).
+   */
   readonly handedOver?: { readonly ours: readonly string[] };
   readonly links: readonly PlannedLink[];
   readonly addrs: readonly PlannedAddr[];
@@ -135,24 +138,21 @@ export interface NamespacePlan {
   readonly rules: readonly PlannedRule[];
   readonly neighs: readonly PlannedNeigh[];
   readonly fdb: readonly PlannedFdb[];
-  /** In a shared namespace: a routing table that is ours alone, with the rules that lead to it. */
+  /** In a shared namespace: a routing table that Skein owns, along with the rules that select it. */
   readonly ownTable?: number;
-  /** Dotted name to value. Those of bridges are with their links. */
+  /** Values by dotted name. A bridge's sysctls are part of its link. */
   readonly sysctls: Readonly<Record<string, string>>;
   readonly tables: readonly PlannedTable[];
-  /** Devices whose packets pass the forward chain of iptables' own table, whatever its policy. */
+  /** Devices that get accept rules in iptables' FORWARD chain, so that its policy does not affect them. */
   readonly passages?: readonly string[];
-  /**
-   * What becomes of packets that the host forwards for nobody of ours, where forwarding was off until we needed it. Undefined:
-   * nobody's matter.
-   */
-  readonly strangers?: "drop" | "accept";
-  /** Of the host: encryption of overlay networks. */
+  /** The FORWARD policy for unrelated traffic, if Skein enabled forwarding. Undefined: unmanaged. */
+  readonly forwardPolicy?: "drop" | "accept";
+  /** Host only: IPsec for encrypted overlays. */
   readonly ipsec?: PlannedIpsec | undefined;
   readonly wireguard?: PlannedWireguard;
 }
 
-/** What a link that we made is known by in a shared namespace. */
+/** The alias prefix that identifies Skein's links in a shared namespace. */
 export const ALIAS_PREFIX = "skeind: ";
 
 export const emptyPlan = (key: NamespaceKey, purpose: string, ownership: "ours" | "shared"): NamespacePlan => ({
@@ -169,10 +169,10 @@ export const emptyPlan = (key: NamespaceKey, purpose: string, ownership: "ours" 
   tables: [],
 });
 
-/** What a rule that we made in somebody else's table is known by. */
+/** The comment that identifies Skein's rules in another program's table. */
 export const RULE_MARK = "skeind";
 
-/** A device's name as part of a sysctl's dotted name. */
+/** Escapes a device name for use in a dotted sysctl name. */
 export const sysctlName = (link: string): string => link.replaceAll(".", "/");
 
 export const settingsOf = ({ settings = {} }: { readonly settings?: DeviceSettings }): [DeviceSetting, string][] =>
@@ -185,8 +185,8 @@ export function settingPath(link: string, setting: DeviceSetting): string {
 }
 
 /**
- * In namespaces of our own, frames within a bridge are no packets to be filtered. New namespaces have that on wherever
- * br_netfilter is loaded. The host's own switch is not ours (host.ts).
+ * Disables br_netfilter in Skein's own namespaces, where it is on by default if the module is loaded. The host's
+ * setting is left alone (host.ts).
  */
 export const bridgedIsNotRouted: Readonly<Record<string, string>> = {
   "net.bridge.bridge-nf-call-iptables": "0",

@@ -1,37 +1,37 @@
 /**
- * Who may speak VXLAN to this host: table `inet skein-tunnels`. The kernel's device takes any frame with its network's
- * number, whoever sends it; here only the swarm's hosts are heard, on this host's end of the tunnels and the interface
- * that has it, so that a container cannot speak for a host. This keeps strangers on the same segment out, not forgers
- * of addresses there: against those only encryption helps.
+ * Table `inet skein-tunnels` filters inbound VXLAN. The kernel accepts any frame with a matching VNI from any sender.
+ * This table accepts only the swarm's hosts, at the local VTEP address and on the interface that has it, so a container
+ * cannot impersonate a host. It keeps out foreign hosts on the same segment, but only encryption stops address spoofing
+ * there.
  *
- * An address on the loopback device or on a dummy, as hosts have it that tell their routers of it, belongs to no wire:
- * packets for it may come by any, but not from containers.
+ * A VTEP address on a loopback or dummy device, as on hosts that announce it to their routers, belongs to no link. Its
+ * packets may arrive on any interface except those of containers.
  *
- * Tunnels are not tracked as connections: the source port differs in both directions, so that nothing could ever be said
- * of an answer, and each packet would pay for it.
+ * Tunnel packets bypass conntrack (`notrack`). The source port differs per direction, so replies would never match, and
+ * tracking would only add cost.
  */
 import type { ClusterNetworking } from "../types.ts";
 import { baseChain, counter, FILTER, filledSet, namedSet, type PlannedTable, RAW, tableOf } from "./nft-table.ts";
 
-/** This host's end of its tunnels. */
+/** This host's tunnel endpoint (VTEP). */
 export interface TunnelEnd {
-  /** Its own address: behind address translation another than the one that the others are told. */
+  /** The local address. Behind NAT it differs from the advertised one. */
   readonly address: string;
-  /** Packets for it come by the device that has it. */
+  /** Packets for the address arrive on the device that has it. */
   readonly wired: boolean;
-  /** That device, as far as known. */
+  /** That device, if known. */
   readonly device?: string;
-  /** What that device takes of TCP at once, where that is more than usual and tunnels can use it. */
+  /** The device's GSO size limit, if it exceeds the default and tunnels can use it. */
   readonly gsoMax?: number;
 }
 
 export const TUNNEL_TABLE_NAME = "skein-tunnels";
-/** How long it is remembered which strangers spoke. */
-const REMEMBERED = "1h";
+/** How long foreign senders are remembered. */
+const SENDER_TTL = "1h";
 
 /**
- * `hosts`: data path addresses told in peer records and addresses of gossip members, in any order; `inner`: devices behind
- * which containers are.
+ * `hosts`: data path addresses from peer records and addresses of gossip members, in any order. `inner`: the devices
+ * that lead to containers.
  */
 export function tunnelTable(
   cluster: Pick<ClusterNetworking, "dataPathAddress" | "dataPathPort">,
@@ -41,11 +41,12 @@ export function tunnelTable(
 ): PlannedTable {
   const known = [...new Set([...hosts, cluster.dataPathAddress])].sort();
   const senders = (family: 4 | 6) =>
-    filledSet(`strangers${family}`, `ipv${family}_addr`, "size 1024", "flags dynamic,timeout", `timeout ${REMEMBERED}`);
+    filledSet(`strangers${family}`, `ipv${family}_addr`, "size 1024", "flags dynamic,timeout", `timeout ${SENDER_TTL}`);
   const six = end.address.includes(":");
   const ip = six ? "ip6" : "ip";
   const here = `${ip} daddr ${end.address} ${ip} saddr @hosts${six ? 6 : 4} accept`;
-  // A field of the header is read in line; `meta l4proto`, which nft would put there, is a call. IPv6 may have headers in between.
+  // A header field is read inline, whereas nft's implicit `meta l4proto` is a function call. IPv6 needs it, because of
+  // extension headers.
   const tunnel = `${six ? "" : "ip protocol udp "}udp dport ${cluster.dataPathPort}`;
   const untracked = (hook: string, side: string) =>
     baseChain(hook, "filter", hook, RAW, [`${ip} ${side} ${end.address} ${tunnel} notrack`]);
@@ -70,7 +71,7 @@ export function tunnelTable(
     untracked("prerouting", "daddr"),
     untracked("output", "saddr"),
     baseChain("input", "filter", "input", FILTER, [
-      // Nearly all packets of tunnels end here. What follows asks the routing table, and comes to the same.
+      // Fast path for nearly all tunnel packets. The rules below reach the same verdict with a route lookup.
       ...(end.wired && end.device !== undefined ? [`iifname "${end.device}" ${here}`] : []),
       "meta l4proto != udp accept",
       `udp dport != ${cluster.dataPathPort} accept`,

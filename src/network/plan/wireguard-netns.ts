@@ -1,6 +1,6 @@
 /**
- * The namespace `wireguard`: the host's WireGuard device, alone, and below it nothing but the tunnels that are made here for
- * overlay networks (`wireguard.ts`).
+ * Plans the namespace `wireguard`. It contains only the host's WireGuard device, and is the underlay of the VXLAN
+ * tunnels of WireGuard-encrypted overlays (`wireguard.ts`).
  */
 import { type Underlay, underlayMtu, wireguardOverhead } from "../drivers/overlay.ts";
 import type { NetworkState } from "../state.ts";
@@ -15,8 +15,8 @@ import {
   type WireguardInputs,
 } from "./wireguard.ts";
 
-/** IPv6 has no smaller packets. */
-const LEAST_MTU = 1280;
+/** The minimum MTU of IPv6. */
+const MIN_MTU = 1280;
 
 export function planWireguard(
   world: Omit<WireguardInputs, "inside">,
@@ -25,7 +25,7 @@ export function planWireguard(
 ): NamespacePlan {
   const { key } = world;
   const outer = Math.max(...networks.map(({ spec }) => underlayMtu(spec, underlay)));
-  const mtu = Math.max(LEAST_MTU, outer - wireguardOverhead(underlay.cluster?.dataPathAddress));
+  const mtu = Math.max(MIN_MTU, outer - wireguardOverhead(underlay.cluster?.dataPathAddress));
   return {
     ...emptyPlan(WIREGUARD_KEY, "the underlay of WireGuard-encrypted overlay networks", "ours"),
     links: [

@@ -1,27 +1,28 @@
 /**
- * Overlay networks by WireGuard. One device per host, alone in a namespace of its own (`wireguard-netns.ts`); its encrypted packets
- * leave by the host's namespace, where it was made. The tunnels of these networks are made in there, so that they have no
- * other way out than to be encrypted, whatever becomes of firewall, routes and device; and plain VXLAN that comes to
- * the host finds no tunnel of theirs.
+ * Plans WireGuard for overlay networks. Each host has one device, alone in its own namespace (`wireguard-netns.ts`).
+ * Its encrypted packets leave from the host's namespace, where it was created. The networks' VXLAN tunnels are created
+ * in the WireGuard namespace, so they cannot send plaintext, whatever happens to the firewall, the routes or the
+ * device. Plaintext VXLAN that reaches the host finds no tunnel for these networks.
  *
- * Inside, each host has an address that is made of its public key, and WireGuard takes packets with it by that key only. Pure.
+ * Inside the tunnel each host has an address derived from its public key, and WireGuard accepts that source only with
+ * that key. Pure.
  */
 import { createHash } from "node:crypto";
 import { fromBytes } from "../../base/net/ip-bytes.ts";
 import type { WireguardPeer } from "../../kernel/types.ts";
 import type { WireguardHost } from "../types.ts";
 
-/** Key of its namespace, and the name under which that is pinned. */
+/** The namespace's key, and the name of its pin. */
 export const WIREGUARD_KEY = "wireguard";
 export const DEVICE_NAME = "wg0";
-/** On which hosts listen, in UDP. */
+/** The UDP listen port. */
 export const WIREGUARD_PORT = 51872;
-/** A private net (RFC 4193) that is routed nowhere but into the device. */
+/** A unique local prefix (RFC 4193) that is routed only into the device. */
 const net = Buffer.from("fd736b6e7767", "hex");
 export const INSIDE_PREFIX = 48;
-/** Seconds after which a firewall or a translation on the way may have forgotten us. */
+/** The keepalive interval in seconds, after which a firewall or NAT may have expired the flow. */
 const KEEPALIVE = 25;
-/** Seconds after a handshake in which its keys, or the next ones, are surely in use where there is anything to send. */
+/** Seconds after a handshake within which a peer with traffic is certain to have rekeyed. */
 const ALIVE = 275;
 
 export type HostEndpoint = NonNullable<WireguardPeer["endpoint"]>;
@@ -42,13 +43,13 @@ export interface PlannedWireguard {
   readonly peers: ReadonlyMap<string, PlannedPeer>;
 }
 
-/** A host's address inside. */
+/** Derives a host's address inside the tunnel. */
 export const insideAddress = (publicKey: string): string =>
   fromBytes(
     Buffer.concat([net, createHash("sha256").update(Buffer.from(publicKey, "base64")).digest().subarray(0, 10)]),
   );
 
-/** Where a host may be reached: where its data path is said to be, and where the managers see it. */
+/** Returns a host's candidate endpoints: its advertised data path address, and the address that the managers see. */
 export const endpointsOf = ({ address, seen, port }: WireguardHost): HostEndpoint[] =>
   [...new Set([address, seen])].filter((one) => one !== "").map((one) => ({ address: one, port }));
 
@@ -59,8 +60,8 @@ export const sameEndpoint = (a: HostEndpoint | undefined, b: HostEndpoint | unde
   a?.address === b?.address && a?.port === b?.port;
 
 /**
- * Where to look for a host from now on. One that is heard is where it was heard last, and stays known there. One that
- * does not answer what was sent to it since the last look may be at its next address.
+ * Chooses a peer's next endpoint. A responsive peer stays at the endpoint from which it last sent. A peer that has not
+ * responded since the last check moves to its next candidate.
  */
 export function nextEndpoint(
   candidates: readonly HostEndpoint[],
@@ -78,17 +79,17 @@ export function nextEndpoint(
 
 export interface WireguardInputs {
   readonly key: WireguardKey;
-  /** All of the swarm that have a key, this one included. */
+  /** All swarm hosts that have a key, including this one. */
   readonly hosts: readonly WireguardHost[];
-  /** Where hosts are that are not where they are first looked for, by public key. */
+  /** Endpoints that differ from the first candidate, by public key. */
   readonly endpoints: ReadonlyMap<string, HostEndpoint>;
-  /** Addresses inside, by the hosts' data path addresses. */
+  /** Addresses inside the tunnel, by data path address. */
   readonly inside: ReadonlyMap<string, string>;
-  /** Translation lies between this host and others: it keeps its way back open. */
+  /** This host is behind NAT and sends keepalives. */
   readonly translated: boolean;
 }
 
-/** All hosts but this one, by their keys. */
+/** Returns the peers by public key: all hosts except this one. */
 export function peersOf({
   key,
   hosts,

@@ -1,4 +1,4 @@
-/** Carries the steps of a difference out. One function per kind of step; a step without one does not compile. */
+/** Applies the steps of a diff to the kernel. The compiler checks that every kind of step is handled. */
 import { randomBytes } from "node:crypto";
 import { createYielder } from "../../base/yield.ts";
 import { errnoOf } from "../../base/errors.ts";
@@ -14,13 +14,13 @@ import type { Namespaces, OpenNamespace } from "./namespaces.ts";
 import { loadTable } from "./nft-apply.ts";
 import { performWireguard } from "./wireguard.ts";
 
-/** Gives what went wrong with IPsec: nothing is sent in clear for it, and the rest need not wait. */
+/** Returns IPsec errors instead of throwing: they leak no plaintext, and the other steps need not wait. */
 export async function apply(open: OpenNamespace, steps: readonly RepairStep[], all: Namespaces): Promise<string[]> {
   let problems: string[] | undefined;
   let write: ReturnType<typeof entryWriter> | undefined;
   for (const step of steps) {
     if (isIpsec(step)) {
-      // They come one after another: with the first, all.
+      // IPsec steps are consecutive, so the first one applies them all.
       problems ??= await performAll(open.ipsec, steps.filter(isIpsec));
       continue;
     }
@@ -31,7 +31,7 @@ export async function apply(open: OpenNamespace, steps: readonly RepairStep[], a
       continue;
     }
     const pending = perform(open, step, all);
-    // Only deletions of links wait; the rest must not yield between a link's making and its addresses.
+    // Only link deletions are asynchronous. Nothing may yield between creating a link and adding its addresses.
     if (pending) await pending;
   }
   return problems ?? [];
@@ -46,7 +46,10 @@ type EntryStep = Extract<RepairStep, { do: `${string} neighbour` | `${string} fd
 
 const isEntry = (step: RepairStep): step is EntryStep => step.do.endsWith(" neighbour") || step.do.endsWith(" fdb");
 
-/** Entries come after all that is done to links. A switch's come by the thousand: others get their turn in between. */
+/**
+ * Writes neighbour and FDB entries, which follow all link steps. An overlay may have thousands, so it yields to the
+ * event loop.
+ */
 function entryWriter(open: OpenNamespace, all: Namespaces): (step: EntryStep) => Promise<void> | undefined {
   const { rtnl } = open;
   const indexes = new Map<string, number>();
@@ -66,18 +69,18 @@ function entryWriter(open: OpenNamespace, all: Namespaces): (step: EntryStep) =>
         break;
       case "delete fdb":
         rtnl.delFdb(link, step.mac, "self", step.dst);
-        // What the bridge learned about the same MAC behind this port; usually nothing.
+        // Also delete the bridge's learned entry for the MAC on this port. Usually there is none.
         ignoring("ENOENT", () => rtnl.delFdb(link, step.mac, "master"));
         break;
     }
     return breathe?.()?.then(() => {
-      // The numbers of its sockets may be others' by now.
+      // The namespace's file descriptors may have been reused by now.
       if (all.find(open.key) !== open) throw new Error(`${open.key} was closed while its entries were written`);
     });
   };
 }
 
-/** Index of a link that the plan says is there. */
+/** Returns the index of a planned link, and throws if it is missing. */
 function indexOf(open: OpenNamespace, name: string): number {
   const link = open.rtnl.link(name);
   if (!link) throw new Error(`link ${name} is not in ${open.key}`);
@@ -92,7 +95,7 @@ function perform(
   const { rtnl } = open;
   switch (step.do) {
     case "set forward policy":
-      // First the note: whoever ends in between finds a chain that is missing, and makes it.
+      // Write the marker first: after a crash in between, the next daemon finds the chain missing and creates it.
       open.closed?.write(step.family, step.policy === "drop");
       open.nft.run(policyScript(step.family, step.policy));
       return undefined;
@@ -110,7 +113,7 @@ function perform(
     case "delete link":
       return rtnl.delLink(step.index);
     case "add link": {
-      const room = makeRoom(step.link, all);
+      const room = deleteLeftover(step.link, all);
       if (room) return room.then(() => addLink(open, step.link, all));
       addLink(open, step.link, all);
       return undefined;
@@ -163,9 +166,9 @@ function perform(
 }
 
 /**
- * A host that forwards takes no more default route from its routers, and drops the one that it has, unless told to all the same
- * (`accept_ra` 2). That is for hardware and for whatever a default route came by: behind other devices may be containers, who
- * are nobody's routers. Where none is taken, or another program does it, it stays so.
+ * A forwarding host ignores router advertisements and drops its learned default route, unless `accept_ra` is 2. This
+ * sets 2 on hardware devices and on those with a default route. Other devices may lead to containers, which must not
+ * act as routers. Devices that do not accept advertisements are left alone.
  */
 function keepDefaultRoutes({ rtnl, ns }: OpenNamespace): void {
   const routed = new Set(
@@ -205,8 +208,8 @@ function routeOf(open: OpenNamespace, route: PlannedRoute) {
   };
 }
 
-/** The host's half of a pair whose other half's namespace is gone may still be there, under the same name. */
-function makeRoom(link: PlannedLink, all: Namespaces): Promise<void> | undefined {
+/** Deletes a leftover veth with the same name, whose peer's namespace is gone. */
+function deleteLeftover(link: PlannedLink, all: Namespaces): Promise<void> | undefined {
   if (link.kind !== "veth" || link.inner.namespace !== "host") return undefined;
   const { rtnl } = all.host;
   const former = rtnl.link(link.inner.name);
@@ -241,7 +244,7 @@ function addLink(open: OpenNamespace, link: PlannedLink, all: Namespaces): void 
     }
     case "vxlan": {
       if (link.sealed) host.ipsec.requireSeal(link.local, link.port);
-      // Asked of the host's socket: the device's own packets then leave by the host's addresses and routes.
+      // Create the device through the host's socket, so that its outer packets use the host's addresses and routes.
       const below = link.below ? all.get(link.below) : host;
       const made = below.rtnl.addLink({
         kind: "vxlan",
@@ -260,13 +263,13 @@ function addLink(open: OpenNamespace, link: PlannedLink, all: Namespaces): void 
     }
     case "wireguard": {
       const { name, mtu, alias } = link;
-      // Encrypted packets leave by the host, too.
+      // Encrypted packets also leave from the host's namespace.
       const made = host.rtnl.addLink({ kind: "wireguard", name, mtu, alias, ...inside });
       rtnl.setLink(made.index, { up: true });
       return;
     }
     case "veth": {
-      // Whoever makes this pair is not in the host's namespace, so that the host must be named, too.
+      // The pair is created from another namespace, so the host's must be specified explicitly.
       using outside = link.inner.namespace === "host" ? currentNetNs() : undefined;
       const inner = outside ?? all.get(link.inner.namespace).ns;
       const made = rtnl.addLink({
@@ -293,8 +296,8 @@ function addLink(open: OpenNamespace, link: PlannedLink, all: Namespaces): void 
     case "ipvlan": {
       const lower = host.rtnl.link(link.lower);
       if (!lower) throw new Error(`the parent link ${link.lower} was not found on the host`);
-      // Asked of the host, older kernels (Debian 12's 6.1) look for the name among the host's devices, too, and say EEXIST
-      // where "eth0" is taken. So it gets a name of its own, and the right one where it has arrived.
+      // Older kernels (Debian 12's 6.1) also check the name against the host's devices, and return EEXIST if "eth0" is
+      // taken. Create the link under a temporary name and rename it in the target namespace.
       const name = `sk${randomBytes(5).toString("hex")}`;
       const common = { name, ...(link.mtu ? { mtu: link.mtu } : {}), lower: lower.index, ...inside };
       const made =

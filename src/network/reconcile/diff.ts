@@ -1,8 +1,8 @@
 /**
- * The difference between a plan and a kernel, as an ordered list of steps. Pure.
+ * Computes the difference between a plan and the kernel's state as an ordered list of steps. Pure.
  *
- * Order matters: switches and filters before anything can flow, old links away before new ones want
- * their names, a bridge before its ports, addresses before the routes that need them.
+ * The order matters: sysctls and filters before any traffic can flow, old links before new ones take their names, a
+ * bridge before its ports, and addresses before the routes that need them.
  */
 import { type ForwardPolicy, type ForwardRule, forwardRuleChanges } from "../../kernel/netfilter/forward-policy.ts";
 import {
@@ -35,7 +35,7 @@ import { afterwards, diffForwarding, type ForwardPolicyStep, type HostForwarding
 import { type ActualIpsec, describeIpsec, diffIpsec, type IpsecStep } from "./ipsec.ts";
 import { type ActualWireguard, describeWireguard, diffWireguard, type WireguardStep } from "./wireguard.ts";
 
-/** What a namespace holds, as far as its plan concerns it. */
+/** The actual state of a namespace, limited to what its plan covers. */
 export interface Actual extends HostForwarding {
   readonly links: readonly Link[];
   readonly addrs: readonly Addr[];
@@ -43,11 +43,11 @@ export interface Actual extends HostForwarding {
   readonly rules: readonly Rule[];
   readonly neighs: readonly Neigh[];
   readonly fdb: readonly FdbEntry[];
-  /** Id of each table of ours that is loaded and is still as we loaded it: the body it was loaded with. */
+  /** Skein's loaded tables by ID, each with the body that it was loaded with if it is unmodified. */
   readonly tables: ReadonlyMap<string, string | undefined>;
-  /** Outer veth halves whose inner half is missing from its namespace. */
+  /** Outer veth ends whose inner end is missing from its namespace. */
   readonly brokenPairs: ReadonlySet<string>;
-  /** Of the host; undefined elsewhere, and where the kernel has none. */
+  /** Host only; undefined if the kernel lacks IPsec. */
   readonly ipsec?: ActualIpsec | undefined;
   readonly wireguard?: ActualWireguard | undefined;
 }
@@ -57,7 +57,7 @@ interface LinkChange {
   readonly gsoMax?: number;
   readonly mac?: string;
   readonly up?: boolean;
-  /** "" frees the link from its bridge. */
+  /** "" detaches the link from its bridge. */
   readonly master?: string;
   readonly isolated?: boolean;
   readonly hairpin?: boolean;
@@ -86,7 +86,7 @@ export type RepairStep =
   | ForwardPolicyStep
   | IpsecStep
   | WireguardStep
-  /** The inner half of a pair is missing; the namespace with the outer half makes it. */
+  /** The inner veth end is missing. The namespace with the outer end creates it. */
   | { readonly do: "await inner"; readonly name: string };
 
 export function diff(plan: NamespacePlan, actual: Actual): RepairStep[] {
@@ -95,7 +95,7 @@ export function diff(plan: NamespacePlan, actual: Actual): RepairStep[] {
   const nameOf = (index: number) => byIndex.get(index)?.name ?? `#${index}`;
 
   const linkSteps = diffLinks(plan, actual, byName, byIndex);
-  // Addresses and routes of links that are made or remade now are gone whatever the dump says.
+  // Links that are being created or recreated have no addresses or routes, whatever the dump shows.
   const fresh = new Set<string>();
   for (const step of linkSteps) {
     if (step.do === "add link") fresh.add(step.link.name);
@@ -120,17 +120,19 @@ export function diff(plan: NamespacePlan, actual: Actual): RepairStep[] {
     ...diffRules(plan, actual.rules),
     ...diffNeighs(plan, kept(actual.neighs), nameOf),
     ...diffFdb(plan, kept(actual.fdb), nameOf),
-    ...diffPassages(plan, actual.forwarding && afterwards(actual.forwarding, policies)),
+    ...diffForwardRules(plan, actual.forwarding && afterwards(actual.forwarding, policies)),
   ];
 }
 
-/** The steps that the plan which was applied last would need, too. The others are a change of our own that was on its way. */
+/**
+ * Returns the steps that the last applied plan needs too. The others belong to a pending change of the daemon's own.
+ */
 export function driftAmong(steps: readonly RepairStep[], applied: NamespacePlan, actual: Actual): RepairStep[] {
   const needed = new Set(diff(applied, actual).map(describe));
   return steps.filter((step) => needed.has(describe(step)));
 }
 
-function diffPassages(plan: NamespacePlan, forwarding: readonly ForwardPolicy[] | undefined): RepairStep[] {
+function diffForwardRules(plan: NamespacePlan, forwarding: readonly ForwardPolicy[] | undefined): RepairStep[] {
   if (!plan.passages || !forwarding) return [];
   const { add, remove } = forwardRuleChanges(forwarding, plan.passages);
   return [
@@ -139,7 +141,7 @@ function diffPassages(plan: NamespacePlan, forwarding: readonly ForwardPolicy[] 
   ];
 }
 
-/** Of bridges. A kernel without IPv6 has no such settings. */
+/** Diffs the per-device sysctls of bridges. A kernel without IPv6 lacks the IPv6 ones. */
 function diffSettings(plan: NamespacePlan, byName: ReadonlyMap<string, Link>, fresh: ReadonlySet<string>) {
   const steps: Extract<RepairStep, { do: "set sysctl" }>[] = [];
   for (const link of plan.links) {
@@ -160,22 +162,22 @@ function diffSysctls(plan: NamespacePlan, actual: Actual) {
     const was = actual.sysctls[path];
     // A kernel without br_netfilter has nothing to switch off.
     if (was === undefined && path.startsWith("net.bridge.")) continue;
-    // Some sysctls print several numbers apart by tabs where they are written with blanks.
+    // Sysctls with several numbers are read with tabs but written with spaces.
     if (was?.replace(/\s+/g, " ") !== value) steps.push({ do: "set sysctl", path, value, was });
   }
   return steps;
 }
 
-/** The part of the difference that discovery changes: no links, no addresses, no dump of the kernel needed. */
+/** Diffs only the nftables tables, which is all that discovery changes. Needs no kernel dump. */
 export function diffTables(plan: NamespacePlan, actual: Pick<Actual, "tables">): RepairStep[] {
   const steps: RepairStep[] = [];
-  const wanted = new Map(plan.tables.map((table) => [tableId(table), table]));
+  const desired = new Map(plan.tables.map((table) => [tableId(table), table]));
   for (const id of actual.tables.keys()) {
     const [family = "", name = ""] = id.split(" ");
-    if (!wanted.has(id) && name.startsWith(TABLE_PREFIX) && id !== CONNTRACK_PIN_ID)
+    if (!desired.has(id) && name.startsWith(TABLE_PREFIX) && id !== CONNTRACK_PIN_ID)
       steps.push({ do: "delete table", family, name });
   }
-  for (const [id, table] of wanted) {
+  for (const [id, table] of desired) {
     if (actual.tables.get(id) !== table.body) steps.push({ do: "load table", table, had: actual.tables.get(id) });
   }
   return steps;
@@ -214,7 +216,7 @@ function diffLinks(
     }
     if (have) deletes.push({ do: "delete link", name: have.name, index: have.index });
     adds.push({ do: "add link", link: want });
-    // A bridge takes no more than its ports can: they come first.
+    // A bridge's GSO limit cannot exceed its ports', so the ports come first.
     pushChange(changes, want.name, gsoChange(want.gsoMax));
   }
   const order = (step: RepairStep) => (step.do === "add link" && step.link.kind === "bridge" ? 0 : 1);
@@ -222,7 +224,7 @@ function diffLinks(
   return [...deletes, ...adds, ...changes];
 }
 
-/** Whether the device can become the wanted one by changes, or must be made anew. */
+/** Whether the device can be changed in place to match the plan, rather than recreated. */
 function sameDevice(want: PlannedLink, have: Link, brokenPairs: ReadonlySet<string>): boolean {
   switch (want.kind) {
     case "bridge":
@@ -263,7 +265,7 @@ function changeOf(want: PlannedLink, have: Link, byIndex: ReadonlyMap<number, Li
   const master = want.kind === "vxlan" || want.kind === "veth" ? want.master : undefined;
   const hasMaster = have.master === 0 ? "" : (byIndex.get(have.master)?.name ?? "?");
   return {
-    // 0: as the kernel made it. A bridge that a user made keeps the user's.
+    // 0 keeps the kernel's default. A user-created bridge keeps the user's MTU.
     ...(want.mtu !== 0 && want.mtu !== have.mtu && !(want.kind === "bridge" && want.byUser) ? { mtu: want.mtu } : {}),
     ...gsoChange(want.gsoMax, have.gsoMax),
     ...mac,
@@ -278,14 +280,14 @@ function changeOf(want: PlannedLink, have: Link, byIndex: ReadonlyMap<number, Li
   };
 }
 
-/** Somebody may have lowered it below the usual size, around a fault of a network card. */
+/** An operator may have lowered the limit below the default to work around a NIC bug. */
 function gsoChange(gsoMax: number | undefined, has?: Link["gsoMax"]): LinkChange {
   if (gsoMax === undefined) return {};
   const sizes = has ? [has[4], has[6]] : [DEFAULT_GSO_MAX];
   return sizes.every((size) => Math.max(size, DEFAULT_GSO_MAX) === gsoMax) ? {} : { gsoMax };
 }
 
-/** A port forgets what it was with its bridge. */
+/** A port loses its settings when it leaves its bridge. */
 function portChange(
   { isolated, hairpin = false }: Extract<PlannedLink, { kind: "veth" }>,
   has: Link["port"] = { isolated: false, hairpin: false },
@@ -300,13 +302,13 @@ function pushChange(steps: RepairStep[], name: string, change: LinkChange): void
 function diffAddrs(plan: NamespacePlan, actual: readonly Addr[], nameOf: (index: number) => string): RepairStep[] {
   const steps: RepairStep[] = [];
   const key = (a: { link: string; address: string; prefix: number }) => `${a.link} ${a.address}/${a.prefix}`;
-  const wanted = new Set(plan.addrs.map(key));
+  const desired = new Set(plan.addrs.map(key));
   const present = new Set<string>();
   for (const addr of actual) {
     const named = { link: nameOf(addr.link), address: addr.address, prefix: addr.prefix };
     present.add(key(named));
     const ours = plan.ownership === "ours" && named.link !== "lo" && addr.scope === "global";
-    if (ours && !wanted.has(key(named))) steps.push({ do: "delete address", ...named });
+    if (ours && !desired.has(key(named))) steps.push({ do: "delete address", ...named });
   }
   for (const addr of plan.addrs) if (!present.has(key(addr))) steps.push({ do: "add address", ...addr });
   return steps;
@@ -317,7 +319,7 @@ const MAIN_TABLE = 254;
 function diffRoutes(plan: NamespacePlan, actual: readonly Route[], nameOf: (index: number) => string): RepairStep[] {
   const steps: RepairStep[] = [];
   const key = (r: PlannedRoute) => `${r.family} ${r.dst} ${r.gateway ?? ""} ${r.link} ${r.table ?? MAIN_TABLE}`;
-  const wanted = new Set(plan.routes.map(key));
+  const desired = new Set(plan.routes.map(key));
   const present = new Set<string>();
   for (const route of actual) {
     if (route.type !== "unicast") continue;
@@ -331,7 +333,7 @@ function diffRoutes(plan: NamespacePlan, actual: readonly Route[], nameOf: (inde
     present.add(key(named));
     const made = route.protocol !== "kernel" && route.protocol !== "ra" && route.family === 4;
     const ours = plan.ownership === "ours" || route.table === plan.ownTable;
-    if (ours && made && !wanted.has(key(named))) steps.push({ do: "delete route", ...named });
+    if (ours && made && !desired.has(key(named))) steps.push({ do: "delete route", ...named });
   }
   for (const route of plan.routes) if (!present.has(key(route))) steps.push({ do: "set route", ...route });
   return steps;
@@ -341,14 +343,14 @@ function diffRules(plan: NamespacePlan, actual: readonly Rule[]): RepairStep[] {
   const key = (r: PlannedRule) => `${r.family} ${r.priority} ${r.mark}/${r.mask} ${r.table} ${r.asKernel ?? false}`;
   const rules = plan.rules.map(({ first, ...rule }) => (first ? aheadOf(actual, rule) : rule));
   const tables = new Set([plan.ownTable, ...plan.rules.flatMap(({ first, table }) => (first ? table : []))]);
-  const wanted = new Set(rules.map(key));
+  const desired = new Set(rules.map(key));
   const present = new Set<string>();
   const steps: RepairStep[] = [];
   for (const rule of actual) {
     const full = { ...rule, mark: rule.mark ?? 0, mask: rule.mask ?? 0 };
     present.add(key(full));
     const ours = plan.ownership === "ours" || tables.has(rule.table);
-    if (ours && rule.table !== NO_TABLE && rule.mark !== undefined && !wanted.has(key(full))) {
+    if (ours && rule.table !== NO_TABLE && rule.mark !== undefined && !desired.has(key(full))) {
       const { family, priority, mark, mask, table, asKernel } = full;
       steps.push({ do: "delete rule", family, priority, mark, mask, table, ...(asKernel && { asKernel }) });
     }
@@ -358,8 +360,8 @@ function diffRules(plan: NamespacePlan, actual: readonly Rule[]): RepairStep[] {
 }
 
 /**
- * No fixed priority stays first: the kernel gives a rule that is added without one, as wg-quick's are, the number below the
- * lowest above 0.
+ * No fixed priority stays first: a rule added without a priority, as wg-quick does, gets the number just below the
+ * lowest one above 0.
  */
 function aheadOf(actual: readonly Rule[], rule: PlannedRule): PlannedRule {
   const others = actual.filter(
@@ -368,39 +370,39 @@ function aheadOf(actual: readonly Rule[], rule: PlannedRule): PlannedRule {
   return { ...rule, priority: others.reduce((lowest, { priority }) => Math.min(lowest, priority - 1), rule.priority) };
 }
 
-/** Neighbours are ours where we plan some: on VXLAN devices and the dummy next hop of the mesh. */
+/** Manages neighbour entries only on links that have planned ones: VXLAN devices and the mesh's dummy next hop. */
 function diffNeighs(plan: NamespacePlan, actual: readonly Neigh[], nameOf: (index: number) => string): RepairStep[] {
   const steps: RepairStep[] = [];
   const managed = managedLinks(plan, plan.neighs);
-  const wanted = new Map(plan.neighs.map((n) => [`${n.link} ${n.address}`, n]));
+  const desired = new Map(plan.neighs.map((n) => [`${n.link} ${n.address}`, n]));
   const present = new Set<string>();
   for (const neigh of actual) {
     const link = nameOf(neigh.link);
     const key = `${link} ${neigh.address}`;
-    const want = wanted.get(key);
+    const want = desired.get(key);
     if (want && neigh.permanent && neigh.mac === want.mac) present.add(key);
     else if (!want && neigh.permanent && managed.has(link)) {
       steps.push({ do: "delete neighbour", link, address: neigh.address, mac: neigh.mac });
     }
   }
-  for (const [key, neigh] of wanted) if (!present.has(key)) steps.push({ do: "set neighbour", ...neigh });
+  for (const [key, neigh] of desired) if (!present.has(key)) steps.push({ do: "set neighbour", ...neigh });
   return steps;
 }
 
 function diffFdb(plan: NamespacePlan, actual: readonly FdbEntry[], nameOf: (index: number) => string): RepairStep[] {
   const steps: RepairStep[] = [];
   const managed = managedLinks(plan, plan.fdb);
-  const wanted = new Map(plan.fdb.map((f) => [`${f.link} ${f.mac}`, f]));
+  const desired = new Map(plan.fdb.map((f) => [`${f.link} ${f.mac}`, f]));
   const present = new Set<string>();
   for (const entry of actual) {
     const link = nameOf(entry.link);
     if (entry.owner !== "self" || entry.dst === undefined || !managed.has(link)) continue;
     const key = `${link} ${entry.mac}`;
-    const want = wanted.get(key);
+    const want = desired.get(key);
     if (want && entry.permanent && entry.dst === want.dst) present.add(key);
     else if (!want || entry.dst !== want.dst) steps.push({ do: "delete fdb", link, mac: entry.mac, dst: entry.dst });
   }
-  for (const [key, entry] of wanted) if (!present.has(key)) steps.push({ do: "set fdb", ...entry });
+  for (const [key, entry] of desired) if (!present.has(key)) steps.push({ do: "set fdb", ...entry });
   return steps;
 }
 
@@ -410,7 +412,7 @@ function managedLinks(plan: NamespacePlan, entries: readonly { link: string }[])
   return managed;
 }
 
-/** A step as a person reads it: in drift events and logs. */
+/** Describes a step for drift events and logs. */
 export function describe(step: RepairStep): string {
   switch (step.do) {
     case "set sysctl":

@@ -1,6 +1,6 @@
 /**
- * Neighbour and FDB entries of a switch's tunnels as we left them. There are two for each container of the other hosts, and the kernel
- * tells who touches them: so they are not listed for a change of our own, and only those are compared that came or went. Pure.
+ * Caches an overlay's neighbour and FDB entries as last written. There are two per remote container, and the kernel
+ * reports external changes, so the daemon's own changes skip the dump and compare only added and removed entries. Pure.
  */
 import { isDeepStrictEqual } from "node:util";
 import { changesBetween } from "../../base/collections/list.ts";
@@ -11,21 +11,21 @@ import type { Actual, RepairStep } from "./diff.ts";
 
 export interface KnownEntries extends TunnelEntries {
   readonly tunnels: readonly PlannedLink[];
-  /** Of the tunnels, by name. */
+  /** The tunnels' interface indexes, by name. */
   readonly indexes: ReadonlyMap<string, number>;
 }
 
-/** Of the entries, no more than differ between what is known and a plan. */
+/** The entries that differ between the cache and a plan. */
 export interface EntriesChange {
   readonly gone: TunnelEntries;
   readonly came: TunnelEntries;
-  /** Those that are gone, as the kernel has them still. */
+  /** The removed entries, in the form in which the kernel still has them. */
   readonly listed: Pick<Actual, "neighs" | "fdb">;
 }
 
 const tunnelsOf = ({ links }: NamespacePlan): PlannedLink[] => links.filter(({ kind }) => kind === "vxlan");
 
-/** What is known once these steps are taken; nothing where there is no tunnel, or one is made or changed by them. */
+/** Returns the cache after these steps; undefined if there is no tunnel or the steps create or change one. */
 export function entriesAfter(
   plan: NamespacePlan,
   links: readonly Link[],
@@ -40,7 +40,7 @@ export function entriesAfter(
   return { tunnels, indexes, neighs: plan.neighs, fdb: plan.fdb };
 }
 
-/** Undefined where all of them are to be compared. */
+/** Returns undefined if a full comparison is needed. */
 export function entriesChange(known: KnownEntries, plan: NamespacePlan): EntriesChange | undefined {
   if (!isDeepStrictEqual(known.tunnels, tunnelsOf(plan))) return undefined;
   const neighs = changesBetween(known.neighs, plan.neighs);

@@ -1,11 +1,12 @@
 /**
- * A host that forwards does so for everybody: whoever is on one of its wires may send to the others through it. Where that was
- * off until our networks needed it, nobody counts on it, and it is to stay so: what no rule lets pass is dropped, by the policy
- * of iptables' own forward chain. That is Docker's way, which every other program that forwards knows: its rules are in that
- * chain. Our devices have theirs there, too (kernel/netfilter/forward-policy.ts).
+ * Enabling IP forwarding turns the host into a router between all of its links. If forwarding was off before Skein
+ * needed it, nothing relies on that, so the policy of iptables' FORWARD chain is set to DROP. Docker does the same, and
+ * other forwarding programs therefore add their rules to that chain. So does Skein
+ * (kernel/netfilter/forward-policy.ts).
  *
- * The policy is set once, before forwarding is switched on. An operator who changes it later has decided; only when the whole
- * chain is gone, as after `nft flush ruleset`, it is made again. What we closed is noted until the next boot.
+ * The policy is set once, before forwarding is enabled. A later change by the operator is respected. The chain is
+ * recreated only if it is gone entirely, as after `nft flush ruleset`. A marker file records the change until the next
+ * boot.
  */
 import { readFileIfAny, writeFileAtomic } from "../../base/storage/file.ts";
 import type { ForwardPolicy, PolicyFamily } from "../../kernel/netfilter/forward-policy.ts";
@@ -17,12 +18,12 @@ export const forwardingSysctls: Readonly<Record<PolicyFamily, string>> = {
 };
 const families = ["ip", "ip6"] as const;
 
-/** What a host has of it. */
+/** The host's forwarding state. */
 export interface HostForwarding {
   readonly sysctls: Readonly<Record<string, string | undefined>>;
-  /** Of iptables' own tables; undefined where it was not looked at. */
+  /** The state of iptables' FORWARD chains; undefined if they were not read. */
   readonly forwarding?: readonly ForwardPolicy[] | undefined;
-  /** For which families the host was closed to others when we switched forwarding on. */
+  /** The families for which Skein set the DROP policy when it enabled forwarding. */
   readonly closed?: ReadonlySet<PolicyFamily>;
 }
 
@@ -32,7 +33,7 @@ export interface ForwardPolicyStep {
   readonly policy: "drop" | "accept";
 }
 
-/** Whether the plan switches forwarding on, where it is off. */
+/** Whether the plan enables forwarding that is currently off. */
 export const beginsToForward = (
   plan: Pick<NamespacePlan, "sysctls">,
   sysctls: HostForwarding["sysctls"],
@@ -43,14 +44,14 @@ export const beginsToForward = (
 };
 
 export function diffForwarding(
-  plan: Pick<NamespacePlan, "sysctls" | "strangers">,
+  plan: Pick<NamespacePlan, "sysctls" | "forwardPolicy">,
   { sysctls, forwarding, closed }: HostForwarding,
 ): ForwardPolicyStep[] {
-  if (!plan.strangers || !forwarding) return [];
+  if (!plan.forwardPolicy || !forwarding) return [];
   return families.flatMap((family): ForwardPolicyStep[] => {
     const there = forwarding.find((one) => one.family === family);
     const ours = closed?.has(family) ?? false;
-    if (plan.strangers === "accept") {
+    if (plan.forwardPolicy === "accept") {
       return ours && there?.drops ? [{ do: "set forward policy", family, policy: "accept" }] : [];
     }
     const due = beginsToForward(plan, sysctls, family) || (ours && !there);
@@ -58,7 +59,7 @@ export function diffForwarding(
   });
 }
 
-/** The chains as they are after these steps. */
+/** Returns the chains' state after these steps. */
 export function afterwards(
   forwarding: readonly ForwardPolicy[],
   steps: readonly ForwardPolicyStep[],
@@ -71,7 +72,7 @@ export function afterwards(
   return [...forwarding.filter(({ family }) => !changed.some((one) => one.family === family)), ...changed];
 }
 
-/** For which families we closed the host; in a file that is gone with the next boot, as the switches are. */
+/** Records the families for which Skein set the DROP policy, in a file that disappears at reboot, like the sysctls. */
 export class ClosedNote {
   readonly #path: string;
 

@@ -1,6 +1,6 @@
 /**
- * IPsec of the host: the difference between plan and kernel (pure), and a copy of what the kernel has. With a thousand hosts
- * a listing takes tens of milliseconds, so it is made by passes, and when somebody else touched it.
+ * Reconciles the host's IPsec: a pure diff, and a cache of the kernel's states and policies. With a thousand hosts a
+ * dump takes tens of milliseconds, so it is done only by periodic resyncs and after external changes.
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { errnoOf, messageOf } from "../../base/errors.ts";
@@ -29,12 +29,12 @@ export type IpsecStep =
   | { readonly do: "set ipsec policy" | "delete ipsec policy"; readonly policy: XfrmPolicy };
 
 /**
- * Packets by one state are numbered with 32 bits, and the kernel sends none after the last. From half of them on, the state is
- * made anew, with numbers from one and initialisation vectors that start elsewhere.
+ * ESP sequence numbers have 32 bits, and the kernel stops sending when they run out. At half that count the state is
+ * recreated, which restarts the sequence with different IVs.
  */
 export const RENEWED_AFTER = 2 ** 31;
 
-const nobody: PlannedHosts = { states: new Map(), policies: new Map(), standIns: new Map(), colliding: [] };
+const noHosts: PlannedHosts = { states: new Map(), policies: new Map(), standIns: new Map(), colliding: [] };
 const nothing: ActualIpsec = { states: new Map(), policies: new Map() };
 
 const isOurPolicy = ({ action, sources }: XfrmPolicy): boolean =>
@@ -43,8 +43,8 @@ const isOurPolicy = ({ action, sources }: XfrmPolicy): boolean =>
     : action.reqid === REQID;
 
 /**
- * Receiving comes before sending, sending before the policy that needs it, and what is no longer needed goes last: no packet
- * is lost by a change of keys, here or at the other end.
+ * Orders the steps so that a key rotation loses no packet on either side: inbound states, outbound states, the policies
+ * that use them, and deletions last.
  */
 export function diffIpsec(plan: PlannedIpsec | undefined, actual: ActualIpsec | undefined): IpsecStep[] {
   const there = actual ?? nothing;
@@ -52,10 +52,10 @@ export function diffIpsec(plan: PlannedIpsec | undefined, actual: ActualIpsec | 
     samePolicy(there.policies.get(id), policy) ? [] : [{ do: "set ipsec policy", policy }];
   const sealId = plan && policyId(plan.seal);
   const seal = plan && sealId !== undefined ? setPolicy(sealId, plan.seal) : [];
-  // Keys are not known yet: what a former life left goes on.
+  // The keys are not known yet, so keep what the previous daemon installed.
   if (plan && !plan.hosts) return seal;
 
-  const planned = plan?.hosts ?? nobody;
+  const planned = plan?.hosts ?? noHosts;
   const adds: IpsecStep[] = [];
   const renewed: IpsecStep[] = [];
   const own = plan?.seal.src;
@@ -70,8 +70,8 @@ export function diffIpsec(plan: PlannedIpsec | undefined, actual: ActualIpsec | 
   for (const [id, policy] of planned.policies) steps.push(...setPolicy(id, policy));
   steps.push(...renewed);
   for (const [id, policy] of there.policies) {
-    const wanted = id === sealId || planned.policies.has(id);
-    if (isOurPolicy(policy) && !wanted) steps.push({ do: "delete ipsec policy", policy });
+    const desired = id === sealId || planned.policies.has(id);
+    if (isOurPolicy(policy) && !desired) steps.push({ do: "delete ipsec policy", policy });
   }
   for (const [id, { src, dst, spi, reqid: whose }] of there.states) {
     if (whose === REQID && !planned.states.has(id)) steps.push({ do: "delete ipsec state", state: { src, dst, spi } });
@@ -81,13 +81,13 @@ export function diffIpsec(plan: PlannedIpsec | undefined, actual: ActualIpsec | 
 
 const isFrom = (step: IpsecStep, address: string | undefined) => "state" in step && step.state.src === address;
 
-function samePolicy(has: XfrmPolicy | undefined, wanted: XfrmPolicy): boolean {
-  if (!has || has.priority !== wanted.priority) return false;
-  if (has.action === "block" || wanted.action === "block") return has.action === wanted.action;
-  return has.action.spi === wanted.action.spi && has.action.reqid === wanted.action.reqid;
+function samePolicy(has: XfrmPolicy | undefined, desired: XfrmPolicy): boolean {
+  if (!has || has.priority !== desired.priority) return false;
+  if (has.action === "block" || desired.action === "block") return has.action === desired.action;
+  return has.action.spi === desired.action.spi && has.action.reqid === desired.action.reqid;
 }
 
-/** Another key of the ring, which every host receives, stands in for the moment. */
+/** Recreates a state. Meanwhile the policy uses another key of the ring, which every host accepts. */
 function renew(id: string, state: PlannedState, { states, policies, standIns }: PlannedHosts): IpsecStep[] {
   const standIn = standIns.get(id);
   const policy = [...policies.values()].find(({ dst }) => dst === state.dst);
@@ -103,7 +103,7 @@ function renew(id: string, state: PlannedState, { states, policies, standIns }: 
   ];
 }
 
-/** Without the key. */
+/** Describes a step without its key. */
 export function describeIpsec(step: IpsecStep): string {
   if ("policy" in step) {
     const { action, dst } = step.policy;
@@ -114,19 +114,19 @@ export function describeIpsec(step: IpsecStep): string {
   return `${step.do} ${src} > ${dst} 0x${spi.toString(16)}`;
 }
 
-/** So many states and policies are set in one go: a thousand hosts need five thousand, and the daemon has other work. */
-const AT_ONCE = 32;
-/** Packets that were on their way by a state when its policy turned to another are sent before it goes. */
-const ON_THEIR_WAY_MS = 100;
+/** The batch size between yields to the event loop. A thousand hosts need five thousand states and policies. */
+const BATCH_SIZE = 32;
+/** The delay between switching a policy and deleting its old state, so that packets in flight are still sent. */
+const IN_FLIGHT_MS = 100;
 
-/** Gives what went wrong: nothing is sent in clear for it, and the rest need not wait. */
+/** Returns errors instead of throwing: they leak no plaintext, and the other steps need not wait. */
 export async function performAll(ipsec: Pick<HostIpsec, "perform">, steps: readonly IpsecStep[]): Promise<string[]> {
   const problems: string[] = [];
   let turned = false;
   for (const [index, step] of steps.entries()) {
     const removes = step.do === "delete ipsec state" || (step.do === "add ipsec state" && step.replaces);
     if (removes && turned) {
-      await pause(ON_THEIR_WAY_MS);
+      await pause(IN_FLIGHT_MS);
       turned = false;
     }
     if (step.do === "set ipsec policy") turned = true;
@@ -135,20 +135,20 @@ export async function performAll(ipsec: Pick<HostIpsec, "perform">, steps: reado
     } catch (error) {
       problems.push(messageOf(error));
     }
-    if (index % AT_ONCE === AT_ONCE - 1) await pause(0);
+    if (index % BATCH_SIZE === BATCH_SIZE - 1) await pause(0);
   }
   return problems;
 }
 
-/** The host's IPsec as the daemon last saw or made it. */
+/** The host's IPsec state as the daemon last read or wrote it. */
 export class HostIpsec implements Disposable {
   #xfrm: Xfrm | undefined;
   #states = new Map<string, XfrmState>();
   #policies = new Map<string, XfrmPolicy>();
-  /** What is remembered may not be so. */
+  /** The cache may be out of date. */
   #stale = true;
   #noticed = false;
-  /** This kernel has none. */
+  /** The kernel lacks IPsec. */
   #absent = false;
 
   #open(): Xfrm {
@@ -156,7 +156,7 @@ export class HostIpsec implements Disposable {
     return this.#xfrm;
   }
 
-  /** Whether somebody else changed it since it was read. */
+  /** Whether another program changed IPsec since the last read. */
   touched(): boolean {
     if (this.#xfrm?.touched()) {
       this.#noticed = true;
@@ -165,12 +165,12 @@ export class HostIpsec implements Disposable {
     return this.#noticed;
   }
 
-  /** What was touched up to now was the reconciler's doing. */
+  /** Discards the change notifications so far, which the reconciler itself caused. */
   forget(): void {
     this.#xfrm?.touched();
   }
 
-  /** Undefined where the kernel has none. `fresh`: as the kernel lists it now. */
+  /** Returns undefined if the kernel lacks IPsec. `fresh` bypasses the cache. */
   read(fresh: boolean): ActualIpsec | undefined {
     if (this.#absent) return undefined;
     if (this.touched() || fresh || this.#stale) {
@@ -191,7 +191,7 @@ export class HostIpsec implements Disposable {
 
   perform(step: IpsecStep): void {
     const xfrm = this.#open();
-    // Whatever becomes of it: a half-done change is looked at again.
+    // Mark the cache stale first, so that a failed change forces a new dump.
     const was = this.#stale;
     this.#stale = true;
     switch (step.do) {
@@ -218,7 +218,7 @@ export class HostIpsec implements Disposable {
     this.#stale = was;
   }
 
-  /** Throws unless the kernel drops what this address sends in clear by encrypted networks' tunnels. */
+  /** Throws unless the kernel drops plaintext that encrypted networks' tunnels send from this address. */
   requireSeal(src: string, port: number): void {
     const sealed = this.#open()
       .policies()

@@ -1,4 +1,4 @@
-/** The namespaces that this host has of ours, held open: a handle, an rtnetlink socket, nftables. */
+/** Holds Skein's network namespaces open, each with a handle, an rtnetlink socket and an nftables context. */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { errnoOf } from "../../base/errors.ts";
@@ -19,28 +19,28 @@ const untouched: Touched = { routing: false, tables: false };
 
 export class OpenNamespace implements Disposable {
   readonly key: NamespaceKey;
-  /** Undefined for the host: the process is in it. */
+  /** Undefined for the host's namespace, in which the process runs. */
   readonly ns: NetNs | undefined;
   readonly rtnl: Rtnl;
   readonly nft: Nft;
   readonly loaded = new Map<string, LoadedTable>();
-  /** By the daemon before this one; nobody has touched nftables since. */
-  told: CheckpointedTables | undefined;
-  /** Tables of an earlier life have been looked for. */
+  /** The previous daemon's checkpoint, if nftables has not changed since. */
+  checkpointed: CheckpointedTables | undefined;
+  /** Whether the tables of a previous daemon have been listed. */
   surveyed = false;
-  /** The plan that this namespace was brought to as a whole, as far as we know. */
+  /** The plan that the whole namespace is believed to match. */
   settled: NamespacePlan | undefined;
-  /** What we last made of it, whoever has touched it since. */
+  /** The last applied plan, regardless of later external changes. */
   applied: NamespacePlan | undefined;
-  /** The plan that all of it was found to agree with, unless we have changed anything since. */
+  /** The plan that a full comparison confirmed. Cleared by the daemon's next change. */
   proven: NamespacePlan | undefined;
-  /** Of a switch, unless somebody has touched its tunnels since. */
+  /** An overlay's FDB cache. Cleared by external changes to its tunnels. */
   entries: KnownEntries | undefined;
-  /** Devices for which iptables' own tables were last seen to. */
+  /** The devices for which iptables' FORWARD rules were last reconciled. */
   passages: readonly string[] | undefined;
-  /** Of the host. */
+  /** Host only. */
   readonly closed: ClosedNote | undefined;
-  /** Used of the host's namespace only. */
+  /** Host only. */
   readonly ipsec = new HostIpsec();
   #noticed: Touched = untouched;
   readonly #watch: KernelWatch;
@@ -54,7 +54,7 @@ export class OpenNamespace implements Disposable {
     this.#watch = openWatch(ns);
   }
 
-  /** What others touched since the last look. */
+  /** Returns the external changes since the last call. */
   look(): Touched {
     this.aboutToChange();
     const { routing, tables } = this.#noticed;
@@ -63,15 +63,15 @@ export class OpenNamespace implements Disposable {
   }
 
   #suspect(): void {
-    this.told = undefined;
+    this.checkpointed = undefined;
     for (const [id, table] of this.loaded) {
       table.suspect = true;
-      // What was not listed since it was loaded cannot be told from what others made of it.
+      // A table without a fingerprint cannot be verified, so it must be reloaded.
       if (!table.fingerprint) this.loaded.delete(id);
     }
   }
 
-  /** What was touched up to now was not the reconciler's doing, and will be told by the next look. */
+  /** Call before a change. Saves the pending notifications as external changes for the next poll. */
   aboutToChange(): void {
     const { routing, tables, links } = this.#watch.look();
     if (routing && this.entries?.indexes.values().some((index) => links === "any" || links.has(index)))
@@ -82,15 +82,15 @@ export class OpenNamespace implements Disposable {
     this.#noticed = { routing: routing || before.routing, tables: tables || before.tables };
   }
 
-  /** What was touched up to now was the reconciler's doing. */
+  /** Call after a change. Discards the pending notifications, which the reconciler caused. */
   forget(): void {
-    // Somebody else's may be among it.
+    // They may include an external change.
     this.proven = undefined;
     this.#watch.forget();
     this.ipsec.forget();
   }
 
-  /** How often nftables had been changed here when we last looked, or changed it. */
+  /** The nftables generation at the last check or change. */
   get generation(): number {
     return this.#watch.generation;
   }
@@ -109,18 +109,18 @@ export class OpenNamespace implements Disposable {
 }
 
 export class Namespaces implements Disposable {
-  readonly #tablesNote: NftCheckpoint;
+  readonly #checkpoint: NftCheckpoint;
   readonly #dir: string;
   readonly #open = new Map<NamespaceKey, OpenNamespace>();
 
   constructor(dir: string) {
     this.#dir = dir;
-    this.#tablesNote = new NftCheckpoint(`${dir}.tables`);
+    this.#checkpoint = new NftCheckpoint(`${dir}.tables`);
     this.#take(new OpenNamespace("host", undefined, new ClosedNote(`${dir}.forwarding`)));
   }
 
   #take(open: OpenNamespace): void {
-    open.told = this.#tablesNote.of(open);
+    open.checkpointed = this.#checkpoint.of(open);
     this.#open.set(open.key, open);
   }
 
@@ -138,9 +138,9 @@ export class Namespaces implements Disposable {
     return open;
   }
 
-  /** Tells a later daemon which tables are loaded now. */
+  /** Writes the nftables checkpoint for the next daemon. */
   noteTables(): void {
-    this.#tablesNote.write(this.#open.values());
+    this.#checkpoint.write(this.#open.values());
   }
 
   keys(): NamespaceKey[] {
@@ -151,7 +151,7 @@ export class Namespaces implements Disposable {
     return join(this.#dir, file);
   }
 
-  /** Opens the namespace pinned under this name, making it when there is none. Tells whether it was made. */
+  /** Opens the namespace pinned under this name, or creates it. Returns whether it was created. */
   ensure(key: NamespaceKey, file: string): boolean {
     const path = this.pathOf(file);
     const there = isNetNs(path);
@@ -162,7 +162,7 @@ export class Namespaces implements Disposable {
     return !there;
   }
 
-  /** A namespace that we hold but whose pin somebody removed is pinned again. Tells whether it was. */
+  /** Restores the pin of an open namespace if it was removed. Returns whether it did. */
   repin(key: NamespaceKey, file: string): boolean {
     const ns = this.#open.get(key)?.ns;
     const path = this.pathOf(file);
@@ -172,7 +172,7 @@ export class Namespaces implements Disposable {
     return true;
   }
 
-  /** Closes and unpins; the kernel frees it and its links with the last process inside. */
+  /** Closes and unpins a namespace. The kernel frees it and its links when its last process exits. */
   destroy(key: NamespaceKey, file: string): void {
     this.#open.get(key)?.[Symbol.dispose]();
     this.#open.delete(key);

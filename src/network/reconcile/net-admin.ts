@@ -1,12 +1,13 @@
 /**
- * A container with CAP_NET_ADMIN may have a default route through a VPN, another MTU, or a device that is down. To put ours back
- * would send its packets past the VPN. So each thing is put there once, when it comes into the plan. What is ours alone is
- * mended as everywhere: tables, and the rules, routes and sysctls of the routing mesh. Pure.
+ * Limits repairs in containers with CAP_NET_ADMIN. Such a container may route through a VPN, change an MTU or take a
+ * device down, and restoring the plan would leak its traffic past the VPN. Each object is therefore created once, when
+ * it enters the plan. Only Skein's own objects are still repaired: nftables tables, and the routing mesh's rules,
+ * routes and sysctls. Pure.
  */
 import { type NamespacePlan, sysctlName } from "../plan/types.ts";
 import { type Actual, driftAmong, type RepairStep } from "./diff.ts";
 
-/** `applied`: undefined where an earlier daemon did that. */
+/** `applied` is undefined if a previous daemon set up the namespace. */
 export function stepsToTake(
   steps: readonly RepairStep[],
   plan: NamespacePlan,
@@ -28,7 +29,7 @@ export function stepsToTake(
   });
 }
 
-/** "new": it is still to be made, or was made again since somebody on the host deleted its other half. */
+/** "new": the link is yet to be created, or was recreated after its host end was deleted. */
 function stateOf(link: NamespacePlan["links"][number], { links, addrs }: Actual): "new" | "renamed" | "up" | "down" {
   const found = links.find(({ name }) => name === link.name);
   if (!found) return link.kind === "inner" && links.some(({ mac }) => mac === link.mac) ? "renamed" : "new";

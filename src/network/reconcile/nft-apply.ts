@@ -1,4 +1,4 @@
-/** nftables brought from what is loaded to what should be. */
+/** Updates a loaded nftables table to the desired one, in place where possible. */
 import { diffNftTables, withoutAddresses } from "../plan/nft-diff.ts";
 import { confinedTo, type PlannedTable, replaceScript, type TableStep, tableId } from "../plan/nft-table.ts";
 import type { RepairStep } from "./diff.ts";
@@ -10,24 +10,27 @@ type Holder = Pick<OpenNamespace, "key" | "loaded" | "nft">;
 export function loadTable(open: Holder, { table, had }: Extract<RepairStep, { do: "load table" }>): void {
   const id = tableId(table);
   const loaded = open.loaded.get(id)?.table;
-  // One that others altered has lost its claim to be what it was loaded with.
+  // An externally modified table cannot serve as the base of a diff.
   const step = loaded?.body === had ? loaded && diffNftTables(loaded, table) : undefined;
   const ways = step === undefined ? [] : open.key === "host" ? confined(step, table) : [step];
   const changed = ways.some((way) => takes(open, way));
   if (!changed && !fillsNew(open, table)) replaceTable(open, table);
-  // The host's filters are worth a listing at once; elsewhere, and of large ones, a pass takes the first look.
+  // Fingerprint the host's tables immediately. Large tables and other namespaces wait for the next resync.
   const worth = open.key === "host" && table.body.length <= (changed ? SMALL_TABLE : BIG_TABLE);
   const listed = worth ? fingerprint(open.nft.list(`table ${id}`)) : undefined;
   open.loaded.set(id, { table, fingerprint: listed, looks: 0, suspect: false });
 }
 
-/** Characters of a body up to which listing it costs no more than a change of it. */
+/** The body length up to which listing a table costs no more than changing it. */
 const SMALL_TABLE = 5_000;
 
 const isThere = ({ nft }: Holder, table: PlannedTable): boolean =>
   nft.tables().some((one) => tableId(one) === tableId(table));
 
-/** A table with many addresses comes without them, and the kernel is told them directly. Not one that packets rely on already. */
+/**
+ * Creates a table with many addresses empty, then adds them over netlink. Not used for a table that already carries
+ * traffic.
+ */
 function fillsNew(open: Holder, table: PlannedTable): boolean {
   const hasMany = table.body.length > SMALL_TABLE && table.parts.some((part) => part.isOfAddresses);
   if (!hasMany || table.supersedes || isThere(open, table)) return false;
@@ -37,8 +40,9 @@ function fillsNew(open: Holder, table: PlannedTable): boolean {
 }
 
 /**
- * A packet that meets neither the old table nor the new one (`plan/nft-diff.ts`) would on the host be anybody's: there a second new
- * one stands beside them meanwhile. Should this end in between, it is a table that nobody wants, and goes.
+ * A packet can miss both the old and the new table during a replacement (`plan/nft-diff.ts`). On the host that could be
+ * any traffic, so a temporary copy of the new table covers the gap. After a crash the copy is unplanned and gets
+ * deleted.
  */
 function replaceTable(open: Holder, table: PlannedTable): void {
   const { key, nft } = open;
@@ -49,14 +53,14 @@ function replaceTable(open: Holder, table: PlannedTable): void {
   if (isCovered) nft.run(`delete table ${tableId(meanwhile)}`);
 }
 
-/** Others have their tables on the host. */
+/** On the host, keeps libnftables from reading other programs' tables. */
 function confined(step: TableStep, table: PlannedTable): TableStep[] {
   const chain = table.parts.find(({ kind, head }) => kind === "chain" && head.length > 0);
   const hasElements = typeof step === "string" && /^\w+ element /m.test(step);
   return hasElements && chain ? confinedTo(tableId(table), chain.name).map((end) => step + end) : [step];
 }
 
-/** False when the kernel does not take it: the whole table is right wherever a step is not, and is not tried again and again. */
+/** Returns false if the kernel rejects the step. The caller then loads the whole table instead of retrying. */
 function takes({ nft }: Holder, step: TableStep): boolean {
   try {
     if (typeof step === "string") nft.run(step);

@@ -1,7 +1,7 @@
 /**
- * Tells the next daemon which tables of nftables are loaded. To load one again takes the kernel some 10 ms for each of its hooks,
- * a host of a swarm has hundreds, and a packet that comes right then can miss them. What is told counts as long as nobody has
- * changed nftables in that namespace since; it is in a file that is gone with the next boot, as the namespaces are.
+ * Records the loaded nftables tables for the next daemon. Reloading a table takes the kernel about 10 ms per hook, a
+ * swarm host has hundreds, and packets can miss a table during its reload. The checkpoint of a namespace is valid while
+ * its nftables generation is unchanged. The file disappears at reboot, like the namespaces.
  */
 import { createHash } from "node:crypto";
 import { fstatSync, statSync } from "node:fs";
@@ -11,16 +11,16 @@ import { memoize } from "../../base/collections/memo.ts";
 import type { NetNs } from "../../kernel/types.ts";
 import { type PlannedTable, type TablePart, tableId } from "../plan/nft-table.ts";
 
-/** What was loaded into nftables here, to tell later whether it is still so. */
+/** A loaded table, with the data needed to verify it later. */
 export interface LoadedTable {
   readonly table: PlannedTable;
-  /** Of the kernel's listing right after loading; taken at the first deep pass. */
+  /** A digest of the kernel's listing after loading; taken at the first deep pass. */
   fingerprint: string | undefined;
-  /** How often a pass has come by. */
+  /** The number of resyncs that have visited the table. */
   looks: number;
-  /** Somebody touched nftables since it was listed. */
+  /** nftables changed externally since the table was last listed. */
   suspect: boolean;
-  /** `KernelWatch.stamp` at which a listing last found it whole. */
+  /** The `KernelWatch.stamp` at which a listing last found the table intact. */
   wholeAt?: number;
 }
 
@@ -30,21 +30,21 @@ interface Holder {
   readonly ns: NetNs | undefined;
   readonly generation: number;
   readonly loaded: Map<string, LoadedTable>;
-  readonly told: CheckpointedTables | undefined;
+  readonly checkpointed: CheckpointedTables | undefined;
 }
 
-const told = z.object({
-  /** Of the namespace. */
+const checkpoint = z.object({
+  /** The namespace's inode. */
   inode: z.number(),
   generation: z.number(),
-  /** `digest`: of what was loaded; `fingerprint`: of how the kernel lists that. */
+  /** `digest` covers the loaded table, and `fingerprint` the kernel's listing of it. */
   tables: z.record(z.string(), z.object({ digest: z.string(), fingerprint: z.string().optional() })),
 });
-type Told = z.infer<typeof told>;
-export type CheckpointedTables = Told["tables"];
-const note = z.record(z.string(), told);
+type Checkpoint = z.infer<typeof checkpoint>;
+export type CheckpointedTables = Checkpoint["tables"];
+const checkpointFile = z.record(z.string(), checkpoint);
 
-/** Of what the table is: sets may come in another order when networks and sandboxes are read back. */
+/** Ignores the order of set elements, which may differ after the state is reloaded. */
 const digestOf = memoize((table: PlannedTable): string =>
   createHash("sha256").update(table.parts.map(lineOf).sort().join("\n")).digest("base64"),
 );
@@ -57,15 +57,15 @@ const inodeOf = ({ ns }: Holder): number => (ns ? fstatSync(ns.fd) : statSync("/
 
 export class NftCheckpoint {
   readonly #path: string;
-  /** Of the daemon before this one, by namespace. */
-  readonly #before: Map<string, Told>;
+  /** The previous daemon's checkpoints, by namespace. */
+  readonly #before: Map<string, Checkpoint>;
 
   constructor(path: string) {
     this.#path = path;
     this.#before = new Map(Object.entries(read(path)));
   }
 
-  /** What is loaded in a namespace that has just been opened. */
+  /** Returns the valid checkpoint of a newly opened namespace, if any. */
   of(open: Holder): CheckpointedTables | undefined {
     const before = this.#before.get(open.key);
     this.#before.delete(open.key);
@@ -73,7 +73,7 @@ export class NftCheckpoint {
   }
 
   write(all: Iterable<Holder>): void {
-    const now: Record<string, Told> = {};
+    const now: Record<string, Checkpoint> = {};
     for (const open of all) {
       const known = [...open.loaded.values()].filter(({ suspect }) => !suspect);
       if (known.length === 0) continue;
@@ -84,20 +84,20 @@ export class NftCheckpoint {
   }
 }
 
-/** Takes for loaded what is as planned. */
-export function recall({ loaded, told }: Holder, wanted: readonly PlannedTable[]): void {
-  for (const table of told ? wanted : []) {
+/** Marks the checkpointed tables that match the plan as loaded. */
+export function recall({ loaded, checkpointed }: Holder, desired: readonly PlannedTable[]): void {
+  for (const table of checkpointed ? desired : []) {
     const id = tableId(table);
-    const { digest, fingerprint } = told?.[id] ?? {};
+    const { digest, fingerprint } = checkpointed?.[id] ?? {};
     if (digest === digestOf(table)) loaded.set(id, { table, fingerprint, looks: 0, suspect: false });
   }
 }
 
-function read(path: string): Readonly<Record<string, Told>> {
+function read(path: string): Readonly<Record<string, Checkpoint>> {
   try {
-    return note.parse(JSON.parse(readFileIfAny(path) ?? "{}"));
+    return checkpointFile.parse(JSON.parse(readFileIfAny(path) ?? "{}"));
   } catch {
-    // It only spares work.
+    // The checkpoint is only an optimization.
     return {};
   }
 }

@@ -1,17 +1,20 @@
 /**
- * Whether a table of ours is still what it was loaded as. The kernel tells that nftables were touched, not which table, so
- * each is listed. A large one is listed by passes only, on a pool thread, after somebody touched nftables, or else in so many
- * passes once: listing what a thousand services need takes half a second, and a program that adds to a set of its own every
- * second must not make us list it every second.
+ * Verifies that loaded tables are unmodified. The kernel reports that nftables changed but not which table, so each one
+ * is listed. Large tables are listed only during resyncs, on the thread pool, after an external change or once in
+ * several passes. Listing the table for a thousand services takes half a second, which must not happen every time
+ * another program updates its own set.
  */
 import { createHash } from "node:crypto";
 import type { Nft } from "../../kernel/types.ts";
 import type { LoadedTable } from "./nft-checkpoint.ts";
 
-/** Characters of a body from which on a table is large. */
+/** The body length from which a table counts as large. */
 export const BIG_TABLE = 50_000;
-/** The first is not at one that has just changed: it may go on changing, which makes a listing begin anew. */
-const LOOKS_AT_BIG = 20;
+/**
+ * Passes between listings of a large table. A table that just changed is skipped, because further changes would restart
+ * the listing.
+ */
+const BIG_TABLE_PASSES = 20;
 
 interface Held<K extends keyof Nft> {
   readonly loaded: Map<string, LoadedTable>;
@@ -19,8 +22,8 @@ interface Held<K extends keyof Nft> {
 }
 
 /**
- * The body that the table was loaded with, if its content is still what that gave. A large one counts as last looked into.
- * What was whole at the same `stamp` is not listed again.
+ * Returns the body that the table was loaded with, if it is unmodified. A large table keeps its last verdict. A table
+ * that was intact at the same `stamp` is not listed again.
  */
 export function intact({ loaded, nft }: Held<"list">, id: string, stamp: number): string | undefined {
   const table = loaded.get(id);
@@ -31,13 +34,13 @@ export function intact({ loaded, nft }: Held<"list">, id: string, stamp: number)
   return table.table.body;
 }
 
-/** Looks into the large ones that are due. One that others altered is known no more, and will be loaded again. */
+/** Verifies the large tables that are due. A modified table is forgotten, which causes a reload. */
 export async function verifyLargeTables({ loaded, nft }: Held<"textAsync">): Promise<void> {
   for (const [id, table] of [...loaded]) {
-    if (table.table.body.length <= BIG_TABLE || !(table.looks++ % LOOKS_AT_BIG === 1 || table.suspect)) continue;
+    if (table.table.body.length <= BIG_TABLE || !(table.looks++ % BIG_TABLE_PASSES === 1 || table.suspect)) continue;
     table.suspect = false;
-    const now = digest(withoutChanging((await nft.textAsync(`table ${id}`)) ?? ""));
-    // It may have been loaded anew meanwhile.
+    const now = digest(withoutVolatile((await nft.textAsync(`table ${id}`)) ?? ""));
+    // The table may have been reloaded in the meantime.
     if (!isAsLoaded(table, now) && loaded.get(id) === table) loaded.delete(id);
   }
 }
@@ -49,13 +52,13 @@ function isAsLoaded(table: LoadedTable, now: string): boolean {
 
 const digest = (text: string): string => createHash("sha256").update(text).digest("base64");
 
-/** nft's text without the elements of sets that the kernel fills. */
-const withoutChanging = (text: string): string =>
+/** Strips the elements of dynamic sets from a text listing. */
+const withoutVolatile = (text: string): string =>
   text.replace(/^\t(?:set|map) [\s\S]*?^\t\}$/gm, (set) =>
     /^\t\tflags .*(?:dynamic|timeout)/m.test(set) ? set.replace(/^\t\telements = [\s\S]*?\}$/m, "") : set,
   );
 
-/** A digest of a listing without what changes by itself: handles, counters, elements of dynamic sets. */
+/** Returns a digest of a listing without its volatile parts: handles, counters and elements of dynamic sets. */
 export function fingerprint(listing: unknown): string {
   const text = JSON.stringify(listing, function (key, value) {
     if (key === "handle" || key === "packets" || key === "bytes" || key === "expires") return undefined;

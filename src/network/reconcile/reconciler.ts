@@ -1,4 +1,4 @@
-/** Plan in, kernel changed: dump, difference, steps; one at a time per namespace. */
+/** Reconciles a namespace with its plan: dump, diff, apply. Runs are serialized per namespace. */
 import { isDeepStrictEqual } from "node:util";
 import { KeyedMutex } from "../../base/async.ts";
 import type { Logger } from "../../base/log.ts";
@@ -13,7 +13,7 @@ import { type Depth, snapshotLinks, snapshot } from "./snapshot.ts";
 import { recall } from "./nft-checkpoint.ts";
 import type { NamespaceKey } from "../state.ts";
 
-/** A namespace as it should be, as it is, and what would be done about the difference. */
+/** A namespace's desired state, its actual state, and the steps between them. */
 export interface Comparison {
   readonly plan: NamespacePlan;
   readonly actual: Actual;
@@ -22,7 +22,7 @@ export interface Comparison {
 
 export type Drifted = (key: NamespaceKey, steps: readonly RepairStep[]) => void;
 
-/** A large table that was found altered is known no more. */
+/** A large table that was found modified is no longer in `loaded`. */
 const isProven = ({ proven, loaded }: OpenNamespace, plan: NamespacePlan): boolean =>
   loaded.size === plan.tables.length && isDeepStrictEqual(proven, plan);
 
@@ -30,9 +30,9 @@ export class Reconciler {
   readonly #namespaces: Namespaces;
   readonly #log: Logger;
   readonly #busy = new KeyedMutex();
-  /** Outer veth halves by namespace whose inner half was found missing. */
+  /** By namespace: outer veth ends whose inner end is missing. */
   readonly #broken = new Map<NamespaceKey, Set<string>>();
-  /** Links by namespace that the kernel is about to remove by itself: deleting them would only wait for it. */
+  /** By namespace: links that the kernel is about to remove. Deleting them would only block until it does. */
   readonly #leaving = new Map<NamespaceKey, Set<string>>();
 
   constructor(namespaces: Namespaces, log: Logger) {
@@ -41,8 +41,8 @@ export class Reconciler {
   }
 
   /**
-   * Brings a namespace to its plan. `plan` is called when it is this namespace's turn, so that it is never
-   * older than the last one applied. Gives the steps that were taken; `drifted` is told of those that others made necessary.
+   * Reconciles a namespace and returns the applied steps. `plan` is called under the namespace's lock, so it is never
+   * older than the last applied plan. `drifted` receives the steps that external changes caused.
    */
   async run(
     key: NamespaceKey,
@@ -52,16 +52,17 @@ export class Reconciler {
   ): Promise<RepairStep[]> {
     return this.#busy.run(key, async () => {
       const open = this.#namespaces.find(key);
-      const wanted = open && plan();
-      if (!wanted || (depth === "plan" && isProven(open, wanted))) return [];
+      const desired = open && plan();
+      if (!desired || (depth === "plan" && isProven(open, desired))) return [];
       const look = depth === "change" ? "quick" : depth === "plan" ? "deep" : depth;
-      const steps = (depth === "change" && this.#change(open, wanted)) || this.#difference(open, wanted, look, drifted);
+      const steps =
+        (depth === "change" && this.#change(open, desired)) || this.#difference(open, desired, look, drifted);
       if (steps.length > 0) open.proven = undefined;
-      else if (look === "deep") open.proven = wanted;
+      else if (look === "deep") open.proven = desired;
       const waits = steps.some((step) => step.do === "await inner");
       const before = open.settled;
       open.settled = undefined;
-      // Nothing can be put on a device that is not there: its pair comes first, then this again.
+      // A missing device cannot be configured. The caller creates the pair first and runs this again.
       if (steps.length > 0 && !waits) {
         open.aboutToChange();
         const problems = await apply(open, steps, this.#namespaces).catch((error) => {
@@ -78,76 +79,76 @@ export class Reconciler {
         this.#log.debug("reconciled", { namespace: key, steps: steps.map(describe).join("; ") });
       }
       if (!waits)
-        open.applied = depth === "tables" && open.applied ? { ...open.applied, tables: wanted.tables } : wanted;
-      // Only the host and the switches have much that stays as it is while one thing comes.
-      if ((key === "host" || key.startsWith("overlay/")) && !waits) open.settled = depth === "tables" ? before : wanted;
+        open.applied = depth === "tables" && open.applied ? { ...open.applied, tables: desired.tables } : desired;
+      // Only the host and overlays are large enough to benefit from incremental updates.
+      if ((key === "host" || key.startsWith("overlay/")) && !waits)
+        open.settled = depth === "tables" ? before : desired;
       return steps;
     });
   }
 
   /**
-   * What `run` would do now, for people who look: nothing is done, and nothing remembered of the look. Tables count as
-   * they were loaded: one that was listed while somebody has just changed it would be taken for ours from then on.
-   * Undefined where there is nothing to compare (yet).
+   * Dry run of `run`, without side effects. Tables are assumed to be as loaded, because fingerprinting one that was
+   * just modified would make the modification count as correct. Returns undefined if there is nothing to compare yet.
    */
   async compare(key: NamespaceKey, plan: () => NamespacePlan | undefined): Promise<Comparison | undefined> {
     return this.#busy.run(key, async () => {
       const open = this.#namespaces.find(key);
-      const wanted = open?.surveyed ? plan() : undefined;
-      if (!open || !wanted) return undefined;
-      const actual = snapshot(open, wanted, { depth: "quick", brokenPairs: this.#broken.get(key) ?? new Set() });
+      const desired = open?.surveyed ? plan() : undefined;
+      if (!open || !desired) return undefined;
+      const actual = snapshot(open, desired, { depth: "quick", brokenPairs: this.#broken.get(key) ?? new Set() });
       const leaving = this.#leaving.get(key);
-      const planned = new Set(wanted.links.map(({ name }) => name));
+      const planned = new Set(desired.links.map(({ name }) => name));
       const links = actual.links.filter(({ name }) => planned.has(name) || !leaving?.has(name));
       const found = { ...actual, links };
-      return { plan: wanted, actual, steps: stepsToTake(diff(wanted, found), wanted, open.applied, found) };
+      return { plan: desired, actual, steps: stepsToTake(diff(desired, found), desired, open.applied, found) };
     });
   }
 
-  /** The steps for what is new in the plan; undefined where more than that is to be looked at. */
-  #change(open: OpenNamespace, wanted: NamespacePlan): RepairStep[] | undefined {
+  /** Returns the steps for an incremental change, or undefined if a full comparison is needed. */
+  #change(open: OpenNamespace, desired: NamespacePlan): RepairStep[] | undefined {
     if (!open.settled || this.#broken.has(open.key)) return undefined;
-    const change = planChange(open.settled, wanted);
+    const change = planChange(open.settled, desired);
     const leaving = this.#leaving.get(open.key);
     if (!change || change.plan.links.some(({ name }) => leaving?.has(name))) return undefined;
     const links = [...change.links].filter((name) => !leaving?.has(name));
     const actual = snapshotLinks(open, change.plan, links);
-    if (actual.forwarding) open.passages = wanted.passages;
+    if (actual.forwarding) open.passages = desired.passages;
     return diff(change.plan, actual);
   }
 
-  #difference(open: OpenNamespace, wanted: NamespacePlan, depth: Depth, drifted?: Drifted): RepairStep[] {
+  #difference(open: OpenNamespace, desired: NamespacePlan, depth: Depth, drifted?: Drifted): RepairStep[] {
     if (depth === "tables" && open.surveyed) {
-      return diffTables(wanted, { tables: new Map([...open.loaded].map(([id, { table }]) => [id, table.body])) });
+      return diffTables(desired, { tables: new Map([...open.loaded].map(([id, { table }]) => [id, table.body])) });
     }
-    if (!open.surveyed) recall(open, wanted.tables);
+    if (!open.surveyed) recall(open, desired.tables);
     const brokenPairs = this.#broken.get(open.key) ?? new Set();
-    // What was done to a switch up to now is in what is listed, or voids what is known.
+    // Earlier changes to an overlay either appear in the dump or invalidate the FDB cache.
     if (open.key.startsWith("overlay/")) open.aboutToChange();
-    const entries = depth === "quick" ? open.entries && entriesChange(open.entries, wanted) : undefined;
-    const actual = snapshot(open, wanted, { depth, brokenPairs, entries: entries?.listed });
-    if (actual.forwarding) open.passages = wanted.passages;
+    const entries = depth === "quick" ? open.entries && entriesChange(open.entries, desired) : undefined;
+    const actual = snapshot(open, desired, { depth, brokenPairs, entries: entries?.listed });
+    if (actual.forwarding) open.passages = desired.passages;
     const leaving = this.#leaving.get(open.key);
-    // A name that is wanted again is no longer let go: its old link is deleted, and its new one is not hidden.
-    const again = new Set(wanted.links.flatMap(({ name }) => (leaving?.delete(name) ? [name] : [])));
+    // A name that is planned again is no longer ignored: its old link is deleted, and its new one must be visible.
+    const again = new Set(desired.links.flatMap(({ name }) => (leaving?.delete(name) ? [name] : [])));
     const staying = leaving ? actual.links.filter((link) => !leaving.has(link.name)) : actual.links;
     const found = { ...actual, links: staying, brokenPairs: new Set([...actual.brokenPairs, ...again]) };
-    const steps = stepsToTake(diff({ ...wanted, ...entries?.came }, found), wanted, open.applied, found);
+    const steps = stepsToTake(diff({ ...desired, ...entries?.came }, found), desired, open.applied, found);
     if (drifted && open.applied && steps.length > 0)
       drifted(open.key, driftAmong(steps, { ...open.applied, ...entries?.gone }, found));
-    // Before the steps are taken, so that what others do meanwhile voids it.
-    open.entries = entriesAfter(wanted, actual.links, steps);
+    // Update the cache before applying the steps, so that concurrent external changes invalidate it.
+    open.entries = entriesAfter(desired, actual.links, steps);
     this.#broken.delete(open.key);
     return steps;
   }
 
-  /** Leaves a link alone until `expect` is called: its namespace is about to end. */
+  /** Ignores a link until `expect` is called, because its peer's namespace is about to be destroyed. */
   letGo(key: NamespaceKey, link: string): void {
     const links = this.#leaving.get(key) ?? new Set();
     this.#leaving.set(key, links.add(link));
   }
 
-  /** Ends a namespace: nothing is reconciled in it while `job` runs, nor anything remembered of it. */
+  /** Runs a namespace's teardown `job` under its lock, and discards all state about it. */
   async end(key: NamespaceKey, job: (open: OpenNamespace) => Promise<void>): Promise<void> {
     await this.#busy.run(key, async () => {
       const open = this.#namespaces.find(key);
@@ -157,13 +158,13 @@ export class Reconciler {
     });
   }
 
-  /** From now on a link that was let go is to be gone. */
+  /** Stops ignoring a link, so that it is deleted if it still exists. */
   expect(key: NamespaceKey, link: string): void {
     const links = this.#leaving.get(key);
     if (links?.delete(link) && links.size === 0) this.#leaving.delete(key);
   }
 
-  /** The inner halves that a sandbox waits for have lost their pair: their outer halves are to be made anew. */
+  /** Marks the outer ends of a sandbox's missing veths for recreation. */
   markBroken(plan: NamespacePlan, steps: readonly RepairStep[]): NamespaceKey[] {
     const touched = new Set<NamespaceKey>();
     const missing = new Set(steps.flatMap((step) => (step.do === "await inner" ? [step.name] : [])));

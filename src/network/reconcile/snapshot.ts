@@ -1,4 +1,4 @@
-/** Reads from the kernel what a plan is compared with: only the kinds of things that the plan can concern. */
+/** Dumps the kernel state that a plan is compared with, limited to the kinds of object that the plan covers. */
 import { errnoOf } from "../../base/errors.ts";
 import { sameList } from "../../base/collections/list.ts";
 import { forwardPolicies } from "../../kernel/netfilter/forward-policy.ts";
@@ -12,18 +12,20 @@ import type { OpenNamespace } from "./namespaces.ts";
 import { readWireguard } from "./wireguard.ts";
 
 /**
- * "tables": only nftables, against what was loaded last; for changes of discovery, which come in bursts.
- * "change": what the plan has and the last one had not; for a change of our own, where all else is as we left it.
- * "quick": all, with nftables as loaded last and a tunnel's entries as we left them (`fdb-cache.ts`).
- * "deep": those as the kernel lists them, too (`nft-verify.ts`).
- * "plan": nothing, where all was found right with the same plan; else "deep". For what the kernel would have told of.
+ * How much is compared:
+ * - "tables": only nftables, against the last load. For discovery changes, which come in bursts.
+ * - "change": only what is new since the last plan. For the daemon's own changes.
+ * - "quick": everything, but nftables and tunnel entries come from caches (`fdb-cache.ts`).
+ * - "deep": everything, as the kernel lists it (`nft-verify.ts`).
+ * - "plan": nothing if the same plan was already verified, otherwise "deep". Relies on the kernel's change
+ *   notifications.
  */
 export type Depth = "tables" | "change" | "quick" | "deep" | "plan";
 
 export interface SnapshotOptions {
   readonly depth: Depth;
   readonly brokenPairs: ReadonlySet<string>;
-  /** Stands for the listing. */
+  /** Cached entries to use instead of a dump. */
   readonly entries?: Pick<Actual, "neighs" | "fdb"> | undefined;
 }
 
@@ -34,7 +36,7 @@ export function snapshot(open: OpenNamespace, plan: NamespacePlan, options: Snap
   return {
     links: rtnl.links(),
     addrs: plan.addrs.length > 0 || ours ? rtnl.addrs() : [],
-    // A host's main table may hold the whole internet, and none of it is ours.
+    // The host's main table may hold a full BGP feed, and Skein owns none of it.
     routes:
       plan.ownTable !== undefined ? rtnl.routes(plan.ownTable) : plan.routes.length > 0 || ours ? rtnl.routes() : [],
     rules: plan.rules.length > 0 || plan.ownTable !== undefined || ours ? rtnl.rules() : [],
@@ -48,7 +50,7 @@ export function snapshot(open: OpenNamespace, plan: NamespacePlan, options: Snap
   };
 }
 
-/** Of the named links only, and of what a change of them brings with it. */
+/** Dumps only the named links and what changing them requires. */
 export function snapshotLinks(open: OpenNamespace, plan: NamespacePlan, links: Iterable<string>): Actual {
   return {
     links: [...links].flatMap((name) => open.rtnl.link(name) ?? []),
@@ -64,8 +66,8 @@ export function snapshotLinks(open: OpenNamespace, plan: NamespacePlan, links: I
 }
 
 /**
- * The forward chains are looked at when somebody touched nftables, by passes, when other devices than before are to pass, and
- * when forwarding is to be switched on.
+ * Reads the FORWARD chains only after an external nftables change, during resyncs, when the set of devices changed, or
+ * when forwarding is about to be enabled.
  */
 function switches(
   open: OpenNamespace,
@@ -103,7 +105,7 @@ function tables(open: OpenNamespace, plan: NamespacePlan, depth: Depth): Map<str
   const found = new Map<string, string | undefined>();
   if (plan.tables.length === 0 && open.loaded.size === 0 && open.surveyed && !deep) return found;
   if (deep || !open.surveyed) {
-    // A fresh namespace of a container has no nftables; only the host is asked at first.
+    // A container's new namespace has no tables, so only the host is listed at first.
     if (deep || open.key === "host") {
       for (const table of open.nft.tables()) {
         if (!table.name.startsWith(TABLE_PREFIX)) continue;

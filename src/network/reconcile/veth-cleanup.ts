@@ -1,6 +1,6 @@
 /**
- * Outer halves of pairs whose inner halves' namespaces have ended. The kernel removes them by itself, many in one go. To delete one
- * takes 50 ms in which nothing else is changed in its namespace: each is left to the kernel for a while first.
+ * Defers the deletion of outer veth ends whose peer's namespace was destroyed. The kernel removes them itself, in
+ * batches. An explicit delete blocks the namespace for 50 ms, so each link gets a grace period first.
  */
 import type { Clock } from "../../base/time/clock.ts";
 import type { NamespaceKey } from "../state.ts";
@@ -10,13 +10,13 @@ export interface OuterLink {
   readonly name: string;
 }
 
-/** How long the kernel is given at least. Those that come meanwhile are due together, after as long again. */
+/** The minimum grace period. Links added during it become due together, one period later. */
 const GRACE_MS = 500;
 
 export class VethCleanup implements Disposable {
   readonly #clock: Clock;
   readonly #onDue: (links: readonly OuterLink[]) => void;
-  /** In the order in which they came. */
+  /** In insertion order. */
   readonly #links: OuterLink[] = [];
   #cancel: (() => void) | undefined;
   #isClosed = false;
@@ -31,7 +31,7 @@ export class VethCleanup implements Disposable {
     this.#wait();
   }
 
-  /** Gives all that wait, which then never become due. */
+  /** Removes and returns all pending links. */
   take(): OuterLink[] {
     this.#cancel?.();
     this.#cancel = undefined;

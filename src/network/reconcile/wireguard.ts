@@ -1,11 +1,11 @@
-/** Keys and peers of the WireGuard device: the difference between plan and kernel (pure), and its steps carried out. */
+/** Reconciles the WireGuard device's key and peers: a pure diff, and the code that applies it. */
 import { setTimeout as pause } from "node:timers/promises";
 import type { NetNs, WireguardDevice } from "../../kernel/types.ts";
 import { openWireguard } from "../../kernel/encryption/wireguard.ts";
 import { isAlive, type PlannedPeer, type PlannedWireguard, sameEndpoint } from "../plan/wireguard.ts";
 
 export interface ActualWireguard {
-  /** Undefined where it is to be made. */
+  /** Undefined if the device does not exist yet. */
   readonly device: WireguardDevice | undefined;
   /** Milliseconds since the epoch when it was read. */
   readonly at: number;
@@ -16,10 +16,10 @@ export type WireguardStep =
   | { readonly do: "delete wireguard peers"; readonly device: string; readonly keys: readonly string[] }
   | { readonly do: "set wireguard peers"; readonly device: string; readonly peers: readonly PlannedPeer[] };
 
-/** So many are set in one go: the kernel computes with each one's key, and the daemon has other work. */
-const AT_ONCE = 100;
+/** The batch size between yields to the event loop. The kernel does a key computation for each peer. */
+const BATCH_SIZE = 100;
 
-/** Whoever is no longer of the swarm goes first. */
+/** Removes peers that left the swarm before any other peer change. */
 export function diffWireguard(
   plan: PlannedWireguard | undefined,
   actual: ActualWireguard | undefined,
@@ -35,14 +35,14 @@ export function diffWireguard(
   const changed = [...peers.values()].flatMap((peer): PlannedPeer[] => {
     const now = has.get(peer.publicKey);
     if (!now) return [peer];
-    // One that is heard is where it is heard, wherever it is said to be.
+    // A responsive peer keeps its current endpoint, whatever the plan says.
     const stays = isAlive(now, actual?.at ?? 0) || sameEndpoint(now.endpoint, peer.endpoint);
     const same = now.keepalive === peer.keepalive && now.addresses.join() === peer.addresses.join();
     if (stays && same) return [];
     return [stays ? { ...peer, endpoint: undefined } : peer];
   });
-  for (let at = 0; at < changed.length; at += AT_ONCE) {
-    steps.push({ do: "set wireguard peers", device, peers: changed.slice(at, at + AT_ONCE) });
+  for (let at = 0; at < changed.length; at += BATCH_SIZE) {
+    steps.push({ do: "set wireguard peers", device, peers: changed.slice(at, at + BATCH_SIZE) });
   }
   return steps;
 }
@@ -71,7 +71,7 @@ export async function performWireguard(step: WireguardStep, ns: NetNs | undefine
   }
 }
 
-/** Without the private key. */
+/** Describes a step without the private key. */
 export function describeWireguard(step: WireguardStep): string {
   switch (step.do) {
     case "set wireguard key":

@@ -1,19 +1,19 @@
 /**
- * What a sandbox's TCP connections are doing, from the outside: whether its programs are ready for connections yet,
- * and whether they can be told to stop without cutting anybody short. Pure.
+ * Analyses a sandbox's TCP sockets: whether its programs accept connections yet, and whether they can be stopped
+ * without interrupting a client. Pure.
  */
 import type { TcpSocket } from "../../kernel/types.ts";
 
-/** A connection that was quiet for so long and owes nothing is idle. */
+/** A connection is idle after this long without data, unless a response is pending. */
 const QUIET_MS = 2_000;
 
-/** Whether each of these ports is listened on, at more than a loopback address. */
+/** Whether every port has a listener on a non-loopback address. */
 export function isListening(sockets: readonly TcpSocket[], ports: readonly number[]): boolean {
   const open = new Set(sockets.filter((one) => one.state === "listen" && !one.loopback).map((one) => one.localPort));
   return ports.every((port) => open.has(port));
 }
 
-/** Connections of clients to this sandbox's listeners. */
+/** Returns the client connections to this sandbox's listeners. */
 function inbound(sockets: readonly TcpSocket[]): TcpSocket[] {
   const ports = new Set(sockets.filter((one) => one.state === "listen").map((one) => one.localPort));
   return sockets.filter((one) => one.state !== "listen" && !one.loopback && ports.has(one.localPort));
@@ -48,7 +48,7 @@ function mayOweResponse({ sentMsAgo, receivedMsAgo, ackedMsAgo, segmentsIn, segm
   return !(segmentsIn === 1 || ackedMsAgo < receivedMsAgo);
 }
 
-/** Open connections with others, and which side opened them: whoever listens was called. */
+/** Returns the open connections with their direction. A connection on a listening port is inbound ("called"). */
 export function connectionsOf(sockets: readonly TcpSocket[]): { way: "calls" | "called"; address: string }[] {
   const ports = new Set(sockets.filter((one) => one.state === "listen").map((one) => one.localPort));
   return sockets

@@ -1,6 +1,6 @@
 /**
- * What an endpoint is made of before the kernel hears of it: its addresses, its MAC, the names of its devices. On
- * overlays the managers decided the address; elsewhere this host's pools do.
+ * Allocates an endpoint's addresses, MAC and device names before it is created in the kernel. On overlays the managers
+ * assign the address; on other networks it comes from this host's pools.
  */
 import { randomBytes } from "node:crypto";
 import { contains, macOf, parseCidr, parseIp, plainIp, randomMac, canonicalMac } from "../../base/net/address.ts";
@@ -18,14 +18,14 @@ import type { EndpointRequest } from "../types.ts";
 
 export class Endpoints {
   readonly #core: Core;
-  /** Number of the next port of each overlay's switch. */
+  /** The next port number on each overlay's bridge. */
   readonly #nextPort = new Map<string, number>();
 
   constructor(core: Core) {
     this.#core = core;
   }
 
-  /** An endpoint with all it needs, in nobody's state yet; `release` gives back what it holds. */
+  /** Builds a complete endpoint without adding it to the state. `release` frees its addresses. */
   make(
     sandbox: SandboxState,
     network: NetworkState,
@@ -67,16 +67,16 @@ export class Endpoints {
     }
     endpoint.sysctls = sysctls;
     endpoint.ifName = ifName ?? freeName(sandbox, spec.driver === "bridge" ? parseBridge(spec).ifPrefix : "eth");
-    const withIpv6 = !switchesIpv6Off(sandbox, endpoint);
+    const withIpv6 = !disablesIpv6(sandbox, endpoint);
     if (!withIpv6 && request.ipv6 && spec.driver !== "overlay") {
       throw invalid(`address ${request.ipv6} was requested, but IPv6 is disabled by a sysctl`);
     }
     try {
-      if (spec.driver === "overlay") giveDecided(endpoint, network, request, withIpv6);
+      if (spec.driver === "overlay") assignAllocated(endpoint, network, request, withIpv6);
       else this.#giveFromPools(endpoint, network, request, withIpv6);
       const ipv4 = parseIp(plainIp(endpoint.ipv4));
       if (mac) endpoint.mac = mac;
-      // On overlays addresses come back to life on other hosts: a MAC that never does cannot be confused.
+      // Overlay addresses are reused on other hosts. A random MAC keeps the new owner distinct from the old one.
       else if (spec.driver === "bridge" && ipv4) endpoint.mac = macOf(ipv4);
       else if (spec.driver !== "ipvlan") endpoint.mac = randomMac(randomBytes);
       if (spec.driver === "bridge") endpoint.outerName = this.#outerName();
@@ -88,7 +88,7 @@ export class Endpoints {
     return endpoint;
   }
 
-  /** Gives its addresses back to the pools that they are from. */
+  /** Returns the endpoint's addresses to their pools. */
   release({ networkId, ipv4, ipv6 }: EndpointState): void {
     const { clock, pools } = this.#core;
     if (ipv4) pools.release(networkId, ipv4, clock.steady());
@@ -107,11 +107,18 @@ export class Endpoints {
         "user specified IP address is supported only when connecting to networks with user configured subnets",
       );
     }
-    const from = (family: 4 | 6, asked: string | undefined): string => {
+    const from = (family: 4 | 6, requested: string | undefined): string => {
       if (pools.has(spec.id, family)) {
-        return pools.allocate(spec, family, endpoint.id, clock.steady(), asked && plainIp(asked), request.spared);
+        return pools.allocate(
+          spec,
+          family,
+          endpoint.id,
+          clock.steady(),
+          requested && plainIp(requested),
+          request.spared,
+        );
       }
-      if (asked) throw invalid("Requested address is out of range");
+      if (requested) throw invalid("Requested address is out of range");
       return "";
     };
     endpoint.ipv4 = from(4, request.ipv4);
@@ -126,7 +133,7 @@ export class Endpoints {
     }
   }
 
-  /** Never one that was used before: its device may still be on the way out. */
+  /** Never reuses a name, because the old device may not be deleted yet. */
   #overlayPort(networkId: string): string {
     const used = attachedTo(this.#core.world, networkId).map(({ endpoint }) => Number(endpoint.outerName.slice(4)));
     const next = Math.max(this.#nextPort.get(networkId) ?? 0, ...used.map((n) => n + 1));
@@ -135,15 +142,15 @@ export class Endpoints {
   }
 }
 
-/** The kernel takes no address of IPv6 on such a device. */
-function switchesIpv6Off({ request }: SandboxState, { ifName, sysctls }: EndpointState): boolean {
+/** Whether sysctls disable IPv6 on the device. The kernel then rejects IPv6 addresses. */
+function disablesIpv6({ request }: SandboxState, { ifName, sysctls }: EndpointState): boolean {
   const key = (device: string) => `net.ipv6.conf.${device}.disable_ipv6`;
   const value = sysctls?.[key("IFNAME")] ?? request.sysctls?.[key(sysctlName(ifName))] ?? request.sysctls?.[key("all")];
   return value !== undefined && Number(value) !== 0;
 }
 
-/** The managers' address, with its twin where the network has IPv6. */
-function giveDecided(
+/** Assigns the managers' address, plus the derived IPv6 address if the network has IPv6. */
+function assignAllocated(
   endpoint: EndpointState,
   network: NetworkState,
   request: EndpointRequest,
@@ -152,13 +159,13 @@ function giveDecided(
   const { spec } = network;
   if (!request.ipv4) throw invalid(`no address was allocated for ${request.name} on network ${spec.name}`);
   endpoint.ipv4 = withPrefix(network, request.ipv4);
-  // What the others take for granted, whatever managers of another make say.
+  // Other nodes derive the IPv6 address, so use that one even if a Docker manager assigned another.
   const dual = withIpv6 ? dualStack(spec) : undefined;
   const twin = dual && toIpv6(dual, endpoint.ipv4);
   if (dual && twin !== undefined) endpoint.ipv6 = `${twin}/${dual.v6.prefix}`;
 }
 
-/** A plain address or CIDR as CIDR with the prefix of the network's subnet that it lies in. */
+/** Converts an address to CIDR with the prefix length of the network's subnet that contains it. */
 function withPrefix({ spec }: NetworkState, address: string): string {
   const ip = parseIp(plainIp(address));
   if (!ip) throw invalid(`invalid address ${address}`);

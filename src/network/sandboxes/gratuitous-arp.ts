@@ -1,6 +1,7 @@
 /**
- * Tells the wire of a local network that an address has another MAC now. Whoever talked to its former owner, or to the same container
- * before its restart, would send to the old one for up to 50 seconds. On overlays nobody is told but made to forget: `neighbours.ts`.
+ * Sends gratuitous ARP and unsolicited neighbour advertisements on local networks when an address gets a new MAC. Peers
+ * of the previous owner, or of the container before its restart, would otherwise use the old MAC for up to 50 seconds.
+ * Overlays flush the stale entries instead (`neighbours.ts`).
  */
 import { macOf, parseIp, plainIp } from "../../base/net/address.ts";
 import { sleep } from "../../base/time/clock.ts";
@@ -12,24 +13,24 @@ import { parseIpvlan } from "../drivers/macvlan.ts";
 import { type EndpointState, type SandboxState, sandboxKey } from "../state.ts";
 import type { NetworkSpec } from "../types.ts";
 
-/** A new pair of devices drops what is sent until the kernel has got round to its carrier. */
+/** A new veth pair drops packets until the kernel has brought its carrier up. */
 const CARRIER_POLL_MS = 5;
 const CARRIER_POLLS = 400;
 
 export class GratuitousArp {
   readonly #core: Core;
   readonly #closing = new AbortController();
-  /** Bridges on which a MAC was seen that does not follow from its IPv4 address. The others need no word of IPv4. */
+  /** Bridges that have had a MAC not derived from its IPv4 address. The others need no IPv4 announcement. */
   readonly #mixed = new Set<string>();
 
   constructor(core: Core) {
     this.#core = core;
   }
 
-  /** The endpoint is in the kernel; nobody waits for the telling. */
+  /** Announces a new endpoint in the background. */
   joined(sandbox: SandboxState, endpoint: EndpointState): void {
     const spec = this.#core.networks.get(endpoint.networkId)?.spec;
-    if (!spec || !hasWire(spec)) return;
+    if (!spec || !hasL2Segment(spec)) return;
     this.note(endpoint);
     const ipv4 = spec.driver !== "bridge" || this.#mixed.has(spec.id) ? plainIp(endpoint.ipv4) : "";
     const ipv6 = plainIp(endpoint.ipv6);
@@ -43,7 +44,7 @@ export class GratuitousArp {
     });
   }
 
-  /** Also for one that goes: it may have come under another daemon. */
+  /** Records a custom MAC. Also call it on removal, because the endpoint may have joined under a previous daemon. */
   note({ networkId, ipv4, mac }: EndpointState): void {
     if (this.#core.networks.get(networkId)?.spec.driver !== "bridge") return;
     const ip = parseIp(plainIp(ipv4));
@@ -66,7 +67,7 @@ export class GratuitousArp {
   ): Promise<void> {
     const { clock, namespaces } = this.#core;
     const { times, pauseMs } = advertisingOf(spec.options);
-    for (let told = 0, polls = 0; told < times && polls < CARRIER_POLLS; ) {
+    for (let sent = 0, polls = 0; sent < times && polls < CARRIER_POLLS; ) {
       const open = sandbox.endpoints.includes(endpoint) ? namespaces.find(sandboxKey(sandbox.id)) : undefined;
       const link = open?.rtnl.link(endpoint.ifName);
       if (!open?.ns || !link) return;
@@ -77,24 +78,25 @@ export class GratuitousArp {
       }
       if (addresses.ipv4) {
         open.aboutToChange();
-        // A question for its own address is what gratuitous ARP is. A packet socket would hold this thread when it is closed.
+        // Gratuitous ARP is a request for one's own address. A packet socket would block the event loop when it is
+        // closed.
         open.rtnl.askNeigh(link.index, addresses.ipv4);
         open.rtnl.delNeigh(link.index, addresses.ipv4);
         open.forget();
       }
       if (addresses.ipv6) advertiseIpv6(open.ns, link, addresses.ipv6);
-      if (++told < times) await sleep(clock, pauseMs, this.#closing.signal);
+      if (++sent < times) await sleep(clock, pauseMs, this.#closing.signal);
     }
   }
 }
 
-/** "" for one that is not told. */
+/** The addresses to announce; "" skips a family. */
 interface Addresses {
   readonly ipv4: string;
   readonly ipv6: string;
 }
 
-const hasWire = (spec: NetworkSpec): boolean =>
+const hasL2Segment = (spec: NetworkSpec): boolean =>
   spec.driver === "bridge" ||
   spec.driver === "macvlan" ||
   (spec.driver === "ipvlan" && parseIpvlan(spec).mode === "l2");

@@ -1,10 +1,10 @@
 /**
- * What the sandboxes of this host remember of each other's and of other hosts' MAC addresses (their ARP tables).
+ * Flushes stale entries from the neighbour (ARP) caches of local sandboxes.
  *
- * MACs on overlays are random, so an address that another task has now is another MAC; whoever talked to the former one
- * remembers it for up to 45 seconds and then has doubts for five more, in which everything it sends goes nowhere, in each
- * sandbox for itself. The swarm lets addresses rest, but not when there are few, nor for ever. So whenever a network's
- * peers change, what contradicts them is forgotten, and asked again with the next packet.
+ * MACs on overlays are random, so a reused address has a new MAC. Each sandbox that talked to the previous owner keeps
+ * the old entry for up to 45 seconds, plus five before it probes, and loses all packets meanwhile. The swarm delays
+ * address reuse, but not indefinitely, nor when addresses are scarce. So whenever a network's peers change,
+ * contradicting entries are deleted, and the next packet resolves the address again.
  */
 import { plainIp } from "../../base/net/address.ts";
 import { messageOf } from "../../base/errors.ts";
@@ -19,13 +19,13 @@ import { overlayKey, sandboxKey, type NamespaceKey } from "../state.ts";
 type Known = Pick<ReadonlyMap<string, string>, "get">;
 type Claim = Pick<PlannedNeigh, "address" | "mac">;
 
-interface OfNetwork {
+interface PerNetwork {
   readonly claims: IncrementalIndex<Claim>;
-  /** The last MAC of every address that was ever known, as the sandboxes were last compared with it. */
+  /** The last MAC of every address ever seen, as of the last comparison with the sandboxes. */
   readonly last: Map<string, string>;
 }
 
-/** Entries of a device that name another MAC than the known one. Of unknown addresses nothing is said. */
+/** Returns a device's entries whose MAC differs from the known one. Unknown addresses are ignored. */
 export function outdated(entries: readonly Neigh[], link: number, known: Known): Neigh[] {
   return entries.filter((entry) => {
     const mac = known.get(entry.address);
@@ -33,13 +33,13 @@ export function outdated(entries: readonly Neigh[], link: number, known: Known):
   });
 }
 
-/** No sandbox that is older than this daemon remembers for longer what the daemon has not heard of. */
-const YOUTH_MS = 120_000;
+/** For this long after the daemon starts, older sandboxes may cache entries that it has never seen. */
+const STARTUP_PERIOD_MS = 120_000;
 
 export class Neighbours {
   readonly #core: Core;
   readonly #began: number;
-  readonly #compared = new Map<string, OfNetwork>();
+  readonly #compared = new Map<string, PerNetwork>();
 
   constructor(core: Core) {
     this.#core = core;
@@ -47,12 +47,12 @@ export class Neighbours {
   }
 
   /**
-   * The network's own switch has been brought up to date: its sandboxes forget what it contradicts. `anyway`: they are
-   * compared even if nothing was said that could contradict them.
+   * Call after the network's bridge was updated. Flushes contradicting entries in its sandboxes. `anyway` forces the
+   * comparison even if no address changed its MAC.
    */
   follow(networkId: string, anyway = false): void {
     const core = this.#core;
-    const young = core.hasInherited && core.clock.steady() - this.#began < YOUTH_MS;
+    const young = core.hasInherited && core.clock.steady() - this.#began < STARTUP_PERIOD_MS;
     const compared = this.#compared.get(networkId);
     const { claims, last } = compared ?? {
       claims: new IncrementalIndex<Claim>(({ address }) => [address]),
@@ -66,7 +66,7 @@ export class Neighbours {
       const former = last.get(address);
       if (mac === undefined || former === mac) continue;
       last.set(address, mac);
-      // Nobody remembers an address that has never been there before.
+      // An address that is new to the network cannot be cached.
       if (former !== undefined || young) outdates = true;
     }
     this.#compared.set(networkId, { claims, last });
@@ -107,7 +107,7 @@ export class Neighbours {
     this.#compared.delete(networkId);
   }
 
-  /** Addresses and their MACs as the switch answers for the other hosts, and those of this host. */
+  /** Returns the addresses and MACs of the network's remote and local endpoints. */
   #claims(networkId: string): Claim[] {
     const core = this.#core;
     const here = attachedTo(core.world, networkId).flatMap(({ endpoint: { ipv4, ipv6, mac } }) =>

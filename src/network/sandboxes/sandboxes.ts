@@ -1,4 +1,4 @@
-/** Sandboxes and their endpoints: making, connecting, disconnecting, removing. */
+/** Creates and removes sandboxes, and connects them to networks and disconnects them. */
 import { coalesce } from "../../base/async.ts";
 import { createTickQueue } from "../../base/yield.ts";
 import { forbidden, messageOf, notFound, SkeinError } from "../../base/errors.ts";
@@ -19,18 +19,18 @@ import {
 import type { Endpoint, EndpointRequest, PublishedPort, SandboxRequest } from "../types.ts";
 import { Endpoints } from "./endpoints.ts";
 
-/** What happens around the life of endpoints; the cluster and the resolver listen. */
+/** Hooks into the endpoint lifecycle, used by gossip and DNS. */
 export interface EndpointHooks {
-  /** The overlay's namespace must exist before a pair is made between it and the sandbox. */
+  /** Creates the overlay's namespace, which must exist before the veth pair to the sandbox. */
   prepareOverlay(network: NetworkState): Promise<void>;
   /** The endpoint is in the state, not yet in the kernel. */
   joining(sandbox: SandboxState): Promise<void>;
   gatewayBridge(): Promise<NetworkState>;
-  /** Attached and in the kernel. */
+  /** The endpoint is attached and exists in the kernel. */
   joined(sandbox: SandboxState, endpoint: EndpointState): Promise<void>;
-  /** About to go: withdraw it from everybody. */
+  /** The endpoint is about to be removed and must be withdrawn. */
   leaving(sandbox: SandboxState, endpoint: EndpointState): void;
-  /** Gone. */
+  /** The endpoint was removed. */
   left(sandbox: SandboxState, endpoint: EndpointState): void;
   sandboxGone(sandbox: SandboxState): Promise<void>;
 }
@@ -38,8 +38,8 @@ export interface EndpointHooks {
 export class Sandboxes {
   readonly #core: Core;
   readonly #turn = createTickQueue();
-  /** Each is a walk through all connections of the machine. */
-  readonly #forgetTranslated = coalesce<EndpointState>((endpoints) => flushTranslated(this.#core, endpoints));
+  /** Coalesced, because each flush walks the machine's whole conntrack table. */
+  readonly #flushConntrack = coalesce<EndpointState>((endpoints) => flushTranslated(this.#core, endpoints));
   readonly #ports: HostPorts;
   readonly #hooks: EndpointHooks;
   readonly #endpoints: Endpoints;
@@ -57,7 +57,10 @@ export class Sandboxes {
     return sandbox;
   }
 
-  /** Hundreds of containers may start or end at once, and names and heartbeats are answered by this thread. */
+  /**
+   * Yields to the event loop before each change: hundreds of containers may start or stop concurrently, and DNS and
+   * heartbeats share this thread.
+   */
   #change<T>(id: string, job: () => Promise<T>): Promise<T> {
     return this.#core.locks.run(sandboxKey(id), () => this.#turn().then(job));
   }
@@ -110,19 +113,19 @@ export class Sandboxes {
       await this.#hooks.sandboxGone(sandbox);
       const endpoints = sandbox.endpoints.splice(0);
       core.sandboxes.delete(id);
-      // The mesh's ports are translated to the address of ingress_sbox, and its successor may get another one.
+      // The mesh's ports are DNATed to the address of ingress_sbox, and its successor may get another one.
       const unpublished = this.#unpublish(sandbox) || sandbox.kind === "ingress";
       core.store.deleteSandbox(id);
-      // With its last process gone the kernel takes the namespace apart, both halves of each pair included, without
-      // anybody waiting for it. What is left after a while is deleted.
+      // After the last process exits, the kernel destroys the namespace and both ends of each veth in the background.
+      // Links that remain after a grace period are deleted.
       using _left = core.letGo(
         endpoints.flatMap((endpoint) => this.#outer(endpoint).map((key) => ({ key, name: endpoint.outerName }))),
       );
       try {
         if (unpublished) {
           await core.settle(["host"], "tables");
-          await this.#forgetTranslated(endpoints);
-          // All who waited for the same change of the tables go on at once.
+          await this.#flushConntrack(endpoints);
+          // All callers that waited for the same table update resume together, so yield.
           await this.#turn();
         }
       } finally {
@@ -132,7 +135,7 @@ export class Sandboxes {
       if (file) core.namespaces.destroy(sandboxKey(id), file);
       for (const endpoint of endpoints) {
         this.#hooks.left(sandbox, endpoint);
-        this.#tell("disconnect", sandbox, endpoint);
+        this.#emit("disconnect", sandbox, endpoint);
       }
     });
   }
@@ -190,7 +193,7 @@ export class Sandboxes {
     });
   }
 
-  /** Connects to one network, and to the gateway bridge where that becomes necessary: one change of the kernel. */
+  /** Connects to a network, and to the gateway bridge if needed, in one kernel update. */
   async #attach(sandbox: SandboxState, network: NetworkState, request: EndpointRequest): Promise<EndpointState> {
     const core = this.#core;
     const role = sandbox.kind === "container" ? "user" : "lb";
@@ -220,7 +223,7 @@ export class Sandboxes {
       );
       throw error;
     }
-    this.#tell("connect", sandbox, endpoint);
+    this.#emit("connect", sandbox, endpoint);
     return endpoint;
   }
 
@@ -231,24 +234,24 @@ export class Sandboxes {
     sandbox.endpoints = sandbox.endpoints.filter((endpoint) => !endpoints.includes(endpoint));
     try {
       for (const endpoint of endpoints) {
-        // Devices without an outer half (macvlan) have no plan left that would remove them.
+        // Devices without an outer end (macvlan) are in no remaining plan, so delete them here.
         const link = endpoint.outerName === "" && endpoint.ifName ? rtnl?.link(endpoint.ifName) : undefined;
         if (link) await rtnl?.delLink(link.index);
       }
       const unpublished = !egressRoute(core.world, sandbox) && this.#unpublish(sandbox);
       await this.#settle(sandbox, endpoints);
-      if (unpublished) await this.#forgetTranslated(endpoints);
+      if (unpublished) await this.#flushConntrack(endpoints);
     } finally {
       for (const endpoint of endpoints) this.#endpoints.release(endpoint);
     }
     if (core.sandboxes.has(sandbox.id)) core.store.saveSandbox(sandbox);
     for (const endpoint of endpoints) {
       this.#hooks.left(sandbox, endpoint);
-      this.#tell("disconnect", sandbox, endpoint);
+      this.#emit("disconnect", sandbox, endpoint);
     }
   }
 
-  /** Whether a sandbox on overlays has no other way out than the gateway bridge. */
+  /** Whether a sandbox on overlays needs the gateway bridge for external connectivity. */
   #needsGateway(sandbox: SandboxState): boolean {
     const core = this.#core;
     const others = sandbox.endpoints.filter((endpoint) => endpoint.role !== "gateway");
@@ -294,7 +297,7 @@ export class Sandboxes {
     }
   }
 
-  /** Gives the ports back; false where there were none. */
+  /** Releases the sandbox's ports. Returns false if it had none. */
   #unpublish(sandbox: SandboxState): boolean {
     if (sandbox.ports.length === 0) return false;
     this.#ports.release([sandbox.id]);
@@ -302,7 +305,7 @@ export class Sandboxes {
     return true;
   }
 
-  /** The way out is the last device: before the container runs, it makes room for those that come later. */
+  /** Keeps the gateway interface last: until the container runs, it is renamed to free its name for a later network. */
   #yieldName(sandbox: SandboxState, endpoint: EndpointState, network: NetworkState): void {
     const gateway = sandbox.endpoints.find((e) => e.role === "gateway");
     if (!gateway || endpoint.ifName === "" || sandbox.activity !== "inactive" || network.spec.driver === "bridge")
@@ -312,7 +315,7 @@ export class Sandboxes {
     if (!link) return;
     const freed = gateway.ifName;
     const last = endpoint.ifName;
-    // Kernels before 6.2 rename only what is down; routes come back with the reconciliation that follows.
+    // Kernels before 6.2 can rename only links that are down. The following reconciliation restores the routes.
     rtnl.setLink(link.index, { up: false });
     rtnl.setLink(link.index, { name: last });
     gateway.ifName = last;
@@ -332,13 +335,13 @@ export class Sandboxes {
     await this.#core.settle(keys, "change");
   }
 
-  #tell(kind: "connect" | "disconnect", sandbox: SandboxState, endpoint: EndpointState): void {
+  #emit(kind: "connect" | "disconnect", sandbox: SandboxState, endpoint: EndpointState): void {
     const network = this.#core.networks.get(endpoint.networkId)?.spec;
     if (!network || sandbox.kind !== "container" || endpoint.role !== "user") return;
     this.#core.events.emit({ kind, network, containerId: sandbox.id });
   }
 
-  /** As the door shows it. */
+  /** Converts an endpoint to its public form. */
   shown(sandbox: SandboxState, endpoint: EndpointState): Endpoint {
     const network = this.#core.networks.get(endpoint.networkId);
     const routed = network && network.spec.driver !== "overlay" && !network.spec.internal;

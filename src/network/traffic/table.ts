@@ -1,9 +1,10 @@
 /**
- * Counts whom a container talks with: table `inet skein-traffic` in its namespace, there only while somebody looks.
+ * Counts a container's traffic per peer: table `inet skein-traffic` in its namespace, loaded only while a client
+ * watches.
  *
- * Who calls is told by a connection's first packet, so the peer of a call is the address that was asked for: a service's virtual
- * one. Peers on the container's overlay networks are counted one by one, in sets that packets fill; everybody else together,
- * however many clients a published port has. Pure.
+ * A connection's first packet determines its direction and peer, so the peer of a call to a service is its virtual IP.
+ * Peers on the container's overlays are counted individually in dynamic sets. All others share one counter, however
+ * many clients a published port has. Pure.
  */
 import {
   baseChain,
@@ -16,7 +17,7 @@ import {
   tableOf,
 } from "../plan/nft-table.ts";
 
-/** What the container calls, and who calls it. */
+/** Outbound and inbound connections. */
 export const directions = ["calls", "called"] as const;
 export type Way = (typeof directions)[number];
 
@@ -26,13 +27,13 @@ export type Measure = (typeof measures)[number];
 
 export interface Counted extends Readonly<Record<Measure, number>> {
   readonly way: Way;
-  /** "" for all beyond the subnets. */
+  /** "" for all peers outside the subnets. */
   readonly peer: string;
 }
 
 const NAME = "skein-traffic";
 export const TRAFFIC_TABLE = `table inet ${NAME}`;
-/** Peers of one container; what comes on top is not counted. */
+/** The limit per container. Further peers are not counted. */
 const MAX_PEERS = 4096;
 
 const families = [
@@ -43,7 +44,7 @@ const families = [
 /** The peer's side of the connection's first packet. */
 const sides: Readonly<Record<Way, "saddr" | "daddr">> = { calls: "daddr", called: "saddr" };
 
-/** `subnets`: of the container's overlay networks, CIDR. */
+/** `subnets`: the CIDRs of the container's overlay networks. */
 export function trafficTable(subnets: readonly string[]): PlannedTable {
   const near = families.map(({ family, ...rest }) => ({
     ...{ family, ...rest },
@@ -66,7 +67,7 @@ export function trafficTable(subnets: readonly string[]): PlannedTable {
   return tableOf("inet", NAME, [
     ...sets,
     ...others,
-    // Chains for translation meet the first packet of a connection alone. Ours must come before one that translates.
+    // NAT chains see only a connection's first packet. This one must run before any chain that translates it.
     baseChain("calling", "nat", "output", DSTNAT - 1, count("calls", "opened", "")),
     baseChain("called", "nat", "input", SRCNAT - 1, count("called", "opened", "")),
     baseChain("sent", "filter", "output", FILTER, [
@@ -92,7 +93,7 @@ interface Counter {
   readonly bytes: number;
 }
 
-/** What `nft` lists of the table. */
+/** An item of the table's JSON listing. */
 interface Listed {
   readonly counter?: Counter & { readonly name: string };
   readonly set?: {

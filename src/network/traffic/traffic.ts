@@ -1,4 +1,7 @@
-/** Whom containers talk with, by services' names. Counted only in the containers that somebody asks about, while they ask. */
+/**
+ * Reports the services that containers talk to. Traffic is counted only in the requested containers, and only while
+ * they are requested.
+ */
 import { contains, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
 import { openNft } from "../../kernel/netfilter/nft.ts";
 import { tcpSockets } from "../../kernel/sockets/sockdiag.ts";
@@ -13,8 +16,8 @@ import { countedIn, TRAFFIC_TABLE, trafficTable } from "./table.ts";
 export class Traffic {
   readonly #core: Core;
   readonly #participants: (networkId: string) => readonly Participant[];
-  /** Sandboxes by who asks for them. */
-  readonly #asked = new Map<string, ReadonlySet<string>>();
+  /** The requested sandboxes, by requester. */
+  readonly #requested = new Map<string, ReadonlySet<string>>();
   #counted: ReadonlySet<string> = new Set();
 
   constructor(core: Core, participants: (networkId: string) => readonly Participant[]) {
@@ -22,11 +25,11 @@ export class Traffic {
     this.#participants = participants;
   }
 
-  async count(asker: string, sandboxIds: ReadonlySet<string>): Promise<void> {
-    if (sandboxIds.size > 0) this.#asked.set(asker, sandboxIds);
-    else this.#asked.delete(asker);
+  async count(requester: string, sandboxIds: ReadonlySet<string>): Promise<void> {
+    if (sandboxIds.size > 0) this.#requested.set(requester, sandboxIds);
+    else this.#requested.delete(requester);
     const before = this.#counted;
-    const now = new Set([...this.#asked.values()].flatMap((ids) => [...ids]));
+    const now = new Set([...this.#requested.values()].flatMap((ids) => [...ids]));
     this.#counted = now;
     const changed = [...new Set([...before, ...now])].filter((id) => before.has(id) !== now.has(id));
     await this.#core.settle(changed.map(sandboxKey), "tables");
@@ -46,7 +49,7 @@ export class Traffic {
     });
   }
 
-  /** What was counted up to now, by peer; undefined where nothing is. */
+  /** Returns the counters by peer, or undefined if the sandbox is not being counted. */
   read(sandboxId: string): PeerTraffic[] | undefined {
     const sandbox = this.#core.sandboxes.get(sandboxId);
     const ns = this.#core.namespaces.find(sandboxKey(sandboxId))?.ns;
@@ -68,7 +71,7 @@ export class Traffic {
     return [...found.values()];
   }
 
-  /** Whose an address is, as this container sees it. */
+  /** Maps an address to its network and service, from this container's point of view. */
   #peersOf(sandbox: SandboxState): (address: string) => Pick<PeerTraffic, "network" | "service"> {
     const known = new Map<string, Pick<PeerTraffic, "network" | "service">>();
     const subnets: { readonly subnet: Subnet; readonly network: string }[] = [];

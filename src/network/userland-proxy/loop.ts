@@ -1,9 +1,9 @@
 /**
- * The carrier's loop: clients are taken, led to where they want, and carried until both ends are done. It waits in the
- * kernel for whatever comes next and does nothing else; each event costs two or three system calls and no memory.
+ * The userland proxy's epoll loop. It accepts clients, connects them to their targets, and copies data until both sides
+ * are done. Each event costs two or three system calls and no allocation.
  *
- * Nobody is starved by one who has much to say or by many who come: a direction has its turn (pair.ts), a listener takes
- * a few clients at a time. Who comes when the limit is reached waits in the kernel's queue.
+ * For fairness, each direction copies a bounded amount per iteration (pair.ts), and each listener accepts a few clients
+ * at a time. Clients above the connection limit wait in the kernel's accept queue.
  */
 import { errnoOf, messageOf } from "../../base/errors.ts";
 import * as epoll from "../../kernel/sockets/epoll.ts";
@@ -12,13 +12,13 @@ import { proxyHeader } from "./proxy-protocol.ts";
 import { pump, ProxiedConnection, type Side } from "./pair.ts";
 import type { ProxyTarget, FixedRoute, FromProxyThread, Parting, ToProxyThread } from "./types.ts";
 
-const CLIENTS_A_TURN = 32;
-/** Questions that are not answered yet; until then nobody new is taken. */
-const QUESTIONS = 256;
-/** Who could not be taken for want of descriptors or memory is tried again. */
+const ACCEPT_BATCH = 32;
+/** The limit on pending route requests. Accepting pauses while it is reached. */
+const MAX_ROUTE_REQUESTS = 256;
+/** The retry delay after `accept` failed for lack of file descriptors or memory. */
 const PAUSE_MS = 100;
-/** The same is told no more often. */
-const QUIET_MS = 10_000;
+/** The minimum interval between repeated warnings. */
+const WARNING_INTERVAL_MS = 10_000;
 const CONNECTION = (epoll.EPOLLIN | epoll.EPOLLOUT | epoll.EPOLLRDHUP | epoll.EPOLLET) >>> 0;
 
 interface Listener {
@@ -27,24 +27,24 @@ interface Listener {
   readonly route: FixedRoute | undefined;
   readonly ns: NetNs | undefined;
   readonly most: number;
-  /** Connections, and clients of whom it was asked. */
+  /** Open connections, plus clients that wait for a route. */
   open: number;
-  /** It is not watched, until then at least. */
+  /** The listener is not polled until at least this time. */
   pausedUntil: number | undefined;
-  readonly told: Map<string, number>;
+  readonly mutedUntil: Map<string, number>;
 }
 
-interface Question {
+interface RouteRequest {
   readonly listener: number;
   readonly client: number;
 }
 
 interface LoopOptions {
-  /** Counts up when there is something to `read`. */
+  /** An eventfd that signals messages to `read`. */
   readonly wake: number;
   readonly read: () => ToProxyThread | undefined;
-  readonly tell: (message: FromProxyThread) => void;
-  /** The namespace of a descriptor, and its owner from then on. */
+  readonly post: (message: FromProxyThread) => void;
+  /** Wraps a namespace file descriptor and takes ownership of it. */
   readonly namespace: (fd: number) => NetNs;
   readonly held: Uint8Array;
   readonly most: number;
@@ -54,11 +54,11 @@ export class ProxyLoop {
   readonly #options: LoopOptions;
   readonly #epoll = new epoll.Epoll();
   readonly #sides: (Side | undefined)[] = [];
-  /** By number and by descriptor. */
+  /** Listeners by ID and by file descriptor. */
   readonly #listeners = new Map<number, Listener>();
   readonly #listening = new Map<number, Listener>();
-  readonly #questions = new Map<number, Question>();
-  /** Who had his turn and has more to say. */
+  readonly #questions = new Map<number, RouteRequest>();
+  /** Sides that used up their quota and have more data. */
   #more = new Set<Side>();
   #open = 0;
   #asked = 0;
@@ -70,7 +70,7 @@ export class ProxyLoop {
     this.#epoll.add(options.wake, epoll.EPOLLIN);
   }
 
-  /** Until it is told to stop. */
+  /** Runs until it receives a stop message. */
   run(): void {
     const ready = (fd: number, events: number) => this.#ready(fd, events);
     while (!this.#stopped) {
@@ -95,8 +95,8 @@ export class ProxyLoop {
         try {
           this.#obey(message);
         } catch (error) {
-          // One listener's misfortune is not that of all.
-          if ("id" in message) this.#options.tell({ kind: "trouble", id: message.id, error: messageOf(error) });
+          // One listener's failure must not stop the others.
+          if ("id" in message) this.#options.post({ kind: "trouble", id: message.id, error: messageOf(error) });
         }
       }
     }
@@ -123,14 +123,14 @@ export class ProxyLoop {
 
   #listen({ id, fd, route, most }: Extract<ToProxyThread, { kind: "listen" }>): void {
     const ns = route?.ns === undefined ? undefined : this.#options.namespace(route.ns);
-    const listener: Listener = { id, fd, route, ns, most, open: 0, pausedUntil: undefined, told: new Map() };
+    const listener: Listener = { id, fd, route, ns, most, open: 0, pausedUntil: undefined, mutedUntil: new Map() };
     this.#epoll.add(fd, epoll.EPOLLIN);
     this.#listeners.set(id, listener);
     this.#listening.set(fd, listener);
   }
 
   #accept(listener: Listener): void {
-    for (let turn = 0; turn < CLIENTS_A_TURN; turn++) {
+    for (let turn = 0; turn < ACCEPT_BATCH; turn++) {
       if (this.#isFull(listener)) {
         this.#pause(listener, 0);
         return;
@@ -139,7 +139,7 @@ export class ProxyLoop {
       try {
         client = epoll.accept(listener.fd);
       } catch (error) {
-        // It listens no more, and will be closed in a moment.
+        // The socket has stopped listening and is about to be closed.
         const over = errnoOf(error) === "EINVAL";
         if (!over) this.#trouble(listener.id, error);
         this.#pause(listener, over ? Number.POSITIVE_INFINITY : performance.now() + PAUSE_MS);
@@ -163,12 +163,12 @@ export class ProxyLoop {
     listener.open++;
     const { route, ns } = listener;
     if (route) {
-      this.#lead(listener.id, fd, { ...route, preface: route.header && proxyHeader(end, route.header) }, ns);
+      this.#connectUpstream(listener.id, fd, { ...route, preface: route.header && proxyHeader(end, route.header) }, ns);
       return;
     }
     const question = ++this.#asked;
     this.#questions.set(question, { listener: listener.id, client: fd });
-    this.#options.tell({ kind: "ask", id: listener.id, question, client: end, at: epoll.localEnd(fd) });
+    this.#options.post({ kind: "ask", id: listener.id, question, client: end, at: epoll.localEnd(fd) });
   }
 
   #answered(number: number, route: ProxyTarget | undefined): void {
@@ -178,15 +178,15 @@ export class ProxyLoop {
     const { listener, client } = question;
     using ns = route?.ns === undefined ? undefined : this.#options.namespace(route.ns);
     if (route && this.#listeners.has(listener)) {
-      this.#lead(listener, client, route, ns);
+      this.#connectUpstream(listener, client, route, ns);
     } else {
       this.#give(client, "reset");
       this.#left(listener);
     }
   }
 
-  /** The way to where the client wants; he hears nothing of it that he would not hear there himself. */
-  #lead(listener: number, client: number, route: ProxyTarget, ns: NetNs | undefined): void {
+  /** Connects a client to its target. If that fails, the client is reset. */
+  #connectUpstream(listener: number, client: number, route: ProxyTarget, ns: NetNs | undefined): void {
     let upstream: number | undefined;
     try {
       const begin = () => epoll.beginConnection(route.address, route.port);
@@ -208,7 +208,7 @@ export class ProxyLoop {
   }
 
   #progress(side: Side, events: number): void {
-    // The event may be of a descriptor that had this number before: the socket itself is asked.
+    // The event may belong to an earlier socket with the same descriptor, so check the socket itself.
     if (events & epoll.EPOLLERR && epoll.hasFailed(side.fd)) {
       this.#end(side.pair, "reset");
       return;
@@ -263,12 +263,12 @@ export class ProxyLoop {
   }
 
   #isFull({ open, most, route }: Listener): boolean {
-    return open >= most || this.#open >= this.#options.most || (!route && this.#questions.size >= QUESTIONS);
+    return open >= most || this.#open >= this.#options.most || (!route && this.#questions.size >= MAX_ROUTE_REQUESTS);
   }
 
   #pause(listener: Listener, until: number): void {
     if (listener.open >= listener.most || this.#open >= this.#options.most) {
-      this.#tell(listener, { kind: "full", id: listener.id, open: listener.open });
+      this.#warn(listener, { kind: "full", id: listener.id, open: listener.open });
     }
     this.#epoll.delete(listener.fd);
     listener.pausedUntil = until;
@@ -287,14 +287,14 @@ export class ProxyLoop {
 
   #trouble(id: number, error: unknown): void {
     const listener = this.#listeners.get(id);
-    if (listener) this.#tell(listener, { kind: "trouble", id, error: messageOf(error) });
+    if (listener) this.#warn(listener, { kind: "trouble", id, error: messageOf(error) });
   }
 
-  #tell({ told }: Listener, message: Extract<FromProxyThread, { kind: "full" | "trouble" }>): void {
+  #warn({ mutedUntil }: Listener, message: Extract<FromProxyThread, { kind: "full" | "trouble" }>): void {
     const now = performance.now();
-    if (now < (told.get(message.kind) ?? 0)) return;
-    told.set(message.kind, now + QUIET_MS);
-    this.#options.tell(message);
+    if (now < (mutedUntil.get(message.kind) ?? 0)) return;
+    mutedUntil.set(message.kind, now + WARNING_INTERVAL_MS);
+    this.#options.post(message);
   }
 
   #close(id: number, parting: Parting): void {
@@ -303,7 +303,7 @@ export class ProxyLoop {
     this.#listeners.delete(id);
     this.#listening.delete(listener.fd);
     if (listener.pausedUntil !== undefined) this.#paused--;
-    // What is closed is watched no more.
+    // Closing a descriptor removes it from epoll.
     epoll.close(listener.fd);
     listener.ns?.[Symbol.dispose]();
     if (parting === "linger") return;

@@ -1,21 +1,21 @@
 /**
- * Two stream sockets that are one connection: what one says the other hears, at the pace of whoever is slower, the end of
- * one direction leaves the other open, and a reset on one side is a reset on the other, not an end that looks regular.
+ * Copies data between two stream sockets in both directions, with backpressure. A half-close is forwarded and leaves
+ * the other direction open. A reset is forwarded as a reset, not as a regular close.
  *
- * Watched edge-triggered: an event says that something changed, and then it is read until there is no more, written until
- * there is no room. `readable` and `writable` are what is known of it. What was read goes straight on; only what the other
- * side has no room for is kept, and nothing more is read until it is gone. So an idle connection has no buffer, and a
- * client who does not read costs what its sockets hold and one piece.
+ * The sockets are polled edge-triggered, so each is read until it is empty and written until it is full; `readable` and
+ * `writable` track that state. Data is written as soon as it is read. Only the part that does not fit is buffered, and
+ * reading pauses until it is sent. An idle connection thus has no buffer, and a client that does not read costs its
+ * socket buffers plus one chunk.
  */
 import * as epoll from "../../kernel/sockets/epoll.ts";
 
-const SMALLEST = 16 << 10;
-const LARGEST = 128 << 10;
-/** After so much of one direction the others have their turn. */
-const TURN = 512 << 10;
+const MIN_READ_BYTES = 16 << 10;
+const MAX_READ_BYTES = 128 << 10;
+/** The bytes that one direction may copy before others are served. */
+const QUOTA_BYTES = 512 << 10;
 
-/** One thread carries one piece at a time. */
-const piece = Buffer.allocUnsafeSlow(LARGEST);
+/** A shared buffer: the thread copies one chunk at a time. */
+const chunk = Buffer.allocUnsafeSlow(MAX_READ_BYTES);
 
 export interface Side {
   readonly fd: number;
@@ -23,15 +23,15 @@ export interface Side {
   other: Side;
   readable: boolean;
   writable: boolean;
-  /** The kernel has said that the end is near: it is read up to it. */
+  /** The kernel reported a hang-up, so read until EOF. */
   closing: boolean;
-  /** Nothing more comes from here. */
+  /** EOF was read. */
   ended: boolean;
-  /** And the other side knows. */
-  told: boolean;
-  /** Read here, not yet written there. */
+  /** EOF was forwarded to the other side. */
+  eofForwarded: boolean;
+  /** Data that was read from this side and not yet written to the other. */
   rest: Buffer | undefined;
-  /** How much is read at a time: more where more comes. */
+  /** The read size, which grows with throughput. */
   size: number;
 }
 
@@ -42,7 +42,7 @@ export class ProxiedConnection {
   readonly client: Side;
   readonly upstream: Side;
 
-  /** `preface` goes to `upstream` before what the client says. */
+  /** `preface` is sent to `upstream` before the client's data. */
   constructor(listener: number, client: number, upstream: number, preface: Uint8Array | undefined) {
     this.listener = listener;
     this.client = sideOf(client, this);
@@ -61,14 +61,14 @@ function sideOf(fd: number, pair: ProxiedConnection): Side {
     writable: false,
     closing: false,
     ended: false,
-    told: false,
+    eofForwarded: false,
     rest: undefined,
-    size: SMALLEST,
+    size: MIN_READ_BYTES,
   };
   return Object.assign(side, { other: side as unknown as Side });
 }
 
-/** Carries from one side to the other what there is. */
+/** Copies the available data from one side to the other. */
 export function pump(from: Side): PairState {
   const to = from.other;
   for (let carried = 0; ; ) {
@@ -84,16 +84,16 @@ export function pump(from: Side): PairState {
       from.rest = undefined;
     }
     if (from.ended) {
-      if (!from.told) {
+      if (!from.eofForwarded) {
         if (!to.writable) return "waiting";
         epoll.endSending(to.fd);
-        from.told = true;
+        from.eofForwarded = true;
       }
-      return to.told ? "over" : "waiting";
+      return to.eofForwarded ? "over" : "waiting";
     }
     if (!from.readable || !to.writable) return "waiting";
-    if (carried >= TURN) return "more";
-    const got = epoll.receive(from.fd, piece, from.size);
+    if (carried >= QUOTA_BYTES) return "more";
+    const got = epoll.receive(from.fd, chunk, from.size);
     if (got === epoll.BROKEN) return "broken";
     if (got === epoll.AGAIN) {
       from.readable = false;
@@ -104,14 +104,14 @@ export function pump(from: Side): PairState {
       continue;
     }
     carried += got;
-    // Less than was asked for is all there was: what comes later is told anew.
+    // A short read drained the socket. New data raises a new event.
     if (got < from.size && !from.closing) from.readable = false;
-    if (got === from.size && from.size < LARGEST) from.size *= 2;
-    const sent = epoll.transmit(to.fd, piece, got);
+    if (got === from.size && from.size < MAX_READ_BYTES) from.size *= 2;
+    const sent = epoll.transmit(to.fd, chunk, got);
     if (sent === epoll.BROKEN) return "broken";
     if (sent === got) continue;
-    from.rest = Buffer.from(piece.subarray(sent > 0 ? sent : 0, got));
-    from.size = SMALLEST;
+    from.rest = Buffer.from(chunk.subarray(sent > 0 ? sent : 0, got));
+    from.size = MIN_READ_BYTES;
     to.writable = false;
     return "waiting";
   }

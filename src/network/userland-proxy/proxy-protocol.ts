@@ -1,13 +1,13 @@
-/** The PROXY protocol's header, version 2 (the "spec" is proxy-protocol.txt of HAProxy, section 2.2). */
+/** Encodes the PROXY protocol v2 header (HAProxy's proxy-protocol.txt, section 2.2). */
 import { familyOf, toBytes } from "../../kernel/sockets/inet.ts";
 import type { ProxyEndpoint } from "./types.ts";
 
 const signature = Buffer.from("\r\n\r\n\0\r\nQUIT\n", "latin1");
-/** Version 2, a connection made for somebody else. */
+/** Version 2, command PROXY. */
 const PROXY = 0x21;
 const tcpOver = { 4: 0x11, 6: 0x21 } as const;
 
-/** The header of a TCP connection; both ends are of one family. */
+/** Builds the header for a TCP connection. Both endpoints must be in the same address family. */
 export function proxyHeader(from: ProxyEndpoint, to: ProxyEndpoint): Buffer {
   const addresses = Buffer.concat([toBytes(from.address), toBytes(to.address)]);
   const head = Buffer.from([PROXY, tcpOver[familyOf(to.address)], 0, addresses.length + 4]);

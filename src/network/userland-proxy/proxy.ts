@@ -1,7 +1,7 @@
 /**
- * Connections that the daemon itself carries, in a thread of their own: whatever passes there, and however much, the
- * daemon's loops go on. The thread takes memory and most listeners never see anybody: it is started with the first client,
- * who is handed over with his listener. Should it ever die, its connections are reset and another one takes the listeners.
+ * The userland proxy runs in a worker thread, so that proxied traffic never blocks the daemon's event loop. The thread
+ * costs memory and most listeners never get a client, so it starts with the first client, which is handed over with its
+ * listener. If the thread dies, its connections are reset and a new thread takes over the listeners.
  */
 import { readFileSync } from "node:fs";
 import net from "node:net";
@@ -20,29 +20,29 @@ import type {
   ToProxyThread,
 } from "./types.ts";
 
-/** Connections of one listener at once. */
+/** The limit on concurrent connections per listener. */
 export const MAX_CLIENTS = 10_000;
 
-/** A thread that failed is not replaced at once: what it failed of may still be there. */
+/** The delay before a failed thread is replaced, since the cause may persist. */
 const RESTART_MS = 100;
 
 interface ListenOptions {
-  /** A listening socket that does not block; the carrier's from now on. */
+  /** A non-blocking listening socket. The proxy takes ownership. */
   readonly fd: number;
-  /** Where clients lead to: all to one place, or each to where he is said to at that moment; undefined: he is reset. */
+  /** A fixed target, or a function that picks one per client. Undefined resets the client. */
   readonly route: FixedRoute | ((client: ProxyEndpoint, at: ProxyEndpoint) => ProxyTarget | undefined);
   readonly most?: number | undefined;
   readonly log: Logger;
 }
 
 export interface ProxiedListener {
-  /** Nobody new is taken from now on; the port may be taken again at once. */
+  /** Stops accepting. The port can be bound again immediately. */
   close(parting: Parting): void;
 }
 
 interface Listener extends ListenOptions {
   readonly id: number;
-  /** Until its first client comes; then it is the thread's. */
+  /** Accepts the first client, after which the thread takes over the socket. */
   sleeping: net.Server | undefined;
 }
 
@@ -54,7 +54,7 @@ export class UserlandProxy {
   #next = 0;
 
   constructor() {
-    // Two descriptors for each, and at least half of all are others'.
+    // Each connection needs two file descriptors, and at least half of the limit is left for other uses.
     this.#limit = descriptorLimit();
     this.#most = Math.max(16, this.#limit >> 2);
   }
@@ -69,7 +69,7 @@ export class UserlandProxy {
     return {
       close: (parting) => {
         if (!this.#listeners.delete(id)) return;
-        // Before the thread hears of it: who takes the port next must not wait.
+        // Stop listening before the thread is notified, so that the port's next user need not wait.
         epoll.endListening(options.fd);
         if (listener.sleeping) {
           this.#stopSleeping(listener);
@@ -90,7 +90,7 @@ export class UserlandProxy {
       const fd = descriptorOf(client);
       const copy = fd === undefined ? undefined : epoll.duplicate(fd);
       if (copy === undefined) client.resetAndDestroy();
-      // What has a copy is not ended by this.
+      // If the descriptor was duplicated, this does not close the connection.
       else client.destroy();
       if (listener.sleeping) {
         this.#stopSleeping(listener);
@@ -108,7 +108,7 @@ export class UserlandProxy {
     listener.sleeping = undefined;
   }
 
-  /** Ends the thread as a failure of its own would; for tests. */
+  /** Simulates a failure of the thread, for tests. */
   async fail(): Promise<void> {
     const { worker, wake } = this.#thread ?? {};
     if (!worker || !wake) return;
@@ -122,13 +122,13 @@ export class UserlandProxy {
     const wake = epoll.eventfd();
     const held = new Uint8Array(new SharedArrayBuffer(this.#limit));
     const data: ProxyThreadData = { wake, port: port2, held, most: this.#most };
-    // Beside this file; in the bundle, beside that.
+    // The thread's entry point is next to this file, or next to the bundle.
     const file = import.meta.url.endsWith(".ts") ? "./thread.ts" : "./proxy-thread.js";
     const worker = new Worker(new URL(file, import.meta.url), {
       name: "userland-proxy",
       workerData: data,
       transferList: [port2],
-      // It gets descriptors from here and closes them.
+      // The thread closes descriptors that this thread opened.
       trackUnmanagedFds: false,
       resourceLimits: { maxYoungGenerationSizeMb: 2, maxOldGenerationSizeMb: 128, stackSizeMb: 1 },
     });
@@ -146,7 +146,7 @@ export class UserlandProxy {
       const again = () => this.#awake().length > 0 && !this.#thread && this.#start();
       setTimeout(again, RESTART_MS).unref();
     });
-    // It waits in the kernel and would keep the process from ending.
+    // The thread blocks in epoll and would keep the process from exiting.
     process.once("exit", stop);
     port.unref();
     worker.unref();
@@ -198,7 +198,7 @@ function routeOf(
   }
 }
 
-/** Of this process. */
+/** Returns this process's file descriptor limit. */
 function descriptorLimit(): number {
   const found = /^Max open files\s+(\d+)/m.exec(readFileSync("/proc/self/limits", "utf8"))?.[1];
   return Math.min(Number(found ?? 1024), 1 << 20);
@@ -206,7 +206,7 @@ function descriptorLimit(): number {
 
 let shared: UserlandProxy | undefined;
 
-/** The one of this process. */
+/** Returns the process-wide instance. */
 export function userlandProxy(): UserlandProxy {
   shared ??= new UserlandProxy();
   return shared;

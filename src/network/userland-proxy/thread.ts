@@ -1,4 +1,7 @@
-/** The thread that carries: it is in its loop (loop.ts) from its start to its end, and Node's own never turns. */
+/**
+ * The entry point of the userland proxy's thread. It stays in its epoll loop (loop.ts), so Node's event loop never runs
+ * there.
+ */
 import { receiveMessageOnPort, workerData } from "node:worker_threads";
 import { adoptNetNs } from "../../kernel/netns.ts";
 import { ProxyLoop } from "./loop.ts";
@@ -8,7 +11,7 @@ const { wake, port, held, most } = workerData as ProxyThreadData;
 new ProxyLoop({
   wake,
   read: () => receiveMessageOnPort(port)?.message as ToProxyThread | undefined,
-  tell: (message: FromProxyThread) => port.postMessage(message),
+  post: (message: FromProxyThread) => port.postMessage(message),
   namespace: adoptNetNs,
   held,
   most,

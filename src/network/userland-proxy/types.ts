@@ -1,39 +1,39 @@
-/** What the daemon and its carrier tell each other; descriptors that are sent belong to whoever gets them. */
+/** Messages between the daemon and the userland proxy's thread. The receiver owns any file descriptor in a message. */
 
 export interface ProxyEndpoint {
   readonly address: string;
   readonly port: number;
 }
 
-/** Where a client's connection leads to. */
+/** The target of a client's connection. */
 export interface ProxyTarget extends ProxyEndpoint {
-  /** The namespace from which it is reached; without one, that of the daemon. */
+  /** The namespace to connect from; defaults to the daemon's. */
   readonly ns?: number | undefined;
-  /** Said before anything else. */
+  /** Bytes to send before the client's data. */
   readonly preface?: Uint8Array | undefined;
 }
 
-/** A route that is known before the client is. */
+/** A route that is the same for all clients. */
 export interface FixedRoute extends Omit<ProxyTarget, "preface"> {
-  /** The PROXY protocol's header goes first: from the client, to this. */
+  /** Send a PROXY header first, with the client as source and this endpoint as destination. */
   readonly header?: ProxyEndpoint | undefined;
 }
 
-/** What becomes of connections when their listener goes: they are reset, or end in their own time. */
+/** What happens to connections when their listener closes: they are reset, or left to finish. */
 export type Parting = "reset" | "linger";
 
 export type ToProxyThread =
   | {
       readonly kind: "listen";
       readonly id: number;
-      /** A listening socket that does not block. */
+      /** A non-blocking listening socket. */
       readonly fd: number;
-      /** Without one it is asked for each client. */
+      /** If absent, the thread requests a route for each client. */
       readonly route?: FixedRoute | undefined;
-      /** Connections at once; others wait in the kernel's queue. */
+      /** The limit on concurrent connections. Further clients wait in the accept queue. */
       readonly most: number;
     }
-  /** Somebody who came before the listener was handed over. */
+  /** A client that was accepted before the listener was handed over. */
   | { readonly kind: "client"; readonly id: number; readonly fd: number }
   | { readonly kind: "answer"; readonly question: number; readonly route?: ProxyTarget | undefined }
   | { readonly kind: "close"; readonly id: number; readonly parting: Parting }
@@ -47,17 +47,17 @@ export type FromProxyThread =
       readonly client: ProxyEndpoint;
       readonly at: ProxyEndpoint;
     }
-  /** So many connections are open that further clients wait. */
+  /** The connection limit was reached, so further clients wait. */
   | { readonly kind: "full"; readonly id: number; readonly open: number }
   | { readonly kind: "trouble"; readonly id: number; readonly error: string };
 
-/** What a thread is started with. */
+/** The thread's startup data. */
 export interface ProxyThreadData {
-  /** Counts up when there is something to read. */
+  /** An eventfd that signals new messages. */
   readonly wake: number;
   readonly port: import("node:worker_threads").MessagePort;
-  /** A byte for each descriptor: 1 while it is the thread's, which cannot close it when it dies. */
+  /** One byte per file descriptor, 1 while the thread owns it, so that the daemon can close it if the thread dies. */
   readonly held: Uint8Array;
-  /** Connections at once, of all listeners. */
+  /** The limit on concurrent connections across all listeners. */
   readonly most: number;
 }

@@ -6,7 +6,7 @@ import { Acknowledgements, type BackendState } from "../../../src/network/discov
 import { busyConnections, isListening } from "../../../src/network/sandboxes/connections.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
-/** Nodes that hear each other's words, unless a word is lost. */
+/** Nodes that deliver each other's messages, unless a message is dropped. */
 class Cluster {
   readonly clock = new VirtualClock();
   readonly nodes = new Map<string, Node>();
@@ -64,32 +64,32 @@ async function outcome(cluster: Cluster, promise: Promise<string[]>) {
   return { silent: result, ms: cluster.clock.now() - began };
 }
 
-test("answered at once where the tables say so, else when they do", async () => {
+test("a node acknowledges as soon as its tables reflect the state", async () => {
   const cluster = new Cluster();
   const a = cluster.add("a");
   const b = cluster.add("b");
   cluster.add("c").standing.set("ep", "serving");
-  const told = a.acknowledgements.acknowledged("net", "ep", "serving");
+  const pending = a.acknowledgements.acknowledged("net", "ep", "serving");
   await cluster.clock.advanceAsync(50);
   b.standing.set("ep", "serving");
   b.acknowledgements.applied("other");
   b.acknowledgements.applied("net");
-  const { silent, ms } = await outcome(cluster, told);
+  const { silent, ms } = await outcome(cluster, pending);
   assert.deepEqual(silent, []);
   assert.ok(ms <= 10, `${ms}`);
-  assert.ok(a.sent <= 3, "who has answered is not asked again");
+  assert.ok(a.sent <= 3, "a node that has acknowledged is not queried again");
 });
 
-test("an endpoint that ends before the others know of it is not waited for, and nobody is blamed", async () => {
+test("an endpoint that is removed before the others know it is not awaited, and no node counts as late", async () => {
   const cluster = new Cluster();
   const a = cluster.add("a");
   cluster.add("b");
   const end = cluster.clock.now() + 50;
-  const told = a.acknowledgements.acknowledged("net", "ep", "serving", undefined, () => cluster.clock.now() >= end);
-  assert.deepEqual(await outcome(cluster, told), { silent: [], ms: 100 });
+  const pending = a.acknowledgements.acknowledged("net", "ep", "serving", undefined, () => cluster.clock.now() >= end);
+  assert.deepEqual(await outcome(cluster, pending), { silent: [], ms: 100 });
 });
 
-test("lost words are said again; who stays silent is waited for two seconds", async () => {
+test("lost messages are retried; an unresponsive node is awaited for two seconds", async () => {
   const cluster = new Cluster();
   const a = cluster.add("a");
   cluster.add("b");
@@ -102,15 +102,15 @@ test("lost words are said again; who stays silent is waited for two seconds", as
   assert.ok(late.ms >= 2_000 && late.ms <= 2_020);
 });
 
-test("nodes that leave or are suspected are not waited for; Docker's are given a fixed time", async () => {
+test("departed and suspected nodes are not awaited; Docker nodes get a fixed delay", async () => {
   const cluster = new Cluster();
   const a = cluster.add("a");
   cluster.add("b");
   cluster.lost = (_from, to) => to === "b";
-  const told = a.acknowledgements.acknowledged("net", "ep", "withdrawn");
+  const pending = a.acknowledgements.acknowledged("net", "ep", "withdrawn");
   await cluster.clock.advanceAsync(300);
   a.onNode({ kind: "suspect", name: "b", address: "" });
-  assert.ok((await outcome(cluster, told)).ms <= 110);
+  assert.ok((await outcome(cluster, pending)).ms <= 110);
   cluster.add("docker1");
   const { silent, ms } = await outcome(cluster, a.acknowledgements.acknowledged("net", "ep", "withdrawn"));
   assert.deepEqual(silent, []);
@@ -118,20 +118,20 @@ test("nodes that leave or are suspected are not waited for; Docker's are given a
   assert.equal((await outcome(cluster, a.acknowledgements.acknowledged("net", "ep", "serving"))).ms, 500);
 });
 
-test("alone, nobody is waited for", async () => {
+test("a single node does not wait", async () => {
   const cluster = new Cluster();
   const { ms } = await outcome(cluster, cluster.add("a").acknowledgements.acknowledged("net", "ep", "serving"));
   assert.ok(ms <= 10);
 });
 
-test("connections: busy, idle, owed an answer; listeners for others", () => {
+test("connections: busy, idle, awaiting a response; non-loopback listeners", () => {
   const moment = { sentMsAgo: 60_000, receivedMsAgo: 60_001, ackedMsAgo: 60_000, segmentsIn: 3, segmentsOut: 3 };
   const quiet = { remote: "10.0.1.9", loopback: false, receiveQueue: 0, sendQueue: 0, ...moment } as const;
   const listener = { ...quiet, state: "listen", localPort: 80 } as const;
   const open = { ...quiet, state: "connected", localPort: 80 } as const;
   const busy = (...connections: Parameters<typeof busyConnections>[0]) => busyConnections([listener, ...connections]);
   assert.equal(busy(open), 0, "kept for later");
-  assert.equal(busy({ ...open, receivedMsAgo: 50_000 }), 1, "an answer is owed");
+  assert.equal(busy({ ...open, receivedMsAgo: 50_000 }), 1, "a response is pending");
   const tie = { ...open, receivedMsAgo: 60_000 };
   assert.equal(busy({ ...tie, segmentsIn: 1, segmentsOut: 0 }), 1, "a request in the tick of the handshake");
   assert.equal(busy(tie), 1, "a request in the tick of the previous response");
@@ -141,7 +141,7 @@ test("connections: busy, idle, owed an answer; listeners for others", () => {
   assert.equal(busy({ ...open, state: "closing" }), 1, "half-closed");
   assert.equal(busy({ ...open, sentMsAgo: 900 }), 1, "just now");
   assert.equal(busy({ ...open, receiveQueue: 1 }, { ...open, sendQueue: 1 }), 2);
-  assert.equal(busy({ ...open, localPort: 43210, sentMsAgo: 1 }), 0, "its own call of somebody else");
+  assert.equal(busy({ ...open, localPort: 43210, sentMsAgo: 1 }), 0, "an outbound connection");
   assert.equal(busy({ ...open, loopback: true, sentMsAgo: 1 }), 0);
   assert.equal(isListening([listener], [80]), true);
   assert.equal(isListening([listener], [80, 443]), false);

@@ -62,7 +62,7 @@ const doors = new Map<string, EntryNode>([
   ["skein3", { address: "10.0.0.4", mac: "02:42:00:00:00:04", returns: false }],
 ]);
 
-test("mesh: clients are kept towards nodes that can answer through the entry node, hidden from the others", () => {
+test("mesh: the client address is preserved for nodes that can reply through the entry node, and masqueraded for others", () => {
   const ports = meshPorts([task(11, ""), task(12, "skein2"), task(13, "skein3"), task(14, "docker")], doors, true);
   assert.deepEqual(ports, [
     {
@@ -78,7 +78,7 @@ test("mesh: clients are kept towards nodes that can answer through the entry nod
   ]);
 });
 
-test("mesh: a port is bound as soon as one task says so, to the addresses of all that do; closed where none is told", () => {
+test("mesh: one bound task binds the port, to the addresses of all bound tasks; it is closed if they list none", () => {
   const bound = (...places: string[]) => [{ ...port(8080), bound: places }];
   const binding = (...tasks: Participant[]) => meshPorts(tasks, doors, true)[0]?.bound;
   assert.equal(binding(task(11, "")), undefined);
@@ -96,7 +96,7 @@ test("mesh: a port is bound as soon as one task says so, to the addresses of all
   assert.deepEqual(host("::1/128"), [{ protocol: "tcp", publishedPort: 8080, bound: [] }], "at no IPv4 address");
 });
 
-test("mesh: a local port has the tasks of this node only, and without one it is not there", () => {
+test("mesh: a local port uses only this node's tasks, and is unpublished without one", () => {
   const local = [{ ...port(8080), local: true }, port(9090)];
   const shown = (...tasks: Participant[]) =>
     meshPorts(tasks, doors, true).map((p) => [p.publishedPort, p.backends.map((b) => b.address)]);
@@ -106,7 +106,7 @@ test("mesh: a local port has the tasks of this node only, and without one it is 
   ]);
   assert.deepEqual(shown(task(12, "skein2", local)), [[9090, ["10.0.0.12"]]]);
   assert.deepEqual(shown(task(11, "", local, { draining: true }), task(12, "skein2", local)), [[9090, ["10.0.0.12"]]]);
-  assert.deepEqual(shown(task(11, ""), task(12, "skein2", local)).length, 2, "one that is local makes all so");
+  assert.deepEqual(shown(task(11, ""), task(12, "skein2", local)).length, 2, "one local task makes the port local");
 });
 
 test("mesh: draining tasks serve no port, but keep it; an update with two sets of ports serves both", () => {
@@ -126,7 +126,7 @@ test("mesh: draining tasks serve no port, but keep it; an update with two sets o
   assert.deepEqual(last, [{ protocol: "tcp", publishedPort: 8080, backends: [] }]);
 });
 
-test("mesh: the host sends to ingress_sbox, which sends to tasks; doors are told in order", () => {
+test("mesh: the host forwards to ingress_sbox, which forwards to tasks; entry nodes are sorted", () => {
   const w = world([ingress, gwbridge], [door]);
   const ports = meshPorts([task(11, "")], doors, true);
   assert.deepEqual(meshHost({ ...w, legless: true }, ports), {
@@ -137,8 +137,8 @@ test("mesh: the host sends to ingress_sbox, which sends to tasks; doors are told
     ports: [{ protocol: "tcp", publishedPort: 8080 }],
   });
   assert.equal(meshHost({ ...w, legless: true }, []), undefined, "nothing published, nothing there");
-  assert.deepEqual(meshHost(w, [])?.leg?.ports, [], "but what ends by the leg is still led there");
-  assert.equal(meshHost(world([ingress, gwbridge], []), ports), undefined, "no door yet");
+  assert.deepEqual(meshHost(w, [])?.leg?.ports, [], "the table stays for connections through the ingress veth");
+  assert.equal(meshHost(world([ingress, gwbridge], []), ports), undefined, "no ingress_sbox yet");
   const { ports: _, ...devices } = meshSandbox(w, ports) ?? { ports: [] };
   assert.deepEqual(devices, {
     ingressDevice: "eth0",
@@ -152,7 +152,7 @@ test("mesh: the host sends to ingress_sbox, which sends to tasks; doors are told
   );
 });
 
-test("mesh: by the host's own leg go ports all of whose tasks can answer to it", () => {
+test("mesh: a port uses the ingress veth if all its tasks can reply to it", () => {
   const w = world([ingress, gwbridge], [door]);
   const old = new Map<string, EntryNode>([...doors, ["old", { address: "10.0.0.5", mac: "02:42:5", returns: true }]]);
   const byLeg = (...tasks: Participant[]) =>
@@ -164,7 +164,7 @@ test("mesh: by the host's own leg go ports all of whose tasks can answer to it",
     ]);
   }
   assert.deepEqual(byLeg(task(11, "", [port(8080)], { draining: true })), [], "without a task ingress_sbox refuses");
-  // Whose address means nothing in a task's namespace, or something else.
+  // Clients whose address is meaningless or ambiguous in a task's namespace.
   assert.deepEqual(meshHost(w, meshPorts([task(11, "")], old, true))?.leg?.near, [
     "10.0.0.0/24",
     "127.0.0.0/8",
@@ -172,7 +172,7 @@ test("mesh: by the host's own leg go ports all of whose tasks can answer to it",
   ]);
   const two = { ...ingress.spec, ipam: ipam({ subnet: "10.0.0.0/24" }, { subnet: "10.9.0.0/24" }) };
   const wide = meshHost(world([{ ...ingress, spec: two }, gwbridge], [door]), meshPorts([task(11, "")], old, true));
-  assert.equal(wide?.leg, undefined, "a network of two switches has no leg");
+  assert.equal(wide?.leg, undefined, "a network with two bridges has no ingress veth");
   assert.deepEqual(
     meshEntries(w, old).map(({ address, leg }) => [address, leg]),
     [
@@ -184,7 +184,7 @@ test("mesh: by the host's own leg go ports all of whose tasks can answer to it",
   );
 });
 
-test("mesh: a node that came back under another name is one door, and its last", () => {
+test("mesh: a node that rejoined under another name has one entry, the latest", () => {
   const [, first] = [...doors][0] ?? [];
   assert.ok(first);
   const returned = new Map([...doors, ["again", { ...first, mac: "02:42:0a:00:00:99" }]]);
@@ -192,7 +192,7 @@ test("mesh: a node that came back under another name is one door, and its last",
   const entries = meshEntries(w, returned);
   assert.equal(new Set(entries.map(({ address }) => address)).size, entries.length);
   assert.equal(entries.find(({ address }) => address === first.address)?.mac, "02:42:0a:00:00:99");
-  // Its own door is known best; a stranger's claim to it counts for nothing.
+  // The local entry takes precedence over another node's claim to its address.
   const own = meshEntries(w, new Map([["me", { ...first, address: "10.0.0.2" }]]));
   assert.deepEqual(
     own.map(({ address, mac }) => [address, mac === first.mac]),
@@ -200,7 +200,7 @@ test("mesh: a node that came back under another name is one door, and its last",
   );
 });
 
-test("mesh: a task's half is there only where it has ports", () => {
+test("mesh: a task has mesh tables only if it publishes ports", () => {
   const service = { id: "s1", name: "web", vip: "", aliases: [], ingressPorts: [port(8080)] };
   const served = sandbox("t1", [
     endpoint({ networkId: "ing", ifName: "eth1", ipv4: "10.0.0.11/24", service }),
@@ -268,7 +268,7 @@ test("published ports lead to the address by which the host reaches the containe
   ]);
 });
 
-test("doors of other nodes are believed only as far as they make sense", () => {
+test("invalid entry records of other nodes are rejected", () => {
   const good: EntryNode = { address: "10.0.0.3", mac: "02:42:00:00:00:03", returns: true };
   assert.deepEqual(decodeEntryNode(encodeEntryNode(good)), good);
   const legged = { ...good, leg: "06:42:00:00:00:03" };
@@ -287,7 +287,7 @@ test("doors of other nodes are believed only as far as they make sense", () => {
 
 const place = { dataPathAddress: "192.0.2.1", dataPathPort: 4789 };
 
-test("tunnels: only the swarm's hosts are heard, on the data path address; who else speaks is counted", () => {
+test("tunnels: only swarm hosts are accepted, on the data path address; other senders are counted", () => {
   const end = { address: "192.0.2.1", wired: true, device: "eth0" };
   const table = tunnelTable(place, ["192.0.2.3", "192.0.2.2", "192.0.2.3"], end, []);
   assert.equal(
@@ -338,7 +338,7 @@ test("tunnels: only the swarm's hosts are heard, on the data path address; who e
   );
 });
 
-test("tunnels: behind address translation the own address counts; one without a wire is reached by all but containers", () => {
+test("tunnels: behind NAT the local address is used; an address without a link accepts all interfaces except containers'", () => {
   const { body } = tunnelTable(place, ["192.0.2.2"], { address: "10.0.0.4", wired: false }, ["docker0", "br-1"]);
   assert.match(body, /^ {4}ip daddr 10\.0\.0\.4 ip saddr @hosts4 accept$/m);
   assert.match(body, /^ {4}ip daddr 10\.0\.0\.4 ip protocol udp udp dport 4789 notrack$/m);

@@ -74,7 +74,7 @@ test("bridge networks on one host", { timeout: 60_000 }, async (t) => {
   });
 
   const mine = spec({ id: id("1"), name: "mine", driver: "bridge" });
-  await t.test("a user's network has names, and is apart", async () => {
+  await t.test("a user-defined network has DNS and is isolated", async () => {
     const made = await host.call<NetworkSpec>("create", mine);
     assert.deepEqual(made.ipam.config, [{ subnet: "172.18.0.0/16", gateway: "172.18.0.1" }]);
     await container(host, "c", mine.id);
@@ -93,7 +93,7 @@ test("bridge networks on one host", { timeout: 60_000 }, async (t) => {
     assert.ok(await ping("a", "172.17.0.3"));
   });
 
-  await t.test("refusals in Docker's words", async () => {
+  await t.test("errors use Docker's messages", async () => {
     const refused = (promise: Promise<unknown>, message: RegExp) => assert.rejects(promise, message);
     await refused(host.call("create", { ...mine, id: id("2") }), /network with name mine already exists/);
     const other = (partial: Partial<NetworkSpec>) =>
@@ -129,7 +129,7 @@ test("bridge networks on one host", { timeout: 60_000 }, async (t) => {
     await host.call("remove", network.id);
   });
 
-  await t.test("asked-for addresses, internal networks", async () => {
+  await t.test("requested addresses, internal networks", async () => {
     const inside = spec({
       id: id("3"),
       name: "inside",
@@ -150,7 +150,7 @@ test("bridge networks on one host", { timeout: 60_000 }, async (t) => {
     );
   });
 
-  await t.test("what was flushed and deleted by hand is mended", async () => {
+  await t.test("manually flushed and deleted objects are repaired", async () => {
     await host.run("nft flush ruleset; ip link del docker0; ip link set br-111111111111 down");
     // It may have been noticed already.
     await host.call<string[]>("reconcile");
@@ -159,12 +159,12 @@ test("bridge networks on one host", { timeout: 60_000 }, async (t) => {
     assert.deepEqual(await host.call("reconcile"), []);
   });
 
-  await t.test("a filter that was altered is mended, an operator's own rules stay", async () => {
+  await t.test("a modified filter is repaired, and the operator's rules stay", async () => {
     await host.run(
       "nft flush chain inet skein_bridge forward; nft add rule inet operator skein-user ip daddr 203.0.113.9 drop",
     );
     await host.call("reconcile");
-    assert.ok(!(await ping("a", "172.18.0.2")), "apart again");
+    assert.ok(!(await ping("a", "172.18.0.2")), "isolated again");
     assert.match((await host.run("nft list chain inet operator skein-user")).out, /203\.0\.113\.9 drop/);
     const plans = await host.call<{ namespace: string; text: string }[]>("explain");
     assert.match(plans.find((plan) => plan.namespace === "host")?.text ?? "", /docker0: bridge, mtu 1500/);
@@ -182,7 +182,7 @@ test("bridge networks on one host", { timeout: 60_000 }, async (t) => {
     assert.notEqual(endpoint.ipv4, "172.17.0.2/16", "still leased to the one that lives");
     for (const letter of ["a", "b", "c", "d"]) await host.call("removeSandbox", id(letter));
     await host.call("remove", mine.id);
-    // The kernel takes namespaces apart behind our back.
+    // The kernel destroys namespaces asynchronously.
     await eventually(
       async () => (await host.run(`ls ${host.netnsDir}; ip -br link | grep -cE 'veth|br-1'`)).out.trim() === "0",
     );

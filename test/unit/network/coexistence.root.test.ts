@@ -1,4 +1,4 @@
-/** Skein on hosts that have other users: switches and tables that are not ours alone. */
+/** Skein on hosts where other programs share its sysctls and tables. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { NetworkSpec, PortBinding } from "../../../src/network/types.ts";
@@ -29,7 +29,7 @@ const stopServing = (host: TestHost) => host.run(`xargs -r kill < ${host.netnsDi
 const ask = (address: string, port: number) =>
   `socat -t5 -T5 - TCP:${address}:${port},connect-timeout=2 </dev/null 2>/dev/null`;
 
-test("br_netfilter is the host's: whichever way it stands, published ports answer and containers are apart", async () => {
+test("br_netfilter is left unchanged; on or off, published ports work and containers are isolated", async () => {
   await using lab = await testLab(["h1"], "frames");
   const [host] = lab.hosts;
   assert.ok(host);
@@ -59,16 +59,16 @@ test("br_netfilter is the host's: whichever way it stands, published ports answe
     assert.equal(await answers("b", 8002), "hello\n", `${way}: its own, on a network that keeps containers apart`);
     assert.equal(await answers("c", 8002), "hello\n", `${way}: a neighbour's`);
     assert.equal((await host.run(ask(address, 80), pin("c"))).out, "", `${way}: what is not published`);
-    // Turned off by somebody, it takes no wall away in the time until that is noticed.
+    // Turning it off must not break isolation before the daemon notices.
     if (way === "1") {
       await host.run(`sysctl -qw ${frames}=0`);
-      assert.equal((await host.run(ask(address, 80), pin("c"))).out, "", "the switch alone opens nothing");
+      assert.equal((await host.run(ask(address, 80), pin("c"))).out, "", "the sysctl alone opens nothing");
     }
   }
   await stopServing(host);
 });
 
-/** A router's advertisement to everybody on a wire, valid for half an hour. */
+/** Sends a router advertisement to all nodes on a link, valid for half an hour. */
 const advertise = (device: string) => `python3 - <<'EOF'
 import socket
 s = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
@@ -77,11 +77,11 @@ s.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, socket.if_nametoinde
 s.sendto(bytes([134, 0, 0, 0, 64, 0, 7, 8, 0, 0, 0, 0, 0, 0, 0, 0]), ("ff02::1", 0))
 EOF`;
 
-test("a host that forwarded for nobody does so for our networks only, and keeps its default route", async () => {
+test("a host with forwarding off forwards only for Skein's networks, and keeps its default route", async () => {
   await using lab = await testLab(["h1", "h2"], "route");
   const [host, far] = lab.hosts;
   assert.ok(host && far);
-  // A second wire, on which the host is between two strangers.
+  // A second link, which puts the host between two unrelated machines.
   await host.run("sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.eth0.accept_ra=1 net.ipv6.conf.eth0.disable_ipv6=0");
   await host.run(`ip link add eth1 type veth peer name eth1 netns ${lab.dir}/hosts/h2`);
   await host.run("ip addr add 10.99.0.1/24 dev eth1; ip link set eth1 up");
@@ -101,8 +101,8 @@ test("a host that forwarded for nobody does so for our networks only, and keeps 
   await host.call<NetworkSpec>("create", six);
   await container(host, "d", six.id);
   assert.equal((await host.run("ping -c1 -W2 10.98.0.254", pin("d"))).code, 0, "our networks' packets pass");
-  assert.equal((await host.run("ping -c1 -W2 10.99.0.2", pin("d"))).code, 0, "to every wire");
-  assert.equal(await passes(), false, "strangers' do not");
+  assert.equal((await host.run("ping -c1 -W2 10.99.0.2", pin("d"))).code, 0, "to every link");
+  assert.equal(await passes(), false, "unrelated packets do not");
   assert.equal(await policy(), "drop");
 
   assert.equal((await host.run("sysctl -n net.ipv6.conf.all.forwarding")).out, "1\n");
@@ -113,10 +113,10 @@ test("a host that forwarded for nobody does so for our networks only, and keeps 
 
   await host.run("nft 'add chain ip filter FORWARD { policy accept; }'");
   await host.call("reconcile");
-  assert.equal(await passes(), true, "an operator who opens it has decided");
+  assert.equal(await passes(), true, "the operator's policy is respected");
   await host.run("nft flush ruleset");
   await host.call("reconcile");
-  assert.equal(await passes(), false, "one who takes everything away has not");
+  assert.equal(await passes(), false, "a flushed ruleset is not a policy change");
   await host.kill();
   await host.run("nft delete table ip filter");
   await host.start();

@@ -4,7 +4,7 @@ import { createLogger } from "../../../src/base/log.ts";
 import { type ConntrackTable, ConntrackUsage } from "../../../src/network/maintenance/conntrack-usage.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
-test("a full connection table is told once, and once that it has room again", async () => {
+test("a full conntrack table is logged once, and once when it recovers", async () => {
   const clock = new VirtualClock();
   const lines: string[] = [];
   const log = createLogger((line) => lines.push(line));
@@ -31,7 +31,7 @@ test("a full connection table is told once, and once that it has room again", as
   assert.deepEqual(
     await at(use("this host", 800)),
     ["this host 800 lost 5"],
-    "not to and fro; a container that is gone is forgotten",
+    "hysteresis applies; a removed container is forgotten",
   );
   assert.deepEqual(await at(use("this host", 700)), []);
   const said = lines.map((line) => `${/level=(\w+)/.exec(line)?.[1]} ${/owner="?([\w ]+?)"? count/.exec(line)?.[1]}`);

@@ -1,4 +1,4 @@
-/** Where tunnels end on hosts whose address is not simply that of their network card. */
+/** Tunnel endpoints on hosts whose advertised address is not that of their network interface. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { RefusedTunnels } from "../../../src/network/inspect/types.ts";
@@ -46,7 +46,7 @@ test("behind a cloud's public addresses, each translated to a private one, conta
   await using lab = await testLab(["h1", "h2"], "nat");
   const [h1, h2] = lab.hosts;
   assert.ok(h1 && h2);
-  // The switch is the cloud's gateway: whoever asks for a public address is seen by his own.
+  // The bridge acts as the cloud's gateway, with one-to-one NAT in both directions.
   const made = await lab.client(`nft -f - <<'EOF'
 table ip cloud {
   chain to {
@@ -70,7 +70,7 @@ EOF`);
   assert.deepEqual(await h1.call("refusedTunnels"), { strangers: 0, elsewhere: 0, from: [] });
 });
 
-test("an address on the loopback device serves, whichever way packets come; what is refused is told", async () => {
+test("an address on the loopback device works from any interface; refused packets are reported", async () => {
   await using lab = await testLab(["h1", "h2"], "lo");
   const [h1, h2] = lab.hosts;
   assert.ok(h1 && h2);
@@ -83,11 +83,11 @@ test("an address on the loopback device serves, whichever way packets come; what
   await eventually(() => reaches(h1, 1, "10.0.1.12"));
   assert.ok(await reaches(h2, 2, "10.0.1.11"));
 
-  // A stranger on the wire, and a container that speaks to the host's end of the tunnels.
+  // A foreign host on the link, and a container that sends to the host's tunnel endpoint.
   await lab.client(`ip route add ${own[0]} via ${h1.address}`);
-  const knock = `for i in 1 2 3; do echo x | socat -u - UDP:${own[0]}:4789; done`;
-  await lab.client(knock);
-  await h1.run(knock, pin(1));
+  const probe = `for i in 1 2 3; do echo x | socat -u - UDP:${own[0]}:4789; done`;
+  await lab.client(probe);
+  await h1.run(probe, pin(1));
   assert.deepEqual(await h1.call<RefusedTunnels>("refusedTunnels"), {
     ...{ strangers: 3, elsewhere: 3 },
     from: [{ host: "10.98.0.254", packets: 3 }],

@@ -85,7 +85,7 @@ const asPlanned: Actual = {
 
 const steps = (actual: Actual, of: NamespacePlan = plan) => diff(of, actual).map(describe);
 
-test("what is as planned needs nothing", () => {
+test("a kernel that matches the plan needs no steps", () => {
   assert.deepEqual(steps(asPlanned), []);
 });
 
@@ -125,7 +125,7 @@ test("forged and stale entries go, missing ones come", () => {
   );
 });
 
-test("a tunnel with another source address is made anew, with all that was on it", () => {
+test("a tunnel with another source address is recreated with all its entries", () => {
   const [lo, br0, vxlan0] = asPlanned.links;
   assert.ok(lo && br0 && vxlan0?.vxlan);
   assert.deepEqual(
@@ -139,15 +139,15 @@ test("a tunnel with another source address is made anew, with all that was on it
   );
 });
 
-test("in a namespace of ours strangers go; on the host only what carries our mark", () => {
-  const stranger = link({ index: 9, name: "dummy9", kind: "dummy" });
-  assert.deepEqual(steps({ ...asPlanned, links: [...asPlanned.links, stranger] }), ["delete link dummy9"]);
+test("unplanned links are deleted in Skein's namespaces; on the host only those with its alias", () => {
+  const foreign = link({ index: 9, name: "dummy9", kind: "dummy" });
+  assert.deepEqual(steps({ ...asPlanned, links: [...asPlanned.links, foreign] }), ["delete link dummy9"]);
   const host = emptyPlan("host", "", "shared");
   const ours = link({ index: 10, name: "veth1234567", kind: "veth", alias: `${ALIAS_PREFIX}eth0 of x` });
-  assert.deepEqual(steps({ ...nothing, links: [stranger, ours] }, host), ["delete link veth1234567"]);
+  assert.deepEqual(steps({ ...nothing, links: [foreign, ours] }, host), ["delete link veth1234567"]);
 });
 
-test("a veth pair whose inner half is gone is made anew; the inner side only waits", () => {
+test("a veth pair without its inner end is recreated; the inner side only waits", () => {
   const outer: PlannedLink = {
     kind: "veth",
     name: "veth1234567",
@@ -186,7 +186,7 @@ test("a veth pair whose inner half is gone is made anew; the inner side only wai
   ]);
 });
 
-test("tables: loaded when missing or altered, deleted when no longer planned, strangers' never touched", () => {
+test("tables: loaded when missing or modified, deleted when unplanned; foreign tables are never touched", () => {
   const table = tableOf("inet", "skein_x", [chain("c", [])]);
   const host: NamespacePlan = { ...emptyPlan("host", "", "shared"), tables: [table] };
   assert.deepEqual(steps(nothing, host), ["load table inet skein_x"]);
@@ -203,7 +203,7 @@ test("tables: loaded when missing or altered, deleted when no longer planned, st
   assert.deepEqual(
     steps({ ...nothing, tables: tracking }, emptyPlan("sandbox/c", "", "shared")),
     [],
-    "or open answers are lost",
+    "or replies on open connections are lost",
   );
 });
 
@@ -248,7 +248,7 @@ test("the mesh's rule in a task moves ahead of the task's own rules, and back wh
   assert.deepEqual(steps({ ...rule, priority: 98 }), moved(98, 5100));
 });
 
-test("a rule that others would take away is made anew as one that they leave", () => {
+test("a rule that other programs would delete is recreated as a kernel rule", () => {
   const leg = { family: 4, priority: 51, mark: 0x50000000, mask: 0xf0000000, table: 5100 } as const;
   const host: NamespacePlan = {
     ...emptyPlan("host", "", "shared"),
@@ -262,11 +262,11 @@ test("a rule that others would take away is made anew as one that they leave", (
   assert.deepEqual(diff(host, { ...nothing, rules: [{ ...leg, asKernel: true }] }), []);
 });
 
-test("who else may be forwarded: closed before forwarding begins, opened again where that is wanted, else left alone", () => {
+test("the FORWARD policy is set to drop before forwarding starts, reverted on request, and otherwise left alone", () => {
   const plan = { ...emptyPlan("host", "", "shared"), passages: ["docker0"], sysctls: { "net.ipv4.ip_forward": "1" } };
-  const found = (strangers: "drop" | "accept", now: string, partial: Partial<Actual>) =>
+  const found = (forwardPolicy: "drop" | "accept", now: string, partial: Partial<Actual>) =>
     diff(
-      { ...plan, strangers },
+      { ...plan, forwardPolicy },
       { ...nothing, sysctls: { "net.ipv4.ip_forward": now }, forwarding: [], ...partial },
     ).map(describe);
   const chain = (drops: boolean) => [{ family: "ip", drops, passages: [] }] as const;
@@ -279,10 +279,10 @@ test("who else may be forwarded: closed before forwarding begins, opened again w
   assert.deepEqual(found("accept", "0", {}), ["set sysctl net.ipv4.ip_forward = 1 (was 0)"]);
   const opened = found("accept", "1", { closed: new Set(["ip"]), forwarding: chain(true) });
   assert.deepEqual(opened, ["set table ip filter FORWARD policy to accept"]);
-  assert.deepEqual(found("accept", "1", { forwarding: chain(true) }), passages, "somebody else's firewall");
+  assert.deepEqual(found("accept", "1", { forwarding: chain(true) }), passages, "another program's firewall");
 });
 
-test("drift is what the plan applied last would need too, not a change of our own on its way", () => {
+test("drift is what the last applied plan needs too, not a pending change of the daemon's own", () => {
   const moved = planOverlay(world([overlay], []), overlay, [
     { endpointId: "e", address: "10.0.1.5", prefix: 24, mac: "02:42:00:00:00:05", vtep: "192.0.2.2" },
     { endpointId: "f", address: "10.0.1.6", prefix: 24, mac: "02:42:00:00:00:06", vtep: "192.0.2.3" },
@@ -293,7 +293,7 @@ test("drift is what the plan applied last would need too, not a change of our ow
   assert.deepEqual(drift({ ...asPlanned, neighs: [] }), ["set neighbour 10.0.1.5 at 02:42:00:00:00:05 on vxlan0"]);
 });
 
-test("BIG TCP is for networks in clear but ingress; a size that somebody lowered stays unless more is wanted", () => {
+test("BIG TCP applies to unencrypted networks except ingress; a lowered limit stays unless a higher one is planned", () => {
   const tunnelEnd = { address: "192.0.2.1", wired: true, gsoMax: 196_608 };
   const steps = (spec: Partial<typeof overlay.spec>, has: number) => {
     const one = { ...overlay, spec: { ...overlay.spec, ...spec } };

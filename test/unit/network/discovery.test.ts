@@ -35,7 +35,7 @@ const net = { name: "net1", ingress: false };
 const namesOf = (network: typeof net, participants: Participant[], portsOf?: (id: string) => ServicePort[]) =>
   new DnsRecords(network, portsOf).follow(participants);
 
-test("records are those of the wire", () => {
+test("records use Docker's wire format", () => {
   const peer = encodePeer(endpoint({ networkId: "n", ipv4: "10.0.1.3/24", mac: "02:42:0a:00:01:03" }), "192.168.1.10");
   assert.equal(
     Buffer.from(peer).toString("hex"),
@@ -69,7 +69,7 @@ test("records are those of the wire", () => {
   });
 });
 
-test("what is no record is ignored; Go's <nil> is no address", () => {
+test("malformed records are ignored; Go's <nil> is not an address", () => {
   const from = { address: "192.0.2.9", name: "node9" };
   assert.equal(decodeEndpoint("e", Buffer.from("ffff", "hex"), from), undefined);
   assert.equal(decodePeer("e", Buffer.from("ffff", "hex")), undefined);
@@ -135,7 +135,7 @@ test("services: one entry per service and set of ports, in a stable order", () =
   ]);
 });
 
-test("tables: last word counts, a suspect's records are kept aside, a late delete hurts nobody", () => {
+test("tables: the latest record wins, a suspect's records are set aside, a late delete is harmless", () => {
   const tables = new NetworkTables();
   const event = (kind: "create" | "update" | "delete", owner: string, name: string, table = ENDPOINT_TABLE) => ({
     kind,
@@ -151,7 +151,7 @@ test("tables: last word counts, a suspect's records are kept aside, a late delet
   });
   const seen = (suspended: string[] = []) => tables.participants(new Set(suspended)).map((p) => p.name);
   assert.equal(tables.apply(event("create", "node1", "a")), "endpoints");
-  assert.deepEqual(seen(), [], "nobody knows yet where it is");
+  assert.deepEqual(seen(), [], "there is no peer record yet");
   assert.equal(tables.apply(event("create", "node1", "", PEER_TABLE)), "peers");
   assert.equal(tables.apply(event("create", "node1", "a")), undefined, "nothing new");
   assert.deepEqual(seen(), ["a"]);
@@ -166,11 +166,11 @@ test("tables: last word counts, a suspect's records are kept aside, a late delet
   assert.equal(
     tables.apply({ ...event("create", "me", "c"), local: true }),
     undefined,
-    "own records are state, not news",
+    "own records come from local state",
   );
 });
 
-test("IPv6: container names, tasks, and services by the twin of their virtual address, or by their tasks", () => {
+test("IPv6: container names, tasks, and services by their derived VIP or by their tasks", () => {
   const vip6 = "fd00::99";
   const names = namesOf(net, [
     participant(1, { address6: "fd00::1", vip6 }),
@@ -181,7 +181,7 @@ test("IPv6: container names, tasks, and services by the twin of their virtual ad
   assert.deepEqual(names.lookup("web"), { ipv4: ["10.0.1.2"], ipv6: [vip6] });
   const draining = namesOf(net, [participant(3, { address6: "fd00::3", vip6, draining: true })]);
   assert.deepEqual(draining.lookup("web"), { ipv4: ["10.0.1.2"], ipv6: [vip6] });
-  assert.deepEqual(namesOf(net, [participant(4)]).lookup("web")?.ipv6, [], "nobody is reached over IPv6");
+  assert.deepEqual(namesOf(net, [participant(4)]).lookup("web")?.ipv6, [], "no task is reachable over IPv6");
   const service = { ...web, vip: "" };
   const dnsrr = namesOf(net, [participant(1, { service, address6: "fd00::1" }), participant(4, { service })]);
   assert.deepEqual(dnsrr.lookup("web"), { ipv4: ["10.0.1.1", "10.0.1.4"], ipv6: ["fd00::1"] });
@@ -220,7 +220,7 @@ test("SRV: every task of a service with the port that it publishes, by name, num
   assert.equal(namesOf({ name: "ingress", ingress: true }, [participant(1)]).srv?.("_http._tcp.web"), undefined);
 });
 
-test("restricted ports come back as they were told, and are not among those that nodes of Docker read", () => {
+test("restricted ports round-trip, and are hidden from Docker nodes", () => {
   const ports = [
     { name: "", protocol: "tcp", targetPort: 80, publishedPort: 8080 },
     { name: "", protocol: "tcp", targetPort: 81, publishedPort: 8081, bound: ["127.0.0.1/32", "fd00::/64"] },
@@ -244,7 +244,7 @@ test("restricted ports come back as they were told, and are not among those that
   );
 });
 
-test("an address that another node claims, too, is this node's own task's", () => {
+test("a local task wins an address that another node also claims", () => {
   const list = [participant(3, { name: "former", draining: true }), participant(3, { local: true, owner: "" })];
   assert.deepEqual(
     servicesOf(list)[0]?.backends.map(({ local, draining }) => ({ local, draining })),

@@ -1,4 +1,7 @@
-/** The filter beside IPsec: of an encrypted network nothing in clear leaves or comes in, and who sent it is told. */
+/**
+ * The plaintext filter: an encrypted network's unencrypted packets are dropped in both directions, and senders are
+ * reported.
+ */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
@@ -26,7 +29,7 @@ test("plain VXLAN of an encrypted network is dropped and counted, both ways", { 
   assert.deepEqual(seen(), { blocked: 2, refused: { total: 2, from: [{ host: "127.0.0.1", packets: 2 }] } });
 });
 
-test("nobody is told that the data path port is closed, of other ports as ever", { skip: !hasFeature("xfrm") }, () => {
+test("no ICMP error is sent for the data path port; other ports are unaffected", { skip: !hasFeature("xfrm") }, () => {
   using ns = scratchNetNs();
   using nft = openNft(ns);
   nft.run(replaceScript(dropPlaintextTable(4790, [4097])));

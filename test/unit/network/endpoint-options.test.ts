@@ -19,7 +19,7 @@ test("options of an endpoint: the name and the sysctls of its device", () => {
   );
 });
 
-test("options of an endpoint that cannot be are refused by name", () => {
+test("invalid endpoint options are refused by name", () => {
   for (const name of ["lo", "a/b", "a b", "..", "more-than-15-letters"]) {
     assert.throws(() => parseEndpoint({ [`${prefix}ifname`]: name }), /endpoint\.ifname/, name);
   }

@@ -1,4 +1,4 @@
-/** A switch with many peers: its entries are not listed for changes of our own, and whatever others do to them is mended. */
+/** An overlay with many peers: the daemon's own changes need no FDB dump, and external changes are repaired. */
 import assert from "node:assert/strict";
 import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,7 +10,7 @@ import { openRtnl } from "../../../src/kernel/rtnl.ts";
 import type { Core } from "../../../src/network/core.ts";
 import type { RemotePeer } from "../../../src/network/plan/fdb.ts";
 import { planOverlay } from "../../../src/network/plan/overlay.ts";
-import type { NamespaceKey } from "../../../src/network/plan/types.ts";
+import type { NamespaceKey } from "../../../src/network/state.ts";
 import { describe } from "../../../src/network/reconcile/diff.ts";
 import { Namespaces } from "../../../src/network/reconcile/namespaces.ts";
 import { Reconciler } from "../../../src/network/reconcile/reconciler.ts";
@@ -31,7 +31,7 @@ const peer = (address: number, mac = address, host = 2): RemotePeer => ({
   vtep: `192.0.2.${host}`,
 });
 
-/** Its tunnel lies in a namespace without a way out. */
+/** The tunnel is in a namespace without external connectivity. */
 async function withPeers(t: TestContext, count: number) {
   const dir = mkdtempSync(join(tmpdir(), "entries-"));
   const namespaces = new Namespaces(join(dir, "netns"));
@@ -61,7 +61,7 @@ async function withPeers(t: TestContext, count: number) {
     (await reconciler.run(KEY, plan, depth, (_, steps) => drift.push(...steps.map(describe)))).map(describe);
   const listings = t.mock.method(open.rtnl, "fdb").mock;
   const differences = async () => (await reconciler.compare(KEY, plan))?.steps.map(describe);
-  /** The kernel tells of a new device for a while. */
+  /** The kernel keeps sending notifications about a new device for a while. */
   const calm = async () => {
     for (let quiet = 0; quiet < 3; await new Promise((resolve) => setTimeout(resolve, 20))) {
       listings.resetCalls();
@@ -92,7 +92,7 @@ test("peers that come, go and move are written without a listing, also beside ot
   assert.equal(listings.callCount(), 0);
 });
 
-test("what others do to a tunnel or its entries is mended by the next change", { timeout: 30_000 }, async (t) => {
+test("external changes to a tunnel or its entries are repaired by the next change", { timeout: 30_000 }, async (t) => {
   const { other, state, run, drift, differences, calm, tunnel } = await withPeers(t, 5);
   const { address, mac, vtep } = peer(1);
   const deeds: Record<string, () => unknown> = {
@@ -102,7 +102,7 @@ test("what others do to a tunnel or its entries is mended by the next change", {
     "an entry added": () => other.setFdb(tunnel(), "02:42:de:ad:be:ef", vtep),
     "down and up": () => [false, true].map((up) => other.setLink(tunnel(), { up })),
     "the tunnel deleted": () => other.delLink(tunnel()),
-    "more than the kernel tells": () => {
+    "more changes than the notification buffer holds": () => {
       const bridge = other.link("br0")?.index ?? 0;
       for (let n = 0; n < 2_000; n++) other.setNeigh(bridge, "10.0.9.9", peer(n).mac);
       other.delNeigh(tunnel(), address);
@@ -118,7 +118,7 @@ test("what others do to a tunnel or its entries is mended by the next change", {
   }
 });
 
-test("a tunnel that is made anew gets all entries, and so does one at which a step failed", {
+test("a recreated tunnel gets all entries, and so does one on which a step failed", {
   timeout: 30_000,
 }, async (t) => {
   const { open, state, run, differences, calm } = await withPeers(t, 5);
@@ -136,7 +136,7 @@ test("a tunnel that is made anew gets all entries, and so does one at which a st
   assert.deepEqual(await differences(), []);
 });
 
-test("passes list the entries of a small switch each time, of a large one each twentieth", {
+test("resyncs dump a small overlay's entries every time, and a large one's every twentieth time", {
   timeout: 30_000,
 }, async (t) => {
   const { namespaces, state, run, listings, calm } = await withPeers(t, 5);
@@ -149,7 +149,7 @@ test("passes list the entries of a small switch each time, of a large one each t
       return new Map();
     },
   } as unknown as Core;
-  const upkeep = new PeriodicResync({
+  const periodicResync = new PeriodicResync({
     core,
     repairs: new Repairs(),
     before: nothing,
@@ -157,10 +157,10 @@ test("passes list the entries of a small switch each time, of a large one each t
     look() {},
     after() {},
   });
-  t.after(() => upkeep.close());
+  t.after(() => periodicResync.close());
   const listingsOfForty = async () => {
     await calm();
-    for (let pass = 0; pass < 40; pass++) await upkeep.pass();
+    for (let pass = 0; pass < 40; pass++) await periodicResync.pass();
     return listings.callCount();
   };
   assert.equal(await listingsOfForty(), 40);
@@ -168,7 +168,7 @@ test("passes list the entries of a small switch each time, of a large one each t
   assert.equal(await listingsOfForty(), 2);
 });
 
-test("others get their turn while thousands are written, and none is written once the switch is closed", async (t) => {
+test("writing thousands of entries yields to the event loop, and stops when the namespace is closed", async (t) => {
   const { namespaces, open, state, run } = await withPeers(t, 5);
   state.peers = Array.from({ length: 5_000 }, (_, n) => peer(n));
   const written = t.mock.method(open.rtnl, "setNeigh").mock;

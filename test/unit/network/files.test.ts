@@ -41,7 +41,7 @@ test("behind systemd-resolved's stub are the real servers", () => {
   const real = parseResolvConf("nameserver 192.0.2.53\nsearch corp\n");
   const found = hostDns(stub, () => real);
   assert.deepEqual([found.own, found.real], [stub, real]);
-  assert.deepEqual(hostServers(found), ["127.0.0.53", "192.0.2.53"], "the stub knows which server knows which domain");
+  assert.deepEqual(hostServers(found), ["127.0.0.53", "192.0.2.53"], "the stub knows the split DNS routes");
   assert.equal(hostDns(stub, () => parseResolvConf("")).real, stub, "while it knows no server itself");
   const dnsmasq = parseResolvConf("nameserver 127.0.0.1\n");
   assert.equal(hostDns(dnsmasq, () => real).real, dnsmasq, "another program's");

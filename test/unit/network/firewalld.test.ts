@@ -1,4 +1,4 @@
-/** Our devices in firewalld's zone, with a firewalld that remembers what it was told and forgets as the real one does. */
+/** Zone membership, against a fake firewalld that loses its runtime state on reload like the real one. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
@@ -39,7 +39,7 @@ class FakeFirewalld {
   };
 }
 
-test("devices join the zone, which is made once; they join again after a reload; nobody is called without need", async () => {
+test("interfaces join the zone, which is created once, and rejoin after a reload; there are no needless calls", async () => {
   const fake = new FakeFirewalld();
   const firewalld = new Firewalld({ run: fake.run, table: () => fake.table, log: nullLogger });
   await firewalld.follow(["docker0"], true);
@@ -65,7 +65,7 @@ test("devices join the zone, which is made once; they join again after a reload;
   assert.equal(firewalld.problem, undefined);
 });
 
-test("where it cannot be, that is told until firewalld is gone or takes them", async () => {
+test("a failure is reported until firewalld stops or accepts the interfaces", async () => {
   const fake = new FakeFirewalld();
   const firewalld = new Firewalld({ run: fake.run, table: () => fake.table, log: nullLogger });
   fake.refuses = true;
@@ -85,7 +85,7 @@ test("where it cannot be, that is told until firewalld is gone or takes them", a
   assert.deepEqual(none.calls, [], "a host without firewalld");
 });
 
-test("a new network asks nothing of nftables while nobody touched the firewall", async () => {
+test("a new network does not query nftables unless the firewall changed externally", async () => {
   let asked = 0;
   const table = () => {
     asked++;

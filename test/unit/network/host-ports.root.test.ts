@@ -17,17 +17,17 @@ const bindings = (hostPortOf: (n: number) => number) =>
     hostPortEnd: 0,
   }));
 
-/** `told` is the kernel's set of relayed ports; `calls` how many ports were named each time. */
+/** `inKernel` is the kernel's set of relayed ports; `calls` has the size of each update. */
 function setUp(t: TestContext) {
   const ns = scratchNetNs();
-  const told = new Set<number>();
+  const inKernel = new Set<number>();
   const calls: number[] = [];
   const ports = new HostPorts({
     reach: () => ({ ipv4: "172.17.0.2", ipv6: "" }),
     relaying(relayed, which) {
       calls.push(relayed.length);
-      if (which === "all") told.clear();
-      for (const { port } of relayed) told.add(port);
+      if (which === "all") inKernel.clear();
+      for (const { port } of relayed) inKernel.add(port);
     },
     log: nullLogger,
   });
@@ -35,7 +35,7 @@ function setUp(t: TestContext) {
     ports.close();
     ns[Symbol.dispose]();
   });
-  return { ns, ports, told, calls };
+  return { ns, ports, inKernel, calls };
 }
 
 test("a range of ports is one change of the tables, also when it is taken over after a restart", (t) => {
@@ -55,7 +55,7 @@ test("a range of ports is one change of the tables, also when it is taken over a
 });
 
 test("of ports that are chosen each is named once", (t) => {
-  const { ns, ports, calls, told } = setUp(t);
+  const { ns, ports, calls, inKernel } = setUp(t);
   ns.run(() =>
     ports.take(
       "a",
@@ -64,28 +64,28 @@ test("of ports that are chosen each is named once", (t) => {
     ),
   );
   assert.deepEqual(calls, Array(MANY).fill(1));
-  assert.equal(told.size, MANY);
+  assert.equal(inKernel.size, MANY);
 });
 
-test("a range of which one port is in use leaves nothing: no socket, and no entry in the tables", (t) => {
-  const { ns, ports, told } = setUp(t);
+test("a range with one port in use leaves no socket and no table entry", (t) => {
+  const { ns, ports, inKernel } = setUp(t);
   const range = bindings((n) => 20_000 + n);
   for (const busy of [20_000, 20_100]) {
     using _other = bindHostPort("udp", "0.0.0.0", busy, ns);
     assert.throws(() => ns.run(() => ports.take("a", range, how)), /address already in use/);
-    assert.deepEqual([...told], []);
+    assert.deepEqual([...inKernel], []);
     const alone = range.filter(({ hostPort }) => hostPort === busy);
     assert.throws(() => ns.run(() => ports.take("a", alone, how)), /address already in use/);
-    assert.deepEqual([...told], []);
+    assert.deepEqual([...inKernel], []);
   }
   ns.run(() => ports.take("b", range, how));
   assert.throws(() => ns.run(() => ports.take("c", range.slice(50), how)), /20050 failed: port is already allocated/);
-  assert.equal(told.size, MANY);
+  assert.equal(inKernel.size, MANY);
   ports.release(["b"]);
-  assert.deepEqual([...told], []);
+  assert.deepEqual([...inKernel], []);
 });
 
-test("a host address is one in all its spellings, and what is none opens no port", (t) => {
+test("all spellings of a host address are equal, and an invalid address opens no port", (t) => {
   const { ns, ports } = setUp(t);
   const take = (owner: string, hostIp: string) =>
     ns.run(() =>
@@ -99,9 +99,9 @@ test("a host address is one in all its spellings, and what is none opens no port
   assert.throws(() => take("b", "0:0:0:0:0:0:0:1"), /Bind for \[::1\]:80 failed: port is already allocated/);
 });
 
-test("an address that the host has not is told at once, where a port is to be chosen", (t) => {
-  const { ns, ports, told } = setUp(t);
+test("a non-local address fails immediately when the port is chosen automatically", (t) => {
+  const { ns, ports, inKernel } = setUp(t);
   const binding = { protocol: "tcp", containerPort: 80, hostIp: "fd00::7", hostPort: 0, hostPortEnd: 0 } as const;
   assert.throws(() => ns.run(() => ports.take("a", [binding], how)), /:32768: bind: cannot assign requested address/);
-  assert.equal(told.size, 0);
+  assert.equal(inKernel.size, 0);
 });

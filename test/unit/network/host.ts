@@ -1,6 +1,6 @@
 /**
- * A host for tests: a network controller in a process of its own, started inside a namespace. Commands come as lines
- * of JSON on stdin: {"id", "method", "args"}; answers go to stdout. Sets and maps travel as arrays.
+ * A test host: a network controller in its own process, inside a namespace. Commands arrive on stdin as JSON lines
+ * ({"id", "method", "args"}), and responses go to stdout. Sets and maps are sent as arrays.
  */
 import { execFileSync } from "node:child_process";
 import { createInterface } from "node:readline";
@@ -23,19 +23,22 @@ interface Key {
 const keysOf = (keys: unknown) =>
   (keys as Key[]).map((k) => ({ key: Buffer.from(k.key, "hex"), lamportTime: BigInt(k.lamportTime) }));
 
-/** What JSON cannot carry. */
+/** Methods whose arguments or results JSON cannot represent. */
 const special: Record<string, (args: unknown[]) => unknown> = {
   restore: ([alive]) => controller.restore(new Set(alive as string[])),
   setLoadBalancers: ([entries]) => controller.setLoadBalancers(new Map(entries as [string, string][])),
   setKeys: ([gossip, ipsec = []]) => controller.setKeys({ gossip: keysOf(gossip), ipsec: keysOf(ipsec) }),
   countTraffic: ([asker, ids]) => controller.countTraffic(String(asker), new Set(ids as string[])),
-  /** Several calls in one turn; gives why each failed, "" for those that did not. */
+  /** Starts several calls in one event-loop iteration. Returns each one's error, or "" on success. */
   together: (calls) =>
     Promise.all(
       (calls as [string, ...unknown[]][]).map(([method, ...args]) => called(method, args).then(() => "", messageOf)),
     ),
   drift: () => drift.splice(0),
-  /** A look inside; with a command, right after it was run in a namespace and before anybody can have noticed. */
+  /**
+   * Inspects the network. With a command, it runs that in a namespace first and inspects before the drift can be
+   * repaired.
+   */
   look: ([pin, command]) => {
     if (pin) execFileSync("nsenter", [`--net=${netnsDir}/${pin}`, "sh", "-c", String(command)]);
     return controller.view.networks();
@@ -55,17 +58,17 @@ const called = async (method: string, args: unknown[]): Promise<unknown> =>
     ? await special[method](args)
     : await (controller as unknown as Record<string, (...a: unknown[]) => unknown>)[method]?.(...args);
 
-const answer = (message: unknown) => process.stdout.write(`${JSON.stringify(message)}\n`);
+const respond = (message: unknown) => process.stdout.write(`${JSON.stringify(message)}\n`);
 createInterface({ input: process.stdin }).on("line", (line) => {
   const { id, method, args } = JSON.parse(line) as { id: number; method: string; args: unknown[] };
   void (async () => {
     try {
       const started = performance.now();
       const result = await called(method, args);
-      answer({ id, result: result ?? null, ms: performance.now() - started });
+      respond({ id, result: result ?? null, ms: performance.now() - started });
     } catch (error) {
-      answer({ id, error: messageOf(error) });
+      respond({ id, error: messageOf(error) });
     }
   })();
 });
-answer({ ready: true });
+respond({ ready: true });

@@ -1,4 +1,4 @@
-/** What is made of gossip's records is kept up change by change: it must be what would be made of them anew, at little cost. */
+/** State derived from gossip is updated incrementally. It must equal a full recomputation, and be cheap. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { changesBetween } from "../../../src/base/collections/list.ts";
@@ -50,7 +50,7 @@ function host() {
   const tables = new NetworkTables();
   const suspended = new Set<string>();
   const ours = new Set(["node2"]);
-  const tell = (kind: "create" | "delete", table: string, task: Task) => {
+  const announce = (kind: "create" | "delete", table: string, task: Task) => {
     const state = endpoint({
       ...{ networkId: "n1", name: `t${task.id}`, service: serviceOf(task.service, task.publishes) },
       ipv4: `10.0.${task.address >> 8}.${task.address & 255}/16`,
@@ -62,13 +62,13 @@ function host() {
     tables.apply({ kind, table, key: `e${task.id}`, value, ...from });
   };
   const both = (kind: "create" | "delete", task: Task) => {
-    for (const table of [PEER_TABLE, ENDPOINT_TABLE]) tell(kind, table, task);
+    for (const table of [PEER_TABLE, ENDPOINT_TABLE]) announce(kind, table, task);
   };
   const participants = () => participantsOf(here, "n1", tables.participants(suspended), (node) => ours.has(node));
-  return { spec: overlay.spec, here, box, own, tables, suspended, ours, tell, both, participants };
+  return { spec: overlay.spec, here, box, own, tables, suspended, ours, announce, both, participants };
 }
 
-/** Of the records of other hosts the last for each address, and of those the last for each MAC. */
+/** Keeps the last remote record for each address, and of those the last for each MAC. */
 function counting(peers: readonly RemotePeer[]): RemotePeer[] {
   const last = (list: readonly RemotePeer[], by: "address" | "mac") =>
     list.filter((peer) => list.findLast((one) => one[by] === peer[by]) === peer);
@@ -76,7 +76,7 @@ function counting(peers: readonly RemotePeer[]): RemotePeer[] {
   return last(last(others, "address"), "mac");
 }
 
-test("after any changes, names, balancers and the switch are as the records of now alone would make them", () => {
+test("after any changes, DNS, load balancers and the FDB equal a computation from the current records", () => {
   const asked = ["own", "t1", "t2", "s0", "s1", "s3", "alias0", "alias1", "tasks.s0", "tasks.s3", "tasks.alias1"];
   const answers = (names: DnsRecords) => [
     ...asked.map((name) => names.lookup(name)),
@@ -85,15 +85,15 @@ test("after any changes, names, balancers and the switch are as the records of n
   ];
   for (let seed = 1; seed <= 30; seed++) {
     const below = random(seed);
-    const { spec, box, own, tables, suspended, ours, tell, participants } = host();
+    const { spec, box, own, tables, suspended, ours, announce, participants } = host();
     const names = new DnsRecords(spec, () => [port]);
     const flip = (set: Set<string>, one: string) => set.delete(one) || set.add(one);
     for (let turn = 0; turn < 80; turn++) {
       for (let n = 1 + below(4); n > 0; n--) {
         const id = below(10);
         const task = { id, host: 1 + (id % 4), address: 1 + below(6), mac: below(6), service: below(4) };
-        const told = { ...task, draining: below(5) === 0, publishes: below(2) === 0 };
-        tell(below(4) === 0 ? "delete" : "create", below(2) === 0 ? PEER_TABLE : ENDPOINT_TABLE, told);
+        const announced = { ...task, draining: below(5) === 0, publishes: below(2) === 0 };
+        announce(below(4) === 0 ? "delete" : "create", below(2) === 0 ? PEER_TABLE : ENDPOINT_TABLE, announced);
       }
       if (below(8) === 0) flip(suspended, "node3");
       if (below(8) === 0) flip(ours, "node4");
@@ -111,13 +111,13 @@ test("after any changes, names, balancers and the switch are as the records of n
         [...expected, `${own.id} ${own.name} ${box.activity === "draining"} true`].sort(),
         what,
       );
-      const anew = structuredClone(now);
-      assert.deepEqual(answers(names.follow(now)), answers(new DnsRecords(spec, () => [port]).follow(anew)), what);
+      const cloned = structuredClone(now);
+      assert.deepEqual(answers(names.follow(now)), answers(new DnsRecords(spec, () => [port]).follow(cloned)), what);
       for (const family of [4, 6] as const) {
         const body = (list: typeof now) => vipTable(vipsOf("n1", list, family), family).body;
-        assert.equal(body(now), body(anew), what);
+        assert.equal(body(now), body(cloned), what);
       }
-      assert.deepEqual(meshPorts(now, new Map(), true), meshPorts(anew, new Map(), true), what);
+      assert.deepEqual(meshPorts(now, new Map(), true), meshPorts(cloned, new Map(), true), what);
 
       const peers = tables.peers();
       assert.deepEqual(tables.hosts().toSorted(), [...new Set(peers.map(({ vtep }) => vtep))].sort(), what);
@@ -142,7 +142,7 @@ test("after any changes, names, balancers and the switch are as the records of n
 
 const nth = (n: number): Task => ({ id: n, address: n + 2, mac: n, host: 2, service: 4 + (n % 100) });
 
-test("one task of a thousand that is replaced leaves all that is made of the others as it is", () => {
+test("replacing one task of a thousand leaves the others' derived objects untouched", () => {
   const { spec, tables, both, participants } = host();
   for (let n = 0; n < 1_000; n++) both("create", nth(n));
   const names = new DnsRecords(spec);
@@ -164,7 +164,7 @@ test("one task of a thousand that is replaced leaves all that is made of the oth
   assert.deepEqual([fresh("records"), fresh("services")], [1, 1]);
 });
 
-test("the mesh's entries are worked out once for all containers", () => {
+test("the mesh's entries are computed once for all containers", () => {
   const { here } = host();
   const nodes = new Map([["node2", { address: "10.0.0.3", mac: "02:42:00:00:00:03", returns: true }]]);
   assert.equal(meshEntries(here, nodes), meshEntries(here, nodes));

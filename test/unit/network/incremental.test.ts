@@ -1,4 +1,4 @@
-/** One network more, or one container, on a host that has a thousand: only what is new is looked at and loaded. */
+/** Adding one network or container to a host with a thousand checks and loads only what is new. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { planHost } from "../../../src/network/plan/host.ts";
@@ -33,7 +33,7 @@ const firewall = (plan: ReturnType<typeof host>): PlannedTable => {
 const script = (from: ReturnType<typeof host>, to: ReturnType<typeof host>) =>
   String(diffNftTables(firewall(from), firewall(to)));
 
-test("a new network is one device, its address and switches, and four lines of nftables", () => {
+test("a new network is one device, its address and sysctls, and four lines of nftables", () => {
   const before = host(thousand);
   const after = host([...thousand, made(1000)]);
   const change = planChange(before, after);
@@ -60,7 +60,7 @@ add element inet skein_bridge within { "br-000000001000" . "br-000000001000" }
   );
 });
 
-test("a removed network is looked at, and its rules are written anew without it; an internal one has none", () => {
+test("a removed network is checked, and the rules are rewritten without it; an internal one has none", () => {
   const secret = made(1000, { internal: true });
   const before = host([...thousand, secret]);
   const change = planChange(before, host(thousand));
@@ -80,7 +80,7 @@ delete element inet skein_bridge within { "br-000000001000" . "br-000000001000" 
   assert.equal(less.match(/^add rule inet skein_bridge postrouting /gm)?.length, 999);
 });
 
-test("a container's port is looked at with its bridge; what is no bridge or port asks for all", () => {
+test("a container's port is checked with its bridge; any other change needs a full comparison", () => {
   const [first] = thousand;
   assert.ok(first);
   const box = sandbox("c0ffee0000001111", [endpoint({ networkId: first.spec.id, outerName: "veth1" })]);
@@ -96,7 +96,7 @@ test("a container's port is looked at with its bridge; what is no bridge or port
   assert.equal(planChange(plan, { ...plan, routes: [leg] }), undefined);
   const dummy = { kind: "dummy", name: "dm-1", mtu: 1500, alias: "" } as const;
   assert.equal(planChange(plan, { ...plan, links: [...plan.links, dummy] }), undefined);
-  // Of the kernel's IPsec a change reads nothing: what is wanted of it must be as it was, and is left alone.
+  // An incremental change does not read the kernel's IPsec, so the IPsec plan must be unchanged.
   const ipsec = planIpsec({ dataPathAddress: "192.0.2.1", dataPathPort: 4789 }, [], []);
   assert.equal(planChange(plan, { ...plan, ipsec }), undefined);
   const beside = planChange({ ...plan, ipsec }, { ...host(thousand, [box]), ipsec });

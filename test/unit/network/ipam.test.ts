@@ -40,16 +40,16 @@ test("addresses survive parsing and printing", () => {
   assert.equal(formatSubnet(subnet("172.19.0.1/24")), "172.19.0.0/24");
 });
 
-test("the lowest free address first; a released one rests", () => {
+test("the lowest free address comes first; a released one has a cooldown", () => {
   const pool = new LeasePool({ subnet: subnet("172.17.0.0/16"), reserved: [ip("172.17.0.1").value], restMs: 1000 });
   const take = (now: number) => formatIp(pool.allocate("x", now));
   assert.deepEqual([take(0), take(0), take(0)], ["172.17.0.2", "172.17.0.3", "172.17.0.4"]);
   pool.release(ip("172.17.0.3"), 0);
   assert.equal(take(999), "172.17.0.5", "172.17.0.3 rests");
-  assert.equal(take(1000), "172.17.0.3", "it has rested");
+  assert.equal(take(1000), "172.17.0.3", "its cooldown is over");
 });
 
-test("when all others are taken the one that rested longest is given, then none", () => {
+test("when all others are taken, the address that was released first is reused, then none", () => {
   const pool = new LeasePool({ subnet: subnet("10.0.0.0/29"), reserved: [ip("10.0.0.1").value], restMs: 60_000 });
   for (let i = 0; i < 5; i++) pool.allocate("x", 0);
   pool.release(ip("10.0.0.4"), 10);
@@ -59,14 +59,14 @@ test("when all others are taken the one that rested longest is given, then none"
   assert.throws(() => pool.allocate("x", 30), /no available addresses/);
 });
 
-test("an address that is asked for: given even while it rests, refused when in use or outside", () => {
+test("a requested address is granted during its cooldown, and refused when in use or out of range", () => {
   const pool = new LeasePool({
     subnet: subnet("10.0.0.0/24"),
     range: subnet("10.0.0.128/25"),
     reserved: [ip("10.0.0.1").value],
   });
   assert.equal(formatIp(pool.allocate("a", 0)), "10.0.0.128", "chosen from the range");
-  assert.equal(formatIp(pool.allocate("b", 0, ip("10.0.0.7"))), "10.0.0.7", "asked for outside of the range");
+  assert.equal(formatIp(pool.allocate("b", 0, ip("10.0.0.7"))), "10.0.0.7", "requested outside the range");
   assert.throws(() => pool.allocate("c", 0, ip("10.0.0.7")), /Address already in use/);
   assert.throws(() => pool.allocate("c", 0, ip("10.0.0.1")), /Address already in use/);
   assert.throws(() => pool.allocate("c", 0, ip("10.0.0.255")), /Address already in use/);
@@ -75,7 +75,7 @@ test("an address that is asked for: given even while it rests, refused when in u
   assert.equal(formatIp(pool.allocate("c", 1, ip("10.0.0.7"))), "10.0.0.7");
 });
 
-test("property: never two owners, never a reserved address, never one that could have gone on resting", () => {
+test("property: never two owners, never a reserved address, never an avoidable reuse during the cooldown", () => {
   for (let seed = 1; seed <= 30; seed++) {
     const random = seeded(seed);
     const prefix = 24 + Math.floor(random() * 5);
@@ -143,7 +143,7 @@ test("pools are completed: gateway is the first free address, of the range where
   );
 });
 
-test("what cannot be is refused in Docker's words", () => {
+test("invalid pools are refused with Docker's messages", () => {
   const refused = (pool: Parameters<typeof parsePool>[0], message: RegExp) =>
     assert.throws(() => parsePool(pool), message);
   refused({ subnet: "10.0.0.0/33" }, /invalid subnet 10.0.0.0\/33: invalid CIDR block notation/);

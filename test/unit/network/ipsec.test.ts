@@ -1,4 +1,6 @@
-/** Keys, states and policies of encrypted networks: as Docker's nodes compute them, changed without a gap, closed when in doubt. */
+/**
+ * Keys, states and policies of encrypted networks: compatible with Docker, rotated without a gap, and failing closed.
+ */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { XfrmPolicy, XfrmState } from "../../../src/kernel/types.ts";
@@ -37,7 +39,7 @@ test("SPIs are those of Docker's nodes", () => {
   }
 });
 
-test("each host is heard with three keys and sent to with the middle one, whose salt is the SPI", () => {
+test("each host has three inbound keys and sends with the middle one, whose salt is the SPI", () => {
   const { hosts } = planIpsec(own, ring(1), ["192.0.2.2", "192.0.2.1", "2001:db8::1"]);
   assert.ok(hosts);
   const spi = spiOf("192.0.2.1", "192.0.2.2", 1002n);
@@ -56,7 +58,7 @@ test("each host is heard with three keys and sent to with the middle one, whose 
   );
 });
 
-/** The kernel, as far as these steps concern it; refuses what it would refuse. */
+/** A fake of the kernel's XFRM state that rejects what the real one would. */
 class Kernel implements ActualIpsec {
   readonly states = new Map<string, XfrmState>();
   readonly policies = new Map<string, XfrmPolicy>();
@@ -101,7 +103,7 @@ function follow(kernel: Kernel, plan: PlannedIpsec | undefined) {
   return steps.map(describeIpsec);
 }
 
-test("a host comes: nothing is ever sent to it in clear; it goes: nothing of it is left", () => {
+test("no plaintext is ever sent to a new host, and a removed host leaves nothing behind", () => {
   const kernel = new Kernel();
   follow(kernel, planIpsec(own, ring(1), []));
   kernel.seen.set("192.0.2.2", new Set());
@@ -114,7 +116,7 @@ test("a host comes: nothing is ever sent to it in clear; it goes: nothing of it 
   assert.equal(kernel.policies.size, 0);
 });
 
-test("a rotation drops no packet, and hosts one rotation apart hear each other", () => {
+test("a rotation drops no packet, and hosts one rotation apart can communicate", () => {
   const [here, there] = [new Kernel(), new Kernel()];
   const other = { ...own, dataPathAddress: "192.0.2.2" };
   const plans = (first: number) =>
@@ -137,7 +139,7 @@ test("a rotation drops no packet, and hosts one rotation apart hear each other",
   }
 });
 
-test("while the keys are not known a former life's states stay, and a stranger's always", () => {
+test("the previous daemon's states stay while the keys are unknown; foreign states always stay", () => {
   const kernel = new Kernel();
   follow(kernel, planIpsec(own, ring(1), ["192.0.2.2"]));
   const before = kernel.states.size;
@@ -151,7 +153,7 @@ test("while the keys are not known a former life's states stay, and a stranger's
   assert.ok(!steps.some((step) => "state" in step && step.state.dst === "b"));
 });
 
-test("numbers that run out are begun anew by another key's help", () => {
+test("a state whose sequence numbers run out is recreated while another key substitutes", () => {
   const kernel = new Kernel();
   const plan = planIpsec(own, ring(1), ["192.0.2.2"]);
   follow(kernel, plan);
@@ -164,7 +166,7 @@ test("numbers that run out are begun anew by another key's help", () => {
   assert.equal([...kernel.states.values()].find(({ dst }) => dst === "192.0.2.2")?.sent, 0);
 });
 
-test("steps are told without keys", () => {
+test("step descriptions contain no keys", () => {
   const text = diffIpsec(planIpsec(own, ring(1), ["192.0.2.2"]), undefined)
     .map(describeIpsec)
     .join("\n");
@@ -172,7 +174,7 @@ test("steps are told without keys", () => {
   assert.ok(!text.includes("0202020202"));
 });
 
-test("people see by which keys hosts send, who lags behind, and what came in clear", () => {
+test("inspection shows the keys in use, lagging hosts, and dropped plaintext", () => {
   const { hosts } = planIpsec(own, ring(1), ["192.0.2.2"]);
   const old = spiOf("192.0.2.2", "192.0.2.1", 1001n);
   const states = [...(hosts?.states.values() ?? [])].map((state): XfrmState => {
@@ -203,7 +205,7 @@ test("people see by which keys hosts send, who lags behind, and what came in cle
   assert.deepEqual(dropped([], 0), { blocked: 0, refused: { total: 0, from: [] } });
 });
 
-test("a thousand hosts: one more costs its own share, and a look at all of them little", () => {
+test("with a thousand hosts, adding one and comparing all are cheap", () => {
   const hosts = Array.from({ length: 1000 }, (_, n) => `198.51.${100 + (n >> 8)}.${n & 255}`);
   const known = new Map();
   const kernel = new Kernel();
@@ -215,7 +217,7 @@ test("a thousand hosts: one more costs its own share, and a look at all of them 
   assert.ok(before.every((plan, n) => plan === [...known.values()][n]));
 });
 
-test("a host whose SPI another has already gets nothing, and is told", () => {
+test("a host with a colliding SPI gets no states and is reported", () => {
   const known = new Map();
   planIpsec(own, ring(1), ["192.0.2.2"], known);
   // Real addresses with one hash are rare: here one stands for the other.
@@ -225,7 +227,7 @@ test("a host whose SPI another has already gets nothing, and is told", () => {
   assert.equal(hosts?.states.size, 4);
 });
 
-test("packets on their way by an old key are sent before it goes; what fails does not stop the rest", async () => {
+test("in-flight packets are sent before their key is deleted; a failed step does not stop the rest", async () => {
   const kernel = new Kernel();
   follow(kernel, planIpsec(own, ring(1), ["192.0.2.2"]));
   const done: { step: IpsecStep; at: number }[] = [];

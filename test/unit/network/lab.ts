@@ -1,4 +1,4 @@
-/** Hosts in namespaces on one switch, for the root tests of this room. */
+/** Hosts in namespaces on one bridge, for this module's root tests. */
 import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,8 +10,8 @@ import { writeSysctl } from "../../../src/kernel/sysctl.ts";
 import type { NetNs } from "../../../src/kernel/types.ts";
 import { missedDeadline } from "../../support/deadline.ts";
 
-/** How many times as slow as others this machine is: an emulated one says so. */
-const patience = Number(process.env.SKEIN_LAB_PATIENCE ?? 1);
+/** The factor by which timeouts are scaled on slow (emulated) machines. */
+const timeoutFactor = Number(process.env.SKEIN_LAB_PATIENCE ?? 1);
 
 export interface TestHost {
   readonly name: string;
@@ -30,7 +30,7 @@ export interface TestHost {
 export interface TestLab extends AsyncDisposable {
   readonly hosts: TestHost[];
   readonly dir: string;
-  /** In the switch's namespace, which has 10.98.0.254: an outside client. */
+  /** Runs a command in the bridge's namespace, which has 10.98.0.254 and acts as an external client. */
   client(command: string): Promise<{ code: number; out: string }>;
 }
 
@@ -87,7 +87,7 @@ const listPins = (path: string) => (existsSync(path) ? readdirSync(path) : []);
 function runIn(ns: NetNs, command: string): Promise<{ code: number; out: string }> {
   return new Promise((resolve) => {
     ns.run(() => {
-      execFile("sh", ["-c", command], { timeout: 20_000 * patience }, (error, stdout, stderr) => {
+      execFile("sh", ["-c", command], { timeout: 20_000 * timeoutFactor }, (error, stdout, stderr) => {
         resolve({ code: error ? Number(error.code ?? 1) : 0, out: stdout + stderr });
       });
     });
@@ -155,9 +155,9 @@ function host(name: string, address: string, ns: NetNs, dir: string, resolvConf:
   return self;
 }
 
-/** Polls until `check` gives something. */
+/** Polls until `check` returns a value. */
 export async function eventually<T>(check: () => Promise<T | undefined | false>, ms = 8000): Promise<T> {
-  const end = Date.now() + ms * patience;
+  const end = Date.now() + ms * timeoutFactor;
   for (;;) {
     const result = await check();
     if (result !== undefined && result !== false) return result;

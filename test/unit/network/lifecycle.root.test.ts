@@ -1,4 +1,4 @@
-/** What happens at the edges of a network's life: dead tasks, networks taken away, a gateway bridge made by hand. */
+/** Edge cases of a network's lifecycle: dead tasks, withdrawn networks, a user-created gateway bridge. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { hasFeature } from "../../../src/kernel/feature.ts";
@@ -50,7 +50,7 @@ async function container(host: TestHost, letter: string, networks: { id: string;
   return endpoints;
 }
 
-test("the edges of life", { timeout: 90_000 }, async (t) => {
+test("lifecycle edge cases", { timeout: 90_000 }, async (t) => {
   await using lab = await testLab(["h1", "h2"], "life");
   const [h1, h2] = lab.hosts;
   assert.ok(h1 && h2);
@@ -81,7 +81,7 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
     assert.equal((await h1.run("ping -c1 -W1 10.98.0.254", pin("a"))).code, 0);
   });
 
-  await t.test("an internal overlay has no way out; with another network there is one", async () => {
+  await t.test("an internal overlay has no default route; another network provides one", async () => {
     const [endpoint] = await container(h1, "b", [{ id: inner.id, ipv4: "10.0.2.10/24" }]);
     assert.equal(endpoint?.ipv4, "10.0.2.10/24");
     assert.doesNotMatch((await h1.run("ip route; ip -br link", pin("b"))).out, /default|eth1/);
@@ -91,7 +91,7 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
     assert.doesNotMatch((await h1.run("ip route", pin("b"))).out, /default/);
   });
 
-  await t.test("the way out stays the last device while the container is being made", async () => {
+  await t.test("the gateway interface stays last while the container is being created", async () => {
     await h1.call("createSandbox", {
       id: id("c"),
       mode: "private",
@@ -112,10 +112,10 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
   });
 
   for (const [title, name, request, address] of [
-    // First: with a service connections are tracked for good.
-    ["a gone container's connections end at once", "e", { ipv4: "10.0.1.21" }, "10.0.1.21"],
+    // This case comes first, because a service enables conntrack permanently.
+    ["connections to a removed container are closed immediately", "e", { ipv4: "10.0.1.21" }, "10.0.1.21"],
     [
-      "a dead task's connections end at once; a service without tasks refuses",
+      "connections to a dead task are closed immediately; a service without tasks refuses",
       "d",
       { ipv4: "10.0.1.20", service },
       vip,
@@ -137,13 +137,13 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
       await h2.call("removeSandbox", id(name));
       const { out } = await stream;
       t.diagnostic(`ended ${Date.now() - started - 1000} ms after the task: ${out.trim()}`);
-      // Whoever served the connection knows nothing of its end.
+      // The server process has not noticed that the connection closed.
       await h2.run(`kill -s KILL -- -${pid}`);
       assert.ok(Date.now() - started < 6000, "it hung");
     });
   }
 
-  await t.test("a connection that is not answered yet ends with its peer, too", async () => {
+  await t.test("a connection in SYN-SENT is also closed when its peer is removed", async () => {
     await container(h2, "f", [{ id: net1.id, ipv4: "10.0.1.22" }]);
     await eventually(async () => (await h1.run("dig +short @127.0.0.11 c-f", pin("a"))).out.includes("10.0.1.22"));
     await h2.run("nft 'table ip deaf { chain in { type filter hook input priority 0; drop; }; }'", pin("f"));
@@ -165,7 +165,7 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
     assert.equal(listed.find((e) => e.key === "lb-net1")?.ipv4, "10.0.1.99/24", "a new address replaces the old");
   });
 
-  await t.test("who connects while a network goes is refused, or the network stays for it", async () => {
+  await t.test("a connect during a network's removal is either refused or keeps the network", async () => {
     await h1.call("removeSandbox", id("a"));
     const connect = ["connect", id("a"), { networkId: net1.id, name: "c-a", aliases: [], ipv4: "10.0.1.10" }];
     for (const away of [
@@ -188,12 +188,12 @@ test("the edges of life", { timeout: 90_000 }, async (t) => {
     await h1.call("create", net1, { lbAddress: "10.0.1.2/24" });
   });
 
-  await t.test("a network can be made again at once under its old number", async () => {
+  await t.test("a network can be recreated immediately with its old VNI", async () => {
     for (let i = 0; i < 3; i++) {
       await h1.call("remove", net1.id);
       await h1.call("create", net1, { lbAddress: "10.0.1.2/24" });
     }
-    // Gossip tells of the other host a moment later.
+    // Gossip reports the other host a moment later.
     const entries = () => h1.run("bridge fdb show dev vxlan0", `1-${net1.id.slice(0, 10)}`);
     await eventually(async () => (await entries()).out.includes(h2.address));
     assert.deepEqual(await h1.call("reconcile"), []);

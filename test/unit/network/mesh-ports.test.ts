@@ -31,7 +31,7 @@ function setup() {
   return { reservations, refused, warnings, announced, places: () => [...held.values()].sort() };
 }
 
-test("a port is kept at all addresses of both families, until it is not published any more", () => {
+test("a port is bound at all addresses of both families until it is unpublished", () => {
   const { reservations, places } = setup();
   reservations.follow([tcp(80), { ...tcp(81), protocol: "sctp" }], host);
   assert.deepEqual(places(), ["0.0.0.0 80", "0.0.0.0 81", ":: 80"]);
@@ -41,7 +41,7 @@ test("a port is kept at all addresses of both families, until it is not publishe
   assert.deepEqual(places(), []);
 });
 
-test("a bound port is kept at the host's addresses in its subnets, and nowhere else", () => {
+test("a restricted port is bound only at the host's addresses in its subnets", () => {
   const { reservations, places } = setup();
   reservations.follow([tcp(80, ["10.1.0.0/16", "127.0.0.1/32", "::1/128", "fd00::/64"])], host);
   assert.deepEqual(places(), ["10.1.0.7 80", "127.0.0.1 80", "::1 80", "fd00::7 80"]);
@@ -49,7 +49,7 @@ test("a bound port is kept at the host's addresses in its subnets, and nowhere e
   assert.deepEqual(places(), []);
 });
 
-test("datagrams over IPv6 have a socket at each address, or they would be answered from another", () => {
+test("UDP over IPv6 has one socket per address, so that replies have the right source", () => {
   const { reservations, places } = setup();
   const port = { ...tcp(53), protocol: "udp" } as const;
   const at = (...addresses: string[]) => addresses.map((address) => ({ address }));
@@ -59,7 +59,7 @@ test("datagrams over IPv6 have a socket at each address, or they would be answer
   assert.deepEqual(places(), ["0.0.0.0 53", "::1 53", "fd00::8 53"]);
 });
 
-test("a thousand ports are told of at once", () => {
+test("a thousand ports are reported in one batch", () => {
   const { reservations, announced, places } = setup();
   const ports = Array.from({ length: 1000 }, (_, index) => tcp(30_000 + index));
   reservations.follow(ports, host);
@@ -67,7 +67,7 @@ test("a thousand ports are told of at once", () => {
   assert.deepEqual([places().length, announced], [2002, [1000, 1]]);
 });
 
-test("one address that is taken costs no other; it is told once, and had as soon as it is free", () => {
+test("a conflict at one address affects no other; it is logged once, and bound as soon as it is free", () => {
   const { reservations, refused, warnings, places } = setup();
   refused.add("0.0.0.0 80");
   reservations.follow([tcp(80)], host);

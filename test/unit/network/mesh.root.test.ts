@@ -56,7 +56,7 @@ async function sandbox(host: TestHost, letter: string, published: unknown[] = []
   });
 }
 
-/** A task of the service: says its letter and who asked, over TCP and UDP. */
+/** A task of the service. It responds with its letter and the client's address, over TCP and UDP. */
 async function task(host: TestHost, letter: string, n: number) {
   await sandbox(host, letter);
   const name = `web.${n}.x`;
@@ -98,10 +98,10 @@ test("a service on three hosts", async (t) => {
   await using lab = await testLab(["h1", "h2", "h3"], "mesh");
   const [h1, h2, h3] = lab.hosts;
   assert.ok(h1 && h2 && h3);
-  // After its own end socat waits half a second for the other's, unless told otherwise; a busy machine takes longer.
+  // After its own EOF socat waits half a second for the peer's by default; a busy machine takes longer.
   const ask = (address: string, port: number) => `socat -t5 -T5 - TCP:${address}:${port},connect-timeout=2 </dev/null`;
   const askUdp = (address: string, port: number) => `echo x | timeout 2 socat -T0.5 - UDP:${address}:${port}`;
-  /** A program that goes on sending from one port, as those do that tell of logs or figures. */
+  /** A sender that keeps one source port, like a log or metrics shipper. */
   const sender = (address: string, port: number) =>
     lab.client(`echo x | timeout 2 socat -T0.5 - UDP:${address}:${port},sourceport=4000,reuseaddr`);
   const askV6 = (address: string, port: number) =>
@@ -123,7 +123,7 @@ test("a service on three hosts", async (t) => {
   try {
     await lab.client("ip addr add fd98::fe/64 dev sw nodad");
     for (const [index, host] of lab.hosts.entries()) await join(host, index);
-    assert.doesNotMatch((await sender("10.98.0.1", 9053)).out, /10\.98/, "nobody answers yet");
+    assert.doesNotMatch((await sender("10.98.0.1", 9053)).out, /10\.98/, "nothing responds yet");
     await task(h2, "b", 1);
     await task(h3, "c", 2);
     await sandbox(h1, "a");
@@ -133,7 +133,7 @@ test("a service on three hosts", async (t) => {
       (await h1.run(`dig +short +time=1 +tries=1 @127.0.0.11 ${name}`, pin("a"))).out.trim().split("\n");
     await eventually(async () => (await dig("tasks.web")).length === 2);
 
-    await t.test("a sender of datagrams who was there before the service is answered", async () => {
+    await t.test("a UDP sender that started before the service gets a reply", async () => {
       await eventually(async () => /^[bc] 10\.98\.0\.254/.test((await sender("10.98.0.1", 9053)).out), 3_000);
     });
 
@@ -155,7 +155,7 @@ test("a service on three hosts", async (t) => {
       assert.deepEqual(seen, ["b 10.98.0.254", "c 10.98.0.254"], address);
     };
 
-    await t.test("every host answers on the published port; tasks see the client's own address", async () => {
+    await t.test("every host serves the published port; tasks see the client's address", async () => {
       await eventually(async () => (await lab.client(ask("10.98.0.1", 8080))).out.includes("10.98.0.254"));
       for (const host of lab.hosts) await bothAnswer(host.address);
       const local = await h1.run(ask("127.0.0.1", 8080));
@@ -166,7 +166,7 @@ test("a service on three hosts", async (t) => {
       assert.match(inside.out, /^[bc] /m, "from a container");
     });
 
-    await t.test("they are sent by the host's own leg, which a strict return path filter lets pass", async () => {
+    await t.test("clients go through the ingress veth, also with a strict reverse path filter", async () => {
       const strict = "sysctl -qw net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1";
       await h1.run(`${strict} && ip route del default && ip neigh flush dev veth-ingress`);
       await bothAnswer("10.98.0.1");
@@ -176,7 +176,7 @@ test("a service on three hosts", async (t) => {
       await h1.run("ip route add default via 10.98.0.254");
     });
 
-    await t.test("a client whose address the ingress network has as well is answered", async () => {
+    await t.test("a client with an address in the ingress subnet is served", async () => {
       await lab.client("ip addr add 10.0.0.77/32 dev sw");
       for (const host of lab.hosts) {
         await host.run("ip route add 10.0.0.77/32 via 10.98.0.254");
@@ -187,7 +187,7 @@ test("a service on three hosts", async (t) => {
       await lab.client("ip addr del 10.0.0.77/32 dev sw");
     });
 
-    await t.test("nobody on the ingress network reaches a host by its leg", async () => {
+    await t.test("the ingress network cannot reach a host through its ingress veth", async () => {
       const answer = "setsid socat TCP-LISTEN:7777,fork,reuseaddr SYSTEM:'echo host' >/dev/null 2>&1 &";
       await h2.run(`${answer} echo $! >> ${h2.netnsDir}.pids`);
       await eventually(async () => (await h2.run(ask("10.98.0.2", 7777), pin("b"))).out.trim() === "host");
@@ -210,7 +210,7 @@ test("a service on three hosts", async (t) => {
       }
     });
 
-    await t.test("over IPv6 every host answers as well, and at [::1]", async () => {
+    await t.test("every host also serves the port over IPv6, and at [::1]", async () => {
       for (const [index, host] of lab.hosts.entries()) {
         const there = `fd98::${index + 1}`;
         assert.match((await lab.client(askV6(there, 8080))).out, /^[bc] 10\.0\.0\./m, host.name);
@@ -236,7 +236,7 @@ test("a service on three hosts", async (t) => {
       assert.match((await h2.run(askV6("::1", 8091))).out, refusal);
     });
 
-    await t.test("a local port answers where a task is, by that task, and is refused elsewhere", async () => {
+    await t.test("a local port is served by a task on the same host, and refused on other hosts", async () => {
       await refused("10.98.0.1", 8092);
       assert.match((await lab.client(askV6("fd98::1", 8092))).out, refusal);
       for (let i = 0; i < 8; i++) {
@@ -247,14 +247,14 @@ test("a service on three hosts", async (t) => {
       await eventually(async () => (await lab.client(askUdp("10.98.0.3", 9092))).out.trim() === "c 10.98.0.254");
     });
 
-    await t.test("by the PROXY protocol a task is told the client, whichever host was asked", async () => {
+    await t.test("the PROXY protocol gives a task the client's address through any entry node", async () => {
       for (const host of lab.hosts) assert.match(await proxied(host.address), header, host.name);
       for (const index of [1, 2, 3]) {
         const six = await lab.client(`printf hello | socat -t5 -T5 - TCP6:[fd98::${index}]:8093,connect-timeout=2`);
         assert.match(six.out.replaceAll(/\s/g, ""), header6(index), `over IPv6 by host ${index}`);
       }
-      const door = "printf x | socat -T1 - TCP:10.0.0.11:82,connect-timeout=1";
-      assert.notEqual((await h3.run(door, pin("c"))).code, 0, "another task");
+      const connect = "printf x | socat -T1 - TCP:10.0.0.11:82,connect-timeout=1";
+      assert.notEqual((await h3.run(connect, pin("c"))).code, 0, "another task");
       const outside = "socat -T1 - TCP:10.0.0.11:82,connect-timeout=1 </dev/null";
       assert.notEqual((await h3.run(outside, "ingress_sbox")).code, 0, "the target port is closed on ingress");
     });
@@ -265,28 +265,28 @@ test("a service on three hosts", async (t) => {
     });
 
     await t.test(
-      "an address that another task has at once is reached at once, by containers and by the mesh",
+      "an immediately reused address is immediately reachable, from containers and through the mesh",
       async () => {
         const asked = async () => [
           (await h1.run(ask("10.0.1.13", 80), pin("a"))).out.trim(),
           (await h1.run(ask("10.0.0.13", 8080), "ingress_sbox")).out.trim(),
         ];
-        const told = async (letter: string, host: TestHost) => {
+        const reuseAddress = async (letter: string, host: TestHost) => {
           await task(host, letter, 3);
           await eventually(async () => (await dig("tasks.web")).includes("10.0.1.13"));
           assert.deepEqual(await asked(), [`${letter} 10.0.1.50`, `${letter} 10.0.0.2`], host.name);
           await host.call("removeSandbox", id(letter));
           await eventually(async () => !(await dig("tasks.web")).includes("10.0.1.13"));
         };
-        await told("1", h2);
-        await told("2", h3);
-        await told("3", h1);
-        await told("4", h2);
+        await reuseAddress("1", h2);
+        await reuseAddress("2", h3);
+        await reuseAddress("3", h1);
+        await reuseAddress("4", h2);
       },
     );
 
     await t.test("a daemon that is killed and started again costs no connection", async () => {
-      // Six talks of four seconds with the tasks, some of them on h2.
+      // Six four-second connections to the tasks, some of which are on h2.
       const command = `sh -c 'for i in 1 2 3 4 5 6 7 8; do echo x; sleep 0.5; done' | socat -T8 - TCP:${vip}:81`;
       const mesh = [h1, h2, h3].map(({ address }) => command.replace(`${vip}:81`, `${address}:8094`));
       const talks = Promise.all([
@@ -370,10 +370,10 @@ test("a service on three hosts", async (t) => {
       },
     );
 
-    await t.test("a sender of datagrams who was there before the container is answered", async () => {
+    await t.test("a UDP sender that started before the container gets a reply", async () => {
       const bridge = (await h1.call<{ name: string; id: string }[]>("list")).find((n) => n.name === "bridge");
       const binding = { protocol: "udp", containerPort: 5353, hostIp: "", hostPort: 7000, hostPortEnd: 0 };
-      // The second time the container is made anew at another address, and the sender has not rested.
+      // In the second round the container is recreated at another address while the sender continues.
       for (const letter of ["g", "h"]) {
         assert.doesNotMatch((await sender("10.98.0.1", 7000)).out, /10\.98/);
         await sandbox(h1, letter, [binding]);
@@ -395,7 +395,7 @@ test("a service on three hosts", async (t) => {
   }
 });
 
-test("the host's packets meet the mesh from its first port on, and as long as the ingress network is there", async () => {
+test("the host has the mesh's rules from the first port until the ingress network is removed", async () => {
   await using lab = await testLab(["h1"], "leg");
   const [host] = lab.hosts;
   assert.ok(host);

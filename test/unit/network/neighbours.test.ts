@@ -14,7 +14,7 @@ const entry = (address: string, mac: string, rest: Partial<Neigh> = {}): Neigh =
   ...rest,
 });
 
-test("only what names another MAC than the known one is outdated, on its own device, and nothing that is there for good", () => {
+test("only non-permanent entries on the device with a different MAC are stale", () => {
   const known = new Map([
     ["10.0.0.5", "02:42:00:00:00:05"],
     ["fd00::5", "02:42:00:00:00:05"],
@@ -31,7 +31,7 @@ test("only what names another MAC than the known one is outdated, on its own dev
   assert.deepEqual(outdated([...right, stale, stale6], 2, known), [stale, stale6]);
 });
 
-test("sandboxes are looked into for an address that has another MAC; for a new one only while they may know more than the daemon", () => {
+test("sandboxes are checked when an address changes its MAC; for a new address only shortly after the daemon starts", () => {
   for (const hasInherited of [false, true]) {
     const clock = new VirtualClock();
     const neighs: { address: string; mac: string }[] = [];
@@ -60,6 +60,6 @@ test("sandboxes are looked into for an address that has another MAC; for a new o
     box.endpoints = [{ networkId: "n1", ifName: "eth0", ipv4: "", ipv6: "" }];
     looks = 0;
     neighbours.follow("n1");
-    assert.ok(looks > 0, "the claim from elsewhere counts again once the one here has ended");
+    assert.ok(looks > 0, "the remote claim applies again once the local one is gone");
   }
 });

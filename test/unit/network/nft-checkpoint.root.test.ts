@@ -1,4 +1,4 @@
-/** nftables over a new start of the daemon: what nobody touched stays, with the packets that are on their way. */
+/** nftables across a daemon restart: unmodified tables stay loaded, so no packet in flight misses them. */
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { test } from "node:test";
@@ -17,7 +17,7 @@ const net = spec({
 });
 const service = { id: "svcweb", name: "web", vip: "10.0.1.200", aliases: [], ingressPorts: [] };
 
-test("tables over a new start", { timeout: 60_000 }, async (t) => {
+test("tables across a restart", { timeout: 60_000 }, async (t) => {
   await using lab = await testLab(["h1"], "tables");
   const [host] = lab.hosts;
   assert.ok(host);
@@ -47,7 +47,7 @@ test("tables over a new start", { timeout: 60_000 }, async (t) => {
     await host.call("connect", id(letter), { ...endpoint, ...(letter === "a" && { service }) });
     await host.call("setActivity", id(letter), "active");
   }
-  // The note is written a second after a change.
+  // The checkpoint is written a second after a change.
   await delay(1_500);
 
   await t.test("none is loaded again; the DNS server listens where they lead", async () => {
@@ -60,7 +60,7 @@ test("tables over a new start", { timeout: 60_000 }, async (t) => {
     assert.deepEqual([code, out], [0, `${service.vip}\n`]);
   });
 
-  await t.test("what was altered while no daemon looked is put right, and nothing else touched", async () => {
+  await t.test("a table that was modified while the daemon was down is repaired, and no other is touched", async () => {
     const before = await all();
     await host.kill();
     await host.run("nft flush table ip skein-vips", pin("b"));
@@ -72,7 +72,7 @@ test("tables over a new start", { timeout: 60_000 }, async (t) => {
     assert.deepEqual(await host.call("reconcile"), []);
   });
 
-  await t.test("without a note that can be read all are loaded", async () => {
+  await t.test("without a readable checkpoint all tables are loaded", async () => {
     const before = await all();
     await host.kill();
     writeFileSync(note, '{"host":');

@@ -1,4 +1,4 @@
-/** Steps between tables as the kernel takes them: they end where loading the whole does, and no packet meets nothing. */
+/** Table diffs against the real kernel: they give the same result as a full load, and no packet misses the table. */
 import assert from "node:assert/strict";
 import { mock, test } from "node:test";
 import { scratchNetNs } from "../../../src/kernel/netns.ts";
@@ -28,7 +28,7 @@ const random = seeded(7);
 const pick = (n: number) => Math.floor(random() * n);
 const some = (most: number) => Array.from({ length: most }, (_, n) => n).filter(() => random() < 0.5);
 
-/** Sorted: what came later stands later. */
+/** Sorted, because the kernel lists objects in order of creation. */
 function contentOf(nft: Nft, table: PlannedTable): string[] {
   return (nft.list(`table ${tableId(table)}`) ?? [])
     .map((one) => JSON.stringify(one, (key, value) => (key === "handle" ? undefined : value)))
@@ -58,7 +58,7 @@ function walk(
   assert.deepEqual(nft.tables(), [first], "it is the same table all the time");
 }
 
-test("from any set of services to any other, whoever takes whose address", () => {
+test("from any set of services to any other, including reused addresses", () => {
   walk(300, () => {
     const vips = new Map<string, VipService>();
     for (let n = pick(7); n > 0; n--) {
@@ -157,7 +157,7 @@ test("the same on the host, where no change of elements has libnftables read the
   for (const script of ofElements) assert.match(script, /\nlist (chain ip skein-t in|limits table ip skein-t)\n$/);
 });
 
-test("what replaces a table of the host stands beside it until it is done; a stranger's change is healed so", () => {
+test("a temporary copy covers the replacement of a host table; external changes are repaired that way", () => {
   using ns = scratchNetNs();
   using nft = openNft(ns);
   const seen: string[][] = [];
@@ -186,5 +186,5 @@ test("what replaces a table of the host stands beside it until it is done; a str
   assert.deepEqual(seen.splice(0), covered, "altered");
   assert.match(JSON.stringify(contentOf(nft, of(1))), /accept\W+null/);
   loadTable({ ...host, key: "sandbox/x" }, { do: "load table", table: of(2), had: undefined });
-  assert.deepEqual(seen, [["skein-t"]], "a container's is replaced at once");
+  assert.deepEqual(seen, [["skein-t"]], "a container's table is replaced directly");
 });

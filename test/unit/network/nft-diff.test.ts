@@ -1,4 +1,4 @@
-/** The step from one table to the next: no more than what is other, and nothing where only the whole will do. */
+/** Table diffs contain only the differences, and are undefined if the table must be replaced. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { vipTable } from "../../../src/network/balancer/vip.ts";
@@ -26,7 +26,7 @@ test("tasks and services come and go as elements, and no rule is touched", () =>
   const of = (set: string, change: object) => ({ family: 4, table: "skein-vips", set, gone: [], came: [], ...change });
   const led = (value: string) => [{ key: "10.0.1.2", value }];
   assert.deepEqual(step, [of("task-2", { gone: led("10.0.1.4") })]);
-  assert.equal(diffNftTables(from, to), step, "worked out once for all containers that have these tables");
+  assert.equal(diffNftTables(from, to), step, "computed once for all containers that have these tables");
   const idle = vipTable(after.with(1, service("bb")));
   assert.deepEqual(diffNftTables(to, idle), [of("task-1", { gone: led("10.0.1.5") })]);
   assert.deepEqual(diffNftTables(vipTable(after.toSpliced(1, 1)), to), [
@@ -35,7 +35,7 @@ test("tasks and services come and go as elements, and no rule is touched", () =>
   ]);
 });
 
-test("what something else leads to comes before it, and goes after it", () => {
+test("referenced objects are added before their users and deleted after them", () => {
   const leads = (...to: string[]) =>
     namedMap(
       "m",
@@ -72,7 +72,7 @@ delete chain inet skein-t b
   assert.equal(diffNftTables(before, table(...before.parts)), "", "the same again");
 });
 
-test("a set of another type and a hook elsewhere take the whole table", () => {
+test("a changed set type or hook requires replacing the table", () => {
   const from = table(namedSet("s", "mark", []), baseChain("c", "filter", "input", 0, []));
   const others = [
     table(namedSet("s", "ifname", []), baseChain("c", "filter", "input", 0, [])),

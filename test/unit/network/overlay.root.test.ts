@@ -1,4 +1,4 @@
-/** Two hosts, one overlay network: reachable, found by name, mended, adopted after a crash, gone at the end. */
+/** Two hosts and one overlay network: reachability, DNS, drift repair, adoption after a crash, and teardown. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { hasFeature } from "../../../src/kernel/feature.ts";
@@ -71,11 +71,11 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
     t.diagnostic(`names known everywhere after ${Date.now() - started} ms`);
     assert.ok(await ping(h1, ids.a, "10.0.1.11"));
     assert.ok(await ping(h2, ids.b, "10.0.1.10"));
-    assert.ok(await ping(h1, ids.a, "10.98.0.254"), "the way out");
+    assert.ok(await ping(h1, ids.a, "10.98.0.254"), "external connectivity");
     assert.equal(await dig(h1, ids.a, "nobody"), "");
   });
 
-  await t.test("devices: eth0 the network, eth1 the way out, MTU 1450", async () => {
+  await t.test("interfaces: eth0 on the overlay, eth1 on the gateway bridge, MTU 1450", async () => {
     const { out } = await h1.run("ip -br addr; ip link show eth0; ip route", pin(ids.a));
     assert.match(out, /eth0@\S+ +UP +10\.0\.1\.10\/24/);
     assert.match(out, /eth1@\S+ +UP +172\.18\.0\.\d+\/16/);
@@ -83,8 +83,8 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
     assert.match(out, /default via 172\.18\.0\.1 dev eth1/);
   });
 
-  // The kernel's notifications may have it mended before this pass begins: what counts is what is there after it.
-  await t.test("damage is mended", async () => {
+  // Drift detection may repair it before this pass starts, so check only the resulting state.
+  await t.test("drift is repaired", async () => {
     await h1.run("ip link del vxlan0; ip link del veth1", "1-net1aaaaaa");
     await h1.call("reconcile");
     const { out: links } = await h1.run("ip -br link", "1-net1aaaaaa");
@@ -101,7 +101,7 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
     assert.doesNotMatch(fdb, /02:42:de:ad:be:ef/);
   });
 
-  await t.test("a look inside: what is broken is shown, then as mended; keys are not", async () => {
+  await t.test("inspection shows a fault and then its repair, but no keys", async () => {
     const look = async (...broken: string[]) => {
       const found = (await h1.call<NetworkInfo[]>("look", ...broken)).find(({ id }) => id === net1.id);
       assert.ok(found);
@@ -122,13 +122,13 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
     assert.equal(broken.elsewhere.find(({ name }) => name === "c2")?.fdb, "missing");
     assert.deepEqual(broken.differences, [`set fdb ${far.mac} to ${h2.address} on vxlan0`]);
     const way = (await h1.call<Trace>("trace", ids.a, "c2")).ways[0];
-    // Unless it was mended meanwhile.
+    // Unless it was repaired in the meantime.
     assert.ok(way && (way.reaches || way.steps.some(({ what, ok }) => !ok && what.includes("fdb: missing"))));
-    const mended = await eventually(async () => {
+    const repaired = await eventually(async () => {
       const now = await look();
       return now.differences.length === 0 && now.repairs.length > well.repairs.length ? now : undefined;
     });
-    assert.equal(mended.repairs.at(-1)?.difference, `set fdb ${far.mac} to ${h2.address} on vxlan0`);
+    assert.equal(repaired.repairs.at(-1)?.difference, `set fdb ${far.mac} to ${h2.address} on vxlan0`);
     assert.equal((await h1.call<typeof shown>("repairs")).byKind.fdb, before + 1);
     assert.equal((await h1.call<Trace>("trace", ids.a, "c2")).ways[0]?.reaches, true);
 
@@ -153,7 +153,7 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
       if (link.name === "eth0" || name === "switch") rtnl.setLink(link.index, { gsoMax });
   };
 
-  await t.test("containers send as much TCP at once as their host's device takes, where tunnels can", async () => {
+  await t.test("containers get the GSO limit of the host's device if tunnels support it", async () => {
     for (const name of ["switch", "h1", "h2"]) setGsoMax(name, 196_608);
     for (const host of [h1, h2]) await host.call("reconcile");
     const size = hasFeature("bigTcpInVxlan") ? 196_608 : 65_536;
@@ -189,14 +189,14 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
       (await h1.run("ip -o link; bridge fdb show dev vxlan0", "1-net1aaaaaa")).out;
     // What the bridge learned by itself comes and goes.
     const index = async () => (await devices()).replaceAll(/^.* master br0 $/gm, "");
-    // What was heard is written down within a second.
+    // Received records are cached within a second.
     await new Promise((resolve) => setTimeout(resolve, 1200));
     const before = await index();
     await h1.kill();
     assert.ok(await ping(h1, ids.a, "10.0.1.11"), "meanwhile");
     await h1.start();
     await h1.call("restore", [ids.a]);
-    assert.equal(await index(), before, "before gossip has said a word");
+    assert.equal(await index(), before, "before any gossip has arrived");
     assert.ok(await ping(h1, ids.a, "10.0.1.11"));
     assert.equal(await dig(h1, ids.a, "c2"), "10.0.1.11");
     await h1.call("startCluster", {
@@ -213,7 +213,7 @@ test("an overlay network across two hosts", { timeout: 60_000 }, async (t) => {
     assert.ok(await ping(h2, ids.b, "10.0.1.10"));
   });
 
-  await t.test("what ends is forgotten everywhere", async () => {
+  await t.test("removed endpoints and networks leave nothing behind", async () => {
     await h2.call("removeSandbox", ids.b);
     await eventually(async () => (await dig(h1, ids.a, "c2")) === "");
     const { out } = await h1.run("bridge fdb show dev vxlan0; ip neigh", "1-net1aaaaaa");

@@ -59,7 +59,7 @@ const peer = (n: number, vtep: string, partial: Partial<RemotePeer> = {}): Remot
   ...partial,
 });
 
-test("the host of a container on an overlay: its way out is a port of docker_gwbridge, apart from the others", () => {
+test("the host of a container on an overlay: its gateway interface is an isolated port of docker_gwbridge", () => {
   const plan = planHost(world([bridge, gwbridge, overlay], [container]), []);
   assert.equal(
     explain(plan),
@@ -79,7 +79,7 @@ test("the host of a container on an overlay: its way out is a port of docker_gwb
   );
 });
 
-test("the switch of an overlay network: ports of this host, one tunnel, what the peers told and nothing else", () => {
+test("an overlay's namespace: local ports, one tunnel, and only the entries that peers announced", () => {
   const plan = planOverlay(world([gwbridge, overlay], [container]), overlay, [
     peer(5, "192.0.2.2"),
     peer(6, "192.0.2.3"),
@@ -109,7 +109,7 @@ test("the switch of an overlay network: ports of this host, one tunnel, what the
   );
 });
 
-test("the host's leg in the ingress network: a pair to its switch, a rule and a table of its own", () => {
+test("the ingress veth: a pair to the ingress bridge, a policy rule and its own routing table", () => {
   const ingress = network({
     ...overlay.spec,
     id: "ingaaaaaaaaaaaaaaaaaaaaaa",
@@ -120,8 +120,8 @@ test("the host's leg in the ingress network: a pair to its switch, a rule and a 
   const lb = { networkId: ingress.spec.id, role: "lb", mac: "02:42:aa:bb:cc:02", ipv4: "10.0.0.2/24" } as const;
   const door = sandbox("ingress-sbox", [endpoint({ ...lb, outerName: "veth1" })], { kind: "ingress" });
   const w = world([gwbridge, ingress], [door]);
-  const told = { address: "10.0.0.3", leg: "06:42:00:00:00:03" };
-  const onSwitch = explain(planOverlay(w, ingress, [peer(3, "192.0.2.2", told)]));
+  const announced = { address: "10.0.0.3", leg: "06:42:00:00:00:03" };
+  const onSwitch = explain(planOverlay(w, ingress, [peer(3, "192.0.2.2", announced)]));
   for (const line of [
     "  veth-host: to veth-ingress of host, mtu 1450, on br0",
     "    frames to 02:42:00:00:00:03 go to host 192.0.2.2",
@@ -165,7 +165,7 @@ test("two records for one address: the later one counts, and the earlier again w
   ]);
 });
 
-test("a container on an overlay: the network first, the way out last, and the default route through it", () => {
+test("a container on an overlay: the overlay first, the gateway interface last, with the default route", () => {
   const plan = planSandbox(world([gwbridge, overlay], [container]), container, { tables: [] });
   assert.equal(
     explain(plan),
@@ -196,7 +196,7 @@ test("what a container sends to an encrypted network never takes its default rou
     return tables.flatMap(({ parts }) => parts.flatMap(({ members }) => members));
   };
   assert.deepEqual(rulesOn("10.0.1.77/24"), ['oifname "eth1" ip daddr 10.0.1.0/24 drop']);
-  assert.deepEqual(rulesOn("172.16.0.0/12"), [], "the way out has addresses among them");
+  assert.deepEqual(rulesOn("172.16.0.0/12"), [], "the gateway's address is in that subnet");
 });
 
 test("connections are tracked where something translates them, and nowhere else", () => {
@@ -240,7 +240,7 @@ test("an internal network gives no default route; of several others the first by
   ]);
 });
 
-test("a network of two subnets: a switch and a tunnel each, and routes between them through its own bridges", () => {
+test("a network with two subnets: a bridge and a tunnel each, and routes between them", () => {
   const two = network({
     ...overlay.spec,
     options: { "com.docker.network.driver.overlay.vxlanid_list": "4097,4098" },
@@ -339,7 +339,7 @@ test("gateway modes: what is translated, what comes in at the container's own ad
   );
 });
 
-test("dual stack: every peer is at two addresses, and the switch has a gateway for each family", () => {
+test("dual stack: every peer has two addresses, and the bridge has a gateway for each family", () => {
   const dual = network({
     ...overlay.spec,
     enableIPv6: true,
@@ -358,7 +358,7 @@ test("dual stack: every peer is at two addresses, and the switch has a gateway f
   assert.equal(plan.sysctls["net.ipv6.conf.all.disable_ipv6"], "0");
 });
 
-test("MTU: what the path takes, less what the tunnel needs of it", () => {
+test("MTU: the path MTU minus the tunnel overhead", () => {
   const mtuOf = (pathMtu: number, dataPathAddress: string, options: Record<string, string> = {}) => {
     const one = network({ ...overlay.spec, options: { ...overlay.spec.options, ...options } });
     const cluster = { bindAddress: "", advertiseAddress: "", dataPathPort: 4789, dataPathAddress };
@@ -371,7 +371,7 @@ test("MTU: what the path takes, less what the tunnel needs of it", () => {
   assert.equal(mtuOf(1400, "192.0.2.1", { "com.docker.network.driver.mtu": "1500" }), 1450, "as the user said");
 });
 
-test("the way out leads by priority, then by the network's name; sysctls of an endpoint are those of its device", () => {
+test("the default route is chosen by priority, then by network name; endpoint sysctls apply to its interface", () => {
   const nets = ["a0", "b1"].map((id, n) =>
     network({ id, name: id, driver: "bridge", ipam: ipam({ subnet: `10.${n}.0.0/24`, gateway: `10.${n}.0.1` }) }),
   );

@@ -1,4 +1,4 @@
-/** Whose tables are looked at when somebody comes to a network or goes: that costs with each container on it. */
+/** Which tables are checked when an endpoint joins or leaves a network. The cost grows with the containers on it. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Datapath } from "../../../src/network/datapath/datapath.ts";
@@ -50,7 +50,7 @@ function host(driver: "overlay" | "bridge") {
   return { clock, state, become, datapath, propagation, network: here.networks.get("n1") ?? assert.fail() };
 }
 
-test("tables follow tasks, and are left alone for containers that are none", async () => {
+test("tasks trigger table updates; other containers do not", async () => {
   const { state, become } = host("overlay");
   await become(plain("10.0.0.5"));
   assert.equal(state.settled, 0);
@@ -75,7 +75,7 @@ test("what could not be loaded, or was noticed by a pass first, is loaded with t
   assert.match(state.loaded, /10\.0\.0\.7/);
 });
 
-test("after a change that took long others have as much time, and what comes meanwhile is followed together", async () => {
+test("a slow update is followed by an equal pause, and changes during it are coalesced", async () => {
   const { clock, state, become, propagation } = host("overlay");
   const after = async (ms: number) => {
     await new Promise(setImmediate);
@@ -100,7 +100,7 @@ test("after a change that took long others have as much time, and what comes mea
   assert.equal(await after(0), 5, "nor when the daemon ends");
 });
 
-test("on a local network nobody's tables or connections are looked at", async () => {
+test("on a local network no tables or connections are checked", async () => {
   const { state, become } = host("bridge");
   await become(plain("10.0.0.5"));
   await become();
@@ -108,7 +108,7 @@ test("on a local network nobody's tables or connections are looked at", async ()
   assert.deepEqual([state.settled, state.swept], [0, 0]);
 });
 
-test("whoever asks is told of each task whether the tables lead to it", async () => {
+test("the applied state of each task can be queried", async () => {
   const { become, propagation } = host("overlay");
   const [a, b] = [task("10.0.0.6"), task("10.0.0.7")];
   const standings = () => [a, b].map(({ endpointId }) => propagation.standing("n1", endpointId));

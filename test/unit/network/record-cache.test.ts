@@ -35,7 +35,7 @@ function setUp() {
   return { clock, files, heard, kept, writes: () => writes };
 }
 
-test("a burst of changes is written down once, and read back as it was heard", () => {
+test("a burst of changes is written once, and read back unchanged", () => {
   const { clock, heard, kept, writes } = setUp();
   for (let i = 0; i < 50; i++) {
     heard.set("net", [record("one"), record(`two ${i}`)]);
@@ -47,7 +47,7 @@ test("a burst of changes is written down once, and read back as it was heard", (
   assert.deepEqual(kept.read("net"), [record("one"), record("two 49")]);
 });
 
-test("an orderly stop writes down what waits, and nothing is written after it", () => {
+test("a graceful shutdown writes pending changes, and nothing is written after it", () => {
   const { clock, kept, writes } = setUp();
   kept.changed("net");
   kept.flush();
@@ -56,7 +56,7 @@ test("an orderly stop writes down what waits, and nothing is written after it", 
   assert.equal(writes(), 1);
 });
 
-test("of a network that this node left nothing stays, be it due or not", () => {
+test("leaving a network deletes its cache, even with a write pending", () => {
   const { clock, files, kept } = setUp();
   kept.changed("net");
   kept.flush();
@@ -71,7 +71,7 @@ test("of a network that this node left nothing stays, be it due or not", () => {
   assert.equal(files.size, 0);
 });
 
-test("of a very large network nothing is kept, rather than a part, until an orderly stop", () => {
+test("a very large network is not cached at all until a graceful shutdown", () => {
   const { files, heard, kept } = setUp();
   kept.changed("net");
   kept.flush();
@@ -86,7 +86,7 @@ test("of a very large network nothing is kept, rather than a part, until an orde
   assert.equal(files.size, 0);
 });
 
-test("a network that keeps changing is written down the less often the larger it is", () => {
+test("the write interval of a changing network grows with its size", () => {
   const writesInAMinute = (records: number) => {
     const { clock, heard, kept, writes } = setUp();
     heard.set("net", new Array(records).fill(record("one")));

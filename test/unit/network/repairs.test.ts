@@ -4,7 +4,7 @@ import { tableOf } from "../../../src/network/plan/nft-table.ts";
 import { describe, type RepairStep } from "../../../src/network/reconcile/diff.ts";
 import { Repairs } from "../../../src/network/maintenance/repairs.ts";
 
-test("every step is counted under what it mends", () => {
+test("every step is counted under the kind of object that it repairs", () => {
   const route = { dst: "default", family: 4, link: "eth0" } as const;
   const rule = { family: 4, priority: 1, mark: 1, mask: 1, table: 7 } as const;
   const neigh = { link: "vxlan0", address: "10.0.1.5", mac: "02:42:00:00:00:05" };

@@ -1,4 +1,6 @@
-/** Passes on a host with many containers: what is listed when, and that nothing stays wrong. */
+/**
+ * Resyncs on a host with many containers: which sandboxes are dumped when, and that all drift is eventually repaired.
+ */
 import assert from "node:assert/strict";
 import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -19,8 +21,8 @@ import { VirtualClock } from "../../support/virtual-clock.ts";
 
 const TTL = "net.ipv4.ip_default_ttl";
 
-/** Fifty sandboxes, each with a sysctl and a table, all found right. No time passes: only passes look at them. */
-async function crowd(t: TestContext) {
+/** Fifty verified sandboxes, each with a sysctl and a table. The clock is stopped, so only resyncs check them. */
+async function manySandboxes(t: TestContext) {
   const dir = mkdtempSync(join(tmpdir(), "turns-"));
   const namespaces = new Namespaces(join(dir, "netns"));
   const reconciler = new Reconciler(namespaces, nullLogger);
@@ -41,7 +43,7 @@ async function crowd(t: TestContext) {
       return new Map();
     },
   } as unknown as Core;
-  const upkeep = new PeriodicResync({
+  const periodicResync = new PeriodicResync({
     core,
     repairs: new Repairs(),
     before: nothing,
@@ -50,40 +52,40 @@ async function crowd(t: TestContext) {
     after() {},
   });
   t.after(() => {
-    upkeep.close();
+    periodicResync.close();
     for (const [n, key] of keys.entries()) namespaces.destroy(key, String(n));
     namespaces[Symbol.dispose]();
     removeTree(dir);
   });
-  await upkeep.restore();
-  await upkeep.pass();
+  await periodicResync.restore();
+  await periodicResync.pass();
   const all = keys.map((key) => namespaces.get(key));
   const spoil = () => {
     for (const { ns } of all) writeSysctl(TTL, 1, ns);
   };
   const rightAfterPass = async () => {
-    await upkeep.pass();
+    await periodicResync.pass();
     return all.filter(({ ns }) => readSysctl(TTL, ns) === wanted.ttl).length;
   };
   return { all, wanted, spoil, rightAfterPass };
 }
 
-test("what the kernel does not tell of is found in twenty sandboxes a pass, in each in its turn", async (t) => {
-  const { spoil, rightAfterPass } = await crowd(t);
+test("unreported changes are found round-robin, in twenty sandboxes per pass", async (t) => {
+  const { spoil, rightAfterPass } = await manySandboxes(t);
   spoil();
   assert.deepEqual([await rightAfterPass(), await rightAfterPass(), await rightAfterPass()], [20, 40, 50]);
 });
 
-test("another plan waits for no turn, nor what is changed right after it", async (t) => {
-  const { wanted, spoil, rightAfterPass } = await crowd(t);
+test("a changed plan is checked out of turn, and so is a change right after it", async (t) => {
+  const { wanted, spoil, rightAfterPass } = await manySandboxes(t);
   wanted.ttl = "80";
   assert.equal(await rightAfterPass(), 50);
   spoil();
   assert.equal(await rightAfterPass(), 50);
 });
 
-test("nor does a sandbox in which changes were taken for ours, or whose table is known no more", async (t) => {
-  const { all, spoil, rightAfterPass } = await crowd(t);
+test("so is a sandbox whose changes were attributed to the daemon, or whose table is no longer known", async (t) => {
+  const { all, spoil, rightAfterPass } = await manySandboxes(t);
   spoil();
   for (const [n, open] of all.entries()) {
     if (n % 2 === 0) open.forget();

@@ -6,7 +6,7 @@ import { Repairs } from "../../../src/network/maintenance/repairs.ts";
 import { PeriodicResync } from "../../../src/network/maintenance/resync.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
-/** A host of twenty namespaces, each of which holds the thread for 5 ms. */
+/** A host with twenty namespaces, each of which blocks the event loop for 5 ms. */
 function host() {
   const compared: string[] = [];
   const nothing = async () => {};
@@ -20,24 +20,24 @@ function host() {
     },
   } as unknown as Core;
   const parts = { core, repairs: new Repairs(), before: nothing, repin: () => [], look: () => {}, after: () => {} };
-  return { compared, upkeep: new PeriodicResync(parts) };
+  return { compared, resync: new PeriodicResync(parts) };
 }
 
-test("others get their turn during a pass, however many namespaces there are", async () => {
-  const { compared, upkeep } = host();
-  const pass = upkeep.pass();
+test("a pass yields to the event loop, for any number of namespaces", async () => {
+  const { compared, resync } = host();
+  const pass = resync.pass();
   await new Promise(setImmediate);
   assert.ok(compared.length <= 2, `after ${compared.length}`);
   await pass;
   assert.equal(compared.length, 20);
-  upkeep.close();
+  resync.close();
 });
 
-test("a pass ends with its daemon", async () => {
-  const { compared, upkeep } = host();
-  const pass = upkeep.pass();
+test("a pass stops when the daemon shuts down", async () => {
+  const { compared, resync } = host();
+  const pass = resync.pass();
   await new Promise(setImmediate);
-  upkeep.close();
+  resync.close();
   await pass;
   assert.ok(compared.length <= 2, `after ${compared.length}`);
 });

@@ -27,7 +27,7 @@ function namespace(size: number) {
   return { state, loaded, check, pass, touch, table };
 }
 
-test("a small table is listed when it is asked about, unless it was whole and nothing has happened since", () => {
+test("a small table is listed on request, unless it was intact and nothing has changed since", () => {
   const { state, check } = namespace(100);
   assert.ok(check());
   assert.ok(check());
@@ -35,11 +35,11 @@ test("a small table is listed when it is asked about, unless it was whole and no
   state.content = "changed";
   state.stamp++;
   assert.ok(!check());
-  assert.ok(!check(), "until it is mended");
+  assert.ok(!check(), "until it is repaired");
   assert.equal(state.listings, 3);
 });
 
-test("a large table is listed by the pass after somebody touched nftables, and else hardly ever", async () => {
+test("a large table is listed by the pass after an external nftables change, and rarely otherwise", async () => {
   const { state, loaded, check, pass, touch, table } = namespace(60_000);
   assert.ok(await pass());
   assert.equal(state.listings, 0, "it has just changed");
@@ -48,15 +48,18 @@ test("a large table is listed by the pass after somebody touched nftables, and e
   assert.equal(state.listings, 1);
   state.content = "changed";
   touch();
-  assert.ok(check(), "not at once: somebody who adds to a set every second would make it list every second");
+  assert.ok(
+    check(),
+    "not immediately, or a program that updates a set every second would cause a listing every second",
+  );
   assert.ok(!(await pass()), "but by the pass");
   assert.equal(state.listings, 2);
   loaded.set(ID, { table, fingerprint: undefined, looks: 0, suspect: false });
   for (let i = 0; i < 40; i++) assert.ok(await pass());
-  assert.equal(state.listings, 4, "one pass of twenty looks all the same");
+  assert.equal(state.listings, 4, "one pass in twenty checks it anyway");
 });
 
-test("what the kernel puts into sets of a large table is no change of it, what others put into the rest is", async () => {
+test("dynamic set elements do not count as a change to a large table, but other external changes do", async () => {
   const { state, pass, touch } = namespace(60_000);
   const table = (seen: string, ours: string) => `table inet skein-t {
 \tset seen {

@@ -7,7 +7,7 @@ import { endpoint, network, sandbox, world } from "./fixtures.ts";
 
 const CONTAINERS = 20;
 
-test("tables go on changing while containers are swept, but lead to a gone address only afterwards", async (t) => {
+test("table updates continue during a conntrack flush, but reuse an address only after it", async (t) => {
   const boxes = Array.from({ length: CONTAINERS }, (_, n) => sandbox(`c${n}`, [endpoint({ networkId: "n1" })]));
   const here = world([network({ id: "n1", name: "net", driver: "overlay" })], boxes);
   let swept = 0;

@@ -41,7 +41,7 @@ function setUp() {
   const entryNodes = new EntryNodes();
   const peers = [{ name: "self", address: "192.0.2.1" }];
   const members = [...peers];
-  const told = new Set<string>();
+  const syncedNodes = new Set<string>();
   tables.apply(event("create"));
   entryNodes.apply({
     kind: "create",
@@ -55,7 +55,7 @@ function setUp() {
     clock,
     gossip: () => ({
       peers: (networkId) => (networkId === undefined ? peers : members),
-      synced: (name) => told.has(name),
+      synced: (name) => syncedNodes.has(name),
     }),
     tables: new Map([["net", tables]]),
     entryNodes,
@@ -63,16 +63,16 @@ function setUp() {
     changed: () => {},
     closed: () => {},
   });
-  /** Milliseconds until the record is gone, at most ten minutes and a bit. */
+  /** Returns the milliseconds until the record expires, up to a little over ten minutes. */
   const lasts = () => {
     const began = clock.now();
     while (tables.peers().length > 0 && clock.now() - began < 700_000) clock.advance(100);
     return clock.now() - began;
   };
-  return { clock, entryNodes, kernel, stale, lasts, members, peers, tables, told };
+  return { clock, entryNodes, kernel, stale, lasts, members, peers, tables, syncedNodes };
 }
 
-test("the end of an entry is its owner's word as long as its node is there", () => {
+test("a delete is final while the owner's node is present", () => {
   const { stale } = setUp();
   assert.equal(stale.covers(event("delete")), false);
   stale.node({ kind: "replaced", name: "old", address: host });
@@ -83,18 +83,18 @@ test("the end of an entry is its owner's word as long as its node is there", () 
   assert.equal(stale.covers(event("delete")), false);
 });
 
-test("the way to a lost host's containers stays for ten minutes", () => {
+test("routes to a dead host's containers stay for ten minutes", () => {
   const { stale, lasts, entryNodes } = setUp();
   stale.node({ kind: "failed", name: "old", address: host });
   assert.equal(stale.covers(event("delete")), true);
   stale.keep(event("delete"));
   const ms = lasts();
   assert.ok(ms >= 600_000 && ms < 601_000, `${ms} ms`);
-  assert.equal(entryNodes.byNode().size, 0, "nor its door any longer than that");
+  assert.equal(entryNodes.byNode().size, 0, "its mesh entry expires with them");
 });
 
-test("a host that is back under another name has told all when tables were exchanged, and not before", () => {
-  const { clock, stale, lasts, members, peers, tables, told, entryNodes } = setUp();
+test("a host that rejoined under another name counts as synced only after the table exchange", () => {
+  const { clock, stale, lasts, members, peers, tables, syncedNodes, entryNodes } = setUp();
   stale.node({ kind: "replaced", name: "old", address: host });
   stale.keep(event("delete"));
   peers.push({ name: "new", address: host });
@@ -102,7 +102,7 @@ test("a host that is back under another name has told all when tables were excha
   clock.advance(20_000);
   assert.equal(tables.peers().length, 1);
   assert.equal(entryNodes.byNode().size, 1);
-  told.add("new");
+  syncedNodes.add("new");
   assert.ok(lasts() <= 300);
 });
 
@@ -118,7 +118,7 @@ test("a host that is back after a while has time to join its networks", () => {
   assert.ok(ms >= 800 && ms <= 1_500, `${ms} ms`);
 });
 
-test("what a last life heard is waited for from when gossip runs: for a minute alone, shortly among others", () => {
+test("cached records time out from the start of gossip: after a minute alone, sooner with other hosts", () => {
   for (const [others, least, most] of [
     [0, 60_000, 60_500],
     [1, 5_000, 5_500],
@@ -133,7 +133,7 @@ test("what a last life heard is waited for from when gossip runs: for a minute a
   }
 });
 
-test("a record that is told anew is no longer stale", () => {
+test("a record that is announced again is no longer stale", () => {
   const { clock, stale, tables } = setUp();
   stale.node({ kind: "replaced", name: "old", address: host });
   stale.keep(event("delete"));
@@ -187,7 +187,7 @@ test("while a host's kernel responds its tasks keep their connections; a short o
 test("a returning node's tasks serve again when it announces them, and are gone if it does not", async () => {
   for (const name of ["old", "new"]) {
     for (const announces of [true, false]) {
-      const { clock, state, stale, tables, peers, members, told } = failed(true);
+      const { clock, state, stale, tables, peers, members, syncedNodes } = failed(true);
       await clock.advanceAsync(30_000);
       for (const list of [peers, members]) list.push({ name, address: host });
       stale.node({ kind: "join", name, address: host });
@@ -197,7 +197,7 @@ test("a returning node's tasks serve again when it announces them, and are gone 
         tables.apply(event("create", name));
         assert.equal(tables.apply(named("create", name)), "endpoints");
       }
-      told.add(name);
+      syncedNodes.add(name);
       await clock.advanceAsync(1_000);
       assert.deepEqual(state(), announces ? { serving: 1, running: 1 } : { serving: 0, running: 0 });
     }

@@ -7,7 +7,7 @@ import { createLogger, nullLogger } from "../../../src/base/log.ts";
 import { NetworkStore } from "../../../src/network/store.ts";
 import { endpoint, ipam, network, sandbox } from "./fixtures.ts";
 
-test("what is kept comes back; what is broken is passed over, loudly, and stays where it is", async () => {
+test("state is read back; invalid files are logged, skipped and left in place", async () => {
   const dir = mkdtempSync(join(tmpdir(), "nw-store-"));
   const lines: string[] = [];
   const store = new NetworkStore(
@@ -57,7 +57,7 @@ test("what is kept comes back; what is broken is passed over, loudly, and stays 
     writeFileSync(join(dir, "sandboxes", "c4.json"), "");
     assert.deepEqual(store.networks(), [net]);
     assert.deepEqual(store.sandboxes(), [box]);
-    assert.equal(lines.length, 2, "what a power cut has emptied is no fault");
+    assert.equal(lines.length, 2, "a file truncated by a power loss is not an error");
     store.saveSandbox({ ...box, activity: "draining" });
     assert.deepEqual(readdirSync(join(dir, "sandboxes")).sort(), ["c1.json", "c2.json"]);
     assert.deepEqual(store.sandboxes(), [{ ...box, activity: "draining" }]);
@@ -82,7 +82,7 @@ test("what is kept comes back; what is broken is passed over, loudly, and stays 
   }
 });
 
-test("a network that a later version wrote keeps what this one does not know, or is told of and left", async () => {
+test("a network from a later version keeps unknown fields, or is reported and left in place", async () => {
   const dir = mkdtempSync(join(tmpdir(), "nw-store-"));
   try {
     const store = new NetworkStore(dir, nullLogger);

@@ -131,7 +131,7 @@ test("by a service's name: the VIP, then each task, here and behind the tunnel",
   );
 });
 
-test("in IPv6 by the twins of the addresses", () => {
+test("in IPv6, with the derived addresses", () => {
   assert.deepEqual(
     trace("fd00::2", inputs).ways.map(({ address, reaches, steps }) => [address, reaches, steps.length]),
     [
@@ -141,7 +141,7 @@ test("in IPv6 by the twins of the addresses", () => {
   );
 });
 
-test("what is amiss on the way is marked where it is", () => {
+test("a fault is marked at the step where it occurs", () => {
   const broken = (change: Partial<RemoteEndpoint>) => ({
     networks: [{ ...net, elsewhere: [{ ...far, ...change }] }],
   });
@@ -164,7 +164,7 @@ test("what is amiss on the way is marked where it is", () => {
   assert.match(bad("10.0.1.77", {})[1] ?? "", /unknown here: no node has announced it/);
 });
 
-test("on an encrypted network: by which key, or that there is none", () => {
+test("on an encrypted network the trace shows the key, or that none exists", () => {
   const sealed = (sends: string) => {
     const hosts = net.hosts.map((host) => ({ ...host, keys: { sends, receives: "" } }));
     return text("10.0.1.5", { networks: [{ ...net, hosts }] }).find((line) => line.includes("UDP to")) ?? "";
@@ -173,7 +173,7 @@ test("on an encrypted network: by which key, or that there is none", () => {
   assert.match(sealed(""), /^! host: UDP to 192\.0\.2\.2, VNI 4097, dropped: no key to encrypt it, /);
 });
 
-test("where it ends before it has begun", () => {
+test("traces that end at the first step", () => {
   assert.deepEqual(text("nix"), [
     "! box: nix is not found on the container's networks: the query goes to the upstream DNS servers, if any",
   ]);

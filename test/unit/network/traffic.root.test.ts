@@ -1,4 +1,4 @@
-/** Whom containers talk with, counted by the kernel with real packets. */
+/** Per-peer traffic counters, with real packets. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
@@ -21,7 +21,7 @@ function counted(ns: NetNs) {
   return new Map(all.filter(({ opened }) => opened > 0).map((one) => [`${one.way} ${one.peer}`, one]));
 }
 
-test("each connection once, by the address that was asked for; both sides agree on the bytes", async () => {
+test("each connection is counted once, by its original destination; both sides agree on the bytes", async () => {
   await using lab = new Lab();
   const overlay = lab.namespace();
   lab.bridge(overlay, "br0");
@@ -57,7 +57,7 @@ test("each connection once, by the address that was asked for; both sides agree 
   );
 });
 
-test("named by service; counted only where and while somebody asks", async () => {
+test("peers are named by service, and traffic is counted only while requested", async () => {
   await using lab = await testLab(["h1"], "traffic");
   const [host] = lab.hosts;
   assert.ok(host);
@@ -94,12 +94,12 @@ test("named by service; counted only where and while somebody asks", async () =>
   await host.call("countTraffic", "one", [web]);
   await host.call("countTraffic", "another", [web, api]);
   assert.ok(await ask());
-  const told = async (id: string) =>
+  const reported = async (id: string) =>
     (await host.call<PeerTraffic[]>("traffic", id))
       .filter(({ opened }) => opened > 0)
       .map(({ way, network, service, opened }) => [way, network, service, opened]);
-  assert.deepEqual(await told(web), [["calls", "net1", "api", 1]]);
-  assert.deepEqual(await told(api), [["called", "net1", "web", 1]]);
+  assert.deepEqual(await reported(web), [["calls", "net1", "api", 1]]);
+  assert.deepEqual(await reported(api), [["called", "net1", "web", 1]]);
   assert.deepEqual(await host.call("reconcile"), [], "it is planned");
   await host.call("countTraffic", "another", []);
   assert.match(await tables(web), /skein-traffic/);

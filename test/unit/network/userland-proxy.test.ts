@@ -1,4 +1,4 @@
-/** The thread that carries connections: its pace, its limits, its independence of the daemon's own loop, its death. */
+/** The userland proxy's thread: backpressure, limits, independence from the event loop, and crashes. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createHash, randomBytes } from "node:crypto";
@@ -12,12 +12,12 @@ import { hostSocket } from "../../../src/kernel/sockets/socket.ts";
 import { UserlandProxy } from "../../../src/network/userland-proxy/proxy.ts";
 import type { FixedRoute } from "../../../src/network/userland-proxy/types.ts";
 
-const carrier = new UserlandProxy();
+const proxy = new UserlandProxy();
 const lines: string[] = [];
 const log = createLogger((line) => lines.push(line));
 
-/** A server on loopback, and a carried port before it. */
-async function carried(serve: (socket: net.Socket) => void, most?: number) {
+/** A server on loopback behind a proxied port. */
+async function proxied(serve: (socket: net.Socket) => void, most?: number) {
   const server = net.createServer({ allowHalfOpen: true }, (socket) => {
     socket.on("error", () => {});
     serve(socket);
@@ -25,12 +25,12 @@ async function carried(serve: (socket: net.Socket) => void, most?: number) {
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   after(() => server.close());
-  return { server, ...carriedTo({ address: "127.0.0.1", port: (server.address() as net.AddressInfo).port }, most) };
+  return { server, ...proxiedTo({ address: "127.0.0.1", port: (server.address() as net.AddressInfo).port }, most) };
 }
 
-function carriedTo(route: FixedRoute, most?: number) {
+function proxiedTo(route: FixedRoute, most?: number) {
   const { fd, port } = hostSocket("tcp", "127.0.0.1", 0);
-  const listener = carrier.listen({ fd, route, most, log });
+  const listener = proxy.listen({ fd, route, most, log });
   after(() => listener.close("reset"));
   return { port, listener };
 }
@@ -50,10 +50,10 @@ async function talks(socket: net.Socket, word: string): Promise<boolean> {
   return data.toString() === word;
 }
 
-test("who does not read stops who writes; others go on meanwhile, and nothing is lost", async () => {
+test("a slow reader applies backpressure to its writer without blocking others or losing data", async () => {
   const reading = Promise.withResolvers<void>();
   const received = Promise.withResolvers<string>();
-  const { port } = await carried((socket) => {
+  const { port } = await proxied((socket) => {
     socket.once("data", async (first) => {
       if (String(first) === "hello") return void socket.end(first);
       const hash = createHash("sha1").update(first);
@@ -73,14 +73,14 @@ test("who does not read stops who writes; others go on meanwhile, and nothing is
   const other = await connect(port);
   assert.ok(await talks(other, "hello"));
   other.destroy();
-  assert.ok(taken < pieces.length, "somebody took it all");
+  assert.ok(taken < pieces.length, "the writer was never blocked");
   reading.resolve();
   assert.equal(await received.promise, createHash("sha1").update(Buffer.concat(pieces)).digest("hex"));
   fast.destroy();
 });
 
-test("at the limit clients wait until somebody goes, which is told", async () => {
-  const { port } = await carried(echo, 2);
+test("at the connection limit clients wait for a free slot, and a warning is logged", async () => {
+  const { port } = await proxied(echo, 2);
   const first = await connect(port);
   const second = await connect(port);
   assert.ok((await talks(first, "a")) && (await talks(second, "b")));
@@ -94,16 +94,16 @@ test("at the limit clients wait until somebody goes, which is told", async () =>
   for (const socket of [second, third]) socket.destroy();
 });
 
-test("the daemon's loop stands still, and connections are carried all the same", async () => {
+test("connections are proxied while the daemon's event loop is blocked", async () => {
   const child = (script: string, ...args: string[]) =>
     execFileSync(process.execPath, ["-e", script, ...args], { encoding: "utf8", timeout: 20_000 });
-  const waker = await connect((await carried(echo)).port);
+  const waker = await connect((await proxied(echo)).port);
   assert.ok(await talks(waker, "wake up"));
   waker.destroy();
-  // The child is client and server; this process waits for it without turning.
+  // The child is both client and server. This process waits for it synchronously.
   const { fd, port } = hostSocket("tcp", "127.0.0.1", 0);
   const behind = hostSocket("tcp", "127.0.0.1", 0);
-  const listener = carrier.listen({ fd, route: { address: "127.0.0.1", port: behind.port }, log });
+  const listener = proxy.listen({ fd, route: { address: "127.0.0.1", port: behind.port }, log });
   close(behind.fd);
   const said = child(
     `const net = require("node:net");
@@ -120,12 +120,12 @@ test("the daemon's loop stands still, and connections are carried all the same",
 });
 
 test("a thread that dies resets its connections, and another one takes its ports over", async () => {
-  const { port } = await carried(echo);
+  const { port } = await proxied(echo);
   const socket = await connect(port);
   assert.ok(await talks(socket, "before"));
   const failed = Promise.withResolvers<NodeJS.ErrnoException>();
   socket.once("error", failed.resolve);
-  await carrier.fail();
+  await proxy.fail();
   assert.equal((await failed.promise).code, "ECONNRESET");
   const again = await connect(port);
   assert.ok(await talks(again, "after"));

@@ -29,7 +29,7 @@ const here = endpoint({
 });
 const w = world([overlay], [sandbox("c0ffee0000001111", [here])]);
 
-/** What another node tells of an endpoint of its own. */
+/** Adds the records that another node announces for one of its endpoints. */
 function hear(
   tables: NetworkTables,
   n: number,
@@ -81,7 +81,7 @@ const kernel: Actual = {
   brokenPairs: new Set(),
 };
 
-test("an entry that was told: by whom, whether it is used, and what the kernel made of it", () => {
+test("a remote endpoint shows its announcer, whether it is used, and the kernel's state", () => {
   const tables = new NetworkTables();
   hear(tables, 5, "192.0.2.2");
   hear(tables, 6, "192.0.2.3", { draining: true });
@@ -112,7 +112,7 @@ test("an entry that was told: by whom, whether it is used, and what the kernel m
   assert.equal(looks.find(({ endpointId }) => endpointId === "e8")?.announcedBy.state, "unknown");
 });
 
-test("where the namespace was not looked at nothing is said of the kernel", () => {
+test("no kernel state is reported if the namespace was not dumped", () => {
   const tables = new NetworkTables();
   hear(tables, 5, "192.0.2.2");
   const plan = planOverlay(w, overlay, tables.peers());
@@ -123,7 +123,7 @@ test("where the namespace was not looked at nothing is said of the kernel", () =
   assert.deepEqual([one?.state, one?.neighbour, one?.fdb], ["active", "", ""]);
 });
 
-test("links: what is planned and how it stands, and what nobody planned", () => {
+test("links: the state of planned ones, and unplanned ones", () => {
   const looks = linkInfos(planOverlay(w, overlay, []), kernel);
   assert.deepEqual(
     looks.map(({ name, kind, state }) => [name, kind, state]),
@@ -198,7 +198,7 @@ test("a service: its VIP, its backends, and each one's part of new connections",
   );
 });
 
-test("a port of the mesh: who answers, and who is told the client's address", () => {
+test("a mesh port shows its backends, and which of them see the client's address", () => {
   const ingress = {
     networkId: "ing",
     name: "ingress",
@@ -216,7 +216,7 @@ test("a port of the mesh: who answers, and who is told the client's address", ()
       ],
     },
   ];
-  // A task of this host alone is asked where the policy is "local": what is planned counts.
+  // With the policy "local" only this host's task is used, as planned.
   const [local] = meshInfos(
     [
       {
@@ -237,10 +237,7 @@ test("a port of the mesh: who answers, and who is told the client's address", ()
   );
   assert.deepEqual(local.addresses, ["192.0.2.0/24"]);
   const [none] = meshInfos([], ingress, undefined, undefined);
-  assert.ok(
-    none?.kind === "mesh" && none.backends.every(({ share }) => share === 0),
-    "published, but not answered here",
-  );
+  assert.ok(none?.kind === "mesh" && none.backends.every(({ share }) => share === 0), "published, but not served here");
   const leg = { device: "veth-ingress", mark: 1, mask: 1, near: [], localToTasks: [] };
   const byLeg = [{ protocol: "tcp" as const, publishedPort: 8080, tasks: ["10.0.1.4"] }];
   assert.deepEqual(

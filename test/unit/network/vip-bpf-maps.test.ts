@@ -23,7 +23,7 @@ function map(room: number) {
 
 const vips = ["10.0.1.200", "10.0.1.201", "fd00::c8"];
 const containers = ["a", "b", "c", "d"];
-/** All have the cookie of this machine, so `callers` only tells which group each was given. */
+/** All have the cookie of this machine, so `callers` only shows which group each was given. */
 const ns = { run: (call: () => unknown) => call() } as NetNs;
 
 for (const room of [1000, 6]) {

@@ -1,4 +1,4 @@
-/** Overlay networks by WireGuard: who may speak with whom, where hosts are looked for, and that there is no other way out. */
+/** WireGuard overlays: allowed peers, endpoint selection, and the absence of any plaintext path. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { WireguardPeer } from "../../../src/kernel/types.ts";
@@ -33,7 +33,7 @@ const wireguard: WireguardInputs = {
   translated: false,
 };
 const own = { bindAddress: "", advertiseAddress: "", dataPathAddress: "192.0.2.1", dataPathPort: 4789 };
-const sealed = network({
+const encrypted = network({
   id: "sealed",
   name: "sealed",
   driver: "overlay",
@@ -50,7 +50,7 @@ const there = (of: Partial<WireguardPeer> & Pick<WireguardPeer, "publicKey">): W
 
 test("a network's tunnels lie inside WireGuard, and hosts without a key are not reached at all", () => {
   const all = {
-    ...world([sealed], []),
+    ...world([encrypted], []),
     discovered: { ...nothingDiscovered, remotePeers: () => [peer(2), peer(9)], wireguard: () => wireguard },
   };
   const plan = planOf(all, "overlay/sealed");
@@ -71,7 +71,7 @@ test("a network's tunnels lie inside WireGuard, and hosts without a key are not 
 });
 
 test("each host may send by its own address inside only, and the device is large enough for the networks' packets", () => {
-  const { wireguard: device, links } = planWireguard(wireguard, [sealed], { pathMtu: 1500, cluster: own });
+  const { wireguard: device, links } = planWireguard(wireguard, [encrypted], { pathMtu: 1500, cluster: own });
   assert.deepEqual(
     [...(device?.peers.values() ?? [])],
     [2, 3].map((n) => ({
@@ -83,19 +83,19 @@ test("each host may send by its own address inside only, and the device is large
   );
   const mtu = links.flatMap((link) => (link.kind === "wireguard" ? [link.mtu] : []));
   assert.deepEqual(mtu, [1440]);
-  assert.equal(parseOverlay(sealed.spec, { pathMtu: 1500, cluster: own }).mtu, 1370);
+  assert.equal(parseOverlay(encrypted.spec, { pathMtu: 1500, cluster: own }).mtu, 1370);
   const six = { pathMtu: 1500, cluster: { dataPathAddress: "2001:db8::1" } };
-  assert.equal(parseOverlay(sealed.spec, six).mtu, 1350);
-  // Behind a translation the way back is kept open.
-  const kept = planWireguard({ ...wireguard, translated: true }, [sealed], { pathMtu: 1500, cluster: own });
+  assert.equal(parseOverlay(encrypted.spec, six).mtu, 1350);
+  // Behind NAT, keepalives hold the return path open.
+  const kept = planWireguard({ ...wireguard, translated: true }, [encrypted], { pathMtu: 1500, cluster: own });
   assert.deepEqual(
     [...(kept.wireguard?.peers.values() ?? [])].map(({ keepalive }) => keepalive),
     [25, 25],
   );
 });
 
-test("whoever is no longer of the swarm goes first; one that is heard stays where it is heard", () => {
-  const { wireguard: plan } = planWireguard(wireguard, [sealed], { pathMtu: 1500, cluster: own });
+test("peers that left the swarm are removed first; a responsive peer keeps its endpoint", () => {
+  const { wireguard: plan } = planWireguard(wireguard, [encrypted], { pathMtu: 1500, cluster: own });
   assert.ok(plan);
   const now = Date.UTC(2026, 0, 1);
   const elsewhere = { address: "198.51.100.7", port: 4000 };
@@ -122,23 +122,23 @@ test("whoever is no longer of the swarm goes first; one that is heard stays wher
   assert.deepEqual(silent.peers[0]?.endpoint, { address: "192.0.2.2", port: 51872 });
 });
 
-test("a host that does not answer is looked for at its next address, and stays where it was found", () => {
-  const [told, seen, roamed]: HostEndpoint[] = ["10.0.0.2", "198.51.100.2", "203.0.113.2"].map((address) => ({
+test("an unresponsive host is tried at its next address, and stays where it responds", () => {
+  const [advertised, seen, roamed]: HostEndpoint[] = ["10.0.0.2", "198.51.100.2", "203.0.113.2"].map((address) => ({
     ...{ address, port: 51872 },
   }));
-  assert.ok(told && seen && roamed);
+  assert.ok(advertised && seen && roamed);
   const now = Date.UTC(2026, 0, 1);
   const look = (of: Partial<WireguardPeer>, before?: { sent: number; received: number }) =>
-    nextEndpoint([told, seen], there({ publicKey: keyOf(2), endpoint: told, ...of }), before, now);
-  assert.deepEqual(look({ sent: 148 }), told);
+    nextEndpoint([advertised, seen], there({ publicKey: keyOf(2), endpoint: advertised, ...of }), before, now);
+  assert.deepEqual(look({ sent: 148 }), advertised);
   assert.deepEqual(look({ sent: 296 }, { sent: 148, received: 0 }), seen);
-  assert.deepEqual(look({ sent: 444, endpoint: seen }, { sent: 296, received: 0 }), told);
+  assert.deepEqual(look({ sent: 444, endpoint: seen }, { sent: 296, received: 0 }), advertised);
   assert.deepEqual(look({ sent: 444, endpoint: roamed, handshake: now / 1000 }, { sent: 296, received: 0 }), roamed);
-  // Nobody spoke: nothing is known against it.
-  assert.deepEqual(look({ sent: 148 }, { sent: 148, received: 0 }), told);
+  // No traffic was sent, so the endpoint is not suspect.
+  assert.deepEqual(look({ sent: 148 }, { sent: 148, received: 0 }), advertised);
 });
 
-test("what comes to the host's own tunnels with these networks' numbers is refused and counted", () => {
+test("plaintext VXLAN with these networks' VNIs is dropped and counted", () => {
   const { body } = dropPlaintextTable(4789, [4098], [4097]);
   assert.match(body, /\{ 4097 \} counter name refused jump refuse/);
   assert.match(body, /\{ 4097 \} counter name blocked drop/);

@@ -1,4 +1,4 @@
-/** What to say to a question: pure, from the bytes of the question and what is known by name. */
+/** Computes the response to a DNS query from its bytes and the known names. Pure. */
 import { encode as encodePacket, type Packet, type Answer as PacketAnswer } from "dns-packet";
 import { memoize } from "../../../base/collections/memo.ts";
 import { fromBytes, toBytes } from "../../../kernel/sockets/inet.ts";
@@ -7,7 +7,7 @@ import type { DnsAnswer, AnswerOptions, NameRecord, NameView } from "./types.ts"
 import * as wire from "./wire.ts";
 
 const DEFAULT_TTL = 5;
-/** A TCP message's length has two bytes. */
+/** The length prefix of a TCP message is two bytes. */
 const LARGEST_TCP = 65535;
 
 export function resolveQuery(query: Buffer, view: NameView, options: AnswerOptions = {}): DnsAnswer {
@@ -33,7 +33,7 @@ export function resolveQuery(query: Buffer, view: NameView, options: AnswerOptio
   }
   const found = lookup(question.name, question.type, view);
   if (found) return send(shuffle(recordsOf(found, question.type), options.random ?? Math.random));
-  // The user wants single labels completed by the search list before anybody outside hears of them.
+  // With `ndots` set, single labels must go through the search list before they are sent upstream.
   const single = !question.name.includes(".");
   if (single && (options.ndots ?? 0) > 0 && (question.type === wire.A || question.type === wire.AAAA)) return send([]);
   return { kind: "forward" };
@@ -44,7 +44,7 @@ interface Encoded {
   readonly aaaa: readonly Buffer[];
 }
 
-/** Records never change, so their bytes are made once. */
+/** Records are immutable, so they are encoded once. */
 const encoded = memoize(
   (record: NameRecord): Encoded => ({
     a: record.ipv4.map((address) => wire.record(wire.A, toBytes(address))),
@@ -52,7 +52,7 @@ const encoded = memoize(
   }),
 );
 
-/** None for the types that a container's name has not: the name exists, so nobody else is asked. */
+/** Returns no records for other query types (NODATA): the name exists, so the query is not forwarded. */
 function recordsOf(record: NameRecord, type: number): readonly Buffer[] {
   switch (type) {
     case wire.A:
@@ -88,7 +88,7 @@ function reverse(name: string, view: NameView): string | undefined {
   return undefined;
 }
 
-/** The address that a reverse name is about. */
+/** Parses the address from a reverse lookup name. */
 export function addressOf(name: string): string | undefined {
   if (name.endsWith(".in-addr.arpa")) {
     const parts = name.slice(0, -".in-addr.arpa".length).split(".").reverse();
@@ -103,7 +103,7 @@ export function addressOf(name: string): string | undefined {
   return undefined;
 }
 
-/** Labels longer than DNS allows cannot be asked for, and are cut here rather than spoiling the message. */
+/** Truncates labels that exceed the DNS limit. They cannot be queried anyway and would corrupt the message. */
 function nameBytes(name: string): Buffer {
   const labels = name.split(".").filter((label) => label !== "");
   const parts = labels.map((label) => {
@@ -113,7 +113,7 @@ function nameBytes(name: string): Buffer {
   return Buffer.concat([...parts, Buffer.from([0])]);
 }
 
-/** Targets with their addresses, so that no second question is needed. */
+/** Includes the targets' addresses as additional records, which saves a second query. */
 function srvReply(
   query: Buffer,
   question: wire.Question,

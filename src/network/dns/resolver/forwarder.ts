@@ -1,17 +1,20 @@
-/** Questions that no network knows: upstreams in order, each for four seconds, so many at once and no more. */
+/**
+ * Forwards queries for unknown names to the upstream servers in order, with a four-second timeout each and a
+ * concurrency limit.
+ */
 import { type Clock, systemClock } from "../../../base/time/clock.ts";
 import { messageOf } from "../../../base/errors.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { Upstream } from "./types.ts";
 import { codeReply, NXDOMAIN, REFUSED, rcodeOf, SERVFAIL } from "./wire.ts";
 
-const MOST_UPSTREAMS = 3;
+const MAX_UPSTREAMS = 3;
 const TIMEOUT_MS = 4000;
-const MOST_PENDING = 1024;
-/** A server that was silent is asked after the others for so long: it costs four seconds once, not every time. */
+const MAX_PENDING = 1024;
+/** A server that timed out is tried last for this long, so that not every query pays the timeout. */
 const DEMOTED_MS = 15_000;
 
-/** How one server is asked; injected for tests. */
+/** Queries one server; injected for tests. */
 export type QueryUpstream = (
   upstream: Upstream,
   query: Buffer,
@@ -25,8 +28,8 @@ export class DnsForwarder {
   #log: Logger;
   #clock: Clock;
   #closed = new AbortController();
-  /** Servers that let a question go unanswered, and until when that counts. */
-  #silent = new Map<string, number>();
+  /** Servers that timed out, and when their demotion ends. */
+  #demoted = new Map<string, number>();
   pending = 0;
   forwarded = 0;
   failed = 0;
@@ -38,19 +41,19 @@ export class DnsForwarder {
   }
 
   setUpstreams(upstreams: readonly Upstream[]): void {
-    const first = [...new Set(upstreams.map(({ address }) => address))].slice(0, MOST_UPSTREAMS);
+    const first = [...new Set(upstreams.map(({ address }) => address))].slice(0, MAX_UPSTREAMS);
     this.#upstreams = upstreams.filter(({ address }) => first.includes(address));
   }
 
-  /** Whether there is anybody to ask; without, the answer is known at once. */
+  /** Whether there is any upstream. Without one the response is immediate. */
   get possible(): boolean {
     return this.#upstreams.length > 0;
   }
 
-  /** Always gives an answer: the upstream's, NXDOMAIN where there is none to ask, SERVFAIL when all fail. */
+  /** Always resolves: to the upstream's response, to NXDOMAIN without upstreams, or to SERVFAIL if all fail. */
   async forward(query: Buffer, transport: "udp" | "tcp"): Promise<Buffer> {
     if (!this.possible) return codeReply(query, NXDOMAIN);
-    if (this.pending >= MOST_PENDING) {
+    if (this.pending >= MAX_PENDING) {
       this.failed++;
       return codeReply(query, SERVFAIL);
     }
@@ -70,24 +73,24 @@ export class DnsForwarder {
   }
 
   #inOrder(): readonly Upstream[] {
-    if (this.#silent.size === 0) return this.#upstreams;
+    if (this.#demoted.size === 0) return this.#upstreams;
     const now = this.#clock.steady();
-    for (const [address, until] of this.#silent) if (until <= now) this.#silent.delete(address);
-    const demoted = (one: Upstream) => this.#silent.has(one.address);
+    for (const [address, until] of this.#demoted) if (until <= now) this.#demoted.delete(address);
+    const demoted = (one: Upstream) => this.#demoted.has(one.address);
     return [...this.#upstreams.filter((one) => !demoted(one)), ...this.#upstreams.filter(demoted)];
   }
 
   async #try(upstream: Upstream, query: Buffer, transport: "udp" | "tcp"): Promise<Buffer | undefined> {
     const late = new AbortController();
     const cancel = this.#clock.after(TIMEOUT_MS, () => {
-      this.#silent.set(upstream.address, this.#clock.steady() + DEMOTED_MS);
+      this.#demoted.set(upstream.address, this.#clock.steady() + DEMOTED_MS);
       late.abort(new Error(`no response within ${TIMEOUT_MS / 1000} s`));
     });
     try {
       const reply = await this.#ask(upstream, query, transport, AbortSignal.any([late.signal, this.#closed.signal]));
-      this.#silent.delete(upstream.address);
+      this.#demoted.delete(upstream.address);
       const code = rcodeOf(reply);
-      // These say something about the server, not about the name.
+      // These codes indicate a server problem, so try the next server.
       return code === SERVFAIL || code === REFUSED ? undefined : reply;
     } catch (error) {
       this.#log.debug("upstream DNS query failed", { server: upstream.address, error: messageOf(error) });

@@ -7,7 +7,7 @@ export function frame(message: Buffer): Buffer {
   return framed;
 }
 
-/** Takes a stream apart, however it was cut on the way. */
+/** Splits a TCP stream into messages, regardless of chunk boundaries. */
 export class Framer {
   #rest: Buffer = Buffer.alloc(0);
 

@@ -1,14 +1,14 @@
 /**
- * Which record a name means to a sandbox. The whole name is tried on every network in turn; then, from the right,
- * what follows a dot is taken for a network's name: `a.b.c` is `a.b.c`, `a.b` of network `c`, `a` of network `b.c`.
- * At each step the sandbox's own aliases come before the networks' names.
+ * Resolves a name for a sandbox. The full name is tried on each network in order. Then each suffix, from the right, is
+ * tried as a network name: `a.b.c`, then `a.b` on network `c`, then `a` on network `b.c`. At each step the sandbox's
+ * link aliases take precedence.
  */
 import type { NameNetwork, NameRecord, NameView, SrvTarget } from "./types.ts";
 import { A, AAAA } from "./wire.ts";
 
 /**
- * The record, or undefined when no network knows the name. A record with addresses of the wanted family
- * is preferred to an earlier one without.
+ * Returns the record, or undefined if no network has the name. A record with addresses in the requested family is
+ * preferred to an earlier one without.
  */
 export function lookup(name: string, type: number, view: NameView): NameRecord | undefined {
   const networks = view.networks();
@@ -36,7 +36,7 @@ function throughAlias(network: NameNetwork, name: string): NameRecord | undefine
 }
 
 function plain(network: NameNetwork, name: string): NameRecord | undefined {
-  // A name that this sandbox uses for something else does not mean its bearer.
+  // A link alias shadows the container that has the same name.
   return network.alias?.(name) === undefined ? network.lookup(name) : undefined;
 }
 

@@ -1,12 +1,12 @@
 /**
- * The sandbox's own table for DNS. A container's question to 127.0.0.11 port 53 goes to the port on which the resolver
- * really listens (53 itself stays free for a name server in the container), and the answer comes from port 53.
+ * The nftables table that redirects DNS in a sandbox. Queries to 127.0.0.11:53 go to the resolver's actual port, and
+ * responses appear to come from port 53. Port 53 itself stays free for a DNS server in the container.
  *
- * The ports are written over where the loopback device receives a packet. So no connection is tracked for it, and what
- * the container sends and gets by its other devices meets no rule. A price: while no daemon runs, a question over UDP
- * waits for its client's patience instead of being refused.
+ * The ports are rewritten statelessly in the loopback device's netdev ingress hook. This needs no conntrack, and
+ * traffic on other devices passes no rule. The drawback: while the daemon is down, UDP queries time out instead of
+ * being refused.
  *
- * Kernels without that hook translate connections.
+ * Kernels without that hook use NAT instead.
  */
 import { memoize } from "../../../base/collections/memo.ts";
 import { baseChain, DSTNAT, FILTER, type PlannedTable, replaceScript, SRCNAT, tableOf } from "../../plan/nft-table.ts";
@@ -18,8 +18,12 @@ const NAME = "skein-dns";
 export const resolverTable = memoize(({ udp, tcp }: ResolverPorts): PlannedTable => {
   const ports = Object.entries({ udp, tcp });
   const arriving = baseChain("arriving", "filter", 'ingress device "lo"', FILTER, [
-    ...ports.map(([word, port]) => `ip daddr ${RESOLVER_ADDRESS} ${word} dport 53 ${word} dport set ${port}`),
-    ...ports.map(([word, port]) => `ip saddr ${RESOLVER_ADDRESS} ${word} sport ${port} ${word} sport set 53`),
+    ...ports.map(
+      ([protocol, port]) => `ip daddr ${RESOLVER_ADDRESS} ${protocol} dport 53 ${protocol} dport set ${port}`,
+    ),
+    ...ports.map(
+      ([protocol, port]) => `ip saddr ${RESOLVER_ADDRESS} ${protocol} sport ${port} ${protocol} sport set 53`,
+    ),
   ]);
   return tableOf("netdev", NAME, [arriving], { supersedes: `ip ${NAME}` });
 });
@@ -38,7 +42,7 @@ export function translatingTable({ udp, tcp }: ResolverPorts): PlannedTable {
   ]);
 }
 
-/** The same as a script that puts it in place, whatever was there. */
+/** Builds a script that replaces the table. */
 export function nftTable(ports: ResolverPorts): string {
   return replaceScript(resolverTable(ports));
 }

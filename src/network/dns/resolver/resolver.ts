@@ -1,6 +1,6 @@
 /**
- * The embedded DNS of one sandbox: sockets around `resolveQuery` and the forwarder. It listens on 127.0.0.11 inside the
- * sandbox, on ports that the kernel chooses; the table of `nft-redirect.ts` leads port 53 there.
+ * The embedded DNS server of one sandbox: the sockets around `resolveQuery` and the forwarder. It listens on 127.0.0.11
+ * inside the sandbox, on ephemeral ports; `nft-redirect.ts` redirects port 53 to them.
  */
 import type dgram from "node:dgram";
 import type net from "node:net";
@@ -14,11 +14,11 @@ import type { AnswerOptions, Resolver, ResolverOptions, ResolverStats, Upstream 
 import { ask } from "./upstream.ts";
 import type { ResolverPorts } from "../../state.ts";
 
-/** Connections that say nothing for so long are closed. */
+/** The idle timeout of TCP connections. */
 const IDLE_MS = 10_000;
-const MOST_CONNECTIONS = 256;
-/** Questions of one connection being answered at once; reading pauses beyond. */
-const MOST_PIPELINED = 64;
+const MAX_CONNECTIONS = 256;
+/** The limit on concurrent queries per connection. Reading pauses above it (backpressure). */
+const MAX_PIPELINED = 64;
 
 export async function startResolver(options: ResolverOptions): Promise<Resolver> {
   const { ns, ports } = options;
@@ -31,12 +31,12 @@ export async function startResolver(options: ResolverOptions): Promise<Resolver>
   }
 }
 
-/** On the port that is wanted, or on one that the kernel chooses. */
-async function onPort<T>(open: (port: number) => Promise<T>, wanted = 0): Promise<T> {
+/** Binds the preferred port, or falls back to an ephemeral one. */
+async function onPort<T>(open: (port: number) => Promise<T>, preferred = 0): Promise<T> {
   try {
-    return await open(wanted);
+    return await open(preferred);
   } catch (error) {
-    if (wanted === 0 || errnoOf(error) !== "EADDRINUSE") throw error;
+    if (preferred === 0 || errnoOf(error) !== "EADDRINUSE") throw error;
     return await open(0);
   }
 }
@@ -96,7 +96,7 @@ class Server implements Resolver {
   }
 
   #onConnection(socket: net.Socket): void {
-    if (this.#connections.size >= MOST_CONNECTIONS) {
+    if (this.#connections.size >= MAX_CONNECTIONS) {
       socket.destroy();
       return;
     }
@@ -110,7 +110,7 @@ class Server implements Resolver {
     let ended = false;
     const finished = () => {
       waiting--;
-      if (socket.isPaused() && waiting < MOST_PIPELINED) socket.resume();
+      if (socket.isPaused() && waiting < MAX_PIPELINED) socket.resume();
       if (ended && waiting === 0) socket.end();
     };
     socket.on("data", (chunk: Buffer) => {
@@ -120,9 +120,9 @@ class Server implements Resolver {
           .then((message) => message && socket.writable && socket.write(frame(message)))
           .finally(finished);
       }
-      if (waiting >= MOST_PIPELINED) socket.pause();
+      if (waiting >= MAX_PIPELINED) socket.pause();
     });
-    // The other side may close its half and still wait for answers (the server allows half-open).
+    // The client may half-close and still wait for responses.
     socket.on("end", () => {
       ended = true;
       if (waiting === 0) socket.end();

@@ -1,14 +1,11 @@
-/**
- * The door of the embedded DNS: what it is asked to know (`NameView`) and how it is run (`Resolver`).
- */
+/** The interface of the embedded DNS server: its data source (`NameView`) and the running server (`Resolver`). */
 import type { Clock } from "../../../base/time/clock.ts";
 import type { Logger } from "../../../base/log.ts";
 import type { NetNs } from "../../../kernel/types.ts";
 import type { ResolverPorts } from "../../state.ts";
 
 /**
- * The addresses of one name on one network. A record is immutable: a change is a new object, because its
- * encoded form is kept with it.
+ * The addresses of one name on one network. Records are immutable, because their encoding is cached by object identity.
  */
 export interface NameRecord {
   readonly ipv4: readonly string[];
@@ -16,55 +13,55 @@ export interface NameRecord {
 }
 
 export interface SrvTarget {
-  /** A name that this network answers for. */
+  /** A name that resolves on this network. */
   readonly target: string;
   readonly port: number;
 }
 
-/** What one network knows by name. All names come and go in lower case; all calls are on the hot path. */
+/** The DNS records of one network. All names are lower case, and all methods are on the hot path. */
 export interface NameNetwork {
-  /** The network's name, which may end a question: `<container>.<network>`. */
+  /** The network's name, usable as a suffix: `<container>.<network>`. */
   readonly name: string;
   /** Names, aliases, services, `tasks.<service>`; undefined when the name is not known here. */
   lookup(name: string): NameRecord | undefined;
-  /** The name behind an address of this network, "<container>.<network>". */
+  /** Reverse lookup; returns "<container>.<network>". */
   reverse(address: string): string | undefined;
-  /** This sandbox's own names for others (`--link`): the name to look up instead. */
+  /** Resolves a link alias (`--link`) of this sandbox to the name to look up instead. */
   alias?(name: string): string | undefined;
   srv?(name: string): readonly SrvTarget[] | undefined;
 }
 
 /** What one sandbox can see. */
 export interface NameView {
-  /** The sandbox's networks in the order in which they are asked: overlays first, then the others. */
+  /** The sandbox's networks in search order: overlays first, then the others. */
   networks(): readonly NameNetwork[];
 }
 
-/** A name server that is asked for what no network knows. */
+/** A DNS server for names that no network has. */
 export interface Upstream {
   readonly address: string;
   /** Default 53. */
   readonly port?: number;
-  /** Where the question is asked from; default the daemon's namespace. */
+  /** The namespace from which queries are sent; defaults to the daemon's. */
   readonly from?: "host" | "sandbox";
 }
 
-/** What is to be done with a question. */
+/** The outcome of resolving a query. */
 export type DnsAnswer =
   | { readonly kind: "reply"; readonly message: Buffer }
-  /** Not ours: an upstream's to answer. */
+  /** Not a local name: forward the query upstream. */
   | { readonly kind: "forward" }
-  /** Not a question at all: silence. */
+  /** Not a query: send no response. */
   | { readonly kind: "drop" };
 
 export interface AnswerOptions {
-  /** Seconds that answers may be kept; default 5. */
+  /** The TTL in seconds; default 5. */
   readonly ttl?: number;
   /** `ndots` when the user set it above 0: single labels are then not forwarded. */
   readonly ndots?: number;
-  /** Truncates to 512 bytes or what the question allows; default "udp". */
+  /** UDP responses are truncated to 512 bytes or the query's EDNS0 size. Default "udp". */
   readonly transport?: "udp" | "tcp";
-  /** For the order of several addresses: [0, 1). */
+  /** Random numbers in [0, 1) for shuffling addresses. */
   readonly random?: () => number;
 }
 
@@ -72,9 +69,9 @@ export interface ResolverOptions {
   /** The sandbox's namespace. The resolver does not close the handle. */
   readonly ns: NetNs;
   readonly view: NameView;
-  /** In order; only the first three are used. None: unknown names are NXDOMAIN at once. */
+  /** Tried in order; only the first three are used. If empty, unknown names get NXDOMAIN immediately. */
   readonly upstreams: readonly Upstream[];
-  /** To listen on, where they are free. */
+  /** Preferred ports, used if they are free. */
   readonly ports?: ResolverPorts | undefined;
   readonly log: Logger;
   readonly ttl?: number;
@@ -87,7 +84,7 @@ export interface ResolverStats {
   readonly queries: number;
   readonly forwarded: number;
   readonly failed: number;
-  /** Questions to upstreams waiting now. */
+  /** Upstream queries in flight. */
   readonly pending: number;
 }
 

@@ -1,4 +1,4 @@
-/** One question to one name server, over UDP or TCP, from the daemon's namespace or the sandbox's. */
+/** Sends one query to one DNS server over UDP or TCP, from the daemon's or the sandbox's namespace. */
 import { randomInt } from "node:crypto";
 import dgram from "node:dgram";
 import net from "node:net";
@@ -11,8 +11,8 @@ import { answers, inWordsOf } from "./wire.ts";
 const DNS_PORT = 53;
 
 /**
- * Gives the answer with the question's own id and letters. Rejects when the server refuses the packet, the connection
- * breaks or `signal` says that it took too long.
+ * Resolves to the response, with the query's original ID and letter case. Rejects if the server refuses the packet, the
+ * connection breaks, or `signal` aborts.
  */
 export function ask(
   upstream: Upstream,
@@ -21,11 +21,11 @@ export function ask(
   ns: NetNs,
   signal: AbortSignal,
 ): Promise<Buffer> {
-  return transport === "udp" ? askUdp(upstream, query, ns, signal) : askTcp(upstream, query, ns, signal);
+  return transport === "udp" ? queryUdp(upstream, query, ns, signal) : queryTcp(upstream, query, ns, signal);
 }
 
-/** A socket for each question: its port is half of what a forger would have to guess, the id the other half. */
-async function askUdp(upstream: Upstream, query: Buffer, ns: NetNs, signal: AbortSignal): Promise<Buffer> {
+/** Uses a new socket per query, so that a spoofer must guess the source port as well as the ID (RFC 5452). */
+async function queryUdp(upstream: Upstream, query: Buffer, ns: NetNs, signal: AbortSignal): Promise<Buffer> {
   const socket = await openUdp(upstream, ns);
   const id = randomInt(0x10000);
   const question = withId(query, id);
@@ -38,9 +38,9 @@ async function askUdp(upstream: Upstream, query: Buffer, ns: NetNs, signal: Abor
   });
   try {
     signal.throwIfAborted();
-    // Connected: the kernel drops what others send and reports a server that is not there.
+    // On a connected socket the kernel drops packets from other sources and reports an unreachable server.
     socket.connect(upstream.port ?? DNS_PORT, upstream.address, (failure?: Error) => {
-      // Node hands the failure (an unreachable network) to this callback, whatever its types say.
+      // Node passes errors such as an unreachable network to this callback, although its types do not declare that.
       if (failure) result.reject(failure);
       else socket.send(question, (error) => error && result.reject(error));
     });
@@ -57,7 +57,7 @@ async function openUdp(upstream: Upstream, ns: NetNs): Promise<dgram.Socket> {
   return dgram.createSocket(six ? "udp6" : "udp4");
 }
 
-async function askTcp(upstream: Upstream, query: Buffer, ns: NetNs, signal: AbortSignal): Promise<Buffer> {
+async function queryTcp(upstream: Upstream, query: Buffer, ns: NetNs, signal: AbortSignal): Promise<Buffer> {
   const port = upstream.port ?? DNS_PORT;
   const socket =
     upstream.from === "sandbox" ? tcpConnectIn(ns, upstream.address, port) : net.connect(port, upstream.address);

@@ -1,6 +1,6 @@
 /**
- * The part of DNS's wire format that nearly every question and answer is made of, by hand: a header of twelve
- * bytes, one question, addresses. Whatever is rarer goes through dns-packet.
+ * A hand-written codec for the common subset of the DNS wire format (RFC 1035): the 12-byte header, one question, and
+ * address records. dns-packet handles everything else.
  */
 
 export const A = 1;
@@ -24,9 +24,9 @@ const RD = 0x0100;
 const RA = 0x0080;
 const OPCODE = 0x7800;
 
-/** The largest UDP answer that we send: what fits every path unfragmented is all that ours ever need. */
-const LARGEST_UDP = 4096;
-const SMALLEST_UDP = 512;
+/** The largest UDP response sent. Local responses rarely need more than fits unfragmented. */
+const MAX_UDP_BYTES = 4096;
+const MIN_UDP_BYTES = 512;
 
 export interface Question {
   /** Lower case, without the final dot; "" for the root. */
@@ -34,21 +34,21 @@ export interface Question {
   readonly type: number;
   /** Class IN or ANY. */
   readonly internet: boolean;
-  /** Where the question section ends. */
+  /** The offset of the end of the question section. */
   readonly end: number;
-  /** The question carries EDNS0. */
+  /** The query has an EDNS0 record. */
   readonly edns: boolean;
-  /** What an answer over UDP may measure. */
+  /** The maximum size of a UDP response. */
   readonly udpSize: number;
 }
 
 type Parsed =
   | { readonly kind: "question"; readonly question: Question }
-  /** To be refused with this code. */
+  /** The query must be rejected with this code. */
   | { readonly kind: "bad"; readonly rcode: number }
   | { readonly kind: "noise" };
 
-/** Reads a message as a question. Never throws, whatever the bytes. */
+/** Parses a query. Never throws, for any input. */
 export function parse(query: Buffer): Parsed {
   if (query.length < 12) return { kind: "noise" };
   const flags = query.readUInt16BE(2);
@@ -69,12 +69,12 @@ export function parse(query: Buffer): Parsed {
       internet: class_ === CLASS_IN || class_ === ANY,
       end,
       edns: payload !== undefined,
-      udpSize: Math.min(LARGEST_UDP, Math.max(SMALLEST_UDP, payload ?? 0)),
+      udpSize: Math.min(MAX_UDP_BYTES, Math.max(MIN_UDP_BYTES, payload ?? 0)),
     },
   };
 }
 
-/** A name of the question section, where nothing is compressed. */
+/** Reads an uncompressed name from the question section. */
 function readName(query: Buffer, start: number): { name: string; end: number } | undefined {
   let at = start;
   let name = "";
@@ -97,12 +97,12 @@ function ednsPayload(query: Buffer, at: number): number | undefined {
   return query.readUInt16BE(at + 3);
 }
 
-/** The EDNS0 record of answers: no options, our own limit. */
-const optRecord = Buffer.from([0, 0, OPT, LARGEST_UDP >> 8, LARGEST_UDP & 0xff, 0, 0, 0, 0, 0, 0]);
+/** The EDNS0 record of responses: no options, and this server's size limit. */
+const optRecord = Buffer.from([0, 0, OPT, MAX_UDP_BYTES >> 8, MAX_UDP_BYTES & 0xff, 0, 0, 0, 0, 0, 0]);
 
 /**
- * An answer to `query` of finished records, each of which names the question as `c00c`. Past `limit` bytes
- * records are left out and the answer says that it is truncated.
+ * Builds a response to `query` from encoded records, whose names are the compression pointer `c00c`. Records beyond
+ * `limit` bytes are omitted and the TC bit is set.
  */
 export function reply(
   query: Buffer,
@@ -136,7 +136,7 @@ export function reply(
   return message;
 }
 
-/** A resource record of the question's own name, its TTL left open. */
+/** Encodes a resource record for the queried name. The TTL is filled in later. */
 export function record(type: number, data: Buffer): Buffer {
   const head = Buffer.from([
     0xc0,
@@ -155,7 +155,7 @@ export function record(type: number, data: Buffer): Buffer {
   return Buffer.concat([head, data]);
 }
 
-/** Nothing but a code. Of an unreadable question only the header is sent back. */
+/** Builds a response with only a response code. For an unparsable query it consists of the header. */
 export function codeReply(query: Buffer, rcode: number): Buffer {
   const parsed = parse(query);
   const question = parsed.kind === "question" ? parsed.question : undefined;
@@ -168,16 +168,16 @@ export function codeReply(query: Buffer, rcode: number): Buffer {
   return message;
 }
 
-/** The code of a reply; undefined when it is too short to have one. */
+/** Returns the response code, or undefined if the message is too short. */
 export function rcodeOf(message: Buffer): number | undefined {
   return message.length < 12 ? undefined : message.readUInt16BE(2) & 0xf;
 }
 
-/** Whether `message` answers `query`, whatever the ids: same question, in whatever letters the server repeats it. */
+/** Whether `message` is a response to `query`: it has the same question, ignoring ID and letter case. */
 export function answers(message: Buffer, query: Buffer): boolean {
   if (message.length < 12 || !(message.readUInt16BE(2) & QR)) return false;
   const parsed = parse(query);
-  // Some servers leave the question out when they refuse.
+  // Some servers omit the question section in error responses.
   if (message.readUInt16BE(4) === 0) return rcodeOf(message) !== NOERROR;
   if (parsed.kind !== "question") return false;
   const { end } = parsed.question;
@@ -187,10 +187,10 @@ export function answers(message: Buffer, query: Buffer): boolean {
   return message.subarray(nameEnd, end).equals(query.subarray(nameEnd, end));
 }
 
-/** A letter of a name; the lengths between its labels are below all letters. */
+/** Lower-cases one byte of a name. Label lengths are below all letters and stay unchanged. */
 const lower = (byte = 0): number => (byte >= 0x41 && byte <= 0x5a ? byte | 0x20 : byte);
 
-/** The answer as its asker expects it: with the question's own id and letters, by which some tell forged answers. */
+/** Restores the query's ID and letter case in a response. Some clients check the case to detect spoofing (DNS 0x20). */
 export function inWordsOf(query: Buffer, message: Buffer): Buffer {
   const copy = Buffer.from(message);
   copy.writeUInt16BE(query.readUInt16BE(0), 0);

@@ -1,4 +1,4 @@
-/** One example of everything that can be rendered; small enough to be read as golden text. */
+/** One example of every table, small enough to read as a golden file. */
 import type { HostState, MeshHost, MeshSandbox, MeshTask, VipService } from "../../../../src/network/balancer/types.ts";
 
 const vips: VipService[] = [

@@ -1,6 +1,6 @@
 /**
- * A routing mesh for tests with real packets: a client and hosts on one switch, each host with its gateway bridge,
- * its ingress_sbox and a task; the ingress network is a switch of its own, as an overlay is to those on it.
+ * A routing mesh for tests with real packets: a client and hosts on one bridge. Each host has its gateway bridge, its
+ * ingress_sbox and a task. A separate bridge stands in for the ingress overlay.
  */
 
 import { hasFeature } from "../../../../src/kernel/feature.ts";
@@ -53,7 +53,7 @@ export async function build(
     lab.plug(ns, "eth0", [`${address}/24`], lan, "br0");
     lab.bridge(ns, "docker_gwbridge", "172.18.0.1/16");
     const sandbox = lab.namespace();
-    // MACs that say nothing about the addresses.
+    // MACs that are unrelated to the addresses.
     const entry = { address: `10.0.0.${10 + i}`, mac: `02:f7:3c:91:aa:0${i}` };
     lab.plug(sandbox, "eth0", [`${entry.address}/24`], ingress, "br0", entry.mac);
     lab.plug(sandbox, "eth1", ["172.18.0.2/16"], ns, "docker_gwbridge");

@@ -101,7 +101,7 @@ async function assertReplies(clients: readonly dgram.Socket[], expected: string,
   }
 }
 
-/** Also datagrams that only the overlay has to fragment, and ones that everybody has to. */
+/** Includes datagrams that only the overlay must fragment, and ones that every link must. */
 const conversation = ["first 0", "again 0", "again 1460", "again 4000".padEnd(4000)];
 
 test("control: every kind of server replies when the entry node masquerades, as Docker's does", { skip }, async () => {

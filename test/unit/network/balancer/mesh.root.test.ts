@@ -60,7 +60,7 @@ test("a server bound to its ingress address serves the clients of the mesh", { s
   assert.equal(await askTcp(client, first.address, 8080), "bound 192.168.50.100");
 });
 
-test("a stream's socket knows the way back by itself; if it may not, its packets are shown it", { skip }, async () => {
+test("a TCP socket inherits the return mark; otherwise its packets are marked", { skip }, async () => {
   await using lab = new Lab();
   const { client, hosts, setBackends } = await build(lab, 2);
   const [first, second] = hosts;
@@ -74,7 +74,9 @@ test("a stream's socket knows the way back by itself; if it may not, its packets
   assert.equal(await askTcp(client, first.address, 8080), "task2 192.168.50.100");
 });
 
-test("one client port by two entry nodes to one task: each answer comes back by its own", { skip }, async () => {
+test("one client port through two entry nodes to one task: each reply returns through its own node", {
+  skip,
+}, async () => {
   await using lab = new Lab();
   const { client, hosts, setBackends } = await build(lab, 3);
   const [first] = hosts;
@@ -98,7 +100,9 @@ test("one client port by two entry nodes to one task: each answer comes back by 
   assert.deepEqual(answers.sort(), [...expected, ...expected].sort());
 });
 
-test("one client port by two entry nodes to one task: streams are open side by side", { skip }, async () => {
+test("one client port through two entry nodes to one task: both TCP connections are open concurrently", {
+  skip,
+}, async () => {
   await using lab = new Lab();
   const { client, hosts, setBackends } = await build(lab, 3);
   const [first] = hosts;
@@ -114,7 +118,7 @@ test("one client port by two entry nodes to one task: streams are open side by s
   }
 });
 
-test("large transfers both ways, though the ingress network's packets are smaller and nobody says so", {
+test("large transfers work in both directions with a smaller ingress MTU and no ICMP", {
   skip,
 }, async () => {
   await using lab = new Lab();
@@ -122,7 +126,7 @@ test("large transfers both ways, though the ingress network's packets are smalle
   const [first, second] = hosts;
   assert.ok(first && second);
   setBackends({ address: second.taskAddress, returnsToEntry: true });
-  // A network that swallows the messages by which path MTU discovery lives.
+  // A network that drops the ICMP messages that path MTU discovery needs.
   lab.nft(client, "table ip t {\nchain c { type filter hook input priority 0; ip protocol icmp drop; }\n}");
   const size = 300_000;
   const server = await tcpListenerIn(second.task, "0.0.0.0", 82);
@@ -212,7 +216,7 @@ test("tasks that cannot return to the entry node see its address instead", async
   assert.equal(await askTcp(client, second.address, 8080), "task2 10.0.0.12");
 });
 
-test("nothing but the published port answers on the ingress network, and nobody starts from there", {
+test("only the published port is open on the ingress network, and tasks cannot connect out through it", {
   skip,
 }, async () => {
   await using lab = new Lab();
@@ -235,7 +239,11 @@ test("nothing but the published port answers on the ingress network, and nobody 
     setBackends({ address: first.taskAddress, returnsToEntry: true });
     await send();
     const late = new Promise((resolve) => setTimeout(() => resolve("stuck"), 700));
-    assert.equal(await Promise.race([answer, late]), "task1 192.168.50.100", "and keeps nobody from the first task");
+    assert.equal(
+      await Promise.race([answer, late]),
+      "task1 192.168.50.100",
+      "the refusal does not keep the client from the first task",
+    );
   } finally {
     socket.close();
   }
@@ -260,7 +268,7 @@ test("the containers of docker_gwbridge do not reach the host's loopback", async
   assert.equal(await askUdp(host.neighbour, "127.0.0.1", 9000), "secret 172.18.0.4", "the guard is what keeps it out");
 });
 
-test("connections of a task that went are forgotten in the sandbox", { skip }, async () => {
+test("conntrack entries of a removed task are flushed in the sandbox", { skip }, async () => {
   await using lab = new Lab();
   const { client, hosts, setBackends } = await build(lab, 2);
   const [first, second] = hosts;
@@ -273,7 +281,7 @@ test("connections of a task that went are forgotten in the sandbox", { skip }, a
   assert.equal(await askTcp(client, first.address, 8080), "task2 192.168.50.100");
 });
 
-test("a flood of half-begun connections to one service leaves the others answering, and itself afterwards", {
+test("a SYN flood on one service leaves the others responsive, and the service recovers", {
   skip,
 }, async (t) => {
   await using lab = new Lab();
@@ -286,7 +294,7 @@ test("a flood of half-begun connections to one service leaves the others answeri
   assert.ok(flooded && quiet);
   const bridge = { bridge: "docker_gwbridge", bridgeSubnet: "172.18.0.0/16", ingressSubnet: "10.0.0.0/24" };
   lab.nft(entry.ns, replaceScript(meshHostTable({ ...bridge, sandbox: "172.18.0.2", ports: [flooded, quiet] })));
-  // Strangers' packets may come, and the answers to them go where nobody minds.
+  // Accept spoofed sources, and route the replies to a harmless destination.
   lab.route(entry.ns, "192.168.50.100");
   client.run(() => execFileSync("ip", ["route", "add", "blackhole", "198.18.0.0/15"]));
   const table = meshSandboxTable({

@@ -78,10 +78,10 @@ test("local programs reach it at every address, containers by the host's, and th
     assert.equal(await ask(one, "172.20.0.1", 8080), "one 172.20.0.1");
   }
   using _kept = bindHostPort("tcp", "", 8080, host);
-  assert.equal(await askTcp(host, "::1", 8080), "ECONNREFUSED", "localhost goes on to 127.0.0.1");
+  assert.equal(await askTcp(host, "::1", 8080), "ECONNREFUSED", "localhost falls back to 127.0.0.1");
 });
 
-test("a port of 127.0.0.1 is not to be had from outside, whatever the packets say", async () => {
+test("a port on 127.0.0.1 is unreachable from outside, even with forged destinations", async () => {
   await using lab = new Lab();
   const { client } = await build(lab);
   assert.equal(await askTcp(client, "192.168.60.1", 8082), "ECONNREFUSED");
@@ -104,7 +104,7 @@ test("the operator's chain goes first and outlives every reload", async () => {
   assert.equal(await askUdp(client, "192.168.60.1", 8080), "one 192.168.60.100");
 });
 
-test("ports that the daemon relays do not go round the operator's chain; what is missing of it is seen", async () => {
+test("relayed ports pass the operator's chain; a damaged chain is detected", async () => {
   await using lab = new Lab();
   const { client, host } = await build(lab);
   await lab.serve(host, 9000, "host", "::");
@@ -113,7 +113,7 @@ test("ports that the daemon relays do not go round the operator's chain; what is
   nft.run(userChainScript([{ protocol: "tcp", port: 9000 }]));
   nft.run("add rule inet operator skein-user ip6 saddr fd60::100 drop");
   assert.equal(await askTcp(client, "fd60::1", 9000), "timeout");
-  assert.equal(await askTcp(client, "fd60::1", 9001), "host fd60::100", "other programs of the host are their own");
+  assert.equal(await askTcp(client, "fd60::1", 9001), "host fd60::100", "other programs on the host are unaffected");
   nft.run(userChainScript([]));
   assert.equal(await askTcp(client, "fd60::1", 9000), "host fd60::100");
   const whole = () => isUserChainIntact(nft.list("table inet operator"));

@@ -1,4 +1,4 @@
-/** The PROXY protocol in a namespace: the header, then the connection as if nobody were between. */
+/** The PROXY protocol in a namespace: the header, then a transparent connection. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import type net from "node:net";
@@ -23,11 +23,11 @@ test("the header is that of the specification", () => {
   );
 });
 
-test("header, bytes both ways, half-close, reset; who is refused by the task is reset", {
+test("header, data in both directions, half-close, reset; a client that the task refuses is reset", {
   timeout: 30_000,
 }, async () => {
   using ns = scratchNetNs();
-  // Before the address is there: the socket comes before the kernel's tables that lead to it.
+  // The socket is opened before the address and the nftables tables exist.
   using proxy = openProxy({ ns, address, publishedPort: 8080, targetPort: 80, log: nullLogger });
   using rtnl = openRtnl(ns);
   const lo = rtnl.link("lo");
@@ -62,10 +62,10 @@ test("header, bytes both ways, half-close, reset; who is refused by the task is 
     assert.equal(got.length, header.length + size);
     assert.deepEqual(got.subarray(0, header.length), header);
 
-    const told = tcpConnectIn(ns, address, proxy.headedPort, { allowHalfOpen: true });
-    await once(told, "connect");
-    told.end("said already");
-    assert.equal(Buffer.concat(await told.toArray()).toString(), "said already");
+    const withHeader = tcpConnectIn(ns, address, proxy.headedPort, { allowHalfOpen: true });
+    await once(withHeader, "connect");
+    withHeader.end("said already");
+    assert.equal(Buffer.concat(await withHeader.toArray()).toString(), "said already");
 
     const broken = await connect();
     broken.write("reset");
@@ -75,7 +75,7 @@ test("header, bytes both ways, half-close, reset; who is refused by the task is 
     const open = await connect();
     proxy[Symbol.dispose]();
     const [cut] = (await once(open, "error")) as [NodeJS.ErrnoException];
-    assert.equal(cut.code, "ECONNRESET", "cut off is not ended");
+    assert.equal(cut.code, "ECONNRESET", "an abort is a reset, not a regular close");
   } finally {
     task.close();
   }

@@ -41,7 +41,7 @@ test("TCP: bytes, half-closes and resets go through", async () => {
   assert.equal(error.code, "ECONNRESET");
 });
 
-test("TCP: the port is kept, and given back at once", async () => {
+test("TCP: the port is reserved, and released immediately", async () => {
   const relay = openRelay(tcp);
   assert.throws(() => openRelay({ ...tcp, port: relay.port }), { code: "EADDRINUSE" });
   const idle = net.connect(relay.port, "::1");
@@ -53,7 +53,7 @@ test("TCP: the port is kept, and given back at once", async () => {
   idle.destroy();
 });
 
-test("UDP: each client has its own way back, forgotten after ninety silent seconds", async () => {
+test("UDP: each client has its own reply socket, which expires after 90 idle seconds", async () => {
   const clock = new VirtualClock();
   const server = dgram.createSocket("udp4");
   const seen = new Set<number>();
@@ -81,14 +81,14 @@ test("UDP: each client has its own way back, forgotten after ninety silent secon
     await ask(a);
     clock.advance(60_000);
     await Promise.all(clients.map(ask));
-    assert.equal(seen.size, 3, "b was forgotten and came anew, a was not");
+    assert.equal(seen.size, 3, "b expired and was recreated, a did not");
   } finally {
     for (const { socket } of clients) socket.close();
     server.close();
   }
 });
 
-test("TCP: a client may be led another way; where none can be found he is reset", async () => {
+test("TCP: a client may get its own route, and is reset if routing fails", async () => {
   const asked: ProxyEndpoint[] = [];
   await using relay = openRelay({
     ...tcp,
@@ -112,7 +112,7 @@ test("TCP: a client may be led another way; where none can be found he is reset"
   assert.equal(error.code, "ECONNRESET");
 });
 
-test("TCP: a relay that lingers takes nobody new, and cuts nobody off", async () => {
+test("TCP: a lingering relay accepts no new clients and keeps existing ones", async () => {
   const accepted = Promise.withResolvers<void>();
   const routeOf = () => void accepted.resolve();
   const relay = openRelay({ ...tcp, lingers: true, routeOf });

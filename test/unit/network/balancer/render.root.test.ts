@@ -1,4 +1,4 @@
-/** Every golden text is accepted by nft, twice over. */
+/** nft accepts every golden file, also when it is loaded twice. */
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { test } from "node:test";

@@ -1,6 +1,4 @@
-/**
- * The text of every table, as agreed: golden/*.nft. After a wanted change: UPDATE_GOLDEN=1, then read the difference.
- */
+/** Compares every table with golden/*.nft. After an intended change, run with UPDATE_GOLDEN=1 and review the diff. */
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
@@ -21,7 +19,7 @@ function golden(name: string, text: string): void {
   assert.equal(text, readFileSync(path, "utf8"));
 }
 
-test("tables are the agreed text", () => {
+test("tables match the golden files", () => {
   golden("vips", renderVips(examples.vips));
   golden("vips-empty", renderVips([]));
   golden("vips6", renderVips(examples.vips6, 6));
@@ -47,7 +45,7 @@ test("tables are the agreed text", () => {
   golden("dns-translated", replaceScript(translatingTable({ udp: 41000, tcp: 41001 })));
 });
 
-test("the ports of one service share a chain, and a change of its tasks writes that one anew", () => {
+test("the ports of one service share a chain, which is rewritten when its tasks change", () => {
   const port = (publishedPort: number, ...addresses: string[]) => ({
     protocol: "udp" as const,
     publishedPort,
@@ -83,7 +81,7 @@ test("a task's plan without the egress hook changes nothing but tables", () => {
   assert.deepEqual(rest, {});
 });
 
-test("marks are told apart by the whole address and never leave their range", () => {
+test("marks depend on the whole address and stay within their range", () => {
   const addresses = ["10.0.0.2", "10.0.1.2", "10.255.255.254", "172.16.0.2", "192.168.3.4", "255.255.255.255"];
   const marks = addresses.map((address) => markOf({ address }));
   assert.equal(new Set(marks).size, addresses.length);

@@ -1,4 +1,4 @@
-/** SCTP by hand, for kernels that translate it but have no sockets of it: INIT and its acknowledgement, as raw packets. */
+/** Minimal SCTP over raw sockets (INIT and INIT ACK), for kernels that can NAT SCTP but have no SCTP sockets. */
 import { errnoOf } from "../../../../src/base/errors.ts";
 import * as libc from "../../../../src/kernel/libc.ts";
 import type { NetNs } from "../../../../src/kernel/types.ts";
@@ -7,7 +7,7 @@ const IPPROTO_SCTP = 132;
 const SOCK_RAW = 3;
 const MSG_DONTWAIT = 0x40;
 
-/** The chunk's type: the first packet of an association, and the answer to it. */
+/** Chunk types: the first packet of an association, and its response. */
 export const INIT = 1;
 export const INIT_ACK = 2;
 
@@ -82,7 +82,7 @@ export class SctpSocket implements Disposable {
   }
 }
 
-/** Of every association here; answers carry it. */
+/** The verification tag of every association here. */
 export const TAG = 0x5ec7_0001;
 
 function crc32c(bytes: Buffer): number {

@@ -1,4 +1,4 @@
-/** The places of tasks in a map. */
+/** The assignment of tasks to map slots. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { inSlots } from "../../../../src/network/balancer/slots.ts";

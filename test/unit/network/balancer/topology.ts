@@ -1,4 +1,4 @@
-/** Small networks out of namespaces, and servers that tell who asked. For root tests. */
+/** Small networks of namespaces, with servers that respond with the client's address. For root tests. */
 import type dgram from "node:dgram";
 import type net from "node:net";
 import { scratchNetNs } from "../../../../src/kernel/netns.ts";
@@ -15,7 +15,7 @@ export class Lab implements AsyncDisposable {
 
   namespace(sysctls: Record<string, string> = {}): NetNs {
     const ns = this.#stack.use(scratchNetNs());
-    // Addresses are good at once: no waiting for duplicates to object.
+    // Disable duplicate address detection, so that addresses are usable immediately.
     const usual = { "net.ipv4.ip_forward": "1", "net.ipv6.conf.default.accept_dad": "0" };
     for (const [key, value] of Object.entries({ ...usual, ...sysctls })) writeSysctl(key, value, ns);
     return ns;
@@ -65,7 +65,7 @@ export class Lab implements AsyncDisposable {
     for (const { link, address, mac } of neighs) rtnl.setNeigh(indexOf(link), address, mac);
   }
 
-  /** Serves `port` over TCP and UDP; says "<name> <address of the asker>" to whoever asks. */
+  /** Serves `port` over TCP and UDP, and responds with "<name> <client address>". */
   async serve(ns: NetNs, port: number, name: string, address = "0.0.0.0"): Promise<void> {
     const tcp = await tcpListenerIn(ns, address, port);
     const sockets = new Set<net.Socket>();
@@ -96,34 +96,34 @@ function addAddress(ns: NetNs, link: number, cidr: string): void {
   rtnl.addAddr(link, address, Number(prefix), { nodad: true });
 }
 
-const PATIENCE_MS = 700;
+const TIMEOUT_MS = 700;
 
-/** One question over a new TCP connection; the errno or "timeout" when there is no answer. */
+/** Sends one request over a new TCP connection. Returns the errno or "timeout" if there is no response. */
 export function askTcp(ns: NetNs, address: string, port: number): Promise<string> {
   const socket = tcpConnectIn(ns, address, port);
-  return answerOf(
+  return responseOf(
     socket,
     () => socket.write("?"),
     () => socket.destroy(),
   );
 }
 
-/** A port that the kernel chooses may be that of an earlier question, whose way is remembered. */
+/** An ephemeral port could repeat that of an earlier request, which still has a conntrack entry. */
 let nextPort = 20_000;
 
 /** One datagram from a new socket. */
 export async function askUdp(ns: NetNs, address: string, port: number): Promise<string> {
   const socket = await udpSocketIn(ns, address.includes(":") ? "::" : "0.0.0.0", nextPort++);
-  return answerOf(
+  return responseOf(
     socket,
     () => socket.connect(port, address, () => socket.send("?")),
     () => socket.close(),
   );
 }
 
-async function answerOf(socket: net.Socket | dgram.Socket, ask: () => void, close: () => void): Promise<string> {
+async function responseOf(socket: net.Socket | dgram.Socket, ask: () => void, close: () => void): Promise<string> {
   const result = Promise.withResolvers<string>();
-  const timer = setTimeout(() => result.resolve("timeout"), PATIENCE_MS);
+  const timer = setTimeout(() => result.resolve("timeout"), TIMEOUT_MS);
   const emitter: NodeJS.EventEmitter = socket;
   emitter.once("data", (data: Buffer) => result.resolve(data.toString()));
   emitter.once("message", (data: Buffer) => result.resolve(data.toString()));

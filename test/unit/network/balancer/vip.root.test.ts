@@ -1,4 +1,4 @@
-/** Virtual addresses with real packets: a caller and two tasks on one switch. */
+/** Virtual IPs with real packets: a caller and two tasks on one bridge. */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -99,7 +99,7 @@ test("connections spread evenly over few tasks and over many, beside a service o
   );
   for (const address of backends) await lab.serve(tasks, 80, address, address);
   const rounds = 600;
-  // What a fair run exceeds once in ten thousand, by one degree of freedom less than there are tasks.
+  // Chi-square critical values for p = 0.0001, with one degree of freedom less than the number of tasks.
   for (const [count, most] of [
     [33, 70.6],
     [10, 33.7],
@@ -158,7 +158,7 @@ test("small updates: added, moved, changed, removed; a gone task's connections a
   assert.ok(!text.includes("svc-web") && !text.includes("10.0.1"));
 });
 
-test("a chain deals anew as libnftables would write it; for what is not there all stays as it is", async () => {
+test("a direct DNAT chain update equals libnftables' result; an update of a missing chain changes nothing", async () => {
   using ns = scratchNetNs();
   using nft = openNft(ns);
   for (const family of [4, 6] as const) {
@@ -242,7 +242,7 @@ test("an open connection stays where it is whatever becomes of the other tasks, 
   socket.destroy();
 });
 
-test("a program that only waits for a gone task is told at once; one that was never answered tries another task", async () => {
+test("a socket waiting on a removed task is aborted immediately; an unreplied one tries another task", async () => {
   await using lab = new Lab();
   const { caller, b } = await overlay(lab);
   lab.nft(b, "add table ip silence; add chain ip silence in { type filter hook input priority 0; policy drop; }");
@@ -262,14 +262,14 @@ test("a program that only waits for a gone task is told at once; one that was ne
 
   const flows = await conntrack.take({ family: 4, replySrc: ["10.0.1.4", "10.0.1.5"] });
   const { localPort } = waiting;
-  const told = { protocol: 6, src: "10.0.1.3", dst: "10.0.1.2", dstPort: 80 };
+  const tuple = { protocol: 6, src: "10.0.1.3", dst: "10.0.1.2", dstPort: 80 };
   assert.deepEqual(
     flows.find(({ answered }) => answered),
-    { ...told, srcPort: localPort, answered: true },
+    { ...tuple, srcPort: localPort, answered: true },
   );
   assert.deepEqual(
     flows.find(({ answered }) => !answered),
-    { ...told, srcPort: trying.localPort, answered: false },
+    { ...tuple, srcPort: trying.localPort, answered: false },
   );
   const answered = flows.filter((flow) => flow.answered);
   assert.equal(abortTcp(caller, answered), 1);
@@ -279,7 +279,7 @@ test("a program that only waits for a gone task is told at once; one that was ne
   trying.destroy();
 });
 
-test("connections to a task's own address are found where nothing is tracked, and end at once", async () => {
+test("connections to a task's own address are found without conntrack, and aborted immediately", async () => {
   await using lab = new Lab();
   const { b } = await overlay(lab);
   // The second as Java does it: by a socket of both families.
@@ -297,14 +297,14 @@ test("connections to a task's own address are found where nothing is tracked, an
   }
 });
 
-test("a VIP leads to every task over SCTP, and answers come from the VIP", async () => {
+test("a VIP leads to every task over SCTP, and replies come from the VIP", async () => {
   await using lab = new Lab();
   const { caller, a, b } = await overlay(lab);
   lab.nft(caller, renderVips([web]));
   using asking = new SctpSocket(caller);
   using atA = new SctpSocket(a);
   using atB = new SctpSocket(b);
-  // Whoever is asked first is looked for first.
+  // Resolve both neighbours first.
   caller.run(() => execFileSync("sh", ["-c", "ping -c1 -W1 10.0.1.4 && ping -c1 -W1 10.0.1.5"]));
   for (let port = 40_000; port < 40_020; port++) asking.send("10.0.1.2", port, 9_000, INIT);
   const [first, second] = [atA.received(), atB.received()];

@@ -64,7 +64,7 @@ test("names are found as Docker finds them", () => {
   assert.equal(ask("example.com", "TXT"), "forward");
 });
 
-test("a known name without the wanted family, or of another type, is an empty answer, not somebody else's", () => {
+test("a known name without the requested family or type gets an empty response and is not forwarded", () => {
   assert.deepEqual(ask("web", "AAAA"), []);
   assert.deepEqual(ask("six", "A"), []);
   assert.deepEqual(ask("both", "AAAA"), ["fd00::9"]);
@@ -73,13 +73,13 @@ test("a known name without the wanted family, or of another type, is an empty an
   assert.deepEqual(ask("both", "ANY"), ["10.0.1.9", "fd00::9"]);
 });
 
-test("a network with the wanted family is preferred to an earlier one without", () => {
+test("a network with the requested family is preferred to an earlier one without", () => {
   const two = viewOf(network("a", { x: record("fd00::1") }), network("b", { x: record("10.0.0.1") }));
   assert.deepEqual(ask("x", "A", {}, two), ["10.0.0.1"]);
   assert.deepEqual(ask("x", "AAAA", {}, two), ["fd00::1"]);
 });
 
-test("a sandbox's own aliases come first and hide the name's bearer", () => {
+test("a sandbox's link aliases come first and shadow the container of that name", () => {
   const aliased = viewOf(
     network(
       "a",
@@ -134,7 +134,7 @@ test("SRV gives targets with their addresses", () => {
   assert.equal(packet.additionals?.[0]?.name, "db");
 });
 
-test("header, TTL and EDNS of an answer", () => {
+test("header, TTL and EDNS of a response", () => {
   const plain = resolveQuery(question("web"), view);
   assert.ok(plain.kind === "reply");
   const packet = decode(plain.message);
@@ -199,7 +199,7 @@ test("single labels stay inside when the user set ndots", () => {
   assert.equal(ask("nothing", "TXT", { ndots: 1 }), "forward");
 });
 
-test("what is no proper question gets the code for it, or silence", () => {
+test("a malformed query gets an error code or no response", () => {
   const rcode = (message: Buffer) => {
     const result = resolveQuery(message, view);
     return result.kind === "reply" ? result.message.readUInt16BE(2) & 0xf : result.kind;
@@ -212,7 +212,7 @@ test("what is no proper question gets the code for it, or silence", () => {
   assert.equal(rcode(question("web", "A", { questions: [{ type: "A", name: "web", class: "CH" }] })), "forward");
 });
 
-test("code replies keep the question and are recognised as its answer", () => {
+test("error responses keep the question and match their query", () => {
   const query = question("gone.example");
   const reply = codeReply(query, NXDOMAIN);
   assert.equal(decode(reply).questions?.[0]?.name, "gone.example");
@@ -222,8 +222,8 @@ test("code replies keep the question and are recognised as its answer", () => {
   assert.ok(!answers(query, query));
 });
 
-test("a server that repeats the question in other letters is believed; the asker gets its own letters back", () => {
-  // 65 and 97 are a letter in two cases, and two kinds of question.
+test("a response in another letter case is accepted, and the client gets its own case back", () => {
+  // 65 and 97 are the same letter in two cases, but different query types.
   const asking = (name: string, type: number) => {
     const bytes = Buffer.from(question(name));
     bytes.writeUInt16BE(type, 12 + name.length + 2);
@@ -236,7 +236,7 @@ test("a server that repeats the question in other letters is believed; the asker
   assert.ok(!answers(codeReply(asking("gone.example", 97), NXDOMAIN), query));
 });
 
-test("no bytes make it throw, and every reply to them can be read", () => {
+test("no input causes an exception, and every response can be parsed", () => {
   let seed = 20260101;
   const next = (limit: number) => {
     seed = (Math.imul(seed, 1103515245) + 12345) >>> 0;

@@ -20,14 +20,14 @@ function forwarder(ask: QueryUpstream, upstreams = ["1", "2", "3", "4"]) {
 const silent: QueryUpstream = (_upstream, _query, _transport, signal) =>
   new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
 
-test("without an upstream the answer is NXDOMAIN at once", async () => {
+test("without an upstream the response is an immediate NXDOMAIN", async () => {
   const { result } = forwarder(silent, []);
   const reply = await result.forward(query, "udp");
   assert.equal(rcode(reply), 3);
   assert.equal(decode(reply).questions?.[0]?.name, "example.com");
 });
 
-test("SERVFAIL and REFUSED go on to the next server, NXDOMAIN is an answer", async () => {
+test("SERVFAIL and REFUSED fail over to the next server; NXDOMAIN is final", async () => {
   const asked: string[] = [];
   const codes: Record<string, number> = { 1: 2, 2: 5, 3: 3 };
   const { result } = forwarder(async ({ address }) => {
@@ -38,7 +38,7 @@ test("SERVFAIL and REFUSED go on to the next server, NXDOMAIN is an answer", asy
   assert.deepEqual(asked, ["1", "2", "3"]);
 });
 
-test("three silent servers cost twelve seconds and end in SERVFAIL; a fourth is never asked", async () => {
+test("three unresponsive servers take twelve seconds and yield SERVFAIL; a fourth is never queried", async () => {
   const asked: string[] = [];
   const { clock, result } = forwarder((...args) => {
     asked.push(args[0].address);
@@ -57,7 +57,7 @@ test("three silent servers cost twelve seconds and end in SERVFAIL; a fourth is 
   assert.equal(result.pending, 0);
 });
 
-test("a silent server costs four seconds once, and is tried first again after a while", async () => {
+test("an unresponsive server costs four seconds once, and is tried first again later", async () => {
   const asked: string[] = [];
   const { clock, result } = forwarder(
     (...args) => {
@@ -78,7 +78,7 @@ test("a silent server costs four seconds once, and is tried first again after a 
   assert.deepEqual(asked, ["1", "2", "2", "1", "2"]);
 });
 
-test("no more than 1024 questions wait; the rest fail at once; closing ends all", async () => {
+test("at most 1024 queries are pending and the rest fail immediately; closing aborts all", async () => {
   const { result } = forwarder(silent);
   const waiting = Array.from({ length: 1024 }, () => result.forward(query, "udp"));
   assert.equal(result.pending, 1024);
@@ -87,7 +87,7 @@ test("no more than 1024 questions wait; the rest fail at once; closing ends all"
   assert.ok((await Promise.all(waiting)).every((message) => rcode(message) === 2));
 });
 
-test("a stream of framed messages is taken apart however it is cut", () => {
+test("framed messages are split correctly for any chunk boundaries", () => {
   const messages = [Buffer.from("one"), Buffer.alloc(300, 7), Buffer.from("three")];
   const stream = Buffer.concat(messages.map(frame));
   for (const size of [1, 2, 3, 50, stream.length]) {

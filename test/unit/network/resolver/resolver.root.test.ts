@@ -1,4 +1,4 @@
-/** The resolver in namespaces of its own, asked by dig and by sockets. */
+/** The resolver in its own namespaces, queried with dig and with sockets. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import dgram from "node:dgram";
@@ -27,7 +27,7 @@ async function dig(ns: NetNs, ...args: string[]): Promise<string> {
   return (await promisify(execFile)("nsenter", [...inside, ...args])).stdout;
 }
 
-/** A name server that answers every A question with one address, over both transports. */
+/** A DNS server that responds to every A query with one address, over UDP and TCP. */
 function fakeUpstream(udp: dgram.Socket, tcp: net.Server, address: string): void {
   const reply = (query: Buffer) => {
     const { id, questions } = decode(query);
@@ -52,7 +52,7 @@ test("dig finds names at 127.0.0.11 port 53, over UDP and TCP, truncated and who
   using ns = scratchNetNs();
   await using resolver = await startResolver({ ns, view, upstreams: [], log: nullLogger });
   using nft = openNft(ns);
-  // As an earlier daemon of an earlier version left it: it led elsewhere.
+  // The table that an earlier version left, which points to other ports.
   nft.run(replaceScript(translatingTable({ udp: 9, tcp: 9 })));
   nft.run(nftTable(resolver.ports));
   nft.run(nftTable(resolver.ports));
@@ -69,7 +69,7 @@ test("dig finds names at 127.0.0.11 port 53, over UDP and TCP, truncated and who
   assert.ok(conntrack.count() <= before, "no connection is tracked for it");
 });
 
-test("on kernels without the hook of the loopback device questions are translated", async () => {
+test("kernels without the netdev ingress hook use NAT for queries", async () => {
   using ns = scratchNetNs();
   await using resolver = await startResolver({ ns, view, upstreams: [], log: nullLogger });
   using nft = openNft(ns);
@@ -78,7 +78,7 @@ test("on kernels without the hook of the loopback device questions are translate
   assert.equal((await dig(ns, "+short", "+tcp", "WEB.n")).trim(), "10.0.1.2");
 });
 
-test("unknown names are asked upstream, from the host's namespace or the sandbox's, over both transports", async () => {
+test("unknown names are forwarded from the host's or the sandbox's namespace, over UDP and TCP", async () => {
   using ns = scratchNetNs();
   const sockets = [
     { udp: dgram.createSocket("udp4"), tcp: net.createServer(), address: "192.0.2.1" },
@@ -104,7 +104,7 @@ test("unknown names are asked upstream, from the host's namespace or the sandbox
     });
     using nft = openNft(ns);
     nft.run(nftTable(resolver.ports));
-    // The first server is not there: its refusal is known at once, not after four seconds.
+    // The first server is down. Its refusal is detected immediately, not after four seconds.
     assert.equal((await dig(ns, "+short", "+time=2", "example.com")).trim(), "192.0.2.1");
     assert.equal((await dig(ns, "+short", "+time=2", "+tcp", "example.com")).trim(), "192.0.2.1");
     resolver.setUpstreams([{ address: "127.0.0.1", port: 5301, from: "sandbox" }]);
@@ -122,7 +122,7 @@ test("unknown names are asked upstream, from the host's namespace or the sandbox
   }
 });
 
-test("one TCP connection may carry many questions at once and be half-closed after the last", async () => {
+test("a TCP connection may pipeline many queries and half-close after the last", async () => {
   using ns = scratchNetNs();
   await using resolver = await startResolver({ ns, view, upstreams: [], log: nullLogger });
   const socket = tcpConnectIn(ns, "127.0.0.11", resolver.ports.tcp);
