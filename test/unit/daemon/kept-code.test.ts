@@ -1,4 +1,4 @@
-/** Compiled code that is kept between starts, and never believed when it is not what was kept. */
+/** The V8 code cache is reused between starts, and ignored if it is corrupt. */
 import assert from "node:assert/strict";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -17,31 +17,27 @@ function place(t: TestContext) {
   const names = () => readdirSync(dir).filter((name) => name !== "daemon.js");
   const start = (word: string) => {
     writeFileSync(file, code(word));
-    let hasFlags = false;
-    const { exports, keep } = loadWithCodeCache<{ say(): string }>(file, dir, () => {
-      hasFlags = true;
-    });
+    const { exports, keep } = loadWithCodeCache<{ say(): string }>(file, dir);
     assert.equal(exports.say(), `${word} daemon.js`);
     keep();
-    return hasFlags;
   };
   return { dir, names, start };
 }
 
-test("code is kept once, and for other code of the same length anew", (t) => {
+test("the cache is written once, and rewritten for different code of the same length", (t) => {
   const { dir, names, start } = place(t);
-  assert.equal(start("one"), false, "no flags are set while there is code to keep");
+  start("one");
   const [first = ""] = names();
   const file = () => statSync(join(dir, first)).ino;
   const kept = file();
-  assert.equal(start("one"), true);
-  assert.deepEqual([names(), file()], [[first], kept], "taken, and not written again");
+  start("one");
+  assert.deepEqual([names(), file()], [[first], kept], "a cache hit writes nothing");
   start("two");
-  assert.equal(names().length, 1, "the other is of no use any more");
+  assert.equal(names().length, 1, "the stale cache is removed");
   assert.notEqual(names()[0], first);
 });
 
-test("what is cut off or altered is not believed, and replaced", (t) => {
+test("a truncated or corrupt cache is ignored and replaced", (t) => {
   const { dir, names, start } = place(t);
   start("one");
   const path = join(dir, names()[0] ?? "");
