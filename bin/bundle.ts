@@ -1,10 +1,11 @@
 /**
- * Bundles the console's page into dist/console/, `skeind` into dist/skeind/ and the command line into dist/skein/main.js. Of
- * `skeind` its first lines are one file, main.js, all that these load another, daemon.js, its thread that carries connections a
- * third, proxy-thread.js, and the processes that wait for file servers two more, mount-child.js and file-copy-child.js.
- * Both programs run from their sources as well, and do so whenever these are newer than the bundle (bin/skeind); the bundle
- * takes a third less memory and starts in half the time: no types to strip, no 500 modules, none of the comments and white
- * space that an engine keeps of every source it has loaded. Packages run only the bundle: Node strips no types in node_modules.
+ * Bundles the console's page into dist/console/, `skeind` into dist/skeind/ and the CLI into dist/skein/main.js.
+ * `skeind` consists of main.js (the entry), daemon.js (the daemon), proxy-thread.js (the userland proxy), and
+ * mount-child.js and file-copy-child.js (subprocesses that may block on network file systems).
+ *
+ * Both programs also run from source, and do so when the sources are newer than the bundle (bin/skeind). The bundle
+ * uses a third less memory and starts in half the time, because Node strips no types, loads no 500 modules and retains
+ * no comments. Packages run only the bundle, because Node does not strip types in node_modules.
  */
 import {
   copyFileSync,
@@ -24,7 +25,7 @@ import { type BuildOptions, build as esbuild, type Plugin } from "esbuild";
 /** bin/build runs this from standard input, in the root of the package. */
 const root = process.cwd();
 const out = join(root, "dist");
-/** The last is the one whose age counts. */
+/** The last file's modification time is compared with the sources. */
 const entries = {
   "skein/main": "src/cli/main.ts",
   "skeind/proxy-thread": "src/network/userland-proxy/thread.ts",
@@ -34,8 +35,8 @@ const entries = {
   "skeind/main": "src/daemon/main.ts",
 };
 /**
- * Node's own modules, taken by `require`. An `import` of one reads all that it exports, and so loads what Node itself would
- * load at its first use: of `http` a client for the web, of `fs` patterns for files. That is 2 MB in every process.
+ * Loads Node's built-in modules with `require`. An `import` reads every export, which triggers lazily loaded parts such
+ * as the web client of `http` and the globbing of `fs`. That costs 2 MB per process.
  */
 const withoutFacades: Plugin = {
   name: "without facades",
@@ -51,7 +52,7 @@ const withoutFacades: Plugin = {
       const names = Object.getOwnPropertyNames(require(path)).filter(
         (name) => /^[\w$]+$/.test(name) && name !== "default",
       );
-      // What nobody uses is not read: a call that is marked so may be left out.
+      // The annotation lets esbuild drop unused exports.
       const each = names.map(
         (name, index) => `const _${index} = /* @__PURE__ */ get("${name}");export { _${index} as ${name} };`,
       );
@@ -68,18 +69,21 @@ const nodeBundle = {
   platform: "node",
   format: "esm",
   target: "node24",
-  // It finds its shared library beside itself.
+  // It locates its shared library relative to its own files.
   external: ["koffi"],
-  // Names stay, for stack traces in the log.
+  // Identifiers are not minified, to keep stack traces readable.
   minifyWhitespace: true,
   minifySyntax: true,
   legalComments: "none",
   logLevel: "warning",
   plugins: [withoutFacades],
-  // Packages that are CommonJS still want `require`.
+  // CommonJS packages need `require`.
   banner: { js: 'const require=process.getBuiltinModule("module").createRequire(import.meta.url);' },
 } satisfies BuildOptions;
-/** One function, whose compiled code can be kept whole (`src/daemon/code-cache.ts`); modules are not so. */
+/**
+ * Wraps the bundle in one function, whose compiled code can be cached completely (`src/daemon/code-cache.ts`), unlike a
+ * module's.
+ */
 const oneFunction = {
   ...nodeBundle,
   format: "cjs",
@@ -102,14 +106,15 @@ const freshPage = `${page}.${process.pid}`;
 try {
   await bundlePage(freshPage);
   mkdirSync(page, { recursive: true });
-  // Each file at once: a console that runs may be asked for it at any moment, and a copy of this tree may share it by a link.
+  // Replace each file atomically: a running console may serve it at any moment, and a copy of this tree may hard-link
+  // it.
   for (const name of readdirSync(freshPage)) renameSync(join(freshPage, name), join(page, name));
 } finally {
   rmSync(freshPage, { recursive: true, force: true });
 }
 for (const dir of new Set(Object.keys(entries).map((name) => join(out, dirname(name))))) {
   mkdirSync(dir, { recursive: true });
-  // What a bundling that was killed has left.
+  // Remove leftovers of an interrupted run.
   for (const name of readdirSync(dir)) {
     const pid = /^[\w-]+\.(\d+)\.js$/.exec(name)?.[1];
     if (pid && !existsSync(`/proc/${pid}`)) rmSync(join(dir, name), { force: true });
@@ -124,18 +129,21 @@ try {
   writeFileSync(freshOf("skeind/inputs"), `${[...inputs].sort().join("\n")}\n`);
   renameSync(freshOf("skeind/inputs"), join(out, "inputs.txt"));
   for (const name of Object.keys(entries)) writeFileSync(freshOf(name), inAscii(readFileSync(freshOf(name), "utf8")));
-  // Replaced at once: whoever runs on the old one has all of it in memory.
+  // A running daemon has the old bundle in memory, so it can be replaced.
   for (const name of Object.keys(entries)) renameSync(freshOf(name), join(out, `${name}.js`));
 } finally {
   for (const name of Object.keys(entries)) rmSync(freshOf(name), { force: true });
 }
 
-/** One other character, and the engine keeps two bytes for each: esbuild leaves those of patterns as they are. */
+/**
+ * A single non-ASCII character makes V8 store the source with two bytes per character, and esbuild does not escape them
+ * in regular expressions.
+ */
 function inAscii(code: string): string {
   return code.replace(/[^\0-\x7f]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
-/** What browsers load: everything is in these files, nothing comes from elsewhere. */
+/** The browser's assets. Nothing is loaded from other hosts. */
 async function bundlePage(to: string): Promise<void> {
   await build({
     absWorkingDir: root,
@@ -155,7 +163,7 @@ async function bundlePage(to: string): Promise<void> {
     legalComments: "none",
     logLevel: "warning",
   });
-  // Its server for an image, without the rest of the house.
+  // The console's server alone, for use in an image.
   await build({
     ...nodeBundle,
     entryPoints: { serve: "src/cli/serve-console.ts" },
@@ -164,7 +172,7 @@ async function bundlePage(to: string): Promise<void> {
   for (const name of ["page", "terminal"]) renameSync(join(to, `${name}.style.css`), join(to, `${name}.css`));
   for (const name of ["index.html", "terminal.html", "icon.svg"])
     copyFileSync(join(root, "console", name), join(to, name));
-  // As browsers take them: packed once here, and not at each request.
+  // Precompress the assets once, rather than on each request.
   for (const name of ["page.js", "page.css", "terminal.js", "terminal.css"])
     writeFileSync(join(to, `${name}.br`), brotliCompressSync(readFileSync(join(to, name))));
 }

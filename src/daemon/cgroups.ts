@@ -1,18 +1,18 @@
-/** Who makes the cgroups of containers, and below what. */
+/** Settings for the cgroup driver and the parent cgroup of containers. */
 import { existsSync } from "node:fs";
 import { invalid } from "../base/errors.ts";
 import { type CgroupDriver, type CgroupLocation, cgroupLocation } from "../runtime/cgroups.ts";
 import type { Many, One } from "./setting-parsers.ts";
 
 const NAME = "native.cgroupdriver";
-/** There where systemd is the init, and nowhere else. */
+/** This directory exists only if systemd is the init system. */
 const isSystemd = (): boolean => existsSync("/run/systemd/system");
 
 function driverOf(options: readonly string[]): CgroupDriver {
   let driver: CgroupDriver = "cgroupfs";
   for (const option of options) {
     const [name = "", value = ""] = option.split(/=(.*)/s);
-    if (name.toLowerCase() !== NAME) throw invalid(`--exec-opt: there is ${NAME} alone, not ${option}`);
+    if (name.toLowerCase() !== NAME) throw invalid(`--exec-opt: only ${NAME} is supported, not ${option}`);
     if (value !== "cgroupfs" && value !== "systemd") {
       throw invalid(`--exec-opt ${NAME}: cgroupfs or systemd, not ${JSON.stringify(value)}`);
     }
@@ -24,7 +24,7 @@ function driverOf(options: readonly string[]): CgroupDriver {
 export function cgroupsFrom(one: One, many: Many, hasSystemd = isSystemd): CgroupLocation {
   const driver = driverOf(many("exec-opt"));
   if (driver === "systemd" && !hasSystemd()) {
-    throw invalid(`--exec-opt ${NAME}=systemd: systemd is not the init of this host, so it can make no cgroups`);
+    throw invalid(`--exec-opt ${NAME}=systemd: systemd is not the init of this host, so it cannot create cgroups`);
   }
   return cgroupLocation({ cgroupDriver: driver, cgroupParent: one("cgroup-parent") ?? "" });
 }

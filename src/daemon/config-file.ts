@@ -1,11 +1,11 @@
-/** A configuration file, `skeind.json` or Docker's `daemon.json`: its bytes, and its values as flags would have them. */
+/** Decodes a configuration file (`skeind.json` or Docker's `daemon.json`) and converts its values to flag syntax. */
 import { invalid, messageOf } from "../base/errors.ts";
 import { isObject } from "../base/collections/object.ts";
 import { parseBool } from "../engine/values.ts";
 import { type FixedSetting, fixedSettings } from "./docker-settings.ts";
 import { type Setting, settings } from "./settings-table.ts";
 
-/** What was given, by the setting's own name, as texts of a flag. */
+/** Values in flag syntax, by the setting's canonical name. */
 export type Values = Map<string, string[]>;
 type Known = Setting | FixedSetting;
 
@@ -20,7 +20,7 @@ const marks: readonly (readonly [string, readonly number[]])[] = [
   ["utf-16be", [0xfe, 0xff]],
 ];
 
-/** The text of a file by its byte order mark, as Docker reads it; without one it is UTF-8. */
+/** Decodes a file according to its byte order mark, as Docker does. The default is UTF-8. */
 export function decode(bytes: Uint8Array, path: string): string {
   const marked = marks.find(([, mark]) => mark.every((byte, at) => bytes[at] === byte));
   let text: string;
@@ -34,7 +34,7 @@ export function decode(bytes: Uint8Array, path: string): string {
   return text;
 }
 
-/** The values of a configuration file. All that is wrong with its keys is told at once. */
+/** Parses a configuration file. All invalid keys are reported in one error. */
 export function fromFile(text: string, path: string): Values {
   if (text.trim() === "") return new Map();
   let parsed: unknown;
@@ -46,7 +46,7 @@ export function fromFile(text: string, path: string): Values {
   if (!isObject(parsed)) throw invalid(`${path}: not a JSON object`);
   const values: Values = new Map();
   const wrong: string[] = [];
-  // Docker has its three proxies in an object of their own as well.
+  // Docker also accepts the three proxy settings in a nested object.
   const { proxies, ...rest } = parsed;
   const all = isObject(proxies) ? { ...proxies, ...rest } : parsed;
   for (const [key, value] of Object.entries(all)) {
@@ -68,7 +68,7 @@ export function fromFile(text: string, path: string): Values {
   return values;
 }
 
-/** Throws a few words for what the value cannot be. */
+/** Throws a message fragment, which the caller prefixes with the key, if the value has the wrong type. */
 function textsOf(setting: Known, value: unknown): string[] {
   const { kind } = setting;
   const special = "texts" in setting ? setting.texts : undefined;
@@ -84,12 +84,12 @@ function textsOf(setting: Known, value: unknown): string[] {
       throw new Error(kind === "size" ? 'must be a size, such as "64m"' : "must be a whole number");
     case "text":
       if (typeof value === "string") return [value];
-      throw new Error("must be text");
+      throw new Error("must be a string");
     case "list":
       return [value === "" ? [] : value].flat().flatMap((entry) => {
         if (typeof entry === "string") return [entry];
         if (special && isObject(entry)) return special(entry, "");
-        throw new Error("must be a list of texts");
+        throw new Error("must be a list of strings");
       });
     case "map":
       if (Array.isArray(value) || typeof value === "string") {
@@ -109,12 +109,12 @@ function textsOf(setting: Known, value: unknown): string[] {
         }
         if (typeof entry === "string") return [`${key}=${entry}`];
         if (typeof entry === "boolean" && isFixed(setting)) return [`${key}=${entry}`];
-        throw new Error(`${key} must be text: ${JSON.stringify(String(entry))}`);
+        throw new Error(`${key} must be a string: ${JSON.stringify(String(entry))}`);
       });
   }
 }
 
-/** What of Docker's settings cannot be had here, with the reason for each. */
+/** Returns an error message for each value of a Docker setting that Skein does not support. */
 export function refused(values: Values): string[] {
   const isOn = (name: string | undefined) => name !== undefined && values.get(name)?.at(-1) === "true";
   return fixedSettings.flatMap(({ name, taken, impliedBy, why }) =>

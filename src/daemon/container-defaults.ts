@@ -1,11 +1,11 @@
-/** The settings that containers and networks get where they say nothing themselves. */
+/** Parses the daemon-wide defaults for containers and networks. */
 import { readFileSync } from "node:fs";
 import { invalid, messageOf } from "../base/errors.ts";
 import { type ContainerDefaults, containerDefaults } from "../engine/defaults.ts";
 import { verifyLog } from "../engine/logs/validate.ts";
 import { address, type Many, type One, pairsOf, sizeOf, switchOf } from "./setting-parsers.ts";
 
-/** Those of the kernel, as `--ulimit` names them. */
+/** The kernel's resource limits, by their `--ulimit` names. */
 const limits = [
   ...["as", "core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice", "nofile"],
   ...["nproc", "rss", "rtprio", "rttime", "sigpending", "stack"],
@@ -43,7 +43,7 @@ function networkOptions(texts: readonly string[]): ContainerDefaults["networkOpt
   const drivers: Record<string, Record<string, string>> = {};
   for (const text of texts) {
     const [, driver = "", key = "", value = ""] = /^([^=]+)=([^=]+)=(.*)$/s.exec(text) ?? [];
-    if (driver === "") throw invalid(`--default-network-opt wants DRIVER=KEY=VALUE, not ${JSON.stringify(text)}`);
+    if (driver === "") throw invalid(`--default-network-opt must be DRIVER=KEY=VALUE, not ${JSON.stringify(text)}`);
     drivers[driver] = { ...drivers[driver], [key]: value };
   }
   return drivers;

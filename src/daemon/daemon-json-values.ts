@@ -1,4 +1,7 @@
-/** Values that are objects in Docker's `daemon.json`, as its flags have them. Each throws a few words for what it cannot be. */
+/**
+ * Converts the object values of Docker's `daemon.json` to flag syntax. Each function throws a message fragment for an
+ * invalid value.
+ */
 import { isObject } from "../base/collections/object.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -31,15 +34,20 @@ const isNothing = (value: unknown): boolean =>
   value === "" ||
   (typeof value === "object" && Object.keys(value).length === 0);
 
-/** `"crun": {"path": "/usr/bin/crun"}`, or as containerd's shim has it: `{"options": {"BinaryName": "/usr/bin/crun"}}` */
+/**
+ * `"crun": {"path": "/usr/bin/crun"}`, or in the form of containerd's shim: `{"options": {"BinaryName":
+ * "/usr/bin/crun"}}`
+ */
 export function runtimeText(value: unknown, key: string): string[] {
   if (!isObject(value)) throw new Error("must be an object");
   const { path, runtimeType, options, ...rest } = value;
-  // nvidia-ctk writes "args": [], which Docker does not know either.
+  // nvidia-ctk writes `"args": []`, which Docker ignores too.
   const [more] = Object.entries(rest).filter(([, given]) => !isNothing(given));
-  if (more) throw new Error(`cannot have ${more[0]}: name a program, which may be a script that adds what it needs`);
+  if (more) throw new Error(`cannot have ${more[0]}: set the path of a wrapper script instead`);
   if (!isNothing(runtimeType) && runtimeType !== RUNC_SHIM)
-    throw new Error(`cannot have runtimeType ${String(runtimeType)}: name a program that is used as runc is`);
+    throw new Error(
+      `cannot have runtimeType ${String(runtimeType)}: set the path of a runc-compatible program instead`,
+    );
   const { BinaryName = path } = isNothing(options) ? {} : fieldsOf(options, ["BinaryName"]);
   if (typeof BinaryName !== "string" || BinaryName === "") throw new Error("must have a path");
   return [`${key}=${BinaryName}`];
@@ -49,7 +57,7 @@ export function runtimeText(value: unknown, key: string): string[] {
 export function networkOptionTexts(value: unknown, key: string): string[] {
   if (!isObject(value)) throw new Error("must be an object");
   return Object.entries(value).map(([name, text]) => {
-    if (typeof text !== "string") throw new Error(`must have a text as ${name}: ${JSON.stringify(String(text))}`);
+    if (typeof text !== "string") throw new Error(`must have a string as ${name}: ${JSON.stringify(String(text))}`);
     return `${key}=${name}=${text}`;
   });
 }
@@ -62,13 +70,13 @@ const cacheFields: Readonly<Record<string, string>> = {
   defaultMinFreeSpace: "min-free",
 };
 
-/** `"gc": {"enabled": true, "defaultKeepStorage": "20GB"}`; Docker reads these names in any case. */
+/** `"gc": {"enabled": true, "defaultKeepStorage": "20GB"}`; Docker matches these keys case-insensitively. */
 export function cacheTexts(value: unknown, key: string): string[] {
-  if (key !== "gc") throw new Error("is nothing that can be set: the builder has gc alone");
+  if (key !== "gc") throw new Error("is not supported: the only builder setting is gc");
   if (!isObject(value)) throw new Error("must be an object");
   return Object.entries(value).flatMap(([name, given]) => {
     const known = Object.keys(cacheFields).find((one) => one.toLowerCase() === name.toLowerCase());
-    if (!known) throw new Error(`cannot have ${name}: the cache is cleared by the time of last use`);
+    if (!known) throw new Error(`cannot have ${name}: the cache always evicts the least recently used entries`);
     return given === "" ? [] : [`${cacheFields[known]}=${String(given)}`];
   });
 }

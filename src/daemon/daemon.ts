@@ -1,6 +1,7 @@
 /**
- * `skeind` from its flags to its end. The order of the start: refuse what cannot work, then containerd and networks side
- * by side, containers adopted, the swarm picked up, and only then the sockets: who can connect sees the truth.
+ * The lifecycle of `skeind`. Startup order: validate the settings, start containerd and networking in parallel, adopt
+ * containers, restore swarm membership, and only then listen on the API sockets, so that clients never see partial
+ * state.
  */
 import { mkdirSync, realpathSync } from "node:fs";
 import { join } from "node:path";
@@ -42,16 +43,18 @@ import { type DaemonConfig, helpText, readSettings } from "./settings.ts";
 import { listen } from "./sockets.ts";
 import { runtimeDirectories } from "./previous-runtime.ts";
 
-/** Of sysexits.h, for settings that cannot work: nobody need start it again. */
+/** From sysexits.h. It tells the service manager that a restart cannot help. */
 const EX_CONFIG = 78;
-/** How long a graceful end may take. */
-const STOP_MS = 15_000;
-/** How long the sockets wait for this node's part in a swarm to be picked up. */
-const RESTORE_MS = 3_000;
-/** After so long what only the start needed is given back. */
+/** Timeout of a graceful shutdown. */
+const STOP_TIMEOUT_MS = 15_000;
+/** How long startup waits for swarm membership to be restored before it opens the API sockets. */
+const RESTORE_TIMEOUT_MS = 3_000;
+/** Delay after which memory that only startup needed is released. */
 const SETTLED_MS = 2_000;
 
-/** Runs until SIGTERM, SIGINT or SIGPWR. Gives the exit code. `keepCode`: has the next start compile less. */
+/**
+ * Runs until SIGTERM, SIGINT or SIGPWR and returns the exit code. `keepCode` saves the code cache for the next start.
+ */
 export async function runDaemon(argv: readonly string[], keepCode: () => void): Promise<number> {
   const supervisor = systemdSupervisor();
   const print = errorOutput();
@@ -79,7 +82,8 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   } catch (error) {
     return fail(error, EX_CONFIG);
   }
-  // As dockerd, whatever it was started with: with less, users in containers could not enter the root directory of an image.
+  // Like dockerd, ignore the inherited umask: a stricter one would lock container users out of an image's root
+  // directory.
   process.umask(0o022);
   const log = createLogger(print, () => config.live.logLevel);
   const stop = new AbortController();
@@ -91,16 +95,16 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
       });
     }
   });
-  let reload = () => log.info("SIGHUP came before the start was over: the settings are those of now");
+  let reload = () => log.info("ignoring SIGHUP during startup");
   process.on("SIGHUP", () => reload());
   process.on("SIGUSR1", () => writeReport(config.runDir, log));
   useProxies(config.live.proxies);
-  // Neither etcd, containerd nor the swarm's own connections go by a proxy that is meant for registries.
+  // The proxy is meant for registries; etcd, containerd and swarm connections must not use it.
   for (const name of ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "ALL_PROXY"]) {
     delete process.env[name];
     delete process.env[name.toLowerCase()];
   }
-  // The containers of a host are worth more than a clean end: what slipped through is told, and the engine goes on.
+  // Keeping the host's containers managed matters more than a clean exit, so uncaught errors are only logged.
   process.on("uncaughtException", (error) => log.error("uncaught error", { error: error.stack ?? error.message }));
   process.on("unhandledRejection", (error) =>
     log.error("unhandled rejection", {
@@ -122,21 +126,21 @@ export async function runDaemon(argv: readonly string[], keepCode: () => void): 
   const reason = await asked;
   supervisor.stopping();
   const all = reason === "SIGPWR" || (await isHostShuttingDown());
-  log.info(all ? "stopping, and all containers" : "stopping", { reason });
+  log.info(all ? "stopping, including all containers" : "stopping", { reason });
   if (all) {
     using _ = supervisor.patience();
-    await engine.powerOff().catch((error) => log.error("not every container is stopped", { error: messageOf(error) }));
+    await engine.powerOff().catch((error) => log.error("failed to stop all containers", { error: messageOf(error) }));
   }
   await bounded(parts.disposeAsync()).catch((error) =>
-    log.error("not everything ended cleanly", { error: messageOf(error) }),
+    log.error("failed to shut down cleanly", { error: messageOf(error) }),
   );
   log.info("stopped");
   return 0;
 }
 
 async function bounded(work: Promise<void>): Promise<void> {
-  const late = new Error(`not within ${STOP_MS / 1000} s`);
-  await Promise.race([work, new Promise<void>((_, reject) => setTimeout(reject, STOP_MS, late))]);
+  const late = new Error(`timed out after ${STOP_TIMEOUT_MS / 1000} s`);
+  await Promise.race([work, new Promise<void>((_, reject) => setTimeout(reject, STOP_TIMEOUT_MS, late))]);
 }
 
 async function start(
@@ -151,11 +155,11 @@ async function start(
   const mark = (name: string) => {
     marks[name] = Math.round(performance.now() - began);
   };
-  // Nobody but root passes: below are volumes, and programs with the rights of their owners that containers left.
+  // Only root may enter: the directory holds volumes and setuid programs that containers have left.
   makeDirectory(asked.dataRoot, 0o710);
-  // Who may use the socket passes here; what else is below is closed by itself.
+  // Users of the socket must be able to traverse this directory; everything else in it has its own permissions.
   mkdirSync(asked.runDir, { recursive: true, mode: 0o711 });
-  // One spelling for all that is stored, mounted and compared from here on.
+  // Use the canonical path for everything that is stored, mounted or compared.
   const config = { ...asked, dataRoot: realpathSync(asked.dataRoot) };
   refuseDockersData(config.dataRoot);
   logDockerConfigHint(config, log);
@@ -257,9 +261,9 @@ async function start(
   }
   if (config.metrics) parts.use(await serveMetrics(config.metrics, () => engine.metrics(), log));
   const sockets = config.endpoints.map(shownEndpoint).join(",");
-  // Not at once: the first requests still find the start's pages.
+  // Delayed, so that the first requests still find the pages that startup loaded.
   const later = setTimeout(() => {
-    // Now, and not at the end: one that is killed would leave its next start all of this to compile.
+    // Save the cache now rather than at shutdown, which a killed daemon never reaches.
     keepCode();
     releaseStartup();
   }, SETTLED_MS).unref();
@@ -268,7 +272,7 @@ async function start(
   return engine;
 }
 
-/** Both, or neither: what one made is given back when the other fails. */
+/** Awaits both resources. If one fails, the other is disposed of. */
 async function both<A extends AsyncDisposable, B extends AsyncDisposable>(
   a: Promise<A>,
   b: Promise<B>,
@@ -311,7 +315,7 @@ async function joinSwarm(
       lastBound: () => engine.network.cluster()?.bindAddress,
     },
     log,
-    // Only managers pay for loading these.
+    // Loaded lazily, because only managers need this code.
     managers: {
       bootstrapCluster: async (...given) => (await import("../swarm/manager/manager.ts")).bootstrapCluster(...given),
       startManager: async (options) => (await import("../swarm/manager/manager.ts")).startManager(options),
@@ -320,6 +324,6 @@ async function joinSwarm(
   parts.use(node);
   parts.defer(host.attach(node));
   engine.connectSwarm(node, host.networks);
-  // A manager without quorum may take for ever: containers of this host must be reachable all the same.
-  await Promise.race([node.restore(), sleep(systemClock, RESTORE_MS)]);
+  // A manager without quorum may never finish, and this host's containers must be reachable regardless.
+  await Promise.race([node.restore(), sleep(systemClock, RESTORE_TIMEOUT_MS)]);
 }

@@ -1,4 +1,4 @@
-/** The settings of the default bridge, `docker0`, as a network has them. */
+/** Converts the settings of the default bridge, `docker0`, to network options and IPAM pools. */
 import { containsSubnet, formatIp, formatSubnet, parseCidr } from "../base/net/address.ts";
 import { invalid } from "../base/errors.ts";
 import type { DefaultBridge, IpamPool } from "../network/types.ts";
@@ -10,7 +10,10 @@ function cidr(name: string, text: string, family: 4 | 6) {
   return found;
 }
 
-/** The bridge's own address gives its subnet, and the range is within it; a range alone is the subnet. */
+/**
+ * The bridge's address determines the subnet, which must contain the range. Without an address, the range is the
+ * subnet.
+ */
 function pool(names: readonly [string, string], one: One, family: 4 | 6): IpamPool[] {
   const [own, range] = names.map((name) => {
     const text = one(name);

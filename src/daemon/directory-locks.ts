@@ -1,6 +1,6 @@
 /**
- * One data root, one engine, one run directory. Both directories are locked before anything in them is touched, for as long
- * as the daemon lives; what outlived an earlier daemon is left to the one that can reach it.
+ * Locks the data root and the run directory for the daemon's lifetime, before anything in them is touched. Also refuses
+ * to start if processes of an earlier daemon use only one of the two directories.
  */
 import { join } from "node:path";
 import { conflict } from "../base/errors.ts";
@@ -8,7 +8,7 @@ import { LOCK } from "../engine/data-root.ts";
 import { type FileLock, holderOf, lockFile } from "../kernel/lock.ts";
 import { type RuntimeDirectories, strayOf } from "./previous-runtime.ts";
 
-/** Throws, and names who is in the way, when these directories cannot be had alone. Both must be there. */
+/** Throws, naming the conflicting process, if the directories cannot be locked. Both must exist. */
 export function claim(places: RuntimeDirectories): Disposable {
   using undo = new DisposableStack();
   const data = undo.use(take("data root", places.dataRoot));
@@ -20,9 +20,9 @@ export function claim(places: RuntimeDirectories): Disposable {
         "start skeind with both of these, stop the containers and then skeind; other directories can be used afterwards",
     );
   }
-  const words = `pid ${process.pid}, --data-root ${places.dataRoot}, --run-dir ${places.runDir}\n`;
-  data.write(words);
-  run.write(words);
+  const holder = `pid ${process.pid}, --data-root ${places.dataRoot}, --run-dir ${places.runDir}\n`;
+  data.write(holder);
+  run.write(holder);
   return undo.move();
 }
 

@@ -1,4 +1,7 @@
-/** What is on this host of a Docker Engine: its settings, which may be wanted, and its data, which are not ours. */
+/**
+ * Detects a Docker Engine's files on this host: its settings, which can be imported, and its data, which must not be
+ * touched.
+ */
 import { existsSync } from "node:fs";
 import { conflict } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -6,26 +9,26 @@ import type { DaemonConfig } from "./settings.ts";
 
 const DOCKER_CONFIG = "/etc/docker/daemon.json";
 
-/** Both engines would take the other's containers, volumes and networks for their own. */
+/** In a shared data root, each engine would mistake the other's containers, volumes and networks for its own. */
 export function refuseDockersData(dataRoot: string): void {
   const signs = ["image/overlay2", "image/overlayfs", "network/files/local-kv.db"];
   const found = signs.find((sign) => existsSync(`${dataRoot}/${sign}`));
   if (!found) return;
   throw conflict(
-    `--data-root ${dataRoot} has the data of a Docker Engine (${found}): give skeind a directory of its own, such as ${dataRoot}/skein`,
+    `--data-root ${dataRoot} contains the data of a Docker Engine (${found}): give skeind a directory of its own, such as ${dataRoot}/skein`,
   );
 }
 
-/** Nothing of Docker's is applied in silence, and nothing is left out in silence either. */
+/** Logs which of Docker's settings were imported and which were ignored. */
 export function logDockerConfigHint({ fromDocker }: DaemonConfig, log: Logger): void {
   if (fromDocker) {
     const { path, taken, left } = fromDocker;
-    log.info("Docker's settings are taken over", {
+    log.info("imported Docker's settings", {
       file: path,
       taken: taken.join(","),
       ...(left.length > 0 && { leftToDocker: left.join(",") }),
     });
   } else if (existsSync(DOCKER_CONFIG)) {
-    log.info(`${DOCKER_CONFIG} is there and is not read: --docker-config ${DOCKER_CONFIG} takes its settings over`);
+    log.info(`${DOCKER_CONFIG} exists but is ignored; use --docker-config ${DOCKER_CONFIG} to import its settings`);
   }
 }

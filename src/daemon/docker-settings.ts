@@ -1,13 +1,13 @@
 /**
- * dockerd's settings that leave nothing to choose here. Values that say what is so in any case are taken, so that a file of
- * Docker's need not be cleared of them; others would change what they promise, and are refused with the reason.
+ * dockerd settings that are not configurable in Skein. Values that match Skein's behaviour are accepted, so that an
+ * existing `daemon.json` works unchanged. Other values are refused with a reason.
  */
 import type { Setting } from "./settings-table.ts";
 
 export interface FixedSetting extends Pick<Setting, "name" | "alias" | "short" | "kind" | "place"> {
-  /** Texts as of a flag; of a list or map, each of its entries. "*": any. */
+  /** Accepted values in flag syntax; for a list or map, accepted entries. "*" accepts any value. */
   readonly taken: readonly string[];
-  /** With this switch every value is taken. */
+  /** If this boolean setting is on, every value is accepted. */
   readonly impliedBy?: string;
   readonly why: string;
 }
@@ -22,7 +22,7 @@ export const fixedSettings: readonly FixedSetting[] = [
     short: "s",
     kind: "text",
     taken: ["", "overlay2", "overlayfs"],
-    why: "layers are kept by overlayfs",
+    why: "layers are stored in overlayfs",
   },
   {
     name: "storage-opt",
@@ -35,30 +35,30 @@ export const fixedSettings: readonly FixedSetting[] = [
     name: "userland-proxy",
     kind: "switch",
     taken: either,
-    why: "published ports answer on the loopback addresses with and without",
+    why: "published ports are reachable on loopback addresses either way",
   },
-  { name: "live-restore", kind: "switch", taken: on, why: "containers go on while skeind is away" },
+  { name: "live-restore", kind: "switch", taken: on, why: "containers always keep running while skeind is down" },
   {
     name: "shutdown-timeout",
     kind: "number",
     taken: ["*"],
-    why: "each container is waited for as long as its own stop timeout says",
+    why: "each container's own stop timeout applies",
   },
   {
     name: "userland-proxy-path",
     kind: "text",
     taken: ["*"],
-    why: "published ports answer on the loopback addresses without a program",
+    why: "published ports are reachable on loopback addresses without a proxy program",
   },
-  { name: "iptables", kind: "switch", taken: on, why: "networks are made of nftables rules, in tables of their own" },
-  { name: "ip6tables", kind: "switch", taken: on, why: "networks are made of nftables rules, in tables of their own" },
+  { name: "iptables", kind: "switch", taken: on, why: "networks always use nftables, in separate tables" },
+  { name: "ip6tables", kind: "switch", taken: on, why: "networks always use nftables, in separate tables" },
   {
     name: "firewall-backend",
     kind: "text",
     taken: ["", "nftables"],
-    why: "networks are made of nftables rules, in tables of their own",
+    why: "networks always use nftables, in separate tables",
   },
-  { name: "ip-forward", kind: "switch", taken: on, why: "containers reach nobody without it" },
+  { name: "ip-forward", kind: "switch", taken: on, why: "containers need IP forwarding to reach other hosts" },
   {
     name: "allow-direct-routing",
     kind: "switch",
@@ -70,20 +70,20 @@ export const fixedSettings: readonly FixedSetting[] = [
     name: "default-gateway",
     kind: "text",
     taken: [""],
-    why: "the way out of the default bridge is this host; make a network with --gateway",
+    why: "this host is the default bridge's gateway; create a network with --gateway",
   },
   {
     name: "default-gateway-v6",
     kind: "text",
     taken: [""],
-    why: "the way out of the default bridge is this host; make a network with --gateway",
+    why: "this host is the default bridge's gateway; create a network with --gateway",
   },
   {
     name: "tls",
     kind: "switch",
     taken: off,
     impliedBy: "tlsverify",
-    why: "TCP is served to known clients only: --tlsverify",
+    why: "TCP requires client certificates: use --tlsverify",
     place: true,
   },
   {
@@ -91,15 +91,15 @@ export const fixedSettings: readonly FixedSetting[] = [
     alias: "authorization-plugin",
     kind: "list",
     taken: [],
-    why: "there are no plugins that could refuse requests",
+    why: "Skein has no authorization plugins",
   },
   {
     name: "userns-remap",
     kind: "text",
     taken: [""],
-    why: "root in a container is the host's; run its processes as another user: --user",
+    why: "containers share the host's user namespace; use --user to avoid root",
   },
-  { name: "rootless", kind: "switch", taken: off, why: "skeind makes networks and mounts for the whole host" },
+  { name: "rootless", kind: "switch", taken: off, why: "skeind needs root to create networks and mounts" },
   { name: "selinux-enabled", kind: "switch", taken: off, why: "containers are not labelled" },
   { name: "cpu-rt-period", kind: "number", taken: ["0"], why: "set it for a container: --cpu-rt-period" },
   { name: "cpu-rt-runtime", kind: "number", taken: ["0"], why: "set it for a container: --cpu-rt-runtime" },
@@ -114,7 +114,7 @@ export const fixedSettings: readonly FixedSetting[] = [
     name: "containerd-namespace",
     kind: "text",
     taken: ["skein"],
-    why: "Docker's containers are Docker's: those of skeind are in the namespace skein",
+    why: "skeind always uses the namespace skein, separate from Docker's containers",
     place: true,
   },
   {
@@ -132,40 +132,45 @@ export const fixedSettings: readonly FixedSetting[] = [
     name: "network-control-plane-mtu",
     kind: "number",
     taken: ["1500"],
-    why: "gossip keeps to packets that pass everywhere",
+    why: "gossip uses a fixed, conservative packet size",
   },
-  { name: "network-diagnostic-port", kind: "number", taken: ["0"], why: "skein show has what it would tell" },
-  { name: "experimental", kind: "switch", taken: either, why: "nothing waits to be switched on by it" },
+  { name: "network-diagnostic-port", kind: "number", taken: ["0"], why: "use skein show instead" },
+  { name: "experimental", kind: "switch", taken: either, why: "no feature depends on it" },
   { name: "log-format", kind: "text", taken: ["", "text"], why: "each line of the log is key=value" },
-  { name: "raw-logs", kind: "switch", taken: either, why: "the log has full timestamps and no colours in any case" },
+  { name: "raw-logs", kind: "switch", taken: either, why: "the log has full timestamps and no colours either way" },
   {
     name: "features",
     alias: "feature",
     kind: "map",
     taken: ["buildkit=true", "containerd-snapshotter=true", "containerd-snapshotter=false", "cdi=false"],
-    why: "images are in containerd and are built as the client asks; devices are named by their paths, not by CDI",
+    why: "images are stored in containerd, and the client chooses the builder; devices are named by their paths, not by CDI",
   },
   {
     name: "allow-nondistributable-artifacts",
     kind: "list",
     taken: ["*"],
-    why: "Docker has no such layers any more either",
+    why: "Docker has removed non-distributable layers too",
   },
-  // Those of older releases.
+  // Settings of older Docker releases.
   {
     name: "oom-score-adjust",
     kind: "number",
     taken: ["0", "-500"],
     why: "systemd sets it: OOMScoreAdjust= in the unit",
   },
-  { name: "api-cors-header", kind: "text", taken: [""], why: "the API answers no web page" },
-  { name: "cluster-store", kind: "text", taken: [""], why: "overlay networks are the swarm's: docker swarm init" },
-  { name: "cluster-advertise", kind: "text", taken: [""], why: "overlay networks are the swarm's: docker swarm init" },
+  { name: "api-cors-header", kind: "text", taken: [""], why: "the API does not serve cross-origin requests" },
+  { name: "cluster-store", kind: "text", taken: [""], why: "overlay networks require swarm mode: docker swarm init" },
+  {
+    name: "cluster-advertise",
+    kind: "text",
+    taken: [""],
+    why: "overlay networks require swarm mode: docker swarm init",
+  },
   {
     name: "cluster-store-opt",
     alias: "cluster-store-opts",
     kind: "map",
     taken: [],
-    why: "overlay networks are the swarm's: docker swarm init",
+    why: "overlay networks require swarm mode: docker swarm init",
   },
 ];

@@ -1,4 +1,4 @@
-/** The command line of `skeind`: its own flags, and dockerd's. */
+/** Parses the command line of `skeind`, which accepts dockerd's flags as well as its own. */
 import { parseArgs } from "node:util";
 import { invalid, messageOf } from "../base/errors.ts";
 import { parseBool } from "../engine/values.ts";
@@ -12,7 +12,7 @@ interface Option {
   readonly short?: string | undefined;
 }
 
-/** By every spelling. */
+/** Options by name and by alias. */
 const options: ReadonlyMap<string, Option> = new Map(
   [...settings, ...fixedSettings].flatMap((setting) => {
     const option: Option = {
@@ -25,14 +25,14 @@ const options: ReadonlyMap<string, Option> = new Map(
   }),
 );
 
-/** Go's programs take `--switch=false` as well, which `parseArgs` does not. */
+/** Go programs accept `--switch=false`; `parseArgs` does not. */
 function splitSwitch(word: string): { flag: string; on: string } | undefined {
   const [, name = "", on = ""] = /^--([\w-]+)=(.*)$/s.exec(word) ?? [];
   return options.get(name)?.type === "boolean" ? { flag: `--${name}`, on } : undefined;
 }
 
 export function fromFlags(argv: readonly string[]): Values {
-  // They also take `-H=value`, of which `parseArgs` keeps the "=".
+  // Go programs also accept `-H=value`, where `parseArgs` would keep the "=".
   const args = argv.map((word) => splitSwitch(word)?.flag ?? word.replace(/^(-\w)=(?=.)/, "$1"));
   const config = Object.fromEntries(
     [...options].map(([name, { type, short }]) => [name, { type, multiple: true, ...(short && { short }) }]),

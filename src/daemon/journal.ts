@@ -1,21 +1,23 @@
-/** Lines for the error output. Where that is the journal they begin with their priority, as it reads them (sd-daemon(3)). */
+/** Log output to stderr. If stderr is the systemd journal, each line gets a priority prefix (sd-daemon(3)). */
 import { fstatSync } from "node:fs";
 import type { Writable } from "node:stream";
 import type { Level } from "../base/log.ts";
 
 const priorities: Readonly<Record<Level, number>> = { error: 3, warn: 4, info: 6, debug: 7 };
 
-/** JOURNAL_STREAM names the device and inode of the stream; one that was replaced since is no journal. */
+/**
+ * JOURNAL_STREAM holds the device and inode of the journal's stream. They differ if stderr has been redirected since.
+ */
 export function isJournal(stream: string | undefined, { dev, ino }: { dev: number; ino: number }): boolean {
   return stream === `${dev}:${ino}`;
 }
 
-/** Bytes that may wait for a reader that stands still. */
+/** Maximum number of bytes buffered for a stalled reader. */
 const MAX_UNREAD = 4 * 1024 * 1024;
 
 /**
- * Writes what the stream takes, and drops the rest: to tell that a full disk or a closed pipe took no line would be another such
- * line, for ever.
+ * Returns a writer that drops what the stream does not accept. Logging a failed write (full disk, closed pipe) would
+ * fail in turn and loop forever.
  */
 export function lossy(stream: Writable): (text: string) => void {
   let lost = 0;

@@ -1,4 +1,7 @@
-/** `http://ADDRESS:PORT/metrics`. Whoever reaches it may read it: it has names and figures, and can do nothing. */
+/**
+ * Serves `http://ADDRESS:PORT/metrics`. The endpoint is unauthenticated: it is read-only and exposes only names and
+ * numbers.
+ */
 import { createServer } from "node:http";
 import { messageOf, unavailable } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -26,8 +29,10 @@ export async function serveMetrics(
       response.writeHead(200, { "content-type": METRICS_TYPE, "content-length": Buffer.byteLength(text) });
       response.end(request.method === "HEAD" ? undefined : text);
     } catch (error) {
-      log.error("metrics cannot be read", { error: messageOf(error) });
-      response.writeHead(500, { "content-type": "text/plain" }).end("metrics cannot be read: see the log of skeind\n");
+      log.error("failed to collect metrics", { error: messageOf(error) });
+      response
+        .writeHead(500, { "content-type": "text/plain" })
+        .end("failed to collect metrics: see the log of skeind\n");
     }
   });
   const shown = formatHostPort({ host, port });
@@ -35,7 +40,7 @@ export async function serveMetrics(
     server.once("error", (error) => reject(unavailable(`--metrics-addr ${shown}: ${messageOf(error)}`)));
     server.listen(port, host, resolve);
   });
-  log.info("metrics are served", { address: `http://${shown}/metrics` });
+  log.info("serving metrics", { address: `http://${shown}/metrics` });
   return {
     async [Symbol.asyncDispose]() {
       server.closeAllConnections();

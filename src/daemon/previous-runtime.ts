@@ -1,6 +1,7 @@
 /**
- * containerd and the shims of containers outlive the daemon. Those of a data root go on with the run directory that they
- * were started in: whoever comes with another one would not see them, and would start their containers a second time.
+ * Finds a containerd or shim that outlived an earlier daemon. These keep using the run directory that they were started
+ * with. A daemon with the same data root but another run directory would not see them and would start their containers
+ * a second time.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { basename, dirname } from "node:path";
@@ -12,7 +13,7 @@ export interface RuntimeDirectories {
   readonly runDir: string;
 }
 
-/** Where the runtime keeps its things. */
+/** The runtime's subdirectories of the data root and the run directory. */
 export const runtimeDirectories = ({ dataRoot, runDir }: RuntimeDirectories) => ({
   root: `${dataRoot}/containerd`,
   run: `${runDir}/containerd`,
@@ -22,10 +23,10 @@ export interface PreviousRuntime extends RuntimeDirectories {
   readonly pid: number;
 }
 
-/** The containerd configuration that a process goes by: containerd itself, or a shim that was started by one. */
-export function configOf(words: readonly string[]): string | undefined {
-  const after = (flag: string) => (words.includes(flag) ? words[words.indexOf(flag) + 1] : undefined);
-  switch (basename(words[0] ?? "")) {
+/** Returns the path of the containerd configuration that a containerd or shim process uses, given its command line. */
+export function configOf(argv: readonly string[]): string | undefined {
+  const after = (flag: string) => (argv.includes(flag) ? argv[argv.indexOf(flag) + 1] : undefined);
+  switch (basename(argv[0] ?? "")) {
     case "containerd":
       return after("--config");
     case "containerd-shim-runc-v2": {
@@ -37,7 +38,7 @@ export function configOf(words: readonly string[]): string | undefined {
   }
 }
 
-/** A process that belongs to one of these places and to another one than its partner; undefined when there is none. */
+/** Returns a process that uses exactly one of the two directories, if there is one. */
 export function strayOf(places: RuntimeDirectories): PreviousRuntime | undefined {
   const { root, config } = ownPaths(runtimeDirectories(places));
   for (const name of readdirSync("/proc")) {
@@ -45,7 +46,7 @@ export function strayOf(places: RuntimeDirectories): PreviousRuntime | undefined
     try {
       const theirs = configOf(readFileSync(`/proc/${name}/cmdline`, "utf8").split("\0"));
       if (theirs === undefined) continue;
-      // As that process sees them: it may have mounts of its own.
+      // Resolve paths in that process's mount namespace.
       const seen = (path: string) => `/proc/${name}/root${path}`;
       const [, written] = /^root = (".*")$/m.exec(readFileSync(seen(theirs), "utf8")) ?? [];
       const theirRoot: unknown = written && JSON.parse(written);
@@ -53,7 +54,7 @@ export function strayOf(places: RuntimeDirectories): PreviousRuntime | undefined
       if (isSameFile(seen(theirRoot), root) === isSameFile(seen(theirs), config)) continue;
       return { pid: Number(name), dataRoot: dirname(dirname(theirRoot)), runDir: dirname(dirname(dirname(theirs))) };
     } catch {
-      // It ended meanwhile, or is not one of ours.
+      // The process has exited or is not ours.
     }
   }
   return undefined;

@@ -1,6 +1,6 @@
 /**
- * SIGHUP: flags and files are read again, and what can change while containers run does. The parts of the engine hold these
- * very objects of the configuration, and look into them when they need them.
+ * Reloads the settings on SIGHUP and applies those that can change at run time. The configuration objects are mutated
+ * in place, because the engine's components hold references to them and read them on demand.
  */
 import { hostname } from "node:os";
 import { invalid, messageOf } from "../base/errors.ts";
@@ -21,14 +21,14 @@ function replace(target: object, source: object): void {
   Object.assign(target, source);
 }
 
-/** All of it, or nothing where something is wrong. */
+/** Applies a configuration that has already been validated, so a reload is all or nothing. */
 export function reload(running: DaemonConfig, next: DaemonConfig): void {
   for (const part of parts) replace(running[part], next[part]);
   replace(running.live, next.live);
   useProxies(next.live.proxies);
 }
 
-/** As Docker tells it in `docker events`. */
+/** The attributes of Docker's `reload` event. */
 const attributesOf = ({ containers, labels, live, ociRuntimes, registries, transfers }: DaemonConfig) => ({
   debug: String(live.logLevel === "debug"),
   "default-cgroupns-mode": containers.cgroupnsMode ?? "",
@@ -56,10 +56,10 @@ export function reloadFrom(
     if (!("config" in asked)) throw invalid("there are no settings");
     reload(running, asked.config);
   } catch (error) {
-    log.error("the settings are not reloaded: all stays as it was", { error: messageOf(error) });
+    log.error("failed to reload settings; keeping the current ones", { error: messageOf(error) });
     return;
   }
   const attributes = { name: running.hostname ?? hostname(), ...attributesOf(running) };
   events.emit({ type: "daemon", action: "reload", id: engineId(running.dataRoot), attributes });
-  log.info("settings reloaded; those of sockets, directories and networks change with a restart");
+  log.info("settings reloaded; changes to sockets, directories and networks require a restart");
 }

@@ -1,10 +1,9 @@
 /**
- * What systemd hears of the daemon (sd_notify): that it is ready, what it does, and how much longer that takes. Nothing is said
- * where nobody asked: NOTIFY_SOCKET is systemd's.
+ * Reports readiness, status and timeout extensions to systemd (sd_notify(3)). Does nothing unless NOTIFY_SOCKET is set.
  */
 import { connectUnixDatagrams } from "../kernel/sockets/unixgram.ts";
 
-/** How often more time is asked for, and how much. */
+/** Interval and length of timeout extensions. */
 const EXTEND_EVERY_MS = 5_000;
 const EXTEND_BY_MS = 20_000;
 
@@ -13,29 +12,29 @@ export interface ServiceManager {
   /** One line, shown by `systemctl status`. */
   status(text: string): void;
   stopping(): void;
-  /** Asks for more time until disposed of: the daemon's end takes as long as its containers need. */
+  /** Extends systemd's timeout until disposed, because shutdown takes as long as the containers need to stop. */
   patience(): Disposable;
 }
 
 export function systemdSupervisor(env: NodeJS.ProcessEnv = process.env): ServiceManager {
   const socket = env.NOTIFY_SOCKET;
-  // Not for containerd and others that this process starts.
+  // Child processes such as containerd must not inherit the socket.
   delete env.NOTIFY_SOCKET;
-  const say = (...lines: string[]) => {
+  const notify = (...lines: string[]) => {
     if (!socket) return;
     try {
       using connection = connectUnixDatagrams(socket);
       connection.send(Buffer.from(lines.join("\n")));
     } catch {
-      // Whoever asked is gone.
+      // The service manager no longer listens.
     }
   };
   const status = (text: string) => `STATUS=${text.replaceAll("\n", " ")}`;
-  const extend = () => say(`EXTEND_TIMEOUT_USEC=${EXTEND_BY_MS * 1000}`);
+  const extend = () => notify(`EXTEND_TIMEOUT_USEC=${EXTEND_BY_MS * 1000}`);
   return {
-    ready: () => say("READY=1", status("")),
-    status: (text) => say(status(text)),
-    stopping: () => say("STOPPING=1"),
+    ready: () => notify("READY=1", status("")),
+    status: (text) => notify(status(text)),
+    stopping: () => notify("STOPPING=1"),
     patience() {
       extend();
       const timer = setInterval(extend, EXTEND_EVERY_MS);

@@ -1,4 +1,4 @@
-/** Texts of settings as what they mean. Each throws with the setting's name. */
+/** Parsers for setting values. Their errors name the setting. */
 import { isIP } from "node:net";
 import { invalid, messageOf } from "../base/errors.ts";
 import { isPort, splitHostPort } from "../base/net/host-port.ts";
@@ -13,7 +13,7 @@ export function address(name: string, text: string): string {
   return text;
 }
 
-/** 0 means the default, as Docker has it. */
+/** As in Docker, 0 selects the default. */
 export function numberOf(
   name: string,
   text: string | undefined,
@@ -42,11 +42,11 @@ export function sizeOf(name: string, text: string): number {
   }
 }
 
-/** "KEY=VALUE" of a map; the last of a key counts. */
+/** Parses the "KEY=VALUE" entries of a map. The last value of a key wins. */
 export function pairsOf(name: string, texts: readonly string[]): [string, string][] {
   const pairs = texts.map((text): [string, string] => {
     const equals = text.indexOf("=");
-    if (equals < 1) throw invalid(`--${name} wants KEY=VALUE, not ${JSON.stringify(text)}`);
+    if (equals < 1) throw invalid(`--${name} must be KEY=VALUE, not ${JSON.stringify(text)}`);
     return [text.slice(0, equals), text.slice(equals + 1)];
   });
   return [...new Map(pairs)];
@@ -57,11 +57,11 @@ export interface ListenAddress {
   readonly port: number;
 }
 
-/** Without an address only this host may ask. */
+/** The address defaults to loopback. */
 export function hostAndPort(name: string, text: string): ListenAddress {
   const { host = "", port } = splitHostPort(/^\d+$/.test(text) ? `:${text}` : text) ?? {};
   if (!isPort(port) || (text.startsWith("[") && isIP(host) !== 6)) {
-    throw invalid(`--${name} wants ADDRESS:PORT, not ${JSON.stringify(text)}`);
+    throw invalid(`--${name} must be ADDRESS:PORT, not ${JSON.stringify(text)}`);
   }
   return { host: host || "127.0.0.1", port };
 }
@@ -70,7 +70,7 @@ export function cacheLimits(texts: readonly string[]): CacheLimits {
   const given = new Map(pairsOf("build-cache", texts));
   for (const key of given.keys()) {
     if (!["gc", "reserved", "max-used", "min-free"].includes(key)) {
-      throw invalid(`--build-cache knows gc, reserved, max-used and min-free, not ${key}`);
+      throw invalid(`--build-cache accepts gc, reserved, max-used and min-free, not ${key}`);
     }
   }
   const size = (key: string) => {

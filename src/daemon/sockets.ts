@@ -1,4 +1,4 @@
-/** The API's sockets. */
+/** Listens on the Engine API's sockets. */
 import type { Server } from "node:http";
 import type { Socket } from "node:net";
 import type { ApiEndpoint } from "../api/http/endpoint.ts";
@@ -7,7 +7,7 @@ import { listenTls } from "../api/http/tls.ts";
 import type { Logger } from "../base/log.ts";
 import { acceptBatch } from "../kernel/sockets/accept-batch.ts";
 
-/** Disposing ends the server and all of its connections. */
+/** Disposing closes the server and all of its connections. */
 export async function listen(
   server: Server,
   endpoint: ApiEndpoint,
@@ -15,7 +15,7 @@ export async function listen(
   log: Logger,
 ): Promise<AsyncDisposable> {
   const parts = new AsyncDisposableStack();
-  // Node's own list lacks those that have left HTTP, as of attach and exec.
+  // Node does not track hijacked connections, such as those of attach and exec.
   const open = new Set<Socket>();
   server.on("connection", (socket) => open.add(socket.once("close", () => open.delete(socket))));
   parts.defer(() => {

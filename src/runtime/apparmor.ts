@@ -1,6 +1,6 @@
 /**
- * AppArmor: what containers may not do whatever they are allowed to call. The kernel keeps profiles by name; ours is loaded
- * when the engine starts, and again when somebody has unloaded it.
+ * The default AppArmor profile of containers. It is loaded into the kernel when the engine starts, and reloaded if it
+ * has been unloaded.
  */
 import { execFile } from "node:child_process";
 import { existsSync, readFileSync } from "node:fs";
@@ -14,23 +14,23 @@ const run = promisify(execFile);
 
 const PROFILE = "skein-default";
 const UNCONFINED = "unconfined";
-/** Names by which people ask for the engine's own profile. */
+/** Profile names that select the default profile. */
 const own = ["", "docker-default", PROFILE];
 
 const ENABLED = "/sys/module/apparmor/parameters/enabled";
 const PROFILES = "/sys/kernel/security/apparmor/profiles";
 const FILES = "/etc/apparmor.d";
 
-/** The name of a profile without its mode: "man (enforce)" is "man". */
+/** Strips the mode from a label: "man (enforce)" becomes "man". */
 const nameOf = (label: string): string => label.trim().replace(/ \([a-z]+\)$/, "");
 
 /**
- * The rules of Docker's own profile. `peer`: the profile that the engine itself runs under. `has`: whether the machine has a
- * file of AppArmor's; systems differ in these.
+ * Returns a profile with the rules of Docker's default one. `peer` is the profile that confines the engine itself.
+ * `has` reports whether an AppArmor include file exists, which differs between distributions.
  */
 export function profileText(peer: string, has: (file: string) => boolean): string {
   const when = (file: string, line: string, otherwise = "") => (has(file) ? line : otherwise);
-  // By version 3.0 of the rules "network" covers unix sockets, by later ones it does not.
+  // In ABI 3.0 the "network" rule covers Unix sockets; in later ABIs it does not.
   return `${when("abi/3.0", "abi <abi/3.0>,")}
 ${when("tunables/global", "#include <tunables/global>", "@{PROC}=/proc/")}
 
@@ -73,13 +73,13 @@ profile "${PROFILE}" flags=(attach_disconnected,mediate_deleted) {
 `;
 }
 
-interface Wish {
+interface ProfileRequest {
   readonly apparmorProfile?: string | undefined;
   readonly privileged?: boolean | undefined;
 }
 
-/** The profile that a container gets; "" where there is no AppArmor. */
-export function profileOf({ apparmorProfile, privileged }: Wish, state: AppArmorState): string {
+/** The profile that applies to a container; "" if AppArmor is unavailable. */
+export function profileOf({ apparmorProfile, privileged }: ProfileRequest, state: AppArmorState): string {
   if (!state.enabled) return "";
   if (apparmorProfile !== undefined && !own.includes(apparmorProfile)) return apparmorProfile;
   return privileged && !apparmorProfile ? UNCONFINED : state.profile;
@@ -93,7 +93,7 @@ export class AppArmor implements AppArmorState {
 
   constructor(log: Logger) {
     this.#log = log;
-    this.#missing = whyNot();
+    this.#missing = unavailableReason();
     this.enabled = this.#missing === "";
     if (this.enabled) void this.#load();
   }
@@ -106,15 +106,18 @@ export class AppArmor implements AppArmorState {
     return this.#missing;
   }
 
-  /** The profile for a container that is about to start, loaded; undefined for none. Throws where the one that it names is not there. */
-  async ready(wish: Wish): Promise<string | undefined> {
-    const { apparmorProfile = "" } = wish;
+  /**
+   * Returns the profile for a container that is about to start, and loads the default one if needed. Throws if a user's
+   * profile is not loaded.
+   */
+  async ready(request: ProfileRequest): Promise<string | undefined> {
+    const { apparmorProfile = "" } = request;
     if (!this.enabled) {
       if (apparmorProfile === UNCONFINED || own.includes(apparmorProfile)) return undefined;
       throw invalid(`--security-opt apparmor=${apparmorProfile}: ${this.#missing}`);
     }
     await this.#loading;
-    const profile = profileOf(wish, this);
+    const profile = profileOf(request, this);
     if (profile === "" || profile === UNCONFINED) return profile || undefined;
     if (isLoaded(profile)) return profile;
     if (profile !== PROFILE)
@@ -138,14 +141,14 @@ export class AppArmor implements AppArmorState {
       await loaded;
       this.#missing = "";
     } catch (error) {
-      this.#missing = `the profile ${PROFILE} could not be loaded: ${messageOf(error).trim()}`;
+      this.#missing = `failed to load the profile ${PROFILE}: ${messageOf(error).trim()}`;
       this.#log.warn("containers run without an AppArmor profile", { error: this.#missing });
     }
   }
 }
 
-function whyNot(): string {
-  if (readFileIfAny(ENABLED)?.trim() !== "Y") return "this host's kernel has no AppArmor, or has it switched off";
+function unavailableReason(): string {
+  if (readFileIfAny(ENABLED)?.trim() !== "Y") return "this host's kernel has no AppArmor, or it is disabled";
   return existsSync(PROFILES) ? "" : "/sys/kernel/security is not mounted";
 }
 

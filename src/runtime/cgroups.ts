@@ -1,6 +1,7 @@
 /**
- * Who makes containers' cgroups and where. By "cgroupfs" the OCI runtime makes them itself. By "systemd" it asks systemd for a
- * scope below a slice, and names it by "SLICE:docker:ID", as Docker does: tools that look for containers know these names. Pure.
+ * Cgroup drivers and the cgroup paths of containers. With "cgroupfs" the OCI runtime creates the cgroups. With
+ * "systemd" it requests a scope in a slice, named "SLICE:docker:ID" as in Docker, because monitoring tools recognize
+ * containers by that name. Pure.
  */
 import { posix } from "node:path";
 import { invalid } from "../base/errors.ts";
@@ -9,38 +10,41 @@ export type CgroupDriver = "cgroupfs" | "systemd";
 
 export interface CgroupLocation {
   readonly driver: CgroupDriver;
-  /** Of all containers that name none: a path, or a slice. */
+  /** The default parent: a path, or a slice. */
   readonly parent: string;
 }
 
 const defaultParents: Readonly<Record<CgroupDriver, string>> = { cgroupfs: "/skein", systemd: "system.slice" };
 
-/** What is not said is the default; throws for a parent that the driver cannot take. */
-export function cgroupLocation(asked: {
+/** Applies the defaults; throws if the parent is invalid for the driver. */
+export function cgroupLocation(options: {
   readonly cgroupDriver?: CgroupDriver;
   readonly cgroupParent?: string;
 }): CgroupLocation {
-  const { cgroupDriver: driver = "cgroupfs", cgroupParent } = asked;
+  const { cgroupDriver: driver = "cgroupfs", cgroupParent } = options;
   const parent = cgroupParent || defaultParents[driver];
   checkParent(driver, parent);
   return { driver, parent: driver === "systemd" ? parent : posix.join("/", parent) };
 }
 
-/** Throws Docker's words for a parent that the driver cannot take; "" is the default. */
+/** Throws Docker's error if the parent is invalid for the driver. "" selects the default. */
 export function checkParent(driver: CgroupDriver, parent: string): void {
   if (driver === "systemd" && parent !== "" && !/^.+\.slice$/.test(parent)) {
     throw invalid('cgroup-parent for systemd cgroup should be a valid slice named as "xxx.slice"');
   }
 }
 
-/** As OCI runtimes take it. `parent`: the container's own. */
+/** The `cgroupsPath` of the OCI spec. `own` is the container's `--cgroup-parent`. */
 export function cgroupsPath({ driver, parent }: CgroupLocation, id: string, own = ""): string {
   checkParent(driver, own);
   if (driver === "systemd") return `${own || parent}:docker:${id}`;
   return posix.join(own.startsWith("/") ? own : posix.join(parent, own), id);
 }
 
-/** The directory that comes of it, below each hierarchy's root. Slices lie in those that their names begin with. */
+/**
+ * Converts a `cgroupsPath` to a directory relative to each hierarchy's root. The slice "a-b.slice" is nested in
+ * "a.slice".
+ */
 export function cgroupOf(path: string): string {
   const scope = scopeOf(path);
   if (scope === undefined) return path;
@@ -50,7 +54,7 @@ export function cgroupOf(path: string): string {
   return `${above.join("")}/${scope}`;
 }
 
-/** The name of systemd's unit for it, if it has one. */
+/** The systemd unit of a `cgroupsPath`, if it has one. */
 export function scopeOf(path: string): string | undefined {
   const [, , id] = path.startsWith("/") ? [] : path.split(":");
   return id === undefined ? undefined : scopeNamed(id);

@@ -7,18 +7,18 @@ import { existsSync, readFileSync } from "node:fs";
 import type { OciSpec } from "./spec/oci.ts";
 
 const ANNOTATION = "run.oci.seccomp_bpf_data";
-/** Instructions that the kernel takes. */
-const MAX = 4_096;
+/** The kernel's limit, BPF_MAXINSNS. */
+const MAX_INSTRUCTIONS = 4_096;
 /** sizeof(struct sock_filter). */
 const INSTRUCTION_BYTES = 8;
-/** A profile is users' own where they give one: no more than so many are kept. */
-const PROFILES = 32;
+/** Users can supply any number of profiles, so the cache is bounded. */
+const MAX_PROFILES = 32;
 
 export class CompiledSeccomp {
-  /** By profile, the last used last. */
+  /** Filters by profile, in LRU order. */
   readonly #programs = new Map<string, string>();
 
-  /** The same container, with the program where it is known. */
+  /** Adds the cached filter to the spec, if there is one. */
   with(spec: OciSpec): OciSpec {
     const profile = keyOf(spec);
     const program = this.#programs.get(profile);
@@ -28,7 +28,7 @@ export class CompiledSeccomp {
     return { ...spec, annotations: { [ANNOTATION]: program, ...spec.annotations } };
   }
 
-  /** Once crun has made the container. `state`: its directory of that. */
+  /** Caches the filter of a container that crun has created. `state` is crun's state directory for that container. */
   learn(spec: OciSpec, state: string): void {
     if (spec.annotations?.[ANNOTATION] !== undefined) return;
     const profile = keyOf(spec);
@@ -38,7 +38,7 @@ export class CompiledSeccomp {
     if (program === undefined) return;
     this.#programs.set(profile, program);
     const [oldest] = this.#programs.keys();
-    if (this.#programs.size > PROFILES && oldest !== undefined) this.#programs.delete(oldest);
+    if (this.#programs.size > MAX_PROFILES && oldest !== undefined) this.#programs.delete(oldest);
   }
 }
 
@@ -47,10 +47,11 @@ const keyOf = ({ linux: { seccomp } }: OciSpec): string => (seccomp ? JSON.strin
 function readProgram(path: string): string | undefined {
   try {
     const data = readFileSync(path);
-    const isWhole = data.length > 0 && data.length % INSTRUCTION_BYTES === 0 && data.length <= MAX * INSTRUCTION_BYTES;
+    const isWhole =
+      data.length > 0 && data.length % INSTRUCTION_BYTES === 0 && data.length <= MAX_INSTRUCTIONS * INSTRUCTION_BYTES;
     return isWhole ? data.toString("base64") : undefined;
   } catch {
-    // Its container may have ended already.
+    // The container may have exited already.
     return undefined;
   }
 }

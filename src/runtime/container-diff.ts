@@ -1,6 +1,6 @@
 /**
- * What a container changed on its root file system (`docker diff`), read from the overlay's layers: the uppermost is the
- * container's own, a device 0/0 in it hides what is below, an opaque directory hides all below it.
+ * Computes `docker diff` from the overlayfs layers. In the upper layer, a 0/0 character device is a whiteout, and an
+ * opaque directory hides the contents of the lower layers.
  */
 import type { Dirent, Stats } from "node:fs";
 import { readdir } from "node:fs/promises";
@@ -9,7 +9,7 @@ import { errnoOf } from "../base/errors.ts";
 import { lookup, sortEntries, statOf } from "./rootfs.ts";
 import type { FileChange } from "./types.ts";
 
-/** Made in every container for its mounts; Docker hides them in a layer of their own. */
+/** Mount points that every container gets. Docker hides them in its init layer. */
 const scaffold = new Set([
   "/.dockerenv",
   "/dev",
@@ -25,10 +25,13 @@ const scaffold = new Set([
   "/etc",
 ]);
 
-/** Names are bytes, since a container may use any: here strings with one character for each. */
+/** File names are arbitrary bytes, so they are held as Latin-1 strings. */
 const bytes = (path: string): Buffer => Buffer.from(path, "latin1");
 
-/** `layers` as of `layersOf`: the container's own first. Sorted by path; a directory with changes below is one itself. */
+/**
+ * `layers` starts with the container's writable layer. The result is sorted by path, and the parents of a change count
+ * as modified.
+ */
 export async function changesOf(layers: readonly string[]): Promise<FileChange[]> {
   const [upper, ...lower] = layers.map((layer) => Buffer.from(layer).toString("latin1"));
   if (upper === undefined) return [];
@@ -45,7 +48,7 @@ export async function changesOf(layers: readonly string[]): Promise<FileChange[]
     .sort((a, b) => (a.path < b.path ? -1 : a.path > b.path ? 1 : 0));
 }
 
-/** `lower`: none where they have no such directory. `hidden`: one above it is opaque. */
+/** `lower` is empty if the lower layers lack this directory. `hidden` means that an ancestor is opaque. */
 async function walk(
   upper: string,
   lower: readonly string[],
@@ -55,9 +58,9 @@ async function walk(
 ): Promise<void> {
   const dir = ["", ...at].join("/");
   const { kept, gone, opaque } = await sortEntries(upper, lower, at, await entries(`${upper}${dir}`), hidden, "latin1");
-  const breath = createYielder();
+  const maybeYield = createYielder();
   for (const entry of kept) {
-    await breath();
+    await maybeYield();
     const parts = [...at, entry.name];
     const path = `${dir}/${entry.name}`;
     const belowPath = lookup(lower, parts, "latin1");
@@ -70,19 +73,19 @@ async function walk(
     if (entry.isDirectory()) await walk(upper, below?.isDirectory() ? lower : [], parts, found, opaque);
   }
   for (const name of gone) {
-    await breath();
+    await maybeYield();
     if (lookup(lower, [...at, name], "latin1") !== undefined) found.set(`${dir}/${name}`, "deleted");
   }
 }
 
-/** A directory's time changes with its entries, which tell for themselves. */
+/** The modification time is ignored: it changes with the directory's entries, which are reported separately. */
 const sameOwner = (a: Stats | undefined, b: Stats): boolean => a?.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
 
 async function entries(dir: string): Promise<Dirent[]> {
   try {
     return await readdir(bytes(dir), { withFileTypes: true, encoding: "latin1" });
   } catch (error) {
-    // A process in the container may remove what we are about to read.
+    // A process in the container may remove the directory concurrently.
     if (errnoOf(error) === "ENOENT" || errnoOf(error) === "ENOTDIR") return [];
     throw error;
   }

@@ -24,7 +24,7 @@ function changes(before: Rules = [], after: Rules = []): [string, number][] {
         return [`${major}:${minor}`, value];
       }),
     );
-  // The rule of a device that was unplugged went with it.
+  // The rule of an unplugged device no longer exists.
   const [old, now] = [byDevice(before.filter(({ path }) => existsSync(path))), byDevice(after)];
   return [...new Set([...old.keys(), ...now.keys()])]
     .filter((device) => old.get(device) !== now.get(device))

@@ -1,27 +1,28 @@
-/** Mounts of a container's layers for this daemon's own reading. */
+/** Mounts a container's layers so that the daemon can read them. */
 import { closeSync, openSync } from "node:fs";
 import { invalid } from "../base/errors.ts";
 import { mountWith } from "../kernel/mounts/mount.ts";
 import type { SnapshotMount } from "./rootfs.ts";
 
-/** The kernel takes one page of options, less than the paths of fifty layers need. */
+/** Mount options are limited to one page, which the paths of fifty layers exceed. */
 const MAX_OPTIONS = 4000;
 
 const LOWER = "lowerdir=";
 
-/** Of some two hundred directories at most, the first on top, whatever their names. */
+/** Mounts up to about 200 directories, topmost first. Long or unusual paths are passed as /proc/self/fd links. */
 export function mountOverlay(lower: readonly string[], options: readonly string[], target: string): void {
-  const words = (paths: readonly string[]) => [...options, `${LOWER}${paths.join(":")}`];
-  const isPlain = Buffer.byteLength(words(lower).join()) < MAX_OPTIONS && !lower.some((path) => /[:,\\]/.test(path));
+  const optionsFor = (paths: readonly string[]) => [...options, `${LOWER}${paths.join(":")}`];
+  const isPlain =
+    Buffer.byteLength(optionsFor(lower).join()) < MAX_OPTIONS && !lower.some((path) => /[:,\\]/.test(path));
   using open = new DisposableStack();
   const paths = isPlain ? lower : lower.map((path) => `/proc/self/fd/${open.adopt(openSync(path, "r"), closeSync)}`);
-  // The kernel would cut them off, and might mount what is left.
-  if (Buffer.byteLength(words(paths).join()) >= MAX_OPTIONS)
+  // The kernel would truncate the options and might mount only some layers.
+  if (Buffer.byteLength(optionsFor(paths).join()) >= MAX_OPTIONS)
     throw invalid(`max depth exceeded: ${lower.length} layers`);
-  mountWith("overlay", "overlay", target, words(paths));
+  mountWith("overlay", "overlay", target, optionsFor(paths));
 }
 
-/** As containerd says. */
+/** Performs a mount that containerd's snapshotter returned. */
 export function mountSnapshot({ type, source, options }: SnapshotMount, target: string): void {
   const lower = options.find((option) => option.startsWith(LOWER));
   if (lower === undefined) mountWith(type, source, target, options);
@@ -34,8 +35,8 @@ export function mountSnapshot({ type, source, options }: SnapshotMount, target: 
 }
 
 /**
- * What a container's layers hold, its own first, read-only; also of one that runs. Nothing that is mounted in the
- * container is seen. One layer alone is no overlay.
+ * Mounts a container's layers read-only, even while it runs, without its volumes and other mounts. A single layer is
+ * bind-mounted.
  */
 export function mountReadOnly(layers: readonly string[], target: string): void {
   const [only = ""] = layers;

@@ -1,22 +1,22 @@
-/** Bytes of the files in a writable layer or a volume, as Docker counts them: contents, hard links once, directories nothing. */
+/** Computes the size of a writable layer or volume as Docker does: file contents only, with hard links counted once. */
 import { closeSync, constants, openSync } from "node:fs";
 import { lstat, readdir, statfs } from "node:fs/promises";
 import { createYielder } from "../base/yield.ts";
 import { type FileSize, sizeAt } from "./libc.ts";
 
 const { O_DIRECTORY, O_RDONLY, S_IFDIR, S_IFLNK, S_IFMT, S_IFREG } = constants;
-/** File systems with no server behind them that could stay silent: ext4, XFS, Btrfs, ZFS, tmpfs. */
+/** Local file systems, which cannot hang on an unresponsive server: ext4, XFS, Btrfs, ZFS, tmpfs. */
 const localTypes = new Set([0xef53, 0x58465342, 0x9123683e, 0x2fc12fc1, 0x01021994]);
-/** Entries between two looks at the time. */
+/** Entries between chances to yield to the event loop. */
 const BATCH = 128;
 
-/** Names are bytes, since a container may use any: here strings with one character for each. */
+/** File names are arbitrary bytes, so they are held as Latin-1 strings. */
 const bytes = (path: string): Buffer => Buffer.from(path, "latin1");
 
-/** What vanishes meanwhile counts nothing. */
+/** Files that disappear during the walk are ignored. */
 export async function layerSize(root: string): Promise<number> {
   const seen = new Set<string>();
-  const breath = createYielder();
+  const maybeYield = createYielder();
   const todo = [Buffer.from(root).toString("latin1")];
   let total = 0;
   const count = (path: string, { mode, size, inode }: FileSize) => {
@@ -31,11 +31,11 @@ export async function layerSize(root: string): Promise<number> {
       readdir(bytes(dir), "latin1").catch(() => []),
       statfs(bytes(dir)).catch(() => undefined),
     ]);
-    // The way to another thread and back takes ten times as long as the question.
-    const ask = localTypes.has(system?.type ?? 0) ? askHere : askAside;
+    // A round trip to the thread pool takes ten times as long as a local stat.
+    const statAll = localTypes.has(system?.type ?? 0) ? statSyncBatch : statAsyncBatch;
     for (let at = 0; at < names.length; at += BATCH) {
-      await breath();
-      await ask(dir, names.slice(at, at + BATCH), count);
+      await maybeYield();
+      await statAll(dir, names.slice(at, at + BATCH), count);
     }
   }
   return total;
@@ -43,7 +43,7 @@ export async function layerSize(root: string): Promise<number> {
 
 type Count = (path: string, found: FileSize) => void;
 
-function askHere(dir: string, names: readonly string[], count: Count): void {
+function statSyncBatch(dir: string, names: readonly string[], count: Count): void {
   let fd: number;
   try {
     fd = openSync(bytes(dir), O_RDONLY | O_DIRECTORY);
@@ -57,8 +57,8 @@ function askHere(dir: string, names: readonly string[], count: Count): void {
   closeSync(fd);
 }
 
-/** One at a time: a server that is silent holds one thread, not all. */
-async function askAside(dir: string, names: readonly string[], count: Count): Promise<void> {
+/** Stats sequentially, so that an unresponsive server blocks only one pool thread. */
+async function statAsyncBatch(dir: string, names: readonly string[], count: Count): Promise<void> {
   for (const name of names) {
     const path = `${dir}/${name}`;
     const stat = await lstat(bytes(path)).catch(() => undefined);

@@ -1,4 +1,6 @@
-/** The few calls of the C library that Node lacks. Each takes microseconds and may be made on the main thread. */
+/**
+ * Bindings for the C library functions that Node lacks. Each takes microseconds and is safe to call on the event loop.
+ */
 import { getSystemErrorName } from "node:util";
 import koffi from "koffi";
 
@@ -22,9 +24,9 @@ function check(result: number, what: string): void {
   throw Object.assign(new Error(`${code}: ${what}`), { code, errno });
 }
 
-/** Bytes where a name is no UTF-8. */
+/** A Buffer for names that are not valid UTF-8. */
 type Path = string | Buffer;
-const ended = (path: Path): Path => (typeof path === "string" ? path : Buffer.concat([path], path.length + 1));
+const nulTerminated = (path: Path): Path => (typeof path === "string" ? path : Buffer.concat([path], path.length + 1));
 
 export function mkfifo(path: string, mode = 0o600): void {
   check(c.mkfifo(path, mode), `mkfifo ${path}`);
@@ -33,7 +35,7 @@ export function mkfifo(path: string, mode = 0o600): void {
 /** The value of an extended attribute, one character per byte, or undefined where there is none. */
 export function extendedAttribute(path: Path, name: string): string | undefined {
   const value = Buffer.alloc(256);
-  const size = Number(c.lgetxattr(ended(path), name, value, value.length));
+  const size = Number(c.lgetxattr(nulTerminated(path), name, value, value.length));
   return size < 0 ? undefined : value.toString("latin1", 0, size);
 }
 
@@ -42,55 +44,57 @@ export function setExtendedAttribute(fd: number, name: string, value: Buffer): v
   check(c.fsetxattr(fd, name, value, value.length, 0), `setxattr ${name}`);
 }
 
-/** As much as the names of a file's attributes take at most, and one value. */
-const room = Buffer.alloc(64 * 1024);
+/** The kernel's limit for a list of attribute names, and for one value. */
+const scratch = Buffer.alloc(64 * 1024);
 
-/** Those that are copied with a file, by name: its capabilities, and the users' own. */
+/** The extended attributes that are copied with a file, sorted by name: capabilities and `user.*`. */
 export function copiedAttributes(path: Path): { name: string; value: Buffer }[] {
-  const size = Number(c.llistxattr(ended(path), room, room.length));
+  const size = Number(c.llistxattr(nulTerminated(path), scratch, scratch.length));
   if (size <= 0) return [];
-  const names = room.toString("utf8", 0, size).split("\0").sort();
+  const names = scratch.toString("utf8", 0, size).split("\0").sort();
   return names.flatMap((name) => {
     if (name !== "security.capability" && !name.startsWith("user.")) return [];
-    const length = Number(c.lgetxattr(ended(path), name, room, room.length));
-    return length < 0 ? [] : { name, value: Buffer.from(room.subarray(0, length)) };
+    const length = Number(c.lgetxattr(nulTerminated(path), name, scratch, scratch.length));
+    return length < 0 ? [] : { name, value: Buffer.from(scratch.subarray(0, length)) };
   });
 }
 
 export function copyAttributes(from: Path, to: Path): void {
   for (const { name, value } of copiedAttributes(from)) {
-    check(c.lsetxattr(ended(to), name, value, value.length, 0), `setxattr ${name}`);
+    check(c.lsetxattr(nulTerminated(to), name, value, value.length, 0), `setxattr ${name}`);
   }
 }
 
-/** A device, or a FIFO. */
+/** Creates a device node or FIFO. */
 export function makeNode(path: Path, mode: number, device: number): void {
-  check(c.mknod(ended(path), mode, device), `mknod ${path}`);
+  check(c.mknod(nulTerminated(path), mode, device), `mknod ${path}`);
 }
 
 export interface FileSize {
-  /** With the bits of its kind. */
+  /** Includes the file type bits. */
   readonly mode: number;
   readonly size: number;
-  /** Of a file with several names: the same for all of them. */
+  /** Set for a file with several hard links, and equal for all of them. */
   readonly inode?: string;
 }
 
 const AT_SYMLINK_NOFOLLOW = 0x100;
-/** STATX_TYPE, _NLINK, _INO and _SIZE, and places in `struct statx`, which is the same on all processors. */
-const SIZE_WANTED = 0x1 | 0x4 | 0x100 | 0x200;
+/**
+ * STATX_TYPE, _NLINK, _INO and _SIZE, followed by offsets in `struct statx`, which are the same on all architectures.
+ */
+const STATX_MASK = 0x1 | 0x4 | 0x100 | 0x200;
 const [LINKS_AT, MODE_AT, INODE_AT, SIZE_AT, DEVICE_AT] = [16, 28, 32, 40, 136];
 const found = Buffer.alloc(256);
 const fields = new DataView(found.buffer, found.byteOffset);
 const entryName = Buffer.alloc(1024);
 
 /**
- * Of an entry of an open directory, whose name has one character per byte; undefined where it cannot be had. `lstat` takes
- * twice as long: it walks the whole path, and makes a dozen values.
+ * Stats an entry of an open directory by its Latin-1 name; undefined on error. `lstat` takes twice as long, because it
+ * resolves the whole path and allocates a dozen values.
  */
 export function sizeAt(dir: number, name: string): FileSize | undefined {
   entryName[entryName.write(name, "latin1")] = 0;
-  if (c.statx(dir, entryName, AT_SYMLINK_NOFOLLOW, SIZE_WANTED, found) !== 0) return undefined;
+  if (c.statx(dir, entryName, AT_SYMLINK_NOFOLLOW, STATX_MASK, found) !== 0) return undefined;
   const mode = fields.getUint16(MODE_AT, true);
   const size = fields.getUint32(SIZE_AT, true) + fields.getUint32(SIZE_AT + 4, true) * 2 ** 32;
   if (fields.getUint32(LINKS_AT, true) < 2) return { mode, size };

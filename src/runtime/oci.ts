@@ -1,4 +1,4 @@
-/** The OCI runtimes of this host: programs that make a container of a bundle. */
+/** Finds the OCI runtimes installed on this host. */
 import { spawnSync } from "node:child_process";
 import { accessSync, constants, statSync } from "node:fs";
 import { delimiter, join } from "node:path";
@@ -13,10 +13,12 @@ export interface OciRuntime {
 
 /** In order of preference: crun takes half of runc's time for a start and a third of it for an exec. */
 const known = ["crun", "runc"];
-/** What Docker calls the shim that runs runc. */
+/** Docker's name for the runc shim. */
 const aliases: Readonly<Record<string, string>> = { "io.containerd.runc.v2": "runc" };
 
-/** Those that are installed, the default first, then `more`, which must be there. `preferred` must be among them. */
+/**
+ * Returns the installed runtimes, default first, followed by `more`, which must exist. `preferred` must be one of them.
+ */
 export function findRuntimes(
   preferred?: string,
   path = process.env.PATH ?? "",
@@ -25,7 +27,7 @@ export function findRuntimes(
   const added = more.map(({ name, path: program }) => {
     if (name === "runc") throw invalid("--add-runtime: the name runc is reserved for the one that is installed");
     if (!/^[A-Za-z\d][\w.-]*$/.test(name))
-      throw invalid(`--add-runtime: ${JSON.stringify(name)} is no name for a runtime`);
+      throw invalid(`--add-runtime: ${JSON.stringify(name)} is not a valid runtime name`);
     const there = findProgram(program, path);
     if (!there) throw invalid(`--add-runtime ${name}: ${program} is not a program`);
     return { name, path: there };
@@ -42,23 +44,23 @@ export function findRuntimes(
   const chosen = found.find(({ name }) => name === (aliases[preferred] ?? preferred));
   if (!chosen) {
     const names = found.map(({ name }) => name).join(", ") || "none";
-    throw invalid(`--default-runtime ${preferred}: not found; there are: ${names}`);
+    throw invalid(`--default-runtime ${preferred}: not found; available: ${names}`);
   }
   return [chosen, ...found.filter((one) => one !== chosen)];
 }
 
-/** Ubuntu 22.04 has one, which comes with Podman. It knows no recursive read-only mounts. */
+/** Ubuntu 22.04 installs crun 0.x with Podman. It lacks recursive read-only mounts. */
 function isOldCrun(path: string): boolean {
   const { stdout } = spawnSync(path, ["--version"], { encoding: "utf8", timeout: 5_000 });
   return /^crun version 0\./.test(stdout ?? "");
 }
 
-/** Private first: else the host would lose it, too. */
+/** The mount is made private first, or the unmount would propagate to the host. */
 const VIEW = 'mount -n --make-private /sys/fs/cgroup; umount -n -l /sys/fs/cgroup/unified; exec "$0" "$@"';
 
 /**
- * Where controllers of both cgroup versions are in use, crun starts nothing: there it runs in a mount namespace that shows
- * version 1 only. Mounts are carried between that and the host's own as before, so a container sees, and shares, the same.
+ * crun fails on hosts with controllers in both cgroup versions, so it is wrapped in a mount namespace that shows only
+ * v1. Mount propagation to and from the host is unchanged, so containers see and share the same mounts.
  */
 export function oneCgroupVersion(dir: string): (runtime: OciRuntime) => OciRuntime {
   const path = join(dir, "crun");
@@ -75,7 +77,7 @@ export function oneCgroupVersion(dir: string): (runtime: OciRuntime) => OciRunti
   };
 }
 
-/** The runtime that a user means; "" is the default. Throws Docker's words. */
+/** Looks up a runtime by name; "" selects the default. Throws Docker's error. */
 export function runtimeNamed(runtimes: readonly OciRuntime[], name: string): OciRuntime {
   const found = name === "" ? runtimes[0] : runtimes.find((one) => one.name === (aliases[name] ?? name));
   if (found) return found;
@@ -83,7 +85,7 @@ export function runtimeNamed(runtimes: readonly OciRuntime[], name: string): Oci
   throw invalid(`unknown or invalid runtime name: ${name}`);
 }
 
-/** By its absolute path, or a name that is in `path`. */
+/** Finds an executable by absolute path, or by name in `path`. */
 export function findProgram(name: string, path = process.env.PATH ?? ""): string | undefined {
   if (name.includes("/")) return name.startsWith("/") && isProgram(name) ? name : undefined;
   return path

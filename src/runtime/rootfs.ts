@@ -1,6 +1,6 @@
 /**
- * Looks into a container's root file system without mounting it: the mounts that the snapshotter gives name
- * the overlay's layers, and a file is that of the topmost layer that has it or has whited it out.
+ * Reads a container's root file system without mounting it, by resolving paths through the overlayfs layer directories.
+ * The topmost layer that has a path, or a whiteout for it, wins.
  */
 import { type Dirent, lstatSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
 import { createYielder } from "../base/yield.ts";
@@ -24,7 +24,7 @@ export function layersOf(mounts: readonly SnapshotMount[]): string[] {
 }
 
 const MAX_LINKS = 40;
-/** Account files are small; a hostile image shall not make us read a disk. */
+/** Account files are small. The limit protects against hostile images. */
 const MAX_SIZE = 4 * 1024 * 1024;
 
 /** The text of a regular file in the merged layers, or undefined. Symbolic links never lead out of the root. */
@@ -57,14 +57,17 @@ export function readInLayers(layers: readonly string[], path: string): string | 
   return undefined;
 }
 
-/** Of paths and names: text, or one character for each byte, by which those are found that are no UTF-8. */
-type Spelling = "utf8" | "latin1";
+/** The encoding of paths. Latin-1 preserves names that are not valid UTF-8. */
+type PathEncoding = "utf8" | "latin1";
 
-/** Where the topmost entry for a link-free path lies. Each parent must not be replaced or hidden on the way down. */
+/**
+ * Returns the host path of the topmost entry for a path without symlinks, unless an upper layer replaces or hides a
+ * parent.
+ */
 export function lookup(
   layers: readonly string[],
   parts: readonly string[],
-  spelling: Spelling = "utf8",
+  encoding: PathEncoding = "utf8",
 ): string | undefined {
   for (const layer of layers) {
     let current = layer;
@@ -72,7 +75,7 @@ export function lookup(
     let state: "found" | "absent" | "hidden" = "found";
     for (const [index, part] of parts.entries()) {
       current = `${current}/${part}`;
-      const path = Buffer.from(current, spelling);
+      const path = Buffer.from(current, encoding);
       const stat = statOf(path);
       if (!stat) {
         // An opaque directory hides what lower layers have below it, at any depth.
@@ -90,8 +93,8 @@ export function lookup(
 }
 
 /**
- * The entries of a directory of the uppermost layer, as overlay means them. `kept`: what lies there. `gone`: names that hide
- * whatever the lower layers have under them. `hidden`: a directory above it is opaque.
+ * Classifies a directory's entries in the upper layer into regular ones (`kept`) and names hidden in the lower layers
+ * (`gone`). `hidden` means that an ancestor is opaque.
  */
 export async function sortEntries(
   upper: string,
@@ -99,16 +102,16 @@ export async function sortEntries(
   at: readonly string[],
   entries: readonly Dirent[],
   hidden: boolean,
-  spelling: Spelling = "utf8",
+  encoding: PathEncoding = "utf8",
 ): Promise<{ kept: Dirent[]; gone: string[]; opaque: boolean }> {
   const dir = [upper, ...at].join("/");
-  const opaque = hidden || (at.length > 0 && isOpaque(Buffer.from(dir, spelling)));
-  const breath = createYielder();
+  const opaque = hidden || (at.length > 0 && isOpaque(Buffer.from(dir, encoding)));
+  const maybeYield = createYielder();
   const kept: Dirent[] = [];
-  const gone = new Set(opaque ? namesBelow(lower, at, spelling) : []);
+  const gone = new Set(opaque ? namesBelow(lower, at, encoding) : []);
   for (const entry of entries) {
-    await breath();
-    if (isWhiteout(entry, dir, spelling)) gone.add(entry.name);
+    await maybeYield();
+    if (isWhiteout(entry, dir, encoding)) gone.add(entry.name);
     else {
       kept.push(entry);
       gone.delete(entry.name);
@@ -117,18 +120,18 @@ export async function sortEntries(
   return { kept, gone: [...gone], opaque };
 }
 
-/** Entries of a directory in any of the layers, also those that `lookup` does not find any more. */
-function namesBelow(layers: readonly string[], at: readonly string[], spelling: Spelling): string[] {
+/** The names in a directory across all layers, including those that an upper layer hides. */
+function namesBelow(layers: readonly string[], at: readonly string[], encoding: PathEncoding): string[] {
   const names = layers.flatMap((layer) => {
-    const found = lookup([layer], at, spelling);
-    const dir = found && Buffer.from(found, spelling);
-    return dir && statOf(dir)?.isDirectory() ? readdirSync(dir, spelling) : [];
+    const found = lookup([layer], at, encoding);
+    const dir = found && Buffer.from(found, encoding);
+    return dir && statOf(dir)?.isDirectory() ? readdirSync(dir, encoding) : [];
   });
   return [...new Set(names)];
 }
 
-const isWhiteout = (entry: Dirent, dir: string, spelling: Spelling): boolean =>
-  entry.isCharacterDevice() && statOf(Buffer.from(`${dir}/${entry.name}`, spelling))?.rdev === 0;
+const isWhiteout = (entry: Dirent, dir: string, encoding: PathEncoding): boolean =>
+  entry.isCharacterDevice() && statOf(Buffer.from(`${dir}/${entry.name}`, encoding))?.rdev === 0;
 
 export function statOf(path: string | Buffer) {
   try {

@@ -1,4 +1,4 @@
-/** The runtime put together: one containerd, its images and its containers. */
+/** Implements `Runtime` by combining a containerd client, the image store and the containers. */
 import { execFile } from "node:child_process";
 import { mkdirSync, rmdirSync } from "node:fs";
 import { promisify } from "node:util";
@@ -60,29 +60,29 @@ import type {
 
 const run = promisify(execFile);
 
-/** When shims that an earlier daemon's death left are looked for: containerd may still be busy with its last calls. */
+/** Delays of the sweeps for orphaned shims. containerd may still be processing the previous daemon's last calls. */
 const sweepMs = [3_000, 15_000];
-/** And so often from then on, while one of them cannot be asked about or ended. */
-const SWEEP_AGAIN_MS = 30_000;
-/** So long the FIFOs that an earlier daemon left are held open for shims that wait for a reader. */
-const HELD_MS = 60_000;
-/** How long what a user asks of a running task may take. */
-const ASK_MS = 30_000;
+/** The sweep is retried at this interval while a shim cannot be queried or killed. */
+const SWEEP_RETRY_MS = 30_000;
+/** How long a previous daemon's FIFOs are held open, for shims that are blocked waiting for a reader. */
+const FIFO_HOLD_MS = 60_000;
+/** Timeout of a user's operation on a running task. */
+const CALL_TIMEOUT_MS = 30_000;
 
 /**
- * Starts, or finds, containerd and gives the runtime on it. Throws `unavailable` when containerd cannot be had.
- * Disposing of it stops an own containerd and lets the containers run.
+ * Starts or connects to containerd and returns the runtime. Throws `unavailable` if that fails. Disposing stops a
+ * managed containerd and leaves the containers running.
  */
 export async function startRuntime(options: RuntimeOptions, log: Logger): Promise<Runtime> {
-  // Below are containers' root file systems, as they are mounted, and their shared memory.
+  // This directory holds mounted root file systems and shared memory of containers.
   makeDirectory(options.run, 0o700);
   mkdirSync(options.root, { recursive: true, mode: 0o711 });
   const paths = ownPaths(options);
   for (const left of unmountRootfs(`${options.run}/rootfs`))
-    log.warn("a container's mounted root file system of an earlier run could not be unmounted", left);
-  // Before containerd may be started, which asks its shims and ends the containers of those that do not answer.
+    log.warn("failed to unmount a container's root file system from an earlier run", left);
+  // This must precede containerd's start, which queries its shims and kills the containers of unresponsive ones.
   const held = holdFifos(`${options.run}/io`);
-  setTimeout(() => held[Symbol.dispose](), HELD_MS).unref();
+  setTimeout(() => held[Symbol.dispose](), FIFO_HOLD_MS).unref();
   const containerd = connectContainerd(
     options.address ?? paths.socket,
     options.namespace ?? "skein",
@@ -121,7 +121,7 @@ class ContainerdRuntime implements Runtime {
   readonly #containers: TaskContainers;
   readonly #rootfs = new KeyedMutex();
   readonly #cgroups: CgroupLocation;
-  /** Where systemd makes the cgroups. */
+  /** Set only with the systemd cgroup driver. */
   readonly #oomLog: OomLog | undefined;
   readonly #log: Logger;
   #sweeps: NodeJS.Timeout[] = [];
@@ -174,12 +174,12 @@ class ContainerdRuntime implements Runtime {
     return this.#found;
   }
 
-  /** As containerd's shims call them. */
+  /** The runtimes with the paths that shims must call. */
   #called(): readonly OciRuntime[] {
     return this.#wrap ? this.#found.map(this.#wrap) : this.#found;
   }
 
-  /** Also whenever containerd may have gone away in the middle of a task's beginning or end. */
+  /** Also called whenever containerd may have exited during the start or deletion of a task. */
   sweep(): void {
     this.#sweepAfter(sweepMs);
   }
@@ -189,10 +189,10 @@ class ContainerdRuntime implements Runtime {
     const sweep = async (isLast: boolean) => {
       const socket = this.#options.address ?? ownPaths(this.#options).socket;
       const done = await this.#containers.sweepShims(socket).catch((error) => {
-        this.#log.warn("lost shims were not ended", { error: messageOf(error) });
+        this.#log.warn("failed to clean up orphaned shims", { error: messageOf(error) });
         return false;
       });
-      if (!done && isLast && this.#sweeps === timers) this.#sweepAfter([SWEEP_AGAIN_MS]);
+      if (!done && isLast && this.#sweeps === timers) this.#sweepAfter([SWEEP_RETRY_MS]);
     };
     for (const timer of this.#sweeps) clearTimeout(timer);
     const timers = delays.map((ms) => setTimeout(sweep, ms, ms === delays.at(-1)).unref());
@@ -209,7 +209,7 @@ class ContainerdRuntime implements Runtime {
 
   async #readVersion(): Promise<RuntimeVersion> {
     const [oci] = this.ociRuntimes;
-    const [{ version, revision }, told] = await Promise.all([
+    const [{ version, revision }, output] = await Promise.all([
       this.#containerd.version.version({}, this.#containerd.call()),
       oci
         ? run(oci.path, ["--version"]).then(
@@ -222,8 +222,8 @@ class ContainerdRuntime implements Runtime {
       containerd: version,
       containerdCommit: revision,
       runtime: oci?.name ?? "",
-      runtimeVersion: /version (\S+)/.exec(told)?.[1] ?? "",
-      runtimeCommit: /commit: (\S+)/.exec(told)?.[1] ?? "",
+      runtimeVersion: /version (\S+)/.exec(output)?.[1] ?? "",
+      runtimeCommit: /commit: (\S+)/.exec(output)?.[1] ?? "",
     };
   }
 
@@ -234,9 +234,9 @@ class ContainerdRuntime implements Runtime {
   async start(spec: ContainerSpec): Promise<StartedProcess> {
     await this.#supervisor?.upToDate();
     const started = await this.#containers.start(spec);
-    const processors = scopeCpus(spec.resources ?? {}, cgroupTrees().unified);
-    if (this.#cgroups.driver === "systemd" && processors.length > 0)
-      await this.#tellSystemd(scopeNamed(spec.id), processors);
+    const cpus = scopeCpus(spec.resources ?? {}, cgroupTrees().unified);
+    if (this.#cgroups.driver === "systemd" && cpus.length > 0)
+      await this.#setScopeProperties(scopeNamed(spec.id), cpus);
     return this.#withReason(spec.id, started);
   }
 
@@ -249,7 +249,10 @@ class ContainerdRuntime implements Runtime {
     }
   }
 
-  /** A scope may be gone, with what it counted, before anybody could read there why a process ended. */
+  /**
+   * systemd may remove a scope, with its OOM counter, before the counter is read, so the kernel log is consulted as
+   * well.
+   */
   #withReason(id: string, started: StartedProcess): StartedProcess {
     const log = this.#oomLog;
     if (!log) return started;
@@ -289,7 +292,7 @@ class ContainerdRuntime implements Runtime {
     return this.#containers.end(id);
   }
 
-  /** Sent again where containerd ends meanwhile: who loses the signal to stop is killed when its time is over. */
+  /** Retries while containerd restarts, because a container that misses its stop signal is killed after the timeout. */
   async kill(id: string, signal: number, options: { all?: boolean; execId?: string } = {}): Promise<void> {
     const { all = false, execId = "" } = options;
     const deadline = systemClock.steady() + RECONNECT_TIMEOUT_MS;
@@ -312,7 +315,10 @@ class ContainerdRuntime implements Runtime {
     await this.#call((call) => this.#containerd.tasks.resizePty({ containerId: id, execId, width, height }, call));
   }
 
-  /** A command that is frozen while it begins keeps the shim waiting, which then does nothing more: least of all thaw it. */
+  /**
+   * Waits for starting execs: one that is frozen during its start blocks the shim, which then cannot even unpause the
+   * container.
+   */
   async pause(id: string): Promise<void> {
     await this.#containers.betweenExecs(id, () =>
       this.#call((call) => this.#containerd.tasks.pause({ containerId: id }, call)),
@@ -328,19 +334,19 @@ class ContainerdRuntime implements Runtime {
     await this.#call((call) => this.#containerd.tasks.update({ containerId: id, resources: wanted }, call));
     const { cgroupsPath } = (await this.#stored.specOf(id)).linux;
     const { cpuQuota = 0, pidsLimit = 0 } = resources;
-    // crun has no word for "no limit".
+    // crun cannot express "no limit".
     if (pidsLimit < 0) liftPidsLimit(cgroupOf(cgroupsPath));
     if (cpuQuota < 0) liftCpuQuota(cgroupOf(cgroupsPath));
     updateIoRules(cgroupOf(cgroupsPath), former, resources);
     const scope = scopeOf(cgroupsPath);
-    if (scope) await this.#tellSystemd(scope, scopeAssignments(resources, cgroupTrees().unified));
+    if (scope) await this.#setScopeProperties(scope, scopeAssignments(resources, cgroupTrees().unified));
   }
 
-  /** The cgroup has the limits by then: where systemd cannot be told, they hold until it reads its units again. */
-  async #tellSystemd(scope: string, assignments: readonly string[]): Promise<void> {
-    const words = ["set-property", "--runtime", scope, ...assignments];
-    await run("systemctl", words, { timeout: ASK_MS }).catch((error) =>
-      this.#log.warn("systemd does not know a container's limits", { scope, error: messageOf(error) }),
+  /** The limits are already in the cgroup. If this fails, they apply until systemd reloads its units. */
+  async #setScopeProperties(scope: string, assignments: readonly string[]): Promise<void> {
+    const args = ["set-property", "--runtime", scope, ...assignments];
+    await run("systemctl", args, { timeout: CALL_TIMEOUT_MS }).catch((error) =>
+      this.#log.warn("failed to pass a container's limits to systemd", { scope, error: messageOf(error) }),
     );
   }
 
@@ -355,16 +361,19 @@ class ContainerdRuntime implements Runtime {
 
   async #call<T>(job: (call: ReturnType<Containerd["call"]>) => Promise<T>): Promise<T> {
     try {
-      return await job(this.#containerd.call({ timeoutMs: ASK_MS }));
+      return await job(this.#containerd.call({ timeoutMs: CALL_TIMEOUT_MS }));
     } catch (error) {
       throw translate(error);
     }
   }
 
-  /** How many views of layers were opened, for their places' names. */
+  /** Counter that makes the mount points of layer views unique. */
   #views = 0;
 
-  /** A running container is seen through its own process, mounts and all; another one's layers are mounted. */
+  /**
+   * A running container is accessed through its process's root, including its mounts. For a stopped one, the layers are
+   * mounted.
+   */
   async withRootfs<T>(id: string, fn: (path: string) => Promise<T>, options: { running?: boolean } = {}): Promise<T> {
     const pid = await this.#containers.runningPid(id);
     if (pid !== undefined) return await withRootOf(pid, fn);
@@ -376,7 +385,7 @@ class ContainerdRuntime implements Runtime {
     });
   }
 
-  /** Of a running container too, apart from what is mounted in it. */
+  /** Also works for a running container, but excludes its mounts. */
   async withLayers<T>(id: string, fn: (path: string) => Promise<T>): Promise<T> {
     const layers = await this.#stored.layersOf(id);
     return await this.#mountedAt(`${id}.${++this.#views}`, (path) => mountReadOnly(layers, path), fn);
@@ -426,7 +435,7 @@ class ContainerdRuntime implements Runtime {
     await this.#supervisor?.[Symbol.asyncDispose]();
     if (this.#supervisor && !this.#containers.runsAny) unmountAll(legacyCrunMount(this.#options.root));
     this.#containerd.close();
-    // Only what is empty goes: containers that run on keep theirs. Slices are systemd's.
+    // Only empty cgroups are removed, so running containers keep theirs. Slices belong to systemd.
     if (this.#cgroups.driver === "cgroupfs") removeCgroups(this.#cgroups.parent);
   }
 }

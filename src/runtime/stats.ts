@@ -1,4 +1,4 @@
-/** Figures of a container from its cgroup. */
+/** Reads a container's resource usage from its cgroup, v1 or v2. */
 import { totalmem } from "node:os";
 import { readFileIfAny } from "../base/storage/file.ts";
 import { cgroupDir, cgroupTrees } from "../kernel/process/cgroup.ts";
@@ -7,7 +7,7 @@ import type { ProcessStats } from "./types.ts";
 /** Ticks per second of cpuacct.stat; fixed on every Linux that Node runs on. */
 const HERTZ = 100;
 
-/** Figures now. Zeros for what the kernel does not count. */
+/** Values that the kernel does not account are 0. */
 export function readStats(cgroup: string): ProcessStats {
   const read = new Date().toISOString();
   return { read, ...(cgroupTrees().unified ? unified(cgroup) : legacy(cgroup)) };
@@ -23,18 +23,18 @@ export function parseFlat(text: string): Record<string, number> {
   return result;
 }
 
-/** How often a limit on CPU time held the container up, of its cpu.stat in either version. */
+/** Extracts CPU throttling from the cpu.stat of either cgroup version. */
 export function throttlingOf(cpuStat: Record<string, number>): ProcessStats["cpu"]["throttling"] {
   const { nr_periods = 0, nr_throttled = 0, throttled_usec = 0, throttled_time = throttled_usec * 1000 } = cpuStat;
   return { periods: nr_periods, throttledPeriods: nr_throttled, throttledNs: throttled_time };
 }
 
-type Figures = Omit<ProcessStats, "read">;
+type Usage = Omit<ProcessStats, "read">;
 
-/** The kernel says "no limit" with a number no machine has. */
+/** The kernel represents "no limit" as a huge number. */
 const limitOf = (value: number): number => Math.min(value, totalmem());
 
-function legacy(cgroup: string): Figures {
+function legacy(cgroup: string): Usage {
   const text = (controller: string, file: string): string => {
     const dir = cgroupDir(cgroup, controller);
     return dir ? (readFileIfAny(`${dir}/${file}`) ?? "").trim() : "";
@@ -64,7 +64,7 @@ function legacy(cgroup: string): Figures {
   };
 }
 
-function unified(cgroup: string): Figures {
+function unified(cgroup: string): Usage {
   const dir = cgroupDir(cgroup, "") ?? "";
   const text = (file: string): string => (readFileIfAny(`${dir}/${file}`) ?? "").trim();
   const cpu = parseFlat(text("cpu.stat"));

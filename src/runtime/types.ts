@@ -1,6 +1,6 @@
 /**
- * The door of the runtime room: images, containers, exec and stdio through containerd.
- * Knows no networks but the path of a network namespace.
+ * The public interface of the runtime module: images, containers, exec and stdio on containerd. Its only link to
+ * networking is the path of a network namespace.
  */
 import type { Readable, Writable } from "node:stream";
 import type { Platform } from "../base/platform.ts";
@@ -14,17 +14,17 @@ export interface Image {
   readonly references: string[];
   readonly repoDigests: string[];
   readonly created: string;
-  /** When it last got one of its names, where that is recorded. */
+  /** When the image was last tagged, if recorded. */
   readonly taggedAt?: string;
   /** Bytes of its layers, unpacked. */
   readonly size: number;
   readonly author?: string;
-  /** Ids of the image and the container that it was committed from, "" where it was not. */
+  /** The image and container that it was committed from; "" otherwise. */
   readonly parent?: string;
   readonly container?: string;
   /** The size of each layer, lowest first. */
   readonly layerSizes?: readonly number[];
-  /** Its manifest, and the bytes that it has in the store: manifest, configuration, and layers as they were packed. */
+  /** Its manifest, and its size in the content store: manifest, config and compressed layers. */
   readonly packed?: {
     readonly manifest: { readonly mediaType: string; readonly digest: string; readonly size: number };
     readonly size: number;
@@ -36,22 +36,22 @@ export interface Image {
   readonly architecture: string;
   readonly variant?: string;
   readonly history: { created?: string; created_by?: string; comment?: string; empty_layer?: boolean }[];
-  /** By name, or by id: the digest of the index for which it stands there, being one image of several. */
+  /** For a multi-platform image: the digest of the index that each name or id refers to. */
   readonly indexes?: Readonly<Record<string, string>>;
-  /** It belongs to an image for several platforms that is here, and is no image of its own to users. */
+  /** The image is a variant of a local multi-platform image, and is not listed separately. */
   readonly hidden?: boolean;
 }
 
-/** What the index of an image for several platforms names beside the image that is the usual one here. */
+/** A manifest in a multi-platform image's index, other than the default one on this host. */
 export interface IndexMember {
   readonly manifest: Layer["blob"];
-  /** The bytes that it has in the store; 0: it is not here. */
+  /** Its size in the content store; 0 if it is not available locally. */
   readonly size: number;
-  /** Of an image. */
+  /** Meaningful only for images. */
   readonly platform: Platform;
-  /** The digest of the image of which it says something: where from, or what is in it. */
+  /** For an attestation: the digest of the image that it describes. */
   readonly about?: string;
-  /** Of an image that somebody used here: its id, and its size unpacked. */
+  /** For a variant that has been unpacked: its id and unpacked size. */
   readonly used?: { readonly id: string; readonly size: number };
 }
 
@@ -102,16 +102,16 @@ export interface RegistryAuth {
   readonly serveraddress?: string;
 }
 
-/** What `docker commit` makes of a container. */
+/** The options of `docker commit`. */
 export interface CommitOptions {
   readonly containerId: string;
-  /** The image that the container was made of. */
+  /** The container's image. */
   readonly imageId: string;
   readonly reference?: string;
   readonly config: ImageConfig;
   readonly comment?: string;
   readonly author?: string;
-  /** The command whose result the layer is. */
+  /** The command that produced the layer. */
   readonly createdBy: string;
   readonly now: Date;
 }
@@ -134,11 +134,11 @@ export interface Distribution {
   readonly platforms: readonly { readonly os: string; readonly architecture: string; readonly variant?: string }[];
 }
 
-/** Images that lie somewhere else, document by document: at a registry, with the client of a build. */
+/** A source of manifests and blobs, such as a registry or a build client. */
 export interface BlobSource {
-  /** Its bytes have the digest that was asked for. */
+  /** The returned bytes match the requested digest. */
   manifest(digest: string): Promise<{ readonly bytes: Buffer; readonly digest: string; readonly mediaType: string }>;
-  /** Whoever reads checks the digest. */
+  /** The caller must verify the digest. */
   blob(digest: string, size: number, download?: BlobDownload): AsyncIterable<Uint8Array>;
 }
 
@@ -148,18 +148,18 @@ export interface BlobDownload {
   readonly onRetry?: (delayMs: number) => void;
 }
 
-/** A place where images can be put. */
+/** A destination for manifests and blobs. */
 export interface BlobSink {
   has(digest: string): Promise<boolean>;
-  /** `open` gives the bytes anew for each attempt. */
+  /** `open` returns a fresh stream for each attempt. */
   putBlob(blob: Layer["blob"], open: () => Readable): Promise<void>;
-  /** Comes after all that it names; the last one is what the whole is called by. */
+  /** Called after everything that the manifest references. `last` marks the top-level one, which gets the tag. */
   putManifest(manifest: Layer["blob"], bytes: Buffer, last: boolean): Promise<void>;
 }
 
 export interface ImageRemoval {
   readonly force?: boolean;
-  /** A container that uses the image, and one that runs with it. */
+  /** Return a container that uses the image, and a running one that does. */
   readonly inUse: (imageId: string) => string | undefined;
   readonly runs?: (imageId: string) => string | undefined;
 }
@@ -169,52 +169,52 @@ export type RemovedPart = { Untagged: string } | { Deleted: string };
 export interface PrunedImage {
   readonly image: Image;
   readonly parts: readonly RemovedPart[];
-  /** Of the layers that no other image has. */
+  /** The size of the layers that no other image shares. */
   readonly bytes: number;
 }
 
 export interface ImageStore {
   list(): Promise<Image[]>;
   /**
-   * By reference (normalised here: "alpine" = "docker.io/library/alpine:latest"), id or id prefix. `platform`: this one of an
-   * image that is there for several; the usual one where there is none for it.
+   * Finds an image by reference (normalized here: "alpine" is "docker.io/library/alpine:latest"), id or id prefix.
+   * `platform` selects a variant of a multi-platform image, falling back to the default one.
    */
   find(nameOrId: string, platform?: Platform): Promise<Image | undefined>;
-  /** Whether an image is here when a removal that is under way has ended. Later ones ask who uses it after this. */
+  /** Whether an image still exists after any removal in progress. Later removals check for users after this call. */
   remains(id: string): Promise<boolean>;
-  /** For who asks about many. Empty for an image that is here for one platform only. */
+  /** Returns a function for bulk lookups of index members. Its result is empty for a single-platform image. */
   members(): (image: Image) => Promise<IndexMember[]>;
-  /** What an image's index attests of its manifest for this platform, or of the usual one. */
+  /** The attestations for an image's manifest of this platform, or of the default one. */
   attestations(nameOrId: string, platform?: Platform): Promise<AttestationStatement[]>;
-  /** One look at the images for who asks about many. */
+  /** Returns a function for bulk lookups in one listing of the images. */
   finder(): Promise<(nameOrId: string) => Image | undefined>;
-  /** A repository that is named without tag or digest gives way to all its tags, where it has any. */
+  /** Expands each repository without a tag or digest to all its tags, if it has any. */
   withAllTags(references: readonly string[]): Promise<string[]>;
   /**
-   * Reads a docker or OCI archive. Gives the references (or ids where untagged) loaded. `platforms`: these of an image
-   * that is there for several, and no other.
+   * Loads a Docker or OCI archive, and returns the references, or ids for untagged images. `platforms` restricts
+   * multi-platform images.
    */
   load(archive: Readable, onProgress?: (p: Progress) => void, platforms?: readonly Platform[]): Promise<string[]>;
-  /** A root file system tarball becomes a one-layer image. Gives its id. */
+  /** Creates a single-layer image from a root file system tarball, and returns its id. */
   importTar(
     tar: Readable,
     options: { reference?: string; config?: ImageConfig; comment?: string; platform?: Platform },
   ): Promise<string>;
-  /**
-   * `names`: those that the archive gives to each, in place of the ones by which they were asked for. `platforms`: only
-   * these of images that are there for several.
-   */
+  /** `names` replaces the names of each image in the archive. `platforms` restricts multi-platform images. */
   save(
     references: string[],
     out: Writable,
     options?: { readonly names?: readonly string[]; readonly platforms?: readonly Platform[] },
   ): Promise<void>;
   tag(nameOrId: string, reference: string): Promise<void>;
-  /** Gives Docker's list of what was untagged and deleted. Throws conflict when in use and not forced. */
+  /**
+   * Returns Docker's list of what was untagged and deleted. Throws `conflict` if the image is in use and `force` is not
+   * set.
+   */
   remove(nameOrId: string, options: ImageRemoval): Promise<RemovedPart[]>;
-  /** Removes these images with all their names. Each is asked about when its turn has come. */
+  /** Removes the matching images with all their names. The predicate is evaluated right before each removal. */
   prune(isUnwanted: (image: Image) => boolean): Promise<PrunedImage[]>;
-  /** `patient` (default): a registry that is away for seconds is asked again. */
+  /** With `patient` (the default), retries if the registry is unavailable for a few seconds. */
   pull(
     reference: string,
     options: {
@@ -222,32 +222,32 @@ export interface ImageStore {
       platform?: string;
       onProgress?: (p: Progress) => void;
       patient?: boolean;
-      /** The name stays with the image that has it. */
+      /** Do not move the name to the pulled image. */
       unnamed?: boolean;
       signal?: AbortSignal;
     },
   ): Promise<string>;
-  /** Keeps an image that lies elsewhere, without a name. Gives its id. */
+  /** Stores an image from `source` without a name, and returns its id. */
   take(source: BlobSource, digest: string, options: { platform?: string; signal?: AbortSignal }): Promise<string>;
-  /** What a registry has under a name, to be read piece by piece; `top`: the digest of it. */
+  /** Opens a reference in a registry for reading. `top` is the digest that it resolves to. */
   source(
     reference: string,
     options: { auth?: RegistryAuth; signal?: AbortSignal },
   ): Promise<{ source: BlobSource; top: string }>;
-  /** A name at a registry, to be written piece by piece. */
+  /** Opens a reference in a registry for writing. */
   sink(reference: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<BlobSink>;
-  /** All tags that the registry has of a repository. */
+  /** Lists a repository's tags in its registry. */
   tags(repository: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<string[]>;
-  /** What the registry says of an image, without pulling it. */
+  /** Inspects an image in its registry without pulling it. */
   distribution(reference: string, options: { auth?: RegistryAuth; signal?: AbortSignal }): Promise<Distribution>;
-  /** Pushes a tagged name that is here, with all platforms of its image or the one that is named. */
+  /** Pushes a local tag, with all its platforms or only the given one. */
   push(
     reference: string,
     options: { auth?: RegistryAuth; onProgress?: (p: Progress) => void; signal?: AbortSignal; platform?: Platform },
   ): Promise<PushedTag>;
-  /** Gives the id of the new image. */
+  /** Returns the id of the new image. */
   commit(options: CommitOptions): Promise<string>;
-  /** Tries credentials. Throws unauthorized. */
+  /** Verifies credentials. Throws `unauthorized`. */
   login(auth: RegistryAuth, signal?: AbortSignal): Promise<void>;
 }
 
@@ -262,31 +262,31 @@ export interface BaseImage {
   readonly config: Uint8Array;
   /** Lowest first. */
   readonly layers: readonly Layer[];
-  /** The name of them all together; "" for none. */
+  /** The chain id of the layers; "" if there are none. */
   readonly chain: string;
   /** The digest of its manifest. */
   readonly manifest: string;
 }
 
-/** A layer that is written into. */
+/** A writable layer. */
 export interface OpenLayer {
   readonly key: string;
   readonly parent: string;
-  /** Where its own files are, on this host. Nobody but its owner writes there, and nobody while it is mounted. */
+  /** The layer's directory on this host. Only its owner may write there, and not while it is mounted. */
   readonly upper: string;
   /** Directories of the layers below, topmost first. */
   readonly lower: readonly string[];
 }
 
 export interface CommittedLayer {
-  /** Undefined where nothing was written: the chain is the parent's. */
+  /** Undefined if nothing was written; `chain` is then the parent's. */
   readonly layer: Layer | undefined;
   readonly chain: string;
   /** Bytes on the disk. */
   readonly size: number;
 }
 
-/** One image of an index, or something else that is said of one. */
+/** An entry of an index: an image or an attestation. */
 export interface IndexEntry {
   readonly manifest: Layer["blob"];
   readonly platform: Platform;
@@ -299,29 +299,29 @@ export interface ImageParts {
   readonly names: readonly string[];
 }
 
-/** What is made in the course of one job. What nothing keeps when it ends is taken away. */
+/** The layer operations of one job. Anything unreferenced when the job ends is garbage-collected. */
 export interface LayerWork {
-  /** An image to build on. Its layers stay as long as the job goes on, also where it is removed. */
+  /** Opens a base image. Its layers are protected for the job's duration, even if the image is removed. */
   base(imageId: string): Promise<BaseImage>;
-  /** Holds a chain, and the blob of a layer, as long as the job goes on. */
+  /** Protects a chain, and a layer's blob, for the job's duration. */
   use(chain: string, layer?: Layer): Promise<void>;
-  /** `key` may be the id of a container that is to write into it. */
+  /** `key` may be the id of a container that will write to the layer. */
   open(parent: string, key?: string): Promise<OpenLayer>;
   discard(layer: OpenLayer): Promise<void>;
-  /** `below`: diff ids of the layers that it stands on, lowest first. */
+  /** `below` lists the diff ids of the parent layers, lowest first. */
   commit(layer: OpenLayer, below: readonly string[]): Promise<CommittedLayer>;
   image(parts: ImageParts): Promise<{ id: string; manifest: Layer["blob"] }>;
-  /** An image that is nowhere yet but in this job, to be a part of an index. */
+  /** Writes a manifest for use in an index, without recording an image. */
   member(parts: Omit<ImageParts, "names">): Promise<Layer["blob"]>;
-  /** A document that refers to others of this job. */
+  /** Writes a document that references other blobs of this job. */
   document(mediaType: string, bytes: Uint8Array, refersTo?: readonly string[]): Promise<Layer["blob"]>;
-  /** A layer that lies elsewhere, on those that are here. */
+  /** Downloads a layer and unpacks it on top of existing ones. */
   take(source: BlobSource, layer: Layer, below: readonly string[]): Promise<void>;
-  /** An index of this job, with all that it names. */
+  /** Sends an index of this job and everything that it references. */
   send(index: Layer["blob"], sink: BlobSink): Promise<void>;
-  /** An index, by itself. */
+  /** Writes an index without recording an image. */
   list(entries: readonly IndexEntry[], annotations?: Readonly<Record<string, string>>): Promise<Layer["blob"]>;
-  /** The image for several platforms; `main` is the one that is the image here. */
+  /** Records a multi-platform image. `main` is the default variant on this host. */
   index(
     main: Omit<ImageParts, "names">,
     entries: readonly IndexEntry[],
@@ -329,18 +329,18 @@ export interface LayerWork {
   ): Promise<{ id: string; index: Layer["blob"] }>;
 }
 
-/** Layers by themselves, for who makes images step by step. */
+/** Layer operations for the image builder. */
 export interface Layers {
   work<T>(job: (work: LayerWork) => Promise<T>): Promise<T>;
   has(chain: string): Promise<boolean>;
-  /** Directories of a chain's layers, topmost first. Never written into. */
+  /** The directories of a chain's layers, topmost first. They must not be written to. */
   directories(chain: string): Promise<readonly string[]>;
-  /** Keeps a chain, and the blob of its topmost layer, under an id of the caller's until `release`. */
+  /** Retains a chain and its topmost layer's blob under the caller's id until `release`. */
   keep(id: string, chain: string, layer: Layer | undefined): Promise<void>;
   release(id: string): Promise<void>;
-  /** The ids under which something is kept. */
+  /** The ids passed to `keep` and not yet released. */
   kept(): Promise<string[]>;
-  /** Takes away what nothing keeps, now. */
+  /** Runs garbage collection now. */
   collect(): Promise<void>;
 }
 
@@ -349,19 +349,18 @@ export interface Mount {
   readonly source: string;
   readonly target: string;
   readonly readonly: boolean;
-  /** A read-only mount covers what is mounted below it too; "tried": where kernel and OCI runtime can. */
+  /** Makes submounts read-only too; "tried" means only if the kernel and the OCI runtime support it. */
   readonly readonlyBelow?: "always" | "tried";
   readonly options: string[];
 }
 
-/** All that is needed to run a container; the engine has resolved images, names, volumes and networks. */
-/** What a container is before anything of it runs. */
+/** What is needed to create a container's root file system. */
 export interface RootfsSpec {
   readonly id: string;
   readonly imageId: string;
-  /** The chain of layers that it stands on, in place of its image's. */
+  /** A chain id to use instead of the image's layers. */
   readonly chain?: string;
-  /** Images whose layers must stay as long as the container is there, whatever becomes of their names. */
+  /** Images whose layers must be retained for the container's lifetime, even if they are untagged. */
   readonly mountedImages?: readonly string[];
 }
 
@@ -371,7 +370,7 @@ export interface ContainerSpec extends RootfsSpec {
   readonly hostname: string;
   readonly domainname?: string;
   readonly args: string[];
-  /** Over PATH, HOSTNAME and a terminal's TERM; a name without "=" takes one of these away. */
+  /** Overrides the defaults for PATH, HOSTNAME and TERM. A name without "=" unsets one of them. */
   readonly env: string[];
   readonly cwd: string;
   /** "user[:group]" by name or number, resolved inside the container's own /etc/passwd. */
@@ -392,13 +391,13 @@ export interface ContainerSpec extends RootfsSpec {
   readonly capDrop?: string[];
   readonly noNewPrivileges?: boolean;
   readonly seccompUnconfined?: boolean;
-  /** Holds for a privileged container, too. */
+  /** Also applies to a privileged container. */
   readonly seccompProfile?: string;
-  /** Whether /sys/fs/cgroup can be written to. Absent: where it is privileged. */
+  /** Whether /sys/fs/cgroup is writable. By default, only in a privileged container. */
   readonly writableCgroups?: boolean | undefined;
-  /** "unconfined" or the name of one that the kernel has; absent or "docker-default": the engine's own. */
+  /** "unconfined" or the name of a loaded profile. Absent or "docker-default" selects the default profile. */
   readonly apparmorProfile?: string;
-  /** In place of the paths that are hidden, or cannot be written, by default. */
+  /** Replace the default lists of masked and read-only paths. */
   readonly maskedPaths?: string[];
   readonly readonlyPaths?: string[];
   /** Absent: a namespace of its own on cgroup v2, the host's on v1 and for privileged ones. */
@@ -410,7 +409,10 @@ export interface ContainerSpec extends RootfsSpec {
   readonly deviceCgroupRules?: string[];
   readonly resources?: Resources;
   readonly pidMode?: "private" | "host" | { containerPid: number };
-  /** "shareable": others may join. Joining takes the namespace of a process and the /dev/shm of its container. */
+  /**
+   * Other containers can join a "shareable" namespace. Joining uses a process's IPC namespace and its container's
+   * /dev/shm.
+   */
   readonly ipcMode?: "private" | "shareable" | "host" | "none" | { containerPid: number; containerId: string };
   readonly utsMode?: "private" | "host";
   readonly shmSize?: number;
@@ -474,7 +476,7 @@ export interface ProcessStats {
   readonly blkioOperations?: { major: number; minor: number; op: string; value: number }[];
 }
 
-/** What a process says; with a TTY everything is "stdout". */
+/** Output of a process. With a TTY, everything is "stdout". */
 export interface OutputChunk {
   readonly stream: "stdout" | "stderr";
   readonly data: Buffer;
@@ -485,18 +487,18 @@ export interface OutputChunk {
 /** The live stdio of a process: outputs are events, input is a writable that may be absent. */
 export interface ProcessIo {
   /**
-   * Adds a listener; the returned function removes it. Output is held back until the first one is there, however long that
-   * takes: who starts a process listens to it, or says that nobody will.
+   * Adds a listener and returns a function that removes it. Output is held back indefinitely until the first listener
+   * is added, so the caller that starts a process must call this or `discard`.
    */
   onOutput(listener: (chunk: OutputChunk) => void): () => void;
-  /** Nobody wants the output: it is read and dropped, so that the process does not wait. */
+  /** Reads and drops the output, so that the process does not block. */
   discard(): void;
   /** Resolves when all output of the process has been seen. */
   readonly drained: Promise<void>;
   readonly stdin: Writable | undefined;
   /** Closes stdin of the process (end of file). */
   closeStdin(): Promise<void>;
-  /** Stops and resumes reading the output: a process whose pipe is full waits, as it would for a slow terminal. */
+  /** Apply backpressure: a process whose pipe is full blocks, as it would on a slow terminal. */
   pause?(): void;
   resume?(): void;
 }
@@ -521,7 +523,7 @@ export interface ExecSpec {
   readonly privileged: boolean;
 }
 
-/** What a terminal has from its beginning: programs ask before any resize can arrive. */
+/** A terminal's initial size. Programs query it before any resize request can arrive. */
 export interface TerminalSize {
   readonly height: number;
   readonly width: number;
@@ -538,21 +540,21 @@ export interface RuntimeVersion {
 export interface ListedContainer {
   readonly id: string;
   readonly running: boolean;
-  /** It runs, held still. */
+  /** A paused container also counts as running. */
   readonly paused: boolean;
-  /** Its shim does not answer: whether it runs cannot be told now. */
+  /** The shim does not respond, so the state is unknown. */
   readonly silent: boolean;
-  /** Whether there is a task, in whatever state: one that runs, or one that was never started or not cleared away. */
+  /** Whether a task exists in any state, including created and stopped. */
   readonly task: boolean;
   /** 0 unless it runs. */
   readonly pid: number;
 }
 
-/** One containerd, supervised or pointed at. */
+/** The availability of AppArmor on this host. */
 export interface AppArmorState {
-  /** Whether the kernel holds containers to profiles. */
+  /** Whether the kernel enforces profiles. */
   readonly enabled: boolean;
-  /** The one of containers that name none; "" where there is none, and `missing` says why. */
+  /** The default profile; "" if there is none, and `missing` gives the reason. */
   readonly profile: string;
   readonly missing: string;
 }
@@ -560,28 +562,31 @@ export interface AppArmorState {
 export interface Runtime extends AsyncDisposable {
   readonly images: ImageStore;
   readonly layers: Layers;
-  /** What is installed, the default first. */
+  /** The installed runtimes, default first. */
   readonly ociRuntimes: readonly OciRuntime[];
   readonly appArmor: AppArmorState;
   readonly cgroupDriver: CgroupDriver;
   version(): Promise<RuntimeVersion>;
-  /** Prepares the root file system, once the disk has done `after`; nothing runs yet. Whoever needs it waits for it. Idempotent per id. */
+  /**
+   * Prepares the root file system in the background, once `after` has resolved. Operations that need it wait.
+   * Idempotent.
+   */
   create(spec: RootfsSpec, after?: Promise<void>): Promise<void>;
   /** Creates and starts the process. Throws with runc's message and leaves nothing half-started. */
   start(spec: ContainerSpec): Promise<StartedProcess>;
   /**
-   * The process of a container that outlived the daemon. One that ended while no daemon was there is given with
-   * `exit` settled. Undefined when there is none. Throws `unavailable` when that cannot be told now.
+   * Adopts the process of a container that outlived the daemon; undefined if there is none. If it exited meanwhile,
+   * `exit` is already settled. Throws `unavailable` if the state is unknown.
    */
   adopt(id: string): Promise<StartedProcess | undefined>;
-  /** An `exec` may be about to come: what it would wait for is begun. Nothing depends on it. */
+  /** Hints that an exec is imminent, which starts the cgroup warm-up. Only affects latency. */
   expectExec(): void;
   exec(id: string, spec: ExecSpec): Promise<StartedProcess>;
   kill(id: string, signal: number, options?: { all?: boolean; execId?: string }): Promise<void>;
   resize(id: string, width: number, height: number, execId?: string): Promise<void>;
   pause(id: string): Promise<void>;
   unpause(id: string): Promise<void>;
-  /** `former`: the limits that it had, whose rules for devices are removed unless `resources` has them too. */
+  /** `former` holds the previous limits. Their device rules are removed unless `resources` has them too. */
   update(id: string, resources: Resources, former?: Resources): Promise<void>;
   stats(id: string): Promise<ProcessStats>;
   pids(id: string): Promise<number[]>;
@@ -589,22 +594,22 @@ export interface Runtime extends AsyncDisposable {
   remove(id: string): Promise<void>;
   /** All containers known to containerd, running or not: what to adopt or sweep at start. */
   list(): Promise<ListedContainer[]>;
-  /** Where others use the same containerd: which image each container there was made from, ours among them. */
+  /** On a shared containerd: the image of every container, including those of other engines. */
   madeFrom(): Promise<{ readonly id: string; readonly imageId: string }[]>;
-  /** Kills and deletes whatever task of a container is left; the container stays. */
+  /** Kills and deletes a container's remaining task, and keeps the container. */
   end(id: string): Promise<void>;
-  /** To be called when all that goes on was adopted: what no container of this daemon has is ended soon. */
+  /** Schedules the cleanup of orphaned tasks and shims. Call it after all containers have been adopted. */
   sweep(): void;
   /** Mounts the files of one of a container's `mountedImages` at `place`, read-only. */
   mountImage(id: string, imageId: string, place: string): Promise<void>;
   /**
-   * Runs `fn` with the container's root file system at a path (mounted if it is not running). `running`: as its process sees
-   * it, with all that is mounted there, or not at all; that stays so if the process ends meanwhile.
+   * Runs `fn` with the path of the container's root file system, which is mounted if the container is stopped. With
+   * `running`, the container must be running, and `fn` sees its mounts too, even if it exits meanwhile.
    */
   withRootfs<T>(id: string, fn: (path: string) => Promise<T>, options?: { running?: boolean }): Promise<T>;
-  /** Runs `fn` with a read-only view of the container's own files: of its layers, never of what is mounted in it. */
+  /** Runs `fn` with a read-only view of the container's layers, without its mounts. */
   withLayers<T>(id: string, fn: (path: string) => Promise<T>): Promise<T>;
-  /** The numbers of "user[:group]" by the container's own /etc/passwd and /etc/group. */
+  /** Resolves "user[:group]" with the container's /etc/passwd and /etc/group. */
   userOf(id: string, user: string): Promise<{ uid: number; gid: number }>;
   /** What the container changed on its root file system. */
   changes(id: string): Promise<FileChange[]>;
@@ -612,33 +617,33 @@ export interface Runtime extends AsyncDisposable {
   writableSize(id: string): Promise<number>;
 }
 
-/** How much is done with registries at a time. A reload changes it: it is read when it is needed. */
+/** Limits for registry transfers. They are read on each use, because a reload can change them. */
 export interface Transfers {
-  /** Layers, over all pulls and all pushes. */
+  /** Concurrent layer transfers, across all pulls and all pushes. */
   readonly downloads: number;
   readonly uploads: number;
-  /** How often the download of a layer that breaks off is taken up. */
+  /** Attempts to resume an interrupted layer download. */
   readonly attempts: number;
 }
 
 export interface RuntimeOptions {
-  /** State that survives: containerd's root. */
+  /** Persistent state, including containerd's root. */
   readonly root: string;
   /** Run-time state: sockets, fifos. */
   readonly run: string;
-  /** Use this containerd instead of an own one. */
+  /** The socket of an external containerd to use instead of a managed one. */
   readonly address?: string;
   /** containerd namespace, default "skein". */
   readonly namespace?: string;
-  /** Who makes containers' cgroups, default "cgroupfs": the OCI runtime. */
+  /** The cgroup driver, default "cgroupfs". */
   readonly cgroupDriver?: CgroupDriver;
   /** Parent cgroup of all containers, default "/skein". */
   readonly cgroupParent?: string;
-  /** Name of the OCI runtime of containers that name none. */
+  /** The name of the default OCI runtime. */
   readonly defaultRuntime?: string;
-  /** In place of those that are found by their names; the default first. May change. */
+  /** Replaces the detected runtimes, default first. A reload may change it. */
   readonly ociRuntimes?: readonly OciRuntime[];
-  /** In place of the docker-init or tini that is installed. */
+  /** Replaces the installed docker-init or tini. */
   readonly initPath?: string;
   readonly registries?: import("./registry/registry-config.ts").RegistryRules;
   readonly transfers?: Transfers;

@@ -85,7 +85,7 @@ test("a daemon that ends waits for no attached client, and leaves the container'
   }
   const told = readFileSync(`${stateDir}/told`, "utf8");
   assert.match(told, /stopped/);
-  assert.doesNotMatch(told, /not everything ended/);
+  assert.doesNotMatch(told, /failed to shut down cleanly/);
   await using _ = await daemonBy(`exec "$@"`);
   assert.equal(await lab.ok("host", "inspect", "--format", "{{.State.Status}}", "attached"), "running");
   await lab.ok("host", "rm", "-f", "attached");

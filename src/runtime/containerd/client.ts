@@ -14,21 +14,21 @@ import type { BlobFiles } from "../images/blob-files.ts";
 import type { DiskSpace } from "../images/disk-space.ts";
 
 export const SNAPSHOTTER = "overlayfs";
-/** How long containerd may take to be there again after its end. Calls wait so long. */
+/** How long calls wait for containerd to come back after it exits. */
 export const RECONNECT_TIMEOUT_MS = 10_000;
 
-/** Generous: giving the connection up fails every pull and start that is in progress. */
+/** The timeouts are generous, because dropping the connection fails every pull and start in progress. */
 const watchdog = { quietMs: 30_000, probeMs: 60_000 };
 
 export interface Containerd {
   readonly namespace: string;
-  /** Of the disk that its content and snapshots lie on. */
+  /** Free space on the disk that holds content and snapshots. */
   readonly room: DiskSpace;
-  /** Of one that is ours. */
+  /** Direct access to blob files; only for a containerd that Skein manages. */
   readonly files: BlobFiles | undefined;
   readonly containers: GrpcClient<typeof Containers>;
   readonly content: GrpcClient<typeof Content>;
-  /** `content.write`, in bytes of the wire: what is written is large. */
+  /** `content.write` with pre-encoded messages, which avoids copying large payloads. */
   readonly writeContent: (options: CallOptions) => BytesStream;
   readonly diff: GrpcClient<typeof Diff>;
   readonly events: GrpcClient<typeof Events>;
@@ -37,7 +37,7 @@ export interface Containerd {
   readonly snapshots: GrpcClient<typeof Snapshots>;
   readonly tasks: GrpcClient<typeof Tasks>;
   readonly version: GrpcClient<typeof Version>;
-  /** Options of every call: the namespace header, and the lease's that shall own what the call creates. */
+  /** Builds call options: the namespace header, and the header of the lease that will own what the call creates. */
   call(more?: { lease?: Lease; signal?: AbortSignal; timeoutMs?: number }): CallOptions;
   close(): void;
 }
@@ -49,7 +49,7 @@ export function connectContainerd(
   files?: BlobFiles,
 ): Containerd {
   const options = {
-    // containerd is on this machine: when it was restarted, find it again at once.
+    // containerd is local, so reconnect quickly after a restart.
     "grpc.initial_reconnect_backoff_ms": 50,
     "grpc.max_reconnect_backoff_ms": 500,
     "grpc.use_local_subchannel_pool": 1,
@@ -88,21 +88,21 @@ export function connectContainerd(
 }
 
 /**
- * A lease keeps what was created under it from containerd's garbage collector, which otherwise takes
- * any blob or snapshot that nothing refers to *yet*. It ends by itself a day later if we die.
+ * A lease protects new blobs and snapshots from containerd's garbage collector until something references them. It
+ * expires after a day, in case the daemon crashes.
  */
 export interface Lease {
   readonly id: string;
 }
 
-/** Runs `job` under a new lease. What must stay has to be referred to when `job` ends. */
+/** Runs `job` under a new lease. Anything that must survive has to be referenced by the time `job` returns. */
 export async function withLease<T>(containerd: Containerd, job: (lease: Lease) => Promise<T>): Promise<T> {
   const lease = await openLease(containerd);
   let done: T;
   try {
     done = await job(lease);
   } catch (error) {
-    // What was half-made is collected before anybody is told: it may fill the disk.
+    // Collect partial results before reporting the error, because they may fill the disk.
     await releaseLease(containerd, lease, true);
     throw error;
   }
@@ -110,9 +110,9 @@ export async function withLease<T>(containerd: Containerd, job: (lease: Lease) =
   return done;
 }
 
-/** The leases that this process has made and not given up. */
+/** The leases that this process holds. */
 const open = new Set<string>();
-const passingLease = /^skein-[0-9a-f]{24}$/;
+const temporaryLease = /^skein-[0-9a-f]{24}$/;
 
 export async function openLease(containerd: Containerd): Promise<Lease> {
   const expire = new Date(Date.now() + 24 * 3600_000).toISOString();
@@ -127,25 +127,26 @@ export async function openLease(containerd: Containerd): Promise<Lease> {
   return { id };
 }
 
-/** `sync`: what nothing else holds is gone when this resolves. */
+/** With `sync`, resolves after unreferenced resources have been collected. */
 export async function releaseLease(containerd: Containerd, { id }: Lease, sync: boolean): Promise<void> {
   await containerd.leases.delete({ id, sync }, containerd.call()).catch(() => {});
   open.delete(id);
 }
 
 /**
- * Ends the leases of work that a crash has cut off, of a daemon or of containerd. Until then a pull that is repeated finds what it
- * had. Gives whether there were any. On a containerd that others use too, one may be another engine's.
+ * Releases the leases of operations that a crash of the daemon or containerd interrupted, and returns whether there
+ * were any. Until then, a retried pull can reuse their content. Does nothing on a shared containerd, where a lease may
+ * belong to another engine.
  */
 export async function releaseOrphanedLeases(containerd: Containerd): Promise<boolean> {
   if (!containerd.files) return false;
   const { leases } = await containerd.leases.list({}, containerd.call());
-  const lost = leases.filter(({ id }) => passingLease.test(id) && !open.has(id));
+  const lost = leases.filter(({ id }) => temporaryLease.test(id) && !open.has(id));
   for (const lease of lost) await releaseLease(containerd, lease, false);
   return lost.length > 0;
 }
 
-/** Resolves when what nothing holds is gone: whoever deletes a lease may wait for the collector. */
+/** Runs containerd's garbage collector and waits for it, by deleting a lease synchronously. */
 export async function collectGarbage(containerd: Containerd): Promise<void> {
   const { id } = await openLease(containerd);
   try {

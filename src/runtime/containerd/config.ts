@@ -1,4 +1,4 @@
-/** The configuration file of Skein's own containerd, and what it and its shims have around them. */
+/** Paths, configuration file and environment of the containerd that Skein manages. */
 
 export interface OwnPaths {
   /** Images, snapshots, metadata: survives a reboot. */
@@ -9,14 +9,14 @@ export interface OwnPaths {
   readonly pidFile: string;
   readonly log: string;
   readonly config: string;
-  /** Passing files, those of each `docker exec` among them. */
+  /** Temporary files, including those of each `docker exec`. */
   readonly temp: string;
-  /** One file for each blob that it keeps, and what is to become one. */
+  /** The content store's blob directory, and the staging directory for new blobs. */
   readonly blobs: string;
   readonly incoming: string;
 }
 
-/** Where the own containerd keeps its things, below the runtime's `root` and `run`. */
+/** The managed containerd's paths below the runtime's `root` and `run`. */
 export function ownPaths(options: { root: string; run: string }): OwnPaths {
   return {
     root: `${options.root}/containerd`,
@@ -42,7 +42,8 @@ const disabled = [
   "io.containerd.monitor.container.v1.restart",
   "io.containerd.monitor.task.v1.cgroups",
   "io.containerd.grpc.v1.cri",
-  // Its LD_LIBRARY_PATH would have every shim and runtime look for its libraries in a dozen wrong places, the current one too.
+  // This plugin sets LD_LIBRARY_PATH, which makes every shim and runtime search a dozen wrong directories, including
+  // the current one.
   "io.containerd.internal.v1.opt",
   "io.containerd.internal.v1.restart",
   "io.containerd.internal.v1.tracing",
@@ -55,12 +56,13 @@ const disabled = [
   "io.containerd.tracing.processor.v1.otlp",
 ];
 
-/** As dockerd gives its own: the kernel takes others first. */
+/** The same score that dockerd gives its containerd, so that the OOM killer prefers other processes. */
 const OOM_SCORE = -500;
 
 /**
- * Shims have the same, for as long as their containers run. A session's directory, in which they would put the words of each exec,
- * goes with the session. No GOGC either: a start would take a tenth longer.
+ * Shims inherit this environment for the lifetime of their containers. They would write each exec's process spec to
+ * XDG_RUNTIME_DIR, which disappears with the login session. GOGC is not lowered, because container starts would take 10
+ * % longer.
  */
 export const containerdEnvironment = (): NodeJS.ProcessEnv => ({
   ...process.env,
@@ -68,16 +70,16 @@ export const containerdEnvironment = (): NodeJS.ProcessEnv => ({
 });
 
 /**
- * The share of its time in which containerd may collect garbage, and by that how often it looks for some: with its own 0.02 twenty
- * times a second, also on a host that does nothing.
+ * The fraction of time that containerd may spend on garbage collection, which also determines how often it polls. With
+ * the default, 0.02, it polls 20 times per second even on an idle host.
  */
-const COLLECTING = 0.004;
+const GC_PAUSE_THRESHOLD = 0.004;
 
 const quote = (text: string): string => JSON.stringify(text);
 
 /**
- * config.toml, version 2. `temp` goes to the shims as well: they would keep the TMPDIR of whoever started the daemon, which may be
- * gone long before them.
+ * Renders config.toml, version 2. `temp` also applies to shims, which would otherwise inherit the daemon's TMPDIR and
+ * might outlive that directory.
  */
 export function containerdConfig(paths: OwnPaths): string {
   return `version = 2
@@ -97,6 +99,6 @@ disabled_plugins = [${disabled.map(quote).join(", ")}]
 
 [plugins."io.containerd.gc.v1.scheduler"]
   startup_delay = "10s"
-  pause_threshold = ${COLLECTING}
+  pause_threshold = ${GC_PAUSE_THRESHOLD}
 `;
 }

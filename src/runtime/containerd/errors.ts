@@ -1,4 +1,4 @@
-/** containerd's gRPC errors in the words of the error catalogue. */
+/** Translates containerd's gRPC errors to `SkeinError`s. */
 import { conflict, invalid, notFound, SkeinError, unavailable } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { toRuncError } from "../crun-errors.ts";
@@ -6,7 +6,7 @@ import { toRuncError } from "../crun-errors.ts";
 const isNotFound = (error: unknown): boolean => grpcCodeOf(error) === status.NOT_FOUND;
 export const isAlreadyExists = (error: unknown): boolean => grpcCodeOf(error) === status.ALREADY_EXISTS;
 
-/** The value, or undefined when containerd says that there is no such thing. */
+/** Resolves to undefined if containerd responds with NOT_FOUND. */
 export async function ifFound<T>(promise: Promise<T>): Promise<T | undefined> {
   try {
     return await promise;
@@ -16,12 +16,12 @@ export async function ifFound<T>(promise: Promise<T>): Promise<T | undefined> {
   }
 }
 
-/** For clean-up paths: "not found" is what was wanted. */
+/** For cleanup, where NOT_FOUND means success. */
 export async function ignoreNotFound(promise: Promise<unknown>): Promise<void> {
   await ifFound(promise);
 }
 
-/** What runc says when the user's command, not the engine, is at fault; Docker answers 400 to these. */
+/** Fragments of runc errors caused by the user's command rather than the engine. Docker responds to these with 400. */
 const usersFault = [
   "executable file not found",
   "no such file or directory",
@@ -32,7 +32,7 @@ const usersFault = [
   "system cannot find the file",
 ];
 
-/** The error to throw at a user for a failed containerd call; SkeinErrors pass. */
+/** Converts a failed containerd call to a user-facing error. A `SkeinError` is returned unchanged. */
 export function translate(error: unknown, what?: string): unknown {
   if (error instanceof SkeinError) return error;
   const code = grpcCodeOf(error);
@@ -48,19 +48,19 @@ export function translate(error: unknown, what?: string): unknown {
       return invalid(message);
     case status.DEADLINE_EXCEEDED:
     case status.UNAVAILABLE:
-      return unavailable(`containerd does not answer: ${message}`);
+      return unavailable(`containerd does not respond: ${message}`);
     default:
       return new SkeinError("internal", message, { cause: error });
   }
 }
 
-/** As `translate`, for starting `command`: a bad one is the caller's fault (400), as in Docker. */
+/** Like `translate`, for starting `command`. As in Docker, an invalid command is a client error (400). */
 export function translateStart(error: unknown, command: string): unknown {
   const code = grpcCodeOf(error);
   if (code === undefined) return error;
   const message = toRuncError(grpcMessageOf(error), command);
   const lower = message.toLowerCase();
-  // containerd's client library appends the code's name; Docker's CLI and users know the message so.
+  // containerd's Go client appends the name of the status code, so Docker's messages include it.
   const text = code === status.UNKNOWN && !lower.endsWith(": unknown") ? `${message}: unknown` : message;
   if (code === status.UNKNOWN && usersFault.some((part) => lower.includes(part))) return invalid(text);
   const translated = translate(error);
@@ -69,7 +69,7 @@ export function translateStart(error: unknown, command: string): unknown {
     : translated;
 }
 
-/** Whether a call failed without a word about what became of it. */
+/** Whether a call failed in a way that leaves its outcome unknown. */
 export function isTimeout(error: unknown): boolean {
   const code = grpcCodeOf(error);
   return code === status.UNAVAILABLE || code === status.DEADLINE_EXCEEDED || code === status.CANCELLED;

@@ -1,6 +1,7 @@
 /**
- * Skein's own containerd, kept running by `base/process/process-supervisor.ts`: found again after a crash of ours by its pid file and
- * an answering socket, stopped on dispose. Its shims, and so the containers, do not mind any of that.
+ * Supervises the managed containerd with `base/process/process-supervisor.ts`. After a daemon crash, containerd is
+ * adopted if its pid file is valid and its socket responds. Shims, and therefore containers, keep running across all
+ * restarts.
  */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname } from "node:path";
@@ -16,7 +17,10 @@ import { type Containerd, SNAPSHOTTER } from "./client.ts";
 import { containerdConfig, containerdEnvironment, type OwnPaths } from "./config.ts";
 import { fileIdentity, installedVersion, Upgrades } from "./upgrades.ts";
 
-/** On a machine that has just started with much to do it may well take half a minute; whoever ends it then never gets one. */
+/**
+ * On a busy host right after boot, startup can take half a minute. A shorter timeout would kill containerd on every
+ * attempt.
+ */
 const READY_TIMEOUT = 120_000;
 const STOP_TIMEOUT = 10_000;
 /** The longest that a container's start waits for containerd's restart after an upgrade. */
@@ -53,7 +57,7 @@ export class Supervisor implements AsyncDisposable {
     return this.#daemon.pid ?? 0;
   }
 
-  /** Resolves when containerd answers, adopted or started. */
+  /** Adopts or starts containerd, and resolves when it responds. */
   async start(signal?: AbortSignal): Promise<void> {
     await this.#adoptOrStart(signal);
     this.#upgrades = new Upgrades({
@@ -78,12 +82,12 @@ export class Supervisor implements AsyncDisposable {
   async #adoptOrStart(signal?: AbortSignal): Promise<void> {
     const old = running(this.#paths);
     if (old) {
-      if (await this.#answers(3_000)) {
+      if (await this.#responds(3_000)) {
         this.#binary = fileIdentity(`/proc/${old.pid}/exe`);
         this.#daemon.adopt(old);
         return;
       }
-      this.#log.warn("containerd runs but does not answer: it is replaced", { pid: old.pid });
+      this.#log.warn("containerd is running but does not respond; replacing it", { pid: old.pid });
       await terminateThenKill(old, STOP_TIMEOUT, this.#clock);
     }
     await this.#daemon.start(signal);
@@ -109,23 +113,23 @@ export class Supervisor implements AsyncDisposable {
   async #ready(launched: Launched, signal: AbortSignal): Promise<void> {
     const { socket, log } = this.#paths;
     const deadline = this.#clock.steady() + READY_TIMEOUT;
-    // No call before the socket is there: a refused connection makes the channel back off.
-    while (!existsSync(socket) || !(await this.#answers(1_000))) {
+    // Wait for the socket to exist first, because a refused connection makes the gRPC channel back off.
+    while (!existsSync(socket) || !(await this.#responds(1_000))) {
       signal.throwIfAborted();
       const reason = launched.failure;
-      if (errnoOf(reason) === "ENOENT") throw unavailable("containerd could not be started: is it installed?");
-      if (reason) throw unavailable(`containerd could not be started: ${reason.message}${lastWords(log)}`);
-      if (this.#clock.steady() > deadline) throw unavailable(`containerd did not answer in time${lastWords(log)}`);
+      if (errnoOf(reason) === "ENOENT") throw unavailable("failed to start containerd: is it installed?");
+      if (reason) throw unavailable(`failed to start containerd: ${reason.message}${logTail(log)}`);
+      if (this.#clock.steady() > deadline) throw unavailable(`containerd did not respond in time${logTail(log)}`);
       await sleep(this.#clock, 10, signal);
     }
     try {
       await this.#probe();
     } catch (error) {
-      throw unavailable(`containerd started without all its parts: ${grpcMessageOf(error)}${lastWords(log)}`);
+      throw unavailable(`containerd started without a required plugin: ${grpcMessageOf(error)}${logTail(log)}`);
     }
   }
 
-  async #answers(timeoutMs: number): Promise<boolean> {
+  async #responds(timeoutMs: number): Promise<boolean> {
     try {
       this.#version = (await this.#client.version.version({}, this.#client.call({ timeoutMs }))).version;
       return true;
@@ -134,7 +138,7 @@ export class Supervisor implements AsyncDisposable {
     }
   }
 
-  /** containerd runs on when a part of it fails to load: asks every part that is needed. */
+  /** containerd keeps running when a plugin fails to load, so call every service that Skein needs. */
   async #probe(): Promise<void> {
     const { content, images, leases, snapshots, tasks } = this.#client;
     const call = this.#client.call({ timeoutMs: 5_000 });
@@ -151,7 +155,7 @@ export class Supervisor implements AsyncDisposable {
     ]);
   }
 
-  /** Stops containerd; containers go on under their shims. */
+  /** Stops containerd; containers keep running under their shims. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#upgrades?.[Symbol.dispose]();
     await this.#daemon.stop();
@@ -161,20 +165,20 @@ export class Supervisor implements AsyncDisposable {
   }
 }
 
-function lastWords(log: string): string {
+function logTail(log: string): string {
   const lines = (readFileIfAny(log) ?? "").trimEnd().split("\n").slice(-3).join("\n");
   return lines ? `\n${lines}` : "";
 }
 
 /**
- * Pids are reused, and other hosts of a lab have a containerd too: it must be the one with our configuration, however the
- * path to that is written.
+ * Pids are reused, and other lab hosts run a containerd too, so check that the process uses our configuration file, by
+ * any path.
  */
 function isContainerd(pid: number, paths: OwnPaths): boolean {
   if (pid <= 0) return false;
   try {
-    const words = readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0");
-    const theirs = words[words.indexOf("--config") + 1] ?? "";
+    const argv = readFileSync(`/proc/${pid}/cmdline`, "utf8").split("\0");
+    const theirs = argv[argv.indexOf("--config") + 1] ?? "";
     return theirs === paths.config || isSameFile(theirs, paths.config);
   } catch {
     return false;

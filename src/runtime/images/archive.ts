@@ -1,19 +1,19 @@
-/** A tar stream as a sequence of files and links to look up by name. */
+/** Reads an image archive as a sequence of files and links. */
 import { posix } from "node:path";
 import type { Readable } from "node:stream";
 import { openTar } from "../tar/read.ts";
 
 export interface ArchiveEntry {
-  /** Relative, without "./" in front. */
+  /** Relative, without a leading "./". */
   readonly path: string;
   readonly size: number;
-  /** Where a link leads, relative to the archive's root. */
+  /** The link target, relative to the archive's root. */
   readonly link?: string;
   readonly stream: AsyncIterable<Uint8Array>;
   bytes(): Promise<Buffer>;
 }
 
-/** Files and links in the order they come. Each must be read, or is skipped, before the next. */
+/** Yields files and links in archive order. An entry that is not read before the next one is skipped. */
 export async function* openArchive(archive: Readable): AsyncGenerator<ArchiveEntry> {
   for await (const { header, stream } of openTar(archive)) {
     const { type, size } = header;

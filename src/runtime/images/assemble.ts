@@ -1,4 +1,4 @@
-/** From layers in the content store to an image: config, manifest, snapshots, names. */
+/** Assembles an image from layers in the content store: writes its config and manifest, and records its names. */
 import { hostPlatform, type Platform } from "../../base/platform.ts";
 import type { Containerd, Lease } from "../containerd/client.ts";
 import type { ImageConfig } from "../types.ts";
@@ -16,13 +16,13 @@ export interface AssembledImage {
   readonly diffIds: readonly string[];
 }
 
-/** The manifest as its maker wrote it: kept byte for byte, so that its digest stays true. */
+/** The original manifest, stored byte for byte to preserve its digest. */
 export interface OriginalManifest {
   readonly bytes: Uint8Array;
   readonly mediaType: string;
 }
 
-/** Keeps an image whose layers are unpacked under its id and `names`. Gives the id. */
+/** Records an image, whose layers must be unpacked, under its id and `names`. Returns the id. */
 export async function storeImage(
   containerd: Containerd,
   records: Records,
@@ -40,7 +40,7 @@ export async function storeImage(
   return id;
 }
 
-/** Writes an image that nothing but the lease keeps yet. */
+/** Writes an image's config and manifest. Only the lease references them afterwards. */
 export async function storeManifest(
   containerd: Containerd,
   parts: AssembledImage,
@@ -55,22 +55,23 @@ export async function storeManifest(
     parts.layers.map((layer) => layer.digest),
   );
   const { digest } = await writeBytes(containerd, bytes, { lease, labels });
-  // From here on the manifest keeps them. Without one the image would run, and could never leave this host.
+  // The manifest now references the layers. If one were missing, the image would run but could never be pushed or
+  // saved.
   await requireLayers(containerd, parts.layers);
   return { mediaType, digest, size: bytes.length };
 }
 
-/** Docker's words for OCI's kinds of layers; zstd has none. */
-const inDockersWords: Record<string, string> = {
+/** Docker's media types for OCI layer types. zstd has none. */
+const dockerTypes: Record<string, string> = {
   [mediaTypes.ociLayer]: mediaTypes.dockerLayer,
   [mediaTypes.ociLayerGzip]: mediaTypes.dockerLayerGzip,
 };
-const inOciWords = Object.fromEntries(Object.entries(inDockersWords).map(([oci, docker]) => [docker, oci]));
+const ociTypes = Object.fromEntries(Object.entries(dockerTypes).map(([oci, docker]) => [docker, oci]));
 
-/** Docker's manifest, or OCI's where a layer needs it: the two are not mixed. */
-function manifestOf(parts: AssembledImage, wanted = false): { bytes: Uint8Array; mediaType: string } {
-  const oci = wanted || parts.layers.some(({ mediaType }) => mediaType === mediaTypes.ociLayerZstd);
-  const words = oci ? inOciWords : inDockersWords;
+/** Builds a Docker manifest, or an OCI one if a layer requires it. The two sets of media types are never mixed. */
+function manifestOf(parts: AssembledImage, forceOci = false): { bytes: Uint8Array; mediaType: string } {
+  const oci = forceOci || parts.layers.some(({ mediaType }) => mediaType === mediaTypes.ociLayerZstd);
+  const types = oci ? ociTypes : dockerTypes;
   const mediaType = oci ? mediaTypes.ociManifest : mediaTypes.dockerManifest;
   const document = {
     schemaVersion: 2,
@@ -81,7 +82,7 @@ function manifestOf(parts: AssembledImage, wanted = false): { bytes: Uint8Array;
       digest: parts.configDigest,
     },
     layers: parts.layers.map((layer) => ({
-      mediaType: words[layer.mediaType] ?? layer.mediaType,
+      mediaType: types[layer.mediaType] ?? layer.mediaType,
       size: layer.size,
       digest: layer.digest,
     })),
@@ -89,7 +90,7 @@ function manifestOf(parts: AssembledImage, wanted = false): { bytes: Uint8Array;
   return { bytes: Buffer.from(JSON.stringify(document)), mediaType };
 }
 
-/** The config leads the garbage collector to the unpacked root file system. */
+/** The config's label references the unpacked root file system for the garbage collector. */
 async function writeConfig(containerd: Containerd, parts: AssembledImage, lease: Lease): Promise<void> {
   const top = chainIds(parts.diffIds).at(-1);
   const labels = top === undefined ? {} : gcLabels.snapshot(top);
@@ -97,7 +98,7 @@ async function writeConfig(containerd: Containerd, parts: AssembledImage, lease:
   if (top !== undefined) await addLabels(containerd, parts.configDigest, labels);
 }
 
-/** One layer, already in the content store, becomes an image of its own (`docker import`). */
+/** Builds a single-layer image from a blob in the content store (`docker import`). */
 export async function imageOfLayer(
   containerd: Containerd,
   layer: Descriptor,

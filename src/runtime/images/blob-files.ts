@@ -1,8 +1,8 @@
 /**
- * The blobs of the own containerd as files. What passes by its API is copied a dozen times on the way and hashed twice, by one
- * process after the other: 10 ms for each megabyte, of which writing takes one. So a blob is written here, put where containerd
- * keeps them, and containerd told that it is there. To containerd it is one that another of its namespaces has: it takes that
- * over without reading it.
+ * Direct file access to the managed containerd's blobs. Data sent through its API is copied a dozen times and hashed
+ * twice in sequence, which costs 10 ms per megabyte, of which the write takes 1 ms. So Skein writes the file, links it
+ * into the content store and then commits it through the API. containerd treats it like a blob of another namespace and
+ * adopts it without reading it.
  */
 import { createReadStream, mkdirSync } from "node:fs";
 import { type FileHandle, link, mkdir, open, rm } from "node:fs/promises";
@@ -11,26 +11,26 @@ import { hexId } from "../../base/id.ts";
 import { removeTree } from "../../base/storage/remove-tree.ts";
 
 export interface BlobFiles {
-  /** Where containerd has its blobs: one file each, named by its digest. */
+  /** containerd's blob directory, with one file per digest. */
   readonly blobs: string;
-  /** On the same file system: what is still being written. */
+  /** The staging directory, on the same file system. */
   readonly incoming: string;
 }
 
 const blobPath = ({ blobs }: BlobFiles, digest: string): string => `${blobs}/${digest.replace(/^sha256:/, "")}`;
 
-/** Undefined where it cannot be had: containerd itself can tell why. */
+/** Returns undefined on any error; the fallback through containerd's API then reports the cause. */
 export async function openBlob(files: BlobFiles, digest: string): Promise<FileHandle | undefined> {
   return await open(blobPath(files, digest)).catch(() => undefined);
 }
 
-/** What a killed daemon was writing goes. */
+/** Removes partial blobs that a killed daemon left. */
 export function clearIncoming({ incoming }: BlobFiles): void {
   removeTree(incoming);
   mkdirSync(incoming, { recursive: true, mode: 0o700 });
 }
 
-/** A blob that is being written. It is gone with its disposal, but for what was put among the others. */
+/** A blob being written. Disposing removes the staging file; a link in the content store remains. */
 export class IncomingBlob implements AsyncDisposable {
   readonly #files: BlobFiles;
   readonly #path: string;
@@ -48,30 +48,33 @@ export class IncomingBlob implements AsyncDisposable {
     return new IncomingBlob(files, path, await open(path, "wx", 0o444));
   }
 
-  /** Resolves when all before it is written: meanwhile the next piece comes in. */
+  /** Resolves when the previous chunk is written, so that receiving and writing overlap. */
   async write(parts: readonly Uint8Array[]): Promise<void> {
     await this.#last;
     this.#last = this.#append(parts);
-    // Told by the next call.
+    // The next call reports the error.
     this.#last.catch(() => {});
   }
 
   async #append(parts: readonly Uint8Array[]): Promise<void> {
-    const wanted = parts.reduce((sum, { length }) => sum + length, 0);
+    const total = parts.reduce((sum, { length }) => sum + length, 0);
     const { bytesWritten } = await this.#file.writev([...parts]);
-    if (bytesWritten < wanted) await this.#file.appendFile(Buffer.concat(parts).subarray(bytesWritten));
+    if (bytesWritten < total) await this.#file.appendFile(Buffer.concat(parts).subarray(bytesWritten));
   }
 
-  /** Resolves when it would outlast a loss of power. */
+  /** Resolves when the data is durable (fsync). */
   async flush(): Promise<void> {
     await this.#last;
     await this.#file.sync();
   }
 
-  /** Puts it among containerd's, which may take away what nobody has told it of. False where that cannot be: on another disk. */
+  /**
+   * Links the file into the content store, where containerd may collect it until it is committed. Returns false if that
+   * fails, as across file systems.
+   */
   async place(digest: string): Promise<boolean> {
     try {
-      // containerd makes it with its first blob.
+      // containerd creates this directory only with its first blob.
       await mkdir(this.#files.blobs, { recursive: true });
       await link(this.#path, blobPath(this.#files, digest));
       return true;

@@ -1,12 +1,15 @@
 /**
- * Snapshots that are named by their chain of layers, and so shared by all images with these layers. One that no image has any
- * more is there until the garbage collector runs, at a time of its own, and a lease takes any name, also of what is gone. So only
- * a look after the hold tells that a snapshot stays.
+ * Snapshots named by chain id, which all images with the same layers share. An unreferenced snapshot exists until the
+ * garbage collector runs, and a lease accepts any name, even that of a collected snapshot. So existence must be checked
+ * after the snapshot is leased.
  */
 import { type Containerd, type Lease, SNAPSHOTTER } from "../containerd/client.ts";
 import { ifFound, ignoreNotFound, isAlreadyExists } from "../containerd/errors.ts";
 
-/** When it was made: one that was collected may be made anew, in another place. Undefined where it is not there. */
+/**
+ * The snapshot's creation time, or undefined if it does not exist. A collected snapshot may be recreated in another
+ * directory.
+ */
 export async function createdAtOf(containerd: Containerd, key: string): Promise<string | undefined> {
   const found = await ifFound(containerd.snapshots.stat({ snapshotter: SNAPSHOTTER, key }, containerd.call()));
   return found && `${found.info?.createdAt?.seconds}.${found.info?.createdAt?.nanos}`;
@@ -20,14 +23,14 @@ export async function leaseChain(containerd: Containerd, id: string, lease: Leas
   await containerd.leases.addResource({ id: lease.id, resource }, containerd.call());
 }
 
-/** Whether it is there, and stays as long as the lease. A hold waits for the disk: none is taken for what is not there. */
+/** Leases the snapshot and returns whether it exists. Leasing costs an fsync, so existence is also checked first. */
 export async function takeChain(containerd: Containerd, chain: string, lease: Lease): Promise<boolean> {
   if (!(await hasChain(containerd, chain))) return false;
   await leaseChain(containerd, chain, lease);
   return await hasChain(containerd, chain);
 }
 
-/** What was written into the snapshot `key` becomes the chain, under the lease. Where that is there already, `key` goes. */
+/** Commits the active snapshot `key` as `chain` under the lease. If the chain already exists, `key` is removed. */
 export async function commitChain(containerd: Containerd, key: string, chain: string, lease: Lease): Promise<void> {
   const { snapshots } = containerd;
   const call = containerd.call({ lease });

@@ -1,4 +1,4 @@
-/** `docker commit`: what a container wrote becomes a layer above those of its image. */
+/** `docker commit`: creates an image from a container's image and its writable layer. */
 import { notFound } from "../../base/errors.ts";
 import { hostPlatform } from "../../base/platform.ts";
 import { type Containerd, withLease } from "../containerd/client.ts";
@@ -10,7 +10,7 @@ import { parseConfig } from "./manifest.ts";
 import type { Records, StoredImage } from "./records.ts";
 import { unpack } from "./unpack.ts";
 
-/** Gives the id of the new image. */
+/** Returns the id of the new image. */
 export async function commitContainer(
   containerd: Containerd,
   records: Records,

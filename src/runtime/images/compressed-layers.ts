@@ -1,7 +1,7 @@
 /**
- * Layers on their way to a registry. Those that were made here lie here as they are; registries get them compressed, as from
- * Docker: they take a third on the wire and there, and some registries want no others. What one becomes is noted with it, so
- * that nobody packs it twice to hear that it is there already.
+ * Compresses layers during a push. Locally built layers are stored uncompressed. Like Docker, Skein pushes them
+ * gzipped: they shrink to a third, and some registries accept nothing else. The compressed digest is recorded in a
+ * label, so that a later push can check for the blob without compressing it again.
  */
 import { createHash } from "node:crypto";
 import { Readable } from "node:stream";
@@ -11,27 +11,27 @@ import { addLabels, type Descriptor } from "./content.ts";
 import { gzipped } from "./gzip.ts";
 import { mediaTypes } from "./manifest.ts";
 
-/** A label of the layer's blob: digest and size of what it is when packed. */
-const PACKED = "skein.packed";
+/** Label of the uncompressed blob: the digest and size of its compressed form. */
+const COMPRESSED_LABEL = "skein.packed";
 
-const packedTypes: Readonly<Record<string, string>> = {
+const compressedTypes: Readonly<Record<string, string>> = {
   [mediaTypes.dockerLayer]: mediaTypes.dockerLayerGzip,
   [mediaTypes.ociLayer]: mediaTypes.ociLayerGzip,
 };
 
 export const isCompressed = ({ mediaType }: Pick<Descriptor, "mediaType">): boolean =>
-  packedTypes[mediaType] === undefined;
+  compressedTypes[mediaType] === undefined;
 
-const packedType = ({ mediaType }: Descriptor): string => packedTypes[mediaType] ?? mediaType;
+const compressedType = ({ mediaType }: Descriptor): string => compressedTypes[mediaType] ?? mediaType;
 
-/** What a layer became when it was pushed before. */
+/** The compressed form recorded by an earlier push, if any. */
 export async function knownCompressed(containerd: Containerd, layer: Descriptor): Promise<Descriptor | undefined> {
   const found = await ifFound(containerd.content.info({ digest: layer.digest }, containerd.call()));
-  const [digest, size] = found?.info?.labels[PACKED]?.split(" ") ?? [];
-  return digest && size ? { mediaType: packedType(layer), digest, size: Number(size) } : undefined;
+  const [digest, size] = found?.info?.labels[COMPRESSED_LABEL]?.split(" ") ?? [];
+  return digest && size ? { mediaType: compressedType(layer), digest, size: Number(size) } : undefined;
 }
 
-/** One layer that is packed while it is sent, at each attempt anew. */
+/** Compresses one layer while it is uploaded. Each attempt starts over. */
 export class LayerCompression {
   readonly #layer: Descriptor;
   readonly #source: () => Readable;
@@ -44,10 +44,10 @@ export class LayerCompression {
 
   open(): Readable {
     this.#sent = undefined;
-    return Readable.from(this.#told(gzipped(this.#source())));
+    return Readable.from(this.#digested(gzipped(this.#source())));
   }
 
-  async *#told(packed: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  async *#digested(packed: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
     const hash = createHash("sha256");
     let size = 0;
     for await (const chunk of packed) {
@@ -55,10 +55,10 @@ export class LayerCompression {
       size += chunk.length;
       yield chunk;
     }
-    this.#sent = { mediaType: packedType(this.#layer), digest: `sha256:${hash.digest("hex")}`, size };
+    this.#sent = { mediaType: compressedType(this.#layer), digest: `sha256:${hash.digest("hex")}`, size };
   }
 
-  /** What it became. */
+  /** The descriptor of the compressed layer, once it has been read completely. */
   get sent(): Descriptor {
     if (!this.#sent) throw new Error(`the registry did not wait for all of layer ${this.#layer.digest}`);
     return this.#sent;
@@ -66,11 +66,11 @@ export class LayerCompression {
 
   async note(containerd: Containerd): Promise<void> {
     const { digest, size } = this.sent;
-    await addLabels(containerd, this.#layer.digest, { [PACKED]: `${digest} ${size}` });
+    await addLabels(containerd, this.#layer.digest, { [COMPRESSED_LABEL]: `${digest} ${size}` });
   }
 }
 
-/** A manifest or an index with other descriptors in the place of some, by their digests; the same bytes where there are none. */
+/** Replaces descriptors in a manifest or index by digest. Returns the same bytes if none matches. */
 export function withOthers(
   bytes: Buffer,
   list: "layers" | "manifests",

@@ -1,4 +1,4 @@
-/** Blobs in containerd's content store: their names, how they hold each other, reading. `write.ts` has the writing. */
+/** Blobs in containerd's content store: digests, garbage collection labels and reading. Writing is in `write.ts`. */
 import { createHash } from "node:crypto";
 import { conflict, invalid } from "../../base/errors.ts";
 import { type Containerd, SNAPSHOTTER } from "../containerd/client.ts";
@@ -13,7 +13,7 @@ export interface Descriptor {
 
 export const sha256 = (bytes: Uint8Array): string => `sha256:${createHash("sha256").update(bytes).digest("hex")}`;
 
-/** Labels by which the garbage collector finds, from one blob, what it refers to. */
+/** Labels that declare a blob's references to the garbage collector. */
 export const gcLabels = {
   /** A manifest's config and layers. */
   manifest: (config: string, layers: readonly string[]): Record<string, string> => ({
@@ -35,14 +35,14 @@ export async function addLabels(containerd: Containerd, digest: string, labels: 
 }
 
 export async function requireLayers(containerd: Containerd, layers: readonly Descriptor[]): Promise<void> {
-  const look = async ({ digest }: Descriptor) => {
+  const check = async ({ digest }: Descriptor) => {
     if (await ifFound(containerd.content.info({ digest }, containerd.call()))) return;
-    throw conflict(`layer ${digest} is gone: pull or load the image that it came with again`);
+    throw conflict(`layer ${digest} is missing: pull or load its image again`);
   };
-  await Promise.all(layers.map(look));
+  await Promise.all(layers.map(check));
 }
 
-/** A blob's bytes: from its file where containerd is ours. */
+/** Streams a blob, directly from its file if containerd is managed by Skein. */
 export async function* readBlob(
   containerd: Containerd,
   digest: string,
@@ -60,7 +60,7 @@ export async function* readBlob(
 const READ_SIZE = 1024 * 1024;
 const MAX_DOCUMENT = 32 * 1024 * 1024;
 
-/** A small blob whole, or undefined when it is not there. */
+/** Reads a small blob into memory; undefined if it does not exist. */
 export async function readBytes(containerd: Containerd, digest: string): Promise<Buffer | undefined> {
   const parts: Uint8Array[] = [];
   let size = 0;

@@ -1,21 +1,21 @@
 /**
- * Room on the disk. A few megabytes of archive may unpack to more than the disk holds, and a full disk stops everybody:
- * what is being unpacked is given up while there is some left.
+ * Guards free disk space. A small archive can unpack to more than the disk holds, and a full disk affects every
+ * container, so unpacking is aborted while a reserve remains.
  */
 import { statfsSync } from "node:fs";
 import { messageOf, SkeinError } from "../../base/errors.ts";
 
-/** Bytes that are left to others: this, or a twentieth of a small disk. */
+/** The reserve in bytes; on a small disk, 5 % of its size. */
 const RESERVE = 512 * 1024 * 1024;
-/** Milliseconds between two looks. A fast disk takes some 200 MiB meanwhile. */
-const PERIOD = 100;
+/** A fast disk writes about 200 MiB in this interval. */
+const POLL_INTERVAL_MS = 100;
 
 export interface DiskSpace {
-  /** Throws where there is no room left. */
+  /** Throws if free space is below the reserve. */
   check(): void;
 }
 
-/** The room on the file system of a directory. */
+/** Checks the file system that contains `dir`. */
 export function diskSpaceAt(dir: string): DiskSpace {
   return {
     check() {
@@ -28,13 +28,13 @@ export function diskSpaceAt(dir: string): DiskSpace {
   };
 }
 
-/** Containerd's words for a full disk name its own paths and the call; the user needs the rest. */
+/** Reduces containerd's ENOSPC error, which names internal paths and calls, to the part that helps the user. */
 export function orFull(error: unknown): unknown {
   if (error instanceof SkeinError || !/no space left on device/.test(messageOf(error))) return error;
   return new SkeinError("internal", "no space left on device", { cause: error });
 }
 
-/** Runs a job that fills the disk; aborts it when the room is used up. */
+/** Runs a job that consumes disk space, and aborts it when the reserve is reached. */
 export async function watched<T>(room: DiskSpace, job: (signal: AbortSignal) => Promise<T>): Promise<T> {
   room.check();
   const full = new AbortController();
@@ -44,7 +44,7 @@ export async function watched<T>(room: DiskSpace, job: (signal: AbortSignal) => 
     } catch (error) {
       full.abort(error);
     }
-  }, PERIOD);
+  }, POLL_INTERVAL_MS);
   try {
     return await job(full.signal);
   } catch (error) {

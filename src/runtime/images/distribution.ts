@@ -1,6 +1,6 @@
 /**
- * What a registry says of an image without pulling it: its digest, by which clients pin a service so that all nodes run
- * the same, and its platforms, by which the scheduler keeps it from nodes that cannot run it.
+ * Inspects an image in its registry without pulling it. Clients use the digest to pin a service to one image on all
+ * nodes, and the scheduler uses the platforms to exclude nodes that cannot run it.
  */
 import { invalid, SkeinError } from "../../base/errors.ts";
 import type { RegistryClient } from "../registry/client.ts";
@@ -9,10 +9,10 @@ import { parseIndex, parseManifest, parsePlatform } from "./manifest.ts";
 import { type PullOptions, reach } from "./pull.ts";
 import type { Reference } from "../../base/image-reference.ts";
 
-/** A client waits for this before it creates anything, and goes on without it. */
-const PATIENCE_MS = 10_000;
-/** The configuration of an image is a few kilobytes. */
-const MOST_BYTES = 4 * 1024 * 1024;
+/** A client blocks on this request before it creates a service, and continues if it fails. */
+const TIMEOUT_MS = 10_000;
+/** An image config is normally a few kilobytes. */
+const MAX_CONFIG_BYTES = 4 * 1024 * 1024;
 
 export async function inspectDistribution(
   reference: Reference,
@@ -20,8 +20,8 @@ export async function inspectDistribution(
 ): Promise<Distribution> {
   const tag = reference.digest ?? reference.tag;
   if (tag === undefined) throw invalid(`image reference not tagged: ${reference.path}`);
-  const patience = AbortSignal.timeout(PATIENCE_MS);
-  const signal = options.signal ? AbortSignal.any([options.signal, patience]) : patience;
+  const timeout = AbortSignal.timeout(TIMEOUT_MS);
+  const signal = options.signal ? AbortSignal.any([options.signal, timeout]) : timeout;
   try {
     const { client, top } = await reach(reference, tag, { ...options, signal });
     const { mediaType, digest, bytes } = top;
@@ -35,15 +35,15 @@ export async function inspectDistribution(
     };
   } catch (error) {
     options.signal?.throwIfAborted();
-    if (!patience.aborted) throw error;
-    throw new SkeinError("internal", `the registry ${reference.domain} did not answer in time`, { cause: error });
+    if (!timeout.aborted) throw error;
+    throw new SkeinError("internal", `the registry ${reference.domain} did not respond in time`, { cause: error });
   }
 }
 
-/** Of an image for one platform: its configuration says which. */
+/** Reads the platform of a single-platform image from its config. */
 async function ownPlatform(client: RegistryClient, bytes: Buffer) {
   const { config } = parseManifest(bytes);
-  if (config.size > MOST_BYTES) throw invalid("the image's configuration is too large");
+  if (config.size > MAX_CONFIG_BYTES) throw invalid("the image's configuration is too large");
   const parts: Uint8Array[] = [];
   for await (const part of client.blob(config.digest, config.size)) parts.push(part);
   return parsePlatform(Buffer.concat(parts));

@@ -1,4 +1,4 @@
-/** Images by what users call them: by name first, then by id or a prefix of it, as Docker does. */
+/** Resolves user input to an image as Docker does: by name first, then by id or id prefix. */
 import { invalid } from "../../base/errors.ts";
 import { memoize } from "../../base/collections/memo.ts";
 import type { Image } from "../types.ts";
@@ -6,13 +6,13 @@ import { familiar, normalise, parseReference, repositoryOf } from "../../base/im
 
 interface Found<T extends Image> {
   readonly image: T;
-  /** The full name, where it was found by one. */
+  /** The full name, if the image was found by name. */
   readonly name?: string;
 }
 
 export type Finder<T extends Image = Image> = (nameOrId: string) => Found<T> | undefined;
 
-/** By the list, which stays the same until an image changes. */
+/** Memoized by the list's identity, which changes only when an image does. */
 const indexOf = memoize((all: readonly Image[]) => {
   const byName = new Map<string, Image>();
   const byId = new Map<string, Image>();
@@ -24,7 +24,7 @@ const indexOf = memoize((all: readonly Image[]) => {
   return { byName, byId };
 });
 
-/** One look at the images, for as many questions as there are. Throws at a prefix of several ids. */
+/** Returns a lookup function over one listing of the images. It throws for an ambiguous id prefix. */
 export function finderOf<T extends Image>(all: readonly T[]): Finder<T> {
   const { byName, byId } = indexOf(all) as Record<"byName" | "byId", Map<string, T>>;
   const known = new Map<string, Found<T> | undefined>();
@@ -46,12 +46,12 @@ export function finderOf<T extends Image>(all: readonly T[]): Finder<T> {
   };
 }
 
-/** A repository that is named without tag or digest gives way to all its tags, where it has any. */
-export function withAllTags(asked: readonly string[], all: readonly Image[]): string[] {
+/** Expands each repository without a tag or digest to all its tags, if it has any. */
+export function withAllTags(requested: readonly string[], all: readonly Image[]): string[] {
   const tags = Map.groupBy(all.flatMap(({ references }) => references).sort(), (name) =>
     name.slice(0, name.lastIndexOf(":")),
   );
-  return asked.flatMap((text) => {
+  return requested.flatMap((text) => {
     const reference = nameIfAny(text) === undefined ? undefined : parseReference(text);
     const isBare = reference && reference.tag === undefined && reference.digest === undefined;
     return (isBare && tags.get(repositoryOf(reference))?.map(familiar)) || text;

@@ -1,6 +1,6 @@
 /**
- * gzip on several processors, in pigz's way: blocks are deflated side by side, each with the end of the one before as its
- * dictionary, and end on a whole byte, so that one after the other they are one stream. The bytes depend on the input alone.
+ * Parallel gzip, using pigz's algorithm. Blocks are deflated concurrently, each with the tail of its predecessor as the
+ * dictionary, and end on a byte boundary, so their concatenation is one stream. The output is deterministic.
  */
 import { availableParallelism } from "node:os";
 import { promisify } from "node:util";
@@ -8,17 +8,17 @@ import { constants, crc32, deflateRaw } from "node:zlib";
 import { Semaphore } from "../../base/async.ts";
 import { chunked } from "./write.ts";
 
-/** Takes two thirds of the time of the usual level 6, and gives a thirtieth more. */
+/** Takes two thirds of the time of the default level 6, and the output is 3 % larger. */
 const LEVEL = 4;
 const BLOCK_SIZE = 512 * 1024;
-/** So far deflate looks back. */
+/** The size of deflate's sliding window. */
 const WINDOW = 32 * 1024;
-/** Of the four threads that Node has for such work one is left to files. */
+/** One of libuv's four pool threads is left for file I/O. */
 const THREADS = 3;
 
-/** Deflate, no name, no time, Unix. */
+/** Deflate, no file name, no timestamp, Unix. */
 const header = Buffer.of(0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3);
-/** An empty block that says it is the last. */
+/** An empty final block. */
 const lastBlock = Buffer.of(3, 0);
 const threads = new Semaphore(() => Math.min(THREADS, availableParallelism() + 1));
 
@@ -29,10 +29,10 @@ export async function* gzipped(source: AsyncIterable<Uint8Array> | Iterable<Uint
   let size = 0;
   yield header;
   for await (const block of chunked(source, BLOCK_SIZE)) {
-    const packed = deflated(block, before);
-    // Told when its turn comes.
-    packed.catch(() => {});
-    pending.push(packed);
+    const compressed = deflated(block, before);
+    // The error is thrown when this block is awaited.
+    compressed.catch(() => {});
+    pending.push(compressed);
     before = block;
     sum = crc32(block, sum);
     size += block.length;
@@ -50,7 +50,7 @@ const deflated = (block: Uint8Array, before: Uint8Array | undefined): Promise<Bu
     promisify(deflateRaw)(block, {
       level: LEVEL,
       finishFlush: constants.Z_SYNC_FLUSH,
-      // Room for all of it: each piece is a turn of the event loop.
+      // Large enough for the whole output, because each chunk costs an event loop iteration.
       chunkSize: BLOCK_SIZE + WINDOW,
       ...(before && { dictionary: before.subarray(-WINDOW) }),
     }),

@@ -10,7 +10,10 @@ import { membersOf } from "./multi-platform.ts";
 /** The digest of the image manifest that an attestation manifest describes. */
 const subjectOf = ({ annotations }: ManifestDescriptor) => annotations?.["vnd.docker.reference.digest"];
 
-/** The index with only the best image for each of these platforms, and their attestations; as it is where that is all of it. */
+/**
+ * Reduces an index to the best image for each platform and their attestations. Returns it unchanged if nothing is
+ * dropped.
+ */
 export function indexFor(index: Buffer, platforms: readonly Platform[]): Buffer {
   const { manifests } = parseIndex(index);
   const images = manifests.filter((member) => subjectOf(member) === undefined);
@@ -19,7 +22,7 @@ export function indexFor(index: Buffer, platforms: readonly Platform[]): Buffer 
   );
   const kept = manifests.map((member) => chosen.has(subjectOf(member) ?? member.digest));
   if (kept.every(Boolean)) return index;
-  // From the document itself, so that fields which we do not read stay.
+  // Filter the raw document, to preserve unknown fields.
   const document: { manifests: unknown[] } = JSON.parse(index.toString("utf8"));
   return Buffer.from(JSON.stringify({ ...document, manifests: document.manifests.filter((_, at) => kept[at]) }));
 }

@@ -1,7 +1,8 @@
 /**
- * What an open layer holds, as an archive in the content store. containerd compares two trees, all files of the image against all
- * files of the image and what was written: minutes for nothing where the layer's own directory has the answer. So that directory
- * is archived, with overlay's marks for what was deleted put into those of archives. containerd is asked where it does not have it.
+ * Archives a writable layer into the content store. containerd's differ compares the complete lower and merged trees,
+ * which can take minutes. The overlayfs upper directory already holds the difference, so it is archived directly, with
+ * its whiteouts converted to tar whiteouts. containerd's differ is the fallback when the upper directory is not
+ * sufficient.
  */
 import { readdir } from "node:fs/promises";
 import { createYielder } from "../../base/yield.ts";
@@ -18,17 +19,20 @@ import { type WrittenBlob, writeBlob } from "./write.ts";
 
 type Directories = Pick<OpenLayer, "upper" | "lower">;
 
-/** Directories as one tree, the first on top. */
+/** Mounts that merge the directories, topmost first. */
 const merged = (layers: readonly string[], options: readonly string[]) =>
   layers.length < 2
     ? layers.map((source) => ({ type: "bind", source, options: ["rbind", "ro"] }))
     : [{ type: "overlay", source: "overlay", options: [`lowerdir=${layers.join(":")}`, "index=off", ...options] }];
 
-/** Some kernels leave the files of a renamed directory, and the bytes of a file with a new owner or mode, in the layers below. */
+/**
+ * With `redirect_dir` or `metacopy`, the contents of renamed directories and of files with changed metadata stay in the
+ * lower layers.
+ */
 const kernelRefersDown = (): boolean =>
   ["redirect_dir", "metacopy"].some((name) => readFileIfAny(`/sys/module/overlay/parameters/${name}`)?.trim() === "Y");
 
-/** Undefined where nothing was written. Not compressed: its digest is that of its contents. */
+/** Returns undefined for an empty layer. The archive is uncompressed, so its digest is the diff id. */
 export async function archiveLayer(
   containerd: Containerd,
   layer: Directories,
@@ -53,16 +57,19 @@ function compared(
   return watched(containerd.room, async (signal) => {
     const request = { ...trees, mediaType: mediaTypes.ociLayer, ref: `skein-${hexId()}` };
     const { diff } = await containerd.diff.diff(request, containerd.call({ lease, signal }));
-    if (!diff) throw new Error("containerd made no layer");
+    if (!diff) throw new Error("containerd returned no layer");
     return { digest: diff.digest, size: Number(diff.size) };
   });
 }
 
-/** Deleted is what is marked so, or what an opaque directory hides. Undefined where a name on the way is no text. */
+/**
+ * Lists written and deleted paths; deletions are whiteouts and entries hidden by an opaque directory. Returns undefined
+ * if a name is not valid UTF-8.
+ */
 async function listed({ upper, lower }: Directories): Promise<LayerListing | undefined> {
   const written: string[] = [];
   const deleted: string[] = [];
-  const breath = createYielder();
+  const maybeYield = createYielder();
   const todo = [{ at: [] as string[], hidden: false }];
   for (let next = todo.pop(); next; next = todo.pop()) {
     const { at, hidden } = next;
@@ -70,18 +77,18 @@ async function listed({ upper, lower }: Directories): Promise<LayerListing | und
     const { kept, gone, opaque } = await sortEntries(upper, lower, at, entries, hidden);
     if (![...kept.map(({ name }) => name), ...gone].every(isText)) return undefined;
     for (const entry of kept) {
-      // No archive has sockets.
+      // tar cannot store sockets.
       if (entry.isSocket()) gone.push(entry.name);
       else written.push([...at, entry.name].join("/"));
       if (entry.isDirectory()) todo.push({ at: [...at, entry.name], hidden: opaque });
     }
     for (const name of gone) {
-      await breath();
+      await maybeYield();
       if (lookup(lower, [...at, name]) !== undefined) deleted.push([...at, name].join("/"));
     }
   }
   return { written: written.sort(), deleted: deleted.sort() };
 }
 
-/** Bytes that are no UTF-8 are read as this character, and the file is not found by it. */
+/** Invalid UTF-8 decodes to U+FFFD, and the file cannot be opened by that name. */
 const isText = (name: string): boolean => !name.includes("\ufffd");

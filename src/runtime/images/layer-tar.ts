@@ -1,6 +1,6 @@
 /**
- * A layer's directory as an archive, by the system's tar. containerd would do it, and hash what it writes twice, at a fifth of the
- * speed at which it is done here.
+ * Archives a layer's directory with the system's tar, which is five times as fast as containerd, because containerd
+ * hashes the output twice.
  */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -9,47 +9,51 @@ import { buffer, text } from "node:stream/consumers";
 import { pack } from "tar-stream";
 import { createYielder } from "../../base/yield.ts";
 
-/** Paths from the layer's root. */
+/** Paths relative to the layer's root. */
 export interface LayerListing {
-  /** A directory before what is in it. */
+  /** Each directory precedes its contents. */
   readonly written: readonly string[];
   readonly deleted: readonly string[];
 }
 
 /** Two blocks of zeroes end an archive. */
 const END = 1024;
-/** Blocks that tar writes at a time; it fills the last piece with zeroes. */
+/** tar's blocking factor. The last record is padded with zeroes. */
 const BLOCKS = 64;
-/** Marks of deleted files in one part. */
-const MARKS = 256;
-/** Of tar: a file changed while it was read, as those of a container do that was not paused. */
+/** Whiteouts per batch. */
+const WHITEOUT_BATCH = 256;
+/** tar's exit code when a file changed while it was read, which happens if the container is not paused. */
 const CHANGED = 1;
 
-/** As in Docker's layers: owners by number, whole seconds, of the extended attributes file capabilities. */
-const words = [
+/**
+ * As in Docker's layers: numeric owners, timestamps in whole seconds, and no extended attributes except file
+ * capabilities.
+ */
+const tarArgs = [
   ...["--create", "--file=-", "--format=posix", "--numeric-owner", "--xattrs", "--xattrs-include=security.capability"],
   "--pax-option=exthdr.name=%d/PaxHeaders/%f,delete=atime,delete=ctime,delete=mtime",
   ...["--no-recursion", "--null", "--no-unquote", "--files-from=-"],
 ];
 
-/** The same files give the same bytes. */
+/** The output is deterministic. */
 export async function* layerTar(dir: string, { written, deleted }: LayerListing): AsyncGenerator<Uint8Array> {
   const parents = new Set<string>();
   for (const path of deleted) for (let at = dirname(path); at !== "."; at = dirname(at)) parents.add(at);
   const { first, rest = [] } = Object.groupBy(written, (path) => (parents.has(path) ? "first" : "rest"));
-  // Archives without their ends are one: the marks of what was deleted come after their directories, and before all else.
+  // Archives without their end markers can be concatenated. Whiteouts come after their parent directories and before
+  // everything else.
   if (first) yield (await buffer(archived(dir, first, 1))).subarray(0, -END);
   yield* whiteouts(deleted);
   yield* archived(dir, rest, BLOCKS);
 }
 
-/** In parts: what waits in a `pack` is moved up for each entry that leaves it. */
+/** Works in batches, because `pack` shifts its whole queue for each entry that it emits. */
 async function* whiteouts(paths: readonly string[]): AsyncGenerator<Uint8Array> {
-  const breath = createYielder();
-  for (let at = 0; at < paths.length; at += MARKS) {
-    await breath();
+  const maybeYield = createYielder();
+  for (let at = 0; at < paths.length; at += WHITEOUT_BATCH) {
+    await maybeYield();
     const tar = pack();
-    for (const path of paths.slice(at, at + MARKS)) {
+    for (const path of paths.slice(at, at + WHITEOUT_BATCH)) {
       tar.entry({ name: join(dirname(path), `.wh.${basename(path)}`), mtime: new Date(0) }, "");
     }
     tar.finalize();
@@ -59,18 +63,18 @@ async function* whiteouts(paths: readonly string[]): AsyncGenerator<Uint8Array> 
 
 async function* archived(dir: string, paths: readonly string[], blocks: number): AsyncGenerator<Uint8Array> {
   const env = { PATH: process.env.PATH, LC_ALL: "C.UTF-8" };
-  const child = spawn("tar", [...words, `--blocking-factor=${blocks}`], { cwd: dir, env });
+  const child = spawn("tar", [...tarArgs, `--blocking-factor=${blocks}`], { cwd: dir, env });
   await once(child, "spawn");
   const ended = Promise.all([once(child, "close"), text(child.stderr)]);
-  // Both are told by its end.
+  // Both errors are reported through the exit status.
   ended.catch(() => {});
   child.stdin.on("error", () => {});
   child.stdin.end(paths.map((path) => `${path}\0`).join(""));
   try {
     yield* child.stdout;
-    const [[code, signal], said] = await ended;
+    const [[code, signal], stderr] = await ended;
     if (code !== 0 && code !== CHANGED)
-      throw new Error(`cannot archive the layer: ${said.split("\n", 1)[0] || signal}`);
+      throw new Error(`failed to archive the layer: ${stderr.split("\n", 1)[0] || signal}`);
   } finally {
     child.kill();
   }

@@ -1,6 +1,6 @@
 /**
- * Layers by themselves, for who makes an image step by step. What was written into an open layer becomes a layer where it
- * lies: its files are archived for the content store, and the directory itself is what containers stand on.
+ * Layer operations for the image builder. A writable layer is committed in place: its files are archived into the
+ * content store, and its directory becomes the snapshot that containers use.
  */
 import { notFound } from "../../base/errors.ts";
 import { hexId } from "../../base/id.ts";
@@ -46,7 +46,7 @@ export class ContainerdLayers implements Layers {
   readonly #containerd: Containerd;
   readonly #records: Records;
   readonly #log: Logger;
-  /** By chain and birth, for a minute: to ask for them waits for the disk four times. */
+  /** Cached for a minute by chain id and creation time, because a lookup costs four fsyncs. */
   readonly #directories = new Map<string, Promise<readonly string[]>>();
 
   constructor(containerd: Containerd, records: Records, log: Logger) {
@@ -124,7 +124,7 @@ const assembled = ({ config, layers }: Omit<ImageParts, "names">): AssembledImag
   diffIds: layers.map(({ diffId }) => diffId),
 });
 
-/** Its lease is made with the first thing that is: a job that finds all there already waits for no disk. */
+/** The lease is created lazily, so a fully cached job never waits for the disk. */
 class Work implements LayerWork {
   readonly #containerd: Containerd;
   readonly #records: Records;
@@ -163,7 +163,7 @@ class Work implements LayerWork {
     return { config, layers, chain: chainIds(image.layers).at(-1) ?? "", manifest: image.manifestDigest };
   }
 
-  /** Not for what still runs of a job that has failed. */
+  /** Does nothing after the job has ended, since parts of a failed job may still be running. */
   #keep(digest: string): void {
     if (!this.#held.disposed) this.#held.use(this.#records.holds.take([digest]));
   }
@@ -225,7 +225,7 @@ class Work implements LayerWork {
     return await writeIndex(this.#containerd, entries, await this.#lease(), annotations);
   }
 
-  /** From prunes, until the job has given it its names. */
+  /** Protects the image from pruning until the job has named it. */
   #spared(parts: AssembledImage): AssembledImage {
     this.#keep(parts.configDigest);
     return parts;
@@ -250,7 +250,7 @@ class Work implements LayerWork {
     const lease = await this.#lease();
     const id = await storeImage(this.#containerd, this.#records, parts, names.map(normalise), lease);
     const record = await this.#records.get(id);
-    if (!record) throw new Error(`image ${id} was not kept`);
+    if (!record) throw new Error(`failed to store image ${id}`);
     return { id, manifest: record.target };
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Content that a job reads or builds on, while its image may be removed. A lease for each job would wait for the disk three times;
- * so jobs are only noted, and get their leases when something is about to be let go.
+ * Protects content that a job uses from concurrent image removal. A lease per job would cost three fsyncs, so holds are
+ * tracked in memory and converted to leases only when something is about to be removed.
  */
 import { type Containerd, releaseLease, type Lease, openLease } from "../containerd/client.ts";
 
@@ -17,7 +17,7 @@ export class LazyLeases {
     this.#containerd = containerd;
   }
 
-  /** These blobs stay, with all that they refer to, until that is disposed of. */
+  /** Protects these blobs and everything that they reference until the result is disposed. */
   take(digests: readonly (string | undefined)[]): AsyncDisposable {
     const hold: Hold = { digests: new Set(digests.filter((digest) => digest !== undefined)) };
     this.#all.add(hold);
@@ -34,9 +34,9 @@ export class LazyLeases {
     return [...this.#all].some(({ digests }) => digests.has(digest));
   }
 
-  /** Before an image or the build cache lets go of something. Throws where that would be lost to a job. */
+  /** Must be called before an image or build cache entry is released. Throws if a hold cannot be leased. */
   async secure(): Promise<void> {
-    // Also those who come meanwhile.
+    // The iteration also visits holds that are added meanwhile.
     for (const hold of this.#all) {
       hold.lease ??= this.#leaseOn(hold.digests).catch((error) => {
         hold.lease = undefined;

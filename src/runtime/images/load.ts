@@ -1,7 +1,7 @@
 /**
- * `docker load`: archives in Docker's format (manifest.json) and OCI layouts (index.json), compressed or not.
- * Entries come in any order, so layers go to the content store as they pass and what is not used is left to its
- * garbage collector. Paths are only names to look up; nothing is written by them.
+ * `docker load` for Docker archives (manifest.json) and OCI layouts (index.json), compressed or not. Entries may come
+ * in any order, so layers are streamed into the content store, and unused ones are left to the garbage collector. Paths
+ * are only lookup keys and are never written to.
  */
 import type { Readable } from "node:stream";
 import * as z from "zod";
@@ -27,7 +27,7 @@ interface Blob {
   readonly compression: Compression;
 }
 
-/** What an archive held. */
+/** The index of an archive that has been read. */
 interface Contents {
   readonly documents: Map<string, Buffer>;
   readonly blobs: Map<string, Blob>;
@@ -41,7 +41,10 @@ const dockerManifests = z.array(
   z.object({ Config: z.string(), RepoTags: z.array(z.string()).nullish(), Layers: z.array(z.string()).nullish() }),
 );
 
-/** Gives the full names of the images loaded, ids of those without. `platforms`: of an image that is there for several. */
+/**
+ * Returns the full names of the loaded images, or ids for untagged ones. `platforms` selects from multi-platform
+ * images.
+ */
 export async function loadArchive(
   containerd: Containerd,
   records: Records,
@@ -51,12 +54,13 @@ export async function loadArchive(
 ): Promise<string[]> {
   return await withLease(containerd, async (lease) => {
     const contents = await readContents(containerd, archive, lease, onProgress);
-    const keeper = new Keeper(containerd, records, contents, lease, platforms);
+    const importer = new Importer(containerd, records, contents, lease, platforms);
     const docker = contents.documents.get("manifest.json");
     const index = contents.documents.get("index.json");
-    // Docker's own format knows one platform alone.
-    if (docker && !(index && (platforms.length > 0 || keeper.hasSeveral(index)))) return await keeper.docker(docker);
-    if (index) return await keeper.oci(index);
+    // Docker's format can describe only one platform.
+    if (docker && !(index && (platforms.length > 0 || importer.hasSeveral(index))))
+      return await importer.docker(docker);
+    if (index) return await importer.oci(index);
     throw invalid("invalid archive: neither manifest.json nor index.json in it");
   });
 }
@@ -118,12 +122,12 @@ async function store(
   return { digest, size, compression: await compressionIn(containerd, { digest, size }) };
 }
 
-class Keeper {
+class Importer {
   readonly #containerd: Containerd;
   readonly #records: Records;
   readonly #contents: Contents;
   readonly #lease: Lease;
-  /** Those that were requested, this host's first; none for all. */
+  /** The requested platforms, with this host's first; empty for all. */
   readonly #platforms: readonly Platform[];
 
   constructor(
@@ -153,12 +157,12 @@ class Keeper {
     return loaded;
   }
 
-  /** Whether an image is there for several platforms, each of them whole. */
+  /** Whether the archive contains a complete multi-platform image. */
   hasSeveral(index: Buffer): boolean {
     return parseIndex(index).manifests.some(({ digest }) => this.#members(digest) !== undefined);
   }
 
-  /** The manifests of an index, where all that they name is in the archive. */
+  /** The manifests of an index, if the archive contains every blob that they reference. */
   #members(digest: string): readonly OriginalManifest[] | undefined {
     const { documents, blobs } = this.#contents;
     const bytes = documents.get(blobPath(digest));
@@ -215,7 +219,7 @@ class Keeper {
     return loaded;
   }
 
-  /** The manifest behind a digest: itself, or that for this machine where it is an index. */
+  /** Resolves a digest to a manifest. For an index, selects the requested platform or this host's. */
   #manifestFor(digest: string): { bytes: Buffer; manifest: Manifest } {
     const bytes = this.#document(blobPath(digest));
     if (sha256(bytes) !== digest) throw invalid(`invalid archive: manifest ${digest} has another digest`);
@@ -239,11 +243,11 @@ class Keeper {
   ): Promise<string[]> {
     const document = parseConfig(config);
     const { os, rootfs } = document;
-    const asked = this.#platforms;
-    if (asked.length > 0 && !asked.some((one) => runsOn(one, normalPlatform(document)))) {
+    const requested = this.#platforms;
+    if (requested.length > 0 && !requested.some((one) => runsOn(one, normalPlatform(document)))) {
       const actual = formatPlatform(normalPlatform(document));
       throw notFound(
-        `no image for ${asked.map(formatPlatform).join(", ")} in the archive: ${names[0] ?? "it"} is for ${actual}`,
+        `no image for ${requested.map(formatPlatform).join(", ")} in the archive: ${names[0] ?? "it"} is for ${actual}`,
       );
     }
     if (os !== "" && os !== "linux") throw invalid(`cannot load ${os} image on linux`);
@@ -268,7 +272,7 @@ class Keeper {
     return { mediaType, digest: blob.digest, size: blob.size };
   }
 
-  /** Older Docker writes a layer once and links to it from other images. */
+  /** Older Docker versions write a shared layer once and link to it from other images. */
   #resolve(path: string): string {
     let at = cleanPath(path);
     for (let depth = 0; depth < 10; depth++) {
@@ -280,7 +284,7 @@ class Keeper {
   }
 }
 
-/** A name as archives have it: whole, with its tag. */
+/** Validates and normalizes a `RepoTags` entry, which must have a tag. */
 function tagged(name: string): string {
   const { tag, digest } = parseReference(name);
   if (tag === undefined || digest !== undefined) throw invalid(`invalid tag ${JSON.stringify(name)}`);

@@ -1,4 +1,4 @@
-/** Documents of an image: manifest and config, checked as far as Skein relies on them. Pure. */
+/** Parses image manifests, indexes and configs, validating the fields that Skein relies on. Pure. */
 
 import { createHash } from "node:crypto";
 import * as z from "zod";
@@ -51,7 +51,7 @@ const flags = z.record(z.string(), z.looseObject({}));
 const config = z.object({
   created: time.optional(),
   author: z.string().optional(),
-  /** Docker's: the image and the container that it was committed from. */
+  /** Docker extensions: the image and the container that this image was committed from. */
   parent: z.string().optional(),
   container: z.string().optional(),
   comment: z.string().optional(),
@@ -103,7 +103,7 @@ export type Manifest = z.infer<typeof manifest>;
 export type ManifestIndex = z.infer<typeof index>;
 export type ConfigDocument = z.infer<typeof config>;
 
-/** To the programs that write and read these documents null is the same as nothing. */
+/** The Go programs that read and write these documents treat null as an absent field. */
 function withoutNulls(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withoutNulls);
   if (typeof value !== "object" || value === null) return value;
@@ -157,7 +157,7 @@ export const parseManifest = (bytes: Uint8Array): Manifest => parse(manifest, by
 export const parseIndex = (bytes: Uint8Array): ManifestIndex => parse(index, bytes, "image index");
 export const parseConfig = (bytes: Uint8Array): ConfigDocument => parse(config, bytes, "image configuration");
 
-/** Names of the snapshots of a stack of layers: each the hash of all below it. */
+/** Computes the OCI chain ids of a stack of layers, which name their snapshots. */
 export function chainIds(diffIds: readonly string[]): string[] {
   const chain: string[] = [];
   for (const diffId of diffIds) {

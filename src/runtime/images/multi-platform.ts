@@ -1,6 +1,6 @@
 /**
- * Images for several platforms under one name. The name points at the image of one of them, which is the image as everybody
- * sees it, and has the index with it; the others lie in the content store and become images when somebody asks for them.
+ * Multi-platform images. A name points at the image of one platform, which is the one users see, and also references
+ * the index. The other platforms stay in the content store and are unpacked on demand.
  */
 import { notFound } from "../../base/errors.ts";
 import { bestFor, normalPlatform, type Platform } from "../../base/platform.ts";
@@ -32,7 +32,7 @@ export async function writeIndex(
   return await storeIndex(containerd, Buffer.from(JSON.stringify(document, null, 2)), lease);
 }
 
-/** An index as it is, byte for byte. */
+/** Stores an index byte for byte. */
 export async function storeIndex(containerd: Containerd, bytes: Uint8Array, lease: Lease): Promise<Descriptor> {
   const { manifests, mediaType = mediaTypes.ociIndex } = parseIndex(bytes);
   const labels = gcLabels.index(manifests.map(({ digest }) => digest));
@@ -40,18 +40,20 @@ export async function storeIndex(containerd: Containerd, bytes: Uint8Array, leas
   return { mediaType, digest, size: bytes.length };
 }
 
-/** The images of an index, and what else it names. */
+/** Reads an index and returns its descriptors. */
 export async function membersOf(
   containerd: Containerd,
   index: string,
 ): Promise<{ bytes: Buffer; mediaType: string; members: readonly ManifestDescriptor[] }> {
   const bytes = await readBytes(containerd, index);
-  if (!bytes) throw notFound(`the index ${index} is gone`);
+  if (!bytes) throw notFound(`the index ${index} is missing`);
   const { manifests, mediaType = mediaTypes.ociIndex } = parseIndex(bytes);
   return { bytes, mediaType, members: manifests };
 }
 
-/** The image for a platform, of an image that is there for several; the image itself where it is the one, or there is none. */
+/**
+ * Returns the variant of a multi-platform image for `platform`, unpacking it if needed. Falls back to `image` itself.
+ */
 export async function imageFor(
   containerd: Containerd,
   records: Records,
@@ -72,7 +74,7 @@ export async function imageFor(
   if (!(await records.get(id))) {
     await withLease(containerd, async (lease) => {
       const config = await readBytes(containerd, id);
-      if (!config) throw notFound(`configuration ${id} is gone`);
+      if (!config) throw notFound(`configuration ${id} is missing`);
       const diffIds = parseConfig(config).rootfs.diff_ids ?? [];
       await unpack(containerd, manifest.layers, lease, { diffIds });
       const parts = { config, configDigest: id, layers: manifest.layers, diffIds };
@@ -83,7 +85,7 @@ export async function imageFor(
   return (await records.list()).find((one) => one.id === id) ?? image;
 }
 
-/** The manifests of an image's index, but for its own. */
+/** The other manifests in an image's index. */
 export async function othersOf(
   containerd: Containerd,
   image: Image,

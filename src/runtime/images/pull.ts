@@ -25,16 +25,16 @@ export interface PullOptions {
   readonly signal?: AbortSignal;
   readonly rules?: RegistryRules;
   readonly log?: Logger;
-  /** A registry that is away for seconds is asked again. */
+  /** Retry if the registry is unavailable for a few seconds. */
   readonly patient?: boolean;
-  /** The image gets no name. */
+  /** Do not tag the image. */
   readonly unnamed?: boolean;
-  /** For downloads of layers, of all pulls together. */
+  /** Limits concurrent layer downloads across all pulls. */
   readonly slots?: Semaphore;
   readonly attempts?: number;
 }
 
-/** Gives the image's id. */
+/** Returns the image's id. */
 export function pullImage(
   containerd: Containerd,
   records: Records,
@@ -52,30 +52,30 @@ async function pullFrom(
   reference: Reference,
   options: PullOptions,
 ): Promise<string> {
-  const say = options.onProgress ?? (() => {});
+  const report = options.onProgress ?? (() => {});
   const tag = reference.digest ?? reference.tag ?? "latest";
   const name = fullName(reference);
   const before = await records.get(name);
   const current = before && (await client.digestOf(tag));
-  const kept = current && (await keptManifest(containerd, records, `${repositoryOf(reference)}@${current}`, options));
+  const kept = current && (await storedManifest(containerd, records, `${repositoryOf(reference)}@${current}`, options));
   const top = kept || (await client.manifest(tag));
   const digest = kept ? current : top.digest;
-  // Not before: an error up to here is an answer of its own.
-  say({ status: `Pulling from ${reference.path}`, id: tag });
+  // No progress is sent earlier, so that errors up to here become the HTTP status of the response.
+  report({ status: `Pulling from ${reference.path}`, id: tag });
   if ((JSON.parse(top.bytes.toString("utf8")) as { schemaVersion?: unknown }).schemaVersion === 1) {
     throw invalid("image manifests of schema 1 are not supported any more");
   }
-  // The digest that names it for everybody is that of what the tag points at, an index maybe.
+  // The repo digest is that of the tag's target, which may be an index.
   const names = options.unnamed ? [] : [...new Set([name, `${repositoryOf(reference)}@${digest}`])];
   const id = await takeImage(containerd, records, client, top, names, options);
-  say({ status: `Digest: ${digest}` });
+  report({ status: `Digest: ${digest}` });
   const known = before?.id === id ? "Image is up to date" : "Downloaded newer image";
-  say({ status: `Status: ${known} for ${familiar(name)}` });
+  report({ status: `Status: ${known} for ${familiar(name)}` });
   return id;
 }
 
-/** Of the image that was pulled or pushed under this name with a digest, unless that is one for another platform. */
-async function keptManifest(
+/** Returns the stored manifest for a repo digest, unless the stored image is for another platform. */
+async function storedManifest(
   containerd: Containerd,
   records: Records,
   name: string,
@@ -90,7 +90,7 @@ async function keptManifest(
   return bytes && { ...record.target, bytes };
 }
 
-/** Keeps an image of a place that has it. `top`: its manifest, or the index that names it. */
+/** Downloads and stores an image from `source`. `top` is its manifest, or an index that lists it. */
 export async function takeImage(
   containerd: Containerd,
   records: Records,
@@ -99,35 +99,35 @@ export async function takeImage(
   names: readonly string[],
   options: Pick<PullOptions, "platform" | "onProgress" | "signal" | "slots">,
 ): Promise<string> {
-  const say = options.onProgress ?? (() => {});
+  const report = options.onProgress ?? (() => {});
   const fetched = await choose(source, top, options.platform);
   const manifest = parseManifest(fetched.bytes);
   return await withLease(containerd, async (lease) => {
     const over = new AbortController();
     const signal = options.signal ? AbortSignal.any([options.signal, over.signal]) : over.signal;
-    const shared = { source, containerd, lease, say, signal };
+    const shared = { source, containerd, lease, say: report, signal };
     await fetchBlob({ ...shared, say: () => {} }, manifest.config);
     const config = await readBytes(containerd, manifest.config.digest);
-    if (!config) throw notFound(`configuration ${manifest.config.digest} is gone`);
+    if (!config) throw notFound(`configuration ${manifest.config.digest} is missing`);
     const diffIds = parseConfig(config).rootfs.diff_ids ?? [];
     const here = await layersHere(containerd, manifest.layers, diffIds);
     const known = await records.get(manifest.config.digest);
-    // Of an image that is here whole Docker tells no layers.
-    const tell = (layer: ManifestDescriptor, status: string) => known || say({ status, id: short(layer) });
-    for (const layer of manifest.layers) tell(layer, here.has(layer) ? "Already exists" : "Pulling fs layer");
+    // Docker reports no layer progress for an image that is already complete.
+    const reportLayer = (layer: ManifestDescriptor, status: string) => known || report({ status, id: short(layer) });
+    for (const layer of manifest.layers) reportLayer(layer, here.has(layer) ? "Already exists" : "Pulling fs layer");
     const fetch = (layer: ManifestDescriptor) => fetchBlob(shared, layer);
     const downloads = manifest.layers.map(async (layer) => {
       await (options.slots ? options.slots.run(() => fetch(layer)) : fetch(layer));
-      if (!here.has(layer)) tell(layer, "Download complete");
+      if (!here.has(layer)) reportLayer(layer, "Download complete");
     });
     const all = Promise.all(downloads);
-    // Told by the wait for the next layer.
+    // The wait for the next layer reports the error.
     all.catch(() => {});
     await unpack(containerd, manifest.layers, lease, {
       diffIds,
       arrived: (index) => Promise.race([all, downloads[index]]),
       onLayer: (layer, done) => {
-        if (!here.has(layer)) tell(layer, done ? "Pull complete" : "Extracting");
+        if (!here.has(layer)) reportLayer(layer, done ? "Pull complete" : "Extracting");
       },
     }).finally(() => over.abort());
     const parts = { config, configDigest: manifest.config.digest, layers: manifest.layers, diffIds };
@@ -135,7 +135,7 @@ export async function takeImage(
   });
 }
 
-/** What the image's name points at, and who has it. */
+/** Fetches the manifest of a tag, and returns it with the client of the endpoint that served it. */
 export function reach(reference: Reference, tag: string, options: PullOptions) {
   return tryEndpoints(reference, options, async (client) => ({ client, top: await client.manifest(tag) }));
 }
@@ -158,7 +158,11 @@ async function tryEndpoints<T>(
       return await job(client);
     } catch (error) {
       signal?.throwIfAborted();
-      log?.warn("a mirror does not have an image", { mirror, image: reference.path, error: messageOf(error) });
+      log?.warn("failed to fetch an image from a mirror; trying the next endpoint", {
+        mirror,
+        image: reference.path,
+        error: messageOf(error),
+      });
     }
   }
   const client = new RegistryClient(reference, { ...common, patient, ...(auth && { auth }) });
@@ -174,7 +178,7 @@ interface Shared {
   readonly signal: AbortSignal;
 }
 
-/** Layers that another image brought, both as they were packed and unpacked. */
+/** The layers that are already present, both as blobs and as snapshots. */
 async function layersHere(
   containerd: Containerd,
   layers: readonly ManifestDescriptor[],
@@ -191,22 +195,22 @@ async function layersHere(
 }
 
 async function fetchBlob(shared: Shared, blob: ManifestDescriptor): Promise<void> {
-  const { source, containerd, lease, say, signal } = shared;
+  const { source, containerd, lease, say: report, signal } = shared;
   signal.throwIfAborted();
-  let told = 0;
+  let reported = 0;
   const onRetry = (delayMs: number) => {
     const seconds = Math.ceil(delayMs / 1_000);
-    say({ status: `Retrying in ${seconds} second${seconds === 1 ? "" : "s"}`, id: short(blob) });
+    report({ status: `Retrying in ${seconds} second${seconds === 1 ? "" : "s"}`, id: short(blob) });
   };
-  // The download begins only when the content store asks for it: it does not for what it has.
+  // The download is lazy, so it never starts for a blob that the content store already has.
   await writeBlob(containerd, source.blob(blob.digest, blob.size, { signal, onRetry }), {
     lease,
     expected: blob.digest,
     signal,
     onBytes: (current) => {
-      if (current - told < 512 * 1024 && current < blob.size) return;
-      told = current;
-      say({ status: "Downloading", id: short(blob), progressDetail: { current, total: blob.size } });
+      if (current - reported < 512 * 1024 && current < blob.size) return;
+      reported = current;
+      report({ status: "Downloading", id: short(blob), progressDetail: { current, total: blob.size } });
     },
   });
 }

@@ -15,9 +15,9 @@ import type { Records, StoredImage } from "./records.ts";
 import { parseReference, type Reference, repositoryOf } from "../../base/image-reference.ts";
 import { membersOf } from "./multi-platform.ts";
 
-/** Bytes between two lines of progress. */
+/** Bytes between progress messages. */
 const STRIDE = 512 * 1024;
-/** Of the repositories that may have a layer so many are asked, as by Docker. */
+/** As in Docker, a cross-repository mount is tried from at most this many repositories. */
 const MOUNT_TRIES = 3;
 
 export interface PushOptions {
@@ -25,15 +25,15 @@ export interface PushOptions {
   readonly onProgress?: (progress: Progress) => void;
   readonly signal?: AbortSignal;
   readonly rules?: RegistryRules;
-  /** The digest of the index that the name stands for. */
+  /** The digest of the index that the name refers to. */
   readonly index: string | undefined;
-  /** Without the other platforms of that. */
+  /** Push only this platform, without the index. */
   readonly alone?: boolean;
-  /** All that are here: they tell which other repositories have a layer. */
+  /** All local images, used to find other repositories that have a layer. */
   readonly images: readonly StoredImage[];
-  /** For uploads of layers, of all pushes together. */
+  /** Limits concurrent layer uploads across all pushes. */
   readonly slots: Semaphore;
-  /** How many they are at a time. */
+  /** The number of slots. */
   readonly atOnce: number;
 }
 
@@ -45,14 +45,14 @@ export async function pushImage(
   name: string,
   options: PushOptions,
 ): Promise<PushedTag> {
-  const say = options.onProgress ?? (() => {});
+  const report = options.onProgress ?? (() => {});
   const reference = parseReference(name);
   const client = new RegistryClient(reference, { ...options, actions: "pull,push", patient: true });
   await client.connect();
   const known = options.index;
   const index = options.alone || known === undefined ? undefined : await membersOf(containerd, known);
   const top = await readBytes(containerd, image.manifestDigest);
-  if (!top) throw notFound(`the manifest of ${image.id} is gone`);
+  if (!top) throw notFound(`the manifest of ${image.id} is missing`);
   const own = {
     digest: image.manifestDigest,
     mediaType: image.manifest.mediaType ?? mediaTypes.ociManifest,
@@ -65,11 +65,11 @@ export async function pushImage(
     return { layer, id: shown(image.layers[place] ?? layer.digest) };
   });
   // Docker lists the topmost first.
-  for (const { id } of layers.toReversed()) say({ status: "Preparing", progressDetail: {}, id });
-  for (const { id } of layers.toReversed().slice(options.atOnce)) say({ status: "Waiting", progressDetail: {}, id });
-  /** Layers that the registry has in another form. */
+  for (const { id } of layers.toReversed()) report({ status: "Preparing", progressDetail: {}, id });
+  for (const { id } of layers.toReversed().slice(options.atOnce)) report({ status: "Waiting", progressDetail: {}, id });
+  /** Compressed forms of layers, by uncompressed digest. */
   const packed = new Map<string, Descriptor>();
-  // An attestation names a manifest by its digest, and so its layers as they are.
+  // An attestation references a manifest by digest, so attested layers must be pushed unchanged.
   const isAttested = index?.members.some(({ platform }) => !platform || platform.os === "unknown");
   const push = async ({ layer, id }: (typeof layers)[number]) => {
     const packs = !isAttested && !isCompressed(layer);
@@ -77,16 +77,16 @@ export async function pushImage(
     const status = known && (await withoutUpload(client, known.digest, othersWith(layer, options.images, reference)));
     if (known && status) {
       if (packs) packed.set(layer.digest, known);
-      say({ status, progressDetail: {}, id });
+      report({ status, progressDetail: {}, id });
       return;
     }
-    say({ status: "Pushing", progressDetail: { current: 0, total: layer.size }, id });
-    let told = 0;
+    report({ status: "Pushing", progressDetail: { current: 0, total: layer.size }, id });
+    let reported = 0;
     const open = () =>
       counted(readBlob(containerd, layer.digest, options.signal), (current) => {
-        if (current - told < STRIDE && current < layer.size) return;
-        told = current;
-        say({ status: "Pushing", progressDetail: { current, total: layer.size }, id });
+        if (current - reported < STRIDE && current < layer.size) return;
+        reported = current;
+        report({ status: "Pushing", progressDetail: { current, total: layer.size }, id });
       });
     if (packs) {
       const packing = new LayerCompression(layer, open);
@@ -99,10 +99,10 @@ export async function pushImage(
       packed.set(layer.digest, packing.sent);
       await packing.note(containerd);
     } else await putBlob(client, layer, open);
-    say({ status: "Pushed", progressDetail: {}, id });
+    report({ status: "Pushed", progressDetail: {}, id });
   };
   await inParallel(layers.toReversed(), layers.length, (layer) => options.slots.run(() => push(layer)));
-  /** Manifests that name such layers. */
+  /** Manifests that were rewritten to reference compressed layers. */
   const members = new Map<string, Descriptor>();
   for (const { bytes, digest, mediaType } of manifests) {
     const { config } = parseManifest(bytes);
@@ -121,14 +121,14 @@ export async function pushImage(
   await put(client, tag, { bytes, digest, mediaType: (index ?? own).mediaType });
   const target = { mediaType: own.mediaType, digest: own.digest, size: top.length };
   await records.changing.run(image.id, async () => {
-    // One that was removed meanwhile does not come back.
+    // Do not recreate an image that was removed during the push.
     if (!(await records.get(image.id))) return;
     await records.point(`${repositoryOf(reference)}@${digest}`, image.id, target, undefined, index && known);
   });
   return { tag, digest, size: bytes.length };
 }
 
-/** Other repositories of the same registry from which an image with this layer came, or to which one went. */
+/** Other repositories in the same registry that an image with this layer was pulled from or pushed to. */
 function othersWith(layer: Descriptor, images: readonly StoredImage[], target: Reference): string[] {
   const paths = images
     .filter(({ manifest }) => manifest.layers.some(({ digest }) => digest === layer.digest))
@@ -138,7 +138,7 @@ function othersWith(layer: Descriptor, images: readonly StoredImage[], target: R
   return [...new Set(paths)].slice(0, MOUNT_TRIES);
 }
 
-/** How the repository has a blob that is not sent, in Docker's words; undefined where it has to be. */
+/** Returns Docker's status text if the blob exists or can be mounted, or undefined if it must be uploaded. */
 async function withoutUpload(client: RegistryClient, digest: string, others: string[]): Promise<string | undefined> {
   if (await hasBlob(client, digest)) return "Layer already exists";
   for (const from of others) if (await mountBlob(client, digest, from)) return `Mounted from ${from}`;
@@ -153,14 +153,14 @@ interface Document {
 
 async function readManifest(containerd: Containerd, { digest, mediaType }: Descriptor): Promise<Document> {
   const bytes = await readBytes(containerd, digest);
-  if (!bytes) throw notFound(`the manifest ${digest} is gone`);
+  if (!bytes) throw notFound(`the manifest ${digest} is missing`);
   return { digest, mediaType, bytes };
 }
 
 async function put(client: RegistryClient, tag: string, { bytes, digest, mediaType }: Document): Promise<void> {
-  const answer = await putManifest(client, tag, bytes, mediaType);
-  if (answer !== digest) {
-    throw new SkeinError("internal", `the registry answers with digest ${answer}, not ${digest}`);
+  const returned = await putManifest(client, tag, bytes, mediaType);
+  if (returned !== digest) {
+    throw new SkeinError("internal", `the registry returned digest ${returned}, not ${digest}`);
   }
 }
 

@@ -1,20 +1,20 @@
 /**
- * A copy of records that only this daemon writes. Each `docker run` looks its image up, and to list a thousand records takes
- * containerd and us longer than to start the container.
+ * In-memory cache of the image records, which only this daemon writes. Every `docker run` looks up its image, and
+ * listing a thousand records takes longer than starting the container.
  */
 import { KeyedMutex } from "../../base/async.ts";
 import type { Clock } from "../../base/time/clock.ts";
 
-/** A copy that is older is still given, and read anew behind the answer: somebody may have been there with `ctr`. */
+/** An older cache is served stale and refreshed in the background, in case records were changed with `ctr`. */
 const FRESH_MS = 30_000;
 
 interface Named {
   readonly name: string;
-  /** Of what it is a name. */
+  /** The id of the image. */
   readonly id: string;
 }
 
-/** Records by their id, each id's sorted by name. An array stays the same one until one of its records is written. */
+/** Records grouped by id and sorted by name. A group keeps its array identity until one of its records changes. */
 export class RecordSet<T extends Named> {
   readonly #ids = new Map<string, string>();
   readonly #byId = new Map<string, readonly T[]>();
@@ -65,12 +65,12 @@ export class ImageRecordCache<T extends Named> {
   }
 
   async records(): Promise<RecordSet<T>> {
-    if (!this.#records) return await this.#readAnew();
-    if (this.#clock.steady() - this.#readAt > FRESH_MS) this.#readAnew().catch(() => {});
+    if (!this.#records) return await this.#refresh();
+    if (this.#clock.steady() - this.#readAt > FRESH_MS) this.#refresh().catch(() => {});
     return this.#records;
   }
 
-  async #readAnew(): Promise<RecordSet<T>> {
+  async #refresh(): Promise<RecordSet<T>> {
     const written = this.#written;
     this.#readAt = this.#clock.steady();
     const records = await this.#read();
@@ -78,14 +78,14 @@ export class ImageRecordCache<T extends Named> {
     return records;
   }
 
-  /** `job` makes `record` that of its name; undefined: removes it. */
+  /** Runs `job`, which stores `record` in containerd or deletes it if undefined, and updates the cache. */
   write(name: string, record: T | undefined, job: () => Promise<unknown>): Promise<void> {
     return this.#writes.run(name, async () => {
       try {
         await job();
         this.#records?.set(name, record);
       } catch (error) {
-        // It may have happened or not.
+        // The outcome is unknown, so invalidate the cache.
         this.#records = undefined;
         throw error;
       } finally {

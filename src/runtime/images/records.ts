@@ -1,6 +1,6 @@
 /**
- * Images as containerd's image service keeps them. Each image has one record named by its id, which holds it
- * while it has no other name, and one per reference. All point at the same manifest.
+ * Image records in containerd's image service. Each image has one record per reference, and one named by its id, which
+ * retains it while it is untagged. All of them point at the same manifest.
  */
 import { KeyedMutex } from "../../base/async.ts";
 import { systemClock } from "../../base/time/clock.ts";
@@ -15,16 +15,16 @@ import { type ConfigDocument, chainIds, type Manifest, parseConfig, parseManifes
 import { ImageRecordCache, RecordSet } from "./record-cache.ts";
 
 const ID_LABEL = "skein.image.id";
-/** The index that a name stands for, where that has more than this image. */
+/** The index that a name refers to, for multi-platform images. */
 const INDEX_LABEL = "skein.image.index";
-/** The index from which an image was taken out, because somebody asked for its platform. */
+/** The index from which this image was unpacked on demand. */
 const PART_LABEL = "skein.image.part-of";
-/** When a name was given, in RFC 3339. */
+/** When the name was assigned, in RFC 3339 format. */
 const TAGGED_LABEL = "skein.image.tagged";
-/** Keeps the index, and by it all that it names. */
-const INDEX_KEPT = "containerd.io/gc.ref.content.index";
+/** Protects the index and its manifests from garbage collection. */
+const INDEX_GC_LABEL = "containerd.io/gc.ref.content.index";
 
-/** What never changes about an image; read once. */
+/** The immutable properties of an image, which are read once. */
 interface Details {
   readonly manifest: Manifest;
   readonly document: ConfigDocument;
@@ -33,7 +33,7 @@ interface Details {
 }
 
 export interface StoredImage extends Image {
-  /** By name, or by id: the digest of the index for which it stands there. */
+  /** The digest of the index that each name or id refers to. */
   readonly indexes: Readonly<Record<string, string>>;
   readonly manifestDigest: string;
   readonly manifest: Manifest;
@@ -46,12 +46,12 @@ interface ImageRecord {
   readonly target: Descriptor;
 }
 
-/** What the records of one id say. */
+/** The combined records of one image. */
 interface Listed {
   readonly image: StoredImage;
-  /** The index from which it was taken out, while it has no name. */
+  /** The index from which the image was unpacked, while the image is untagged. */
   readonly partOf: string | undefined;
-  /** The name of its first record: the order of those of one age. */
+  /** The name of the first record, which orders images with equal creation times. */
   readonly first: string;
 }
 
@@ -59,11 +59,11 @@ export class Records {
   readonly #containerd: Containerd;
   readonly #tops = new Map<string, string>();
   readonly #details = new Map<string, Promise<Details | undefined>>();
-  readonly #mirror = new ImageRecordCache(() => this.#readRecords(), systemClock);
+  readonly #cache = new ImageRecordCache(() => this.#readRecords(), systemClock);
   readonly #listed = new WeakMap<readonly ImageRecord[], Listed>();
   readonly #images = new WeakMap<object, readonly StoredImage[]>();
   readonly holds: LazyLeases;
-  /** Held, by an image's id, by who writes or removes its records: one with a name and without that of its id would not run. */
+  /** Per-image lock for writing and removing records. An image with a name record but no id record could not be run. */
   readonly changing = new KeyedMutex();
 
   constructor(containerd: Containerd) {
@@ -71,9 +71,9 @@ export class Records {
     this.holds = new LazyLeases(containerd);
   }
 
-  /** At least those of `id`. A containerd that is not ours has other writers. */
+  /** Returns at least the records of `id`. A shared containerd has other writers, so the cache is bypassed. */
   #records(id?: string): Promise<RecordSet<ImageRecord>> {
-    return this.#containerd.files ? this.#mirror.records() : this.#readRecords(id);
+    return this.#containerd.files ? this.#cache.records() : this.#readRecords(id);
   }
 
   async #readRecords(id?: string): Promise<RecordSet<ImageRecord>> {
@@ -83,20 +83,20 @@ export class Records {
   }
 
   /**
-   * Points `name` (a full reference, or the id itself) at an image. Takes the name from another image. `index`: digest of
-   * the index for which it stands.
+   * Points `name` (a full reference, or the id itself) at an image, moving it from another image if needed. `index` is
+   * the digest of the index that the name refers to.
    */
   async point(name: string, id: string, target: Descriptor, lease?: Lease, index?: string): Promise<void> {
     await this.#point(
       name,
       id,
       target,
-      index === undefined ? {} : { [INDEX_LABEL]: index, [INDEX_KEPT]: index },
+      index === undefined ? {} : { [INDEX_LABEL]: index, [INDEX_GC_LABEL]: index },
       lease,
     );
   }
 
-  /** Keeps an image for as long as somebody uses it; it is shown only when its index is gone. */
+  /** Records an image that was unpacked from an index on demand. It is hidden while that index exists. */
   async pointPart(id: string, target: Descriptor, index: string, lease: Lease): Promise<void> {
     await this.#point(id, id, target, { [PART_LABEL]: index }, lease);
   }
@@ -115,12 +115,12 @@ export class Records {
       labels: { [ID_LABEL]: id, ...labels, ...(name !== id && { [TAGGED_LABEL]: new Date().toISOString() }) },
       target: { mediaType: target.mediaType, digest: target.digest, size: BigInt(target.size) },
     };
-    await this.#mirror.write(name, recordOf(image), async () => {
+    await this.#cache.write(name, recordOf(image), async () => {
       try {
         await images.create({ image }, call);
       } catch (error) {
         if (!isAlreadyExists(error)) throw error;
-        // The same image may come packed in another way.
+        // The same image may arrive with a different manifest, which releases the old one.
         if (name === id) await this.holds.secure();
         await images.update({ image, updateMask: { paths: ["target", "labels"] } }, call);
       }
@@ -136,7 +136,7 @@ export class Records {
     return { id: record.id, target: record.target, ...(index !== undefined && { index }) };
   }
 
-  /** Name of the snapshot that is the image's whole root file system; empty for an image without layers. */
+  /** The snapshot name of the image's root file system; empty for an image without layers. */
   async topOf(id: string): Promise<string> {
     const known = this.#tops.get(id);
     if (known !== undefined) return known;
@@ -152,7 +152,7 @@ export class Records {
     await this.holds.secure();
     this.#tops.delete(name);
     const { images } = this.#containerd;
-    await this.#mirror.write(name, undefined, () => ifFound(images.delete({ name, sync }, this.#containerd.call())));
+    await this.#cache.write(name, undefined, () => ifFound(images.delete({ name, sync }, this.#containerd.call())));
   }
 
   async has(id: string): Promise<boolean> {
@@ -164,7 +164,10 @@ export class Records {
     return namesIn((await this.#records(id)).of(id));
   }
 
-  /** All images, newest first; the same array while none changes. Records whose content is gone are left out. */
+  /**
+   * All images, newest first. The array's identity is stable until an image changes. Records with missing content are
+   * omitted.
+   */
   async list(): Promise<readonly StoredImage[]> {
     const records = (await this.#records()).all();
     const images = this.#images.get(records) ?? (await this.#imagesOf(records));
@@ -207,7 +210,7 @@ export class Records {
     if (!details) {
       details = this.#readNow(manifestDigest);
       this.#details.set(manifestDigest, details);
-      // Only what was found is remembered.
+      // Misses and errors are not cached.
       details.then(
         (value) => value ?? this.#details.delete(manifestDigest),
         () => this.#details.delete(manifestDigest),
@@ -242,7 +245,7 @@ function newestFirst(a: Listed, b: Listed): number {
   return a.first < b.first ? -1 : 1;
 }
 
-/** Undefined for one that is not of our making. */
+/** Returns undefined for a record that Skein did not create. */
 function recordOf(
   image: Pick<ImageRecord, "name" | "labels"> & {
     readonly target?: (Omit<Descriptor, "size"> & { size: bigint }) | undefined;

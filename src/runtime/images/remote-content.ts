@@ -1,4 +1,4 @@
-/** Images that lie somewhere else, document by document: taken in from there, and sent there. */
+/** Transfers images blob by blob from a `BlobSource` and to a `BlobSink`. */
 import { Readable } from "node:stream";
 import { notFound } from "../../base/errors.ts";
 import { cpuPlatform } from "../../base/cpu-level.ts";
@@ -15,7 +15,7 @@ import { membersOf } from "./multi-platform.ts";
 import { unpack } from "./unpack.ts";
 import { writeBlob } from "./write.ts";
 
-/** The manifest for the wanted platform, where a digest names an index of several. */
+/** Returns `top`, or its manifest for the requested platform if it is an index. */
 export async function choose(source: BlobSource, top: Document, platform?: string): Promise<Document> {
   const document = JSON.parse(top.bytes.toString("utf8")) as { manifests?: unknown };
   if (!document.manifests) return top;
@@ -32,7 +32,7 @@ export async function choose(source: BlobSource, top: Document, platform?: strin
 
 type Document = Awaited<ReturnType<BlobSource["manifest"]>>;
 
-/** One layer, on those that are here already. */
+/** Downloads one layer and unpacks it on top of existing ones. */
 export async function takeLayer(
   containerd: Containerd,
   source: BlobSource,
@@ -41,17 +41,17 @@ export async function takeLayer(
 ): Promise<void> {
   const { digest, size } = layer.blob;
   await writeBlob(containerd, source.blob(digest, size), { lease, expected: digest });
-  // Those below are there: only their names count.
+  // The lower layers are already unpacked, so only their diff ids matter.
   const lower = below.map((diffId) => ({ ...layer.blob, digest: diffId }));
   await unpack(containerd, [...lower, layer.blob], lease, { diffIds: [...below, layer.diffId] });
 }
 
-/** An index with all that it names; what is there is not sent. */
+/** Sends an index and everything that it references, skipping blobs that the sink has. */
 export async function sendIndex(containerd: Containerd, index: Descriptor, sink: BlobSink): Promise<void> {
   const { bytes: whole, members } = await membersOf(containerd, index.digest);
   for (const member of members) {
     const bytes = await readBytes(containerd, member.digest);
-    if (!bytes) throw notFound(`the manifest ${member.digest} is gone`);
+    if (!bytes) throw notFound(`the manifest ${member.digest} is missing`);
     const { config, layers } = parseManifest(bytes);
     for (const blob of [...layers, config]) {
       if (!(await sink.has(blob.digest)))
@@ -75,13 +75,13 @@ async function clientOf(name: string, access: Access, actions: string): Promise<
   return [client, reference.digest ?? reference.tag ?? "latest"];
 }
 
-/** What a registry has under a name. */
+/** Opens an image in a registry as a source. */
 export async function registrySource(name: string, access: Access): Promise<{ source: BlobSource; top: string }> {
   const [client, tag] = await clientOf(name, access, "pull");
   return { source: client, top: (await client.manifest(tag)).digest };
 }
 
-/** Puts images under a name of a registry. */
+/** Opens a reference in a registry as a sink. */
 export async function registrySink(name: string, access: Access): Promise<BlobSink> {
   const [client, tag] = await clientOf(name, access, "pull,push");
   return {

@@ -1,4 +1,4 @@
-/** What `docker rmi` takes away: a pure decision over the images there are. */
+/** Decides what `docker rmi` untags and deletes. Pure. */
 import { conflict } from "../../base/errors.ts";
 import { shortId } from "../../base/id.ts";
 import type { Image, RemovedPart } from "../types.ts";
@@ -6,15 +6,15 @@ import { chainIds } from "./manifest.ts";
 import { familiar, parseReference, repositoryOf } from "../../base/image-reference.ts";
 
 export interface Removal {
-  /** Full names whose records go. */
+  /** Full names to remove. */
   readonly untag: string[];
-  /** The image itself goes too. */
+  /** Whether the image itself is deleted. */
   readonly deleteImage: boolean;
   /** Layers (by chain id, topmost first) that no other image needs. */
   readonly deletedLayers: string[];
 }
 
-/** How many images have each layer; a layer is one only on the same layers. */
+/** Reference counts of layers, by chain id. */
 export class LayerUsers {
   readonly #users = new Map<string, number>();
 
@@ -28,7 +28,7 @@ export class LayerUsers {
     return users;
   }
 
-  /** Takes an image out of the count. Gives the layers that go with it, topmost first, and their bytes. */
+  /** Releases an image's references. Returns the layers that become unused, topmost first, and their size. */
   without({ layers, layerSizes }: Image): { layers: string[]; bytes: number } {
     const gone = [...chainIds(layers).entries()].filter(([, id]) => this.#count(id, -1) === 0).reverse();
     const bytes = gone.reduce((sum, [index]) => sum + (layerSizes?.[index] ?? 0), 0);
@@ -36,18 +36,18 @@ export class LayerUsers {
   }
 }
 
-/** Docker's list of what went. */
+/** Docker's response: the untagged names and deleted ids. */
 export const removalList = (id: string, { untag, deleteImage, deletedLayers }: Removal): RemovedPart[] => [
   ...untag.map((name) => ({ Untagged: familiar(name) })),
   ...(deleteImage ? [id, ...deletedLayers].map((Deleted) => ({ Deleted })) : []),
 ];
 
 /**
- * @param image what `nameOrId` names
- * @param name the full name, if it was named so and not by id
- * @param images all that there are, this one too
+ * @param image the image to remove
+ * @param name its full name, unless it was specified by id
+ * @param images all images, including this one
  * @param user a container that uses the image
- * @param runner one that runs with it: `rmi -f $(docker images -q)` leaves its image as it is
+ * @param runner a running container that uses it; `rmi -f $(docker images -q)` must not touch its image
  */
 export function planRemoval(
   image: Image,
@@ -76,7 +76,7 @@ export function planRemoval(
     const repository = repositoryOf(parseReference(name));
     const sameRepository = (reference: string) => repositoryOf(parseReference(reference)) === repository;
     const tagsLeft = image.references.filter((reference) => reference !== name && sameRepository(reference));
-    // A digest alone does not keep a repository's image once its last tag is gone.
+    // A repository's digests are removed with its last tag.
     if (tagsLeft.length === 0) untag.push(...image.repoDigests.filter((d) => d !== name && sameRepository(d)));
   }
   const last = all.every((reference) => untag.includes(reference));
@@ -89,7 +89,7 @@ export function planRemoval(
           : `conflict: unable to remove repository reference "${familiar(name)}" (must force) - container ${user} is using its referenced image ${short}`,
       );
     }
-    // Forced: the names go; the image stays, nameless, for its container.
+    // When forced, the names are removed, and the untagged image stays for its container.
     return { untag, deleteImage: false, deletedLayers: [] };
   }
   if (!last) return { untag, deleteImage: false, deletedLayers: [] };

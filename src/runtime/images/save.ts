@@ -11,23 +11,23 @@ import type { StoredImage } from "./records.ts";
 import { familiar } from "../../base/image-reference.ts";
 import { membersOf } from "./multi-platform.ts";
 
-/** An image, and the full name by which it was asked for, if by name. */
+/** An image, with its full name if it was requested by name. */
 export interface Saved {
   readonly image: StoredImage;
   readonly name?: string;
-  /** The digest of the index that goes with it. */
+  /** The digest of the index to save with it. */
   readonly index?: string | undefined;
 }
 
-export async function saveArchive(containerd: Containerd, wanted: readonly Saved[], out: Writable): Promise<void> {
-  // While a refusal can still be told.
-  for (const { image } of wanted) await requireLayers(containerd, image.manifest.layers);
+export async function saveArchive(containerd: Containerd, requested: readonly Saved[], out: Writable): Promise<void> {
+  // Check first, while an error can still become the HTTP status.
+  for (const { image } of requested) await requireLayers(containerd, image.manifest.layers);
   const tar = pack();
   const writing = pipeline(tar, out);
-  // Told below, also where the reader leaves before that.
+  // The error is thrown below, even if the reader disconnects earlier.
   writing.catch(() => {});
   try {
-    await writeAll(containerd, wanted, tar);
+    await writeAll(containerd, requested, tar);
     tar.finalize();
   } catch (error) {
     tar.destroy(error instanceof Error ? error : new Error(String(error)));
@@ -37,9 +37,9 @@ export async function saveArchive(containerd: Containerd, wanted: readonly Saved
   await writing;
 }
 
-async function writeAll(containerd: Containerd, wanted: readonly Saved[], tar: Pack): Promise<void> {
+async function writeAll(containerd: Containerd, requested: readonly Saved[], tar: Pack): Promise<void> {
   const images = new Map<string, { image: StoredImage; names: string[]; index: string | undefined }>();
-  for (const { image, name, index } of wanted) {
+  for (const { image, name, index } of requested) {
     const entry = images.get(image.id) ?? { image, names: [], index };
     if (name !== undefined && !name.includes("@") && !entry.names.includes(name)) entry.names.push(name);
     images.set(image.id, entry);
@@ -57,7 +57,7 @@ async function writeAll(containerd: Containerd, wanted: readonly Saved[], tar: P
   for (const { image, names, index } of images.values()) {
     const { manifest, manifestDigest } = image;
     const bytes = await readBytes(containerd, manifestDigest);
-    if (!bytes) throw notFound(`the manifest of ${image.id} is gone`);
+    if (!bytes) throw notFound(`the manifest of ${image.id} is missing`);
     const mediaType = manifest.mediaType ?? mediaTypes.ociManifest;
     let descriptor = { mediaType, digest: manifestDigest, size: bytes.length };
     await write([...manifest.layers, manifest.config, descriptor]);
@@ -65,7 +65,7 @@ async function writeAll(containerd: Containerd, wanted: readonly Saved[], tar: P
       const { bytes: whole, mediaType: indexType, members } = await membersOf(containerd, index);
       for (const member of members) {
         const document = await readBytes(containerd, member.digest);
-        if (!document) throw notFound(`the manifest ${member.digest} is gone`);
+        if (!document) throw notFound(`the manifest ${member.digest} is missing`);
         const { config, layers } = parseManifest(document);
         await write([...layers, config, member]);
       }

@@ -1,4 +1,4 @@
-/** Tells how a stream is compressed from its first bytes. */
+/** Detects a stream's compression from its magic bytes. */
 export type Compression = "none" | "gzip" | "zstd" | "bzip2" | "xz";
 
 const magics: [Compression, number[]][] = [
@@ -12,7 +12,7 @@ export function compressionOf(head: Uint8Array): Compression {
   return magics.find(([, magic]) => magic.every((byte, index) => head[index] === byte))?.[0] ?? "none";
 }
 
-/** The same stream, with what its head says. */
+/** Returns the compression, and a stream that still yields all the bytes. */
 export async function sniff(
   source: AsyncIterable<Uint8Array>,
 ): Promise<{ kind: Compression; stream: AsyncIterable<Uint8Array> }> {

@@ -48,7 +48,7 @@ import { writeBlob } from "./write.ts";
 
 const asDocker: Transfers = { downloads: 3, uploads: 5, attempts: 5 };
 
-/** What containerd unpacks. */
+/** The media types that containerd can unpack. */
 const layerType: Partial<Record<Compression, string>> = {
   none: mediaTypes.dockerLayer,
   gzip: mediaTypes.dockerLayerGzip,
@@ -59,7 +59,7 @@ export class ContainerdImages implements ImageStore {
   readonly #containerd: Containerd;
   readonly #records: Records;
   readonly #log: Logger;
-  /** Names change one after the other: a removal decides over all of them. */
+  /** Serializes changes of names, because a removal's decision depends on all of them. */
   readonly #names = new Mutex();
 
   readonly #rules: RegistryRules;
@@ -68,7 +68,7 @@ export class ContainerdImages implements ImageStore {
   readonly #uploads = new Semaphore(() => this.#transfers.uploads);
   readonly #layersOf: (containerId: string) => Promise<string[]>;
 
-  /** `layersOf`: the directories of a container, its own first. */
+  /** `layersOf` returns a container's layer directories, the writable one first. */
   constructor(
     containerd: Containerd,
     layersOf: (containerId: string) => Promise<string[]>,
@@ -182,7 +182,7 @@ export class ContainerdImages implements ImageStore {
 
   async save(references: string[], out: Writable, options: Parameters<ImageStore["save"]>[2] = {}): Promise<void> {
     const { names, platforms = [] } = options;
-    // The lease holds the indexes that are written for this archive.
+    // The lease protects the indexes that are written for this archive.
     if (platforms.length > 1)
       await withLease(this.#containerd, (lease) => this.#save(references, out, names, platforms, lease));
     else await this.#save(references, out, names, platforms);
@@ -235,18 +235,18 @@ export class ContainerdImages implements ImageStore {
         const plan = planRemoval(image, name, all, { force, user: inUse(image.id), runner: runs?.(image.id) });
         for (const each of plan.untag) await this.#records.forget(each);
         if (!plan.deleteImage) return removalList(image.id, plan);
-        // A pull has given it another name by now.
+        // A concurrent pull has tagged the image again.
         if ((await this.#records.namesOf(image.id)).length > 0) {
           return removalList(image.id, { ...plan, deleteImage: false, deletedLayers: [] });
         }
-        // Content and snapshots go with the garbage collector's next run, which this asks for.
+        // A synchronous delete runs the garbage collector, which removes content and snapshots.
         await this.#records.forget(image.id, true);
         return removalList(image.id, plan);
       });
     });
   }
 
-  /** One look at the images and one collection for all of them: each takes as long as there are images. */
+  /** Lists and collects only once for all images, because both take time linear in the number of images. */
   prune(isUnwanted: (image: Image) => boolean): Promise<PrunedImage[]> {
     return this.#names.run(async () => {
       const all = await this.#records.list();
@@ -258,7 +258,7 @@ export class ContainerdImages implements ImageStore {
           const forget = async () => isUnwanted(image) && (await this.#forgetUnwanted(image.id, untag));
           if (!(await this.#records.changing.run(image.id, forget))) continue;
         } catch (error) {
-          this.#log.debug("image not pruned", { image: image.id, error: messageOf(error) });
+          this.#log.debug("failed to prune an image", { image: image.id, error: messageOf(error) });
           continue;
         }
         const { layers: deletedLayers, bytes } = users.without(image);
@@ -269,7 +269,7 @@ export class ContainerdImages implements ImageStore {
     });
   }
 
-  /** Unless a pull has given it another name by now, or the build that has made it is about to. */
+  /** Skips an image that a concurrent pull has tagged, or that a build is about to tag. */
   async #forgetUnwanted(id: string, untag: readonly string[]): Promise<boolean> {
     const names = await this.#records.namesOf(id);
     if (this.#records.holds.has(id) || names.some((name) => !untag.includes(name))) return false;
@@ -338,7 +338,7 @@ export class ContainerdImages implements ImageStore {
     const { image } = await this.#must(options.imageId);
     await using _ = this.#records.holds.take([image.manifestDigest]);
     const [upper, ...lower] = await this.#layersOf(options.containerId);
-    if (upper === undefined) throw new Error(`container ${options.containerId} has no layer of its own`);
+    if (upper === undefined) throw new Error(`container ${options.containerId} has no writable layer`);
     const id = await commitContainer(this.#containerd, this.#records, image, { ...options, upper, lower }, name);
     this.#log.info("container committed", { container: options.containerId, id });
     return id;

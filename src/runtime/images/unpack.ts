@@ -1,4 +1,4 @@
-/** Layers from the content store into snapshots. */
+/** Unpacks layers from the content store into snapshots. */
 import { invalid, notImplemented } from "../../base/errors.ts";
 import { grpcCodeOf, grpcMessageOf, status } from "../../base/grpc/grpc.ts";
 import { hexId } from "../../base/id.ts";
@@ -9,20 +9,19 @@ import { watched } from "./disk-space.ts";
 import { chainIds, mediaTypes } from "./manifest.ts";
 import { type Compression, compressionOf } from "./sniff.ts";
 
-/** Bytes that tell how a stream is compressed. */
+/** Enough bytes to detect the compression. */
 const HEAD = 16;
 
 interface UnpackOptions {
   readonly diffIds?: readonly string[];
-  /** For layers that are still on their way: resolves when the one at this place is in the content store. */
+  /** For layers that are still downloading: resolves when the layer at this index is in the content store. */
   readonly arrived?: (index: number) => Promise<unknown>;
   readonly onLayer?: (layer: Descriptor, done: boolean) => void;
 }
 
 /**
- * Unpacks the layers one above the other. Each is checked against its diff id, if those are known; gives the
- * diff ids. Snapshots that are there already are taken under the lease and not made again: containerd names them by their
- * chain of layers, so that a second image of the same layers finds them, and that is no conflict.
+ * Unpacks the layers in order, verifies each against its diff id if given, and returns the diff ids. Snapshots are
+ * named by chain id, so existing ones are leased and reused.
  */
 export async function unpack(
   containerd: Containerd,
@@ -44,7 +43,7 @@ export async function unpack(
   return done;
 }
 
-/** What containerd cannot read is the archive's fault; its own paths are nobody's business. */
+/** Reports an unreadable archive as invalid input, without containerd's internal paths. */
 function unpackError(error: unknown): unknown {
   if (grpcCodeOf(error) !== status.UNKNOWN) return error;
   const why = grpcMessageOf(error)
@@ -86,14 +85,14 @@ async function unpackLayer(
   }
 }
 
-/** What containerd unpacks, in its words. */
+/** The media types that containerd can unpack. */
 const unpackable: Partial<Record<Compression, string>> = {
   none: mediaTypes.ociLayer,
   gzip: mediaTypes.ociLayerGzip,
   zstd: mediaTypes.ociLayerZstd,
 };
 
-/** How a blob is compressed, by its first bytes. */
+/** Detects a blob's compression from its magic bytes. */
 export async function compressionIn(
   containerd: Containerd,
   { digest, size }: Pick<Descriptor, "digest" | "size">,
@@ -104,7 +103,7 @@ export async function compressionIn(
   return compressionOf(Buffer.concat(head));
 }
 
-/** The bytes tell how a layer is compressed: builders write zstd under each of the names that there are. */
+/** The declared media type is unreliable: builders write zstd layers under every one of them. */
 async function kindOf(containerd: Containerd, layer: Descriptor): Promise<string> {
   const kind = await compressionIn(containerd, layer);
   const mediaType = unpackable[kind];

@@ -1,9 +1,11 @@
-/** How the files of an image are mounted without a container. */
+/** Resolves the mounts of an image's files without a container. */
 import { hexId } from "../../base/id.ts";
 import { type Containerd, SNAPSHOTTER, withLease } from "../containerd/client.ts";
 import type { SnapshotMount } from "../rootfs.ts";
 
-/** The mount of a committed snapshot. It names the layers' own directories: the view is not needed once it is known. */
+/**
+ * Returns the mounts of a committed snapshot. They name the layer directories, so the view can be removed immediately.
+ */
 export async function viewOf(containerd: Containerd, parent: string): Promise<readonly SnapshotMount[]> {
   return await withLease(containerd, async (lease) => {
     const call = containerd.call({ lease });

@@ -1,4 +1,6 @@
-/** Writing blobs: to the disk where containerd is ours (`blob-files.ts`), through its API where it is not. */
+/**
+ * Writes blobs: directly to disk for the managed containerd (`blob-files.ts`), and through the API for a shared one.
+ */
 import { createHash } from "node:crypto";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { WriteAction, WriteContentRequestSchema } from "#proto/containerd/services/content/v1/content_pb.js";
@@ -11,20 +13,22 @@ import { type BlobFiles, IncomingBlob } from "./blob-files.ts";
 import { addLabels, sha256 } from "./content.ts";
 import { orFull } from "./disk-space.ts";
 
-/** Small enough that a slow disk answers before the next, large enough that the answers do not matter. */
+/**
+ * Small enough for a slow disk to acknowledge each chunk promptly, and large enough to make the overhead negligible.
+ */
 const CHUNK_SIZE = 1024 * 1024;
-/** Bytes between two looks at the room that is left: whole chunks. */
-const ROOM_EVERY = 16 * CHUNK_SIZE;
-/** How often a blob is put in its place that containerd has just cleared. */
-const PLACE_TIMES = 3;
+/** Bytes between checks of free disk space. Must be a multiple of the chunk size. */
+const SPACE_CHECK_BYTES = 16 * CHUNK_SIZE;
+/** Attempts to link a blob, which containerd may collect before it is committed. */
+const MAX_LINK_ATTEMPTS = 3;
 
 type Source = AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
 
 export interface WriteOptions {
   readonly lease: Lease;
-  /** Refused when the content has another digest. */
+  /** The write fails if the content has another digest. */
   readonly expected?: string;
-  /** What the source says that it is: not read where that is there. */
+  /** The digest that the source claims. The source is not read if that blob exists. */
   readonly named?: string | undefined;
   readonly labels?: Record<string, string>;
   readonly signal?: AbortSignal;
@@ -36,20 +40,22 @@ export interface WrittenBlob {
   readonly size: number;
 }
 
-/** Writes a stream as one blob. Content that is there already is taken under the lease and not written again. */
+/** Writes a stream as one blob. Existing content is leased and not written again. */
 export async function writeBlob(containerd: Containerd, source: Source, options: WriteOptions): Promise<WrittenBlob> {
   const { expected, named = expected } = options;
   const { files } = containerd;
   try {
     const there = named === undefined ? undefined : await takeExisting(containerd, named, options);
     if (there) return there;
-    return await (files ? handOver(containerd, files, source, options) : pass(containerd, source, options));
+    return await (files
+      ? writeAsFile(containerd, files, source, options)
+      : writeThroughApi(containerd, source, options));
   } catch (error) {
     throw orFull(error);
   }
 }
 
-/** Writes a document whole. */
+/** Writes a blob from memory. */
 export async function writeBytes(
   containerd: Containerd,
   bytes: Uint8Array,
@@ -58,23 +64,23 @@ export async function writeBytes(
   return await writeBlob(containerd, [bytes], { expected: sha256(bytes), ...options });
 }
 
-/** Undefined where it is not there. */
+/** Leases an existing blob; returns undefined if there is none. */
 async function takeExisting(
   containerd: Containerd,
   digest: string,
   { labels = {}, lease }: WriteOptions,
 ): Promise<WrittenBlob | undefined> {
-  const look = () => ifFound(containerd.content.info({ digest }, containerd.call()));
-  if (!(await look())) return undefined;
+  const info = () => ifFound(containerd.content.info({ digest }, containerd.call()));
+  if (!(await info())) return undefined;
   await containerd.leases.addResource({ id: lease.id, resource: { id: digest, type: "content" } }, containerd.call());
-  // It may have been collected before it was held.
-  const found = await look();
+  // The blob may have been collected before it was leased.
+  const found = await info();
   if (!found) return undefined;
   if (Object.keys(labels).length > 0) await addLabels(containerd, digest, labels);
   return { digest, size: Number(found.info?.size ?? 0) };
 }
 
-/** Reads the source to its end, in chunks. */
+/** Reads the source in chunks, passes them to `take`, and verifies the digest. */
 async function digested(
   { room }: Containerd,
   source: Source,
@@ -85,7 +91,7 @@ async function digested(
   let size = 0;
   for await (const chunk of pieces(source, CHUNK_SIZE)) {
     signal?.throwIfAborted();
-    if (size % ROOM_EVERY === 0) room.check();
+    if (size % SPACE_CHECK_BYTES === 0) room.check();
     for (const part of chunk.parts) hash.update(part);
     await take(chunk, size);
     size += chunk.length;
@@ -98,8 +104,8 @@ async function digested(
   return { digest, size };
 }
 
-/** Writes a file, and tells containerd that it has it. */
-async function handOver(
+/** Writes the blob as a file and commits it in containerd. */
+async function writeAsFile(
   containerd: Containerd,
   files: BlobFiles,
   source: Source,
@@ -110,13 +116,13 @@ async function handOver(
   const there = await takeExisting(containerd, written.digest, options);
   if (there) return there;
   await blob.flush();
-  for (let times = 0; times < PLACE_TIMES && (await blob.place(written.digest)); times++) {
+  for (let times = 0; times < MAX_LINK_ATTEMPTS && (await blob.place(written.digest)); times++) {
     if (await isTaken(containerd, written, options)) return written;
   }
-  return await pass(containerd, blob.read(), { ...options, expected: written.digest });
+  return await writeThroughApi(containerd, blob.read(), { ...options, expected: written.digest });
 }
 
-/** False where containerd does not see the file: it was collected before this, or lies elsewhere. */
+/** Returns false if containerd does not find the file, because it was collected or the content store is elsewhere. */
 async function isTaken(containerd: Containerd, { digest, size }: WrittenBlob, options: WriteOptions): Promise<boolean> {
   const { labels = {}, lease } = options;
   const ref = newRef();
@@ -127,7 +133,7 @@ async function isTaken(containerd: Containerd, { digest, size }: WrittenBlob, op
       requestOf({ action: WriteAction.COMMIT, ref, offset: whole, total: whole, expected: digest, labels }),
     );
     stream.end();
-    for await (const _answer of stream);
+    for await (const _response of stream);
     return true;
   } catch (error) {
     await containerd.content.abort({ ref }, containerd.call()).catch(() => {});
@@ -138,8 +144,8 @@ async function isTaken(containerd: Containerd, { digest, size }: WrittenBlob, op
   }
 }
 
-/** Through containerd's API. */
-async function pass(containerd: Containerd, source: Source, options: WriteOptions): Promise<WrittenBlob> {
+/** Writes the blob through containerd's API. */
+async function writeThroughApi(containerd: Containerd, source: Source, options: WriteOptions): Promise<WrittenBlob> {
   const { expected = "", labels = {}, lease, signal } = options;
   const ref = newRef();
   const stream = containerd.writeContent(containerd.call({ lease, ...(signal && { signal }) }));
@@ -147,7 +153,7 @@ async function pass(containerd: Containerd, source: Source, options: WriteOption
   let pending = 0;
   const reply = async () => {
     const next = await replies.next();
-    if (next.done) throw new Error("containerd ended the writing of a blob");
+    if (next.done) throw new Error("containerd closed the stream while a blob was being written");
     pending--;
   };
   const write = async (request: WriteRequest, data?: Pieces) => {
@@ -180,10 +186,10 @@ const newRef = (): string => `skein-${hexId()}`;
 
 type WriteRequest = MessageInitShape<typeof WriteContentRequestSchema>;
 
-/** Of the field `data`, which is made of bytes. */
+/** The protobuf tag of the length-delimited field `data`. */
 const DATA = (6 << 3) | 2;
 
-/** A request with its data, which is copied only here: an encoder of messages does so three times. */
+/** Encodes a request and copies its data only once. The protobuf library would copy it three times. */
 function requestOf(request: WriteRequest, data?: Pieces): Buffer {
   const head = bytesOf(WriteContentRequestSchema, create(WriteContentRequestSchema, request));
   return data ? Buffer.concat([head, Uint8Array.of(DATA, ...varint(data.length)), ...data.parts]) : head;
@@ -191,13 +197,13 @@ function requestOf(request: WriteRequest, data?: Pieces): Buffer {
 
 const varint = (value: number): number[] => (value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...varint(value >>> 7)]);
 
-/** Bytes that belong together, and are not copied for it. */
+/** A chunk that consists of several buffers, to avoid copying. */
 interface Pieces {
   readonly parts: readonly Uint8Array[];
   readonly length: number;
 }
 
-/** The same bytes in pieces of one size. */
+/** Regroups a stream into chunks of `size` bytes. */
 async function* pieces(source: Source, size: number): AsyncGenerator<Pieces> {
   let parts: Uint8Array[] = [];
   let length = 0;

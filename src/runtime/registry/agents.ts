@@ -1,4 +1,4 @@
-/** Connections to others: by the proxy that is set for them, with the certificates that are there for them. */
+/** HTTP agents for outgoing requests, with the proxy and the certificates configured for each host. */
 import { Agent as HttpAgent } from "node:http";
 import { Agent as HttpsAgent } from "node:https";
 import type { SecureContext } from "node:tls";
@@ -7,12 +7,12 @@ import { masked, noProxies, type ProxySettings, proxyFor } from "./proxy.ts";
 
 let proxies = noProxies;
 
-/** One setting for all that this process fetches. */
+/** The setting applies to every request of this process. */
 export function useProxies(settings: ProxySettings): void {
   proxies = settings;
 }
 
-/** Says where it is the proxy that does not answer or refuses, and never its password. */
+/** Attributes connection errors to the proxy, and masks its password. */
 export function explainProxy(error: Error, url: URL): Error {
   const proxy = proxyFor(url, proxies);
   if (proxy === undefined) return error;
@@ -21,11 +21,11 @@ export function explainProxy(error: Error, url: URL): Error {
   return error;
 }
 
-/** For programs that fetch by themselves, such as git: Go's and curl's variables. */
+/** Proxy variables for child processes such as git, in the forms that Go and curl read. */
 export function proxyEnvironment(): Record<string, string> {
   const given = { HTTP_PROXY: proxies.http, HTTPS_PROXY: proxies.https, NO_PROXY: proxies.none };
   const set = Object.entries(given).filter(([, value]) => value !== "");
-  // curl, and so git, knows http_proxy in small letters alone.
+  // curl, and therefore git, reads only the lowercase http_proxy.
   return Object.fromEntries(
     set.flatMap(([name, value]) => [[name, value] as const, [name.toLowerCase(), value] as const]),
   );
@@ -34,27 +34,27 @@ export function proxyEnvironment(): Record<string, string> {
 /** Connections that wait for another request close after this time. */
 const IDLE_MS = 5_000;
 const httpAgents = new Map<string, HttpAgent>();
-/** By the certificates that they were made with: new ones are new connections. */
+/** Keyed by TLS context, so that changed certificates get new connections. */
 const httpsAgents = new WeakMap<SecureContext, Map<string, HttpsAgent>>();
 
-function kept<K, V>(map: Map<K, V>, key: K, make: () => V): V {
+function getOrCreate<K, V>(map: Map<K, V>, key: K, make: () => V): V {
   const value = map.get(key) ?? make();
   map.set(key, value);
   return value;
 }
 
-/** Undefined: Node's own. */
+/** Undefined selects Node's default agent. */
 export function agentFor(url: URL, insecure: boolean): HttpAgent | undefined {
   const proxy = proxyFor(url, proxies);
   const common = { keepAlive: true, timeout: IDLE_MS };
   if (url.protocol !== "https:") {
     if (proxy === undefined) return undefined;
-    return kept(httpAgents, proxy, () => new HttpAgent({ ...common, proxyEnv: { HTTP_PROXY: proxy } }));
+    return getOrCreate(httpAgents, proxy, () => new HttpAgent({ ...common, proxyEnv: { HTTP_PROXY: proxy } }));
   }
   const secureContext = secureContextFor(url.host);
   const agents = httpsAgents.get(secureContext) ?? new Map<string, HttpsAgent>();
   httpsAgents.set(secureContext, agents);
-  return kept(agents, `${insecure} ${proxy ?? ""}`, () => {
+  return getOrCreate(agents, `${insecure} ${proxy ?? ""}`, () => {
     const tls = { secureContext, rejectUnauthorized: !insecure };
     return new HttpsAgent({ ...common, ...tls, ...(proxy !== undefined && { proxyEnv: { HTTPS_PROXY: proxy } }) });
   });

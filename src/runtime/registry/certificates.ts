@@ -1,15 +1,15 @@
 /**
- * Whom a server's certificate has to be signed by, and what we show it: the system's authorities, and for one host what is in
- * Docker's directory for it. Files that change count with the next request.
+ * TLS contexts for registries: the system's CAs, plus the CAs and client certificates in Docker's directory for the
+ * host. Changed files take effect with the next request.
  */
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { createSecureContext, rootCertificates, type SecureContext } from "node:tls";
 import { errnoOf, invalid, messageOf } from "../../base/errors.ts";
 
-/** Where Docker's users put certificates for one registry, in a directory named as in the names of images: HOST or HOST:PORT. */
+/** Docker's certificate directory. Each registry has a subdirectory named HOST or HOST:PORT, as in image names. */
 export const CERTS_DIR = "/etc/docker/certs.d";
 
-/** Where systems have their authorities in one file; the first counts, as for Go's programs. */
+/** Locations of the system's CA bundle. As in Go, the first that exists is used. */
 const bundles = [
   "/etc/ssl/certs/ca-certificates.crt",
   "/etc/pki/tls/certs/ca-bundle.crt",
@@ -20,7 +20,7 @@ const bundles = [
 ];
 
 interface Known {
-  /** Names and times of all files that it was made of. */
+  /** Paths and modification times of the source files. */
   readonly state: string;
   readonly context: SecureContext;
 }
@@ -31,7 +31,7 @@ const stateOf = (path: string): string | undefined => {
   return stat && `${path} ${stat.mtimeMs} ${stat.ino} ${stat.size}`;
 };
 
-/** Names of the files for a host; none where it has no directory. */
+/** The file names in a host's directory; empty if it has none. */
 function filesFor(dir: string): string[] {
   try {
     return readdirSync(dir).sort();
@@ -41,15 +41,15 @@ function filesFor(dir: string): string[] {
   }
 }
 
-/** Made anew only when a file has changed: a bundle takes 50 ms to read. `host`: with its port, where it is not TLS's own. */
+/** Cached until a file changes, because loading a CA bundle takes 50 ms. `host` includes the port unless it is 443. */
 export function secureContextFor(host: string, certsDir = CERTS_DIR): SecureContext {
-  // An image may name TLS's own port, and its URL does not.
+  // An image name may include port 443, which its URL omits.
   const dirs = [`${certsDir}/${host}`, `${certsDir}/${host}:443`];
   const dir = dirs.find((one) => filesFor(one).length > 0) ?? `${certsDir}/${host}`;
   const names = filesFor(dir);
   const bundle = [process.env.SSL_CERT_FILE ?? "", ...bundles].find((path) => path !== "" && stateOf(path));
   const state = [bundle ?? "", ...names.map((name) => `${dir}/${name}`)].map(stateOf).join("\n");
-  // Hosts without files of their own share one.
+  // Hosts without their own files share one context.
   const key = names.length > 0 ? dir : "";
   const known = contexts.get(key);
   if (known?.state === state) return known.context;
@@ -93,22 +93,22 @@ const unknown = new Set([
   "UNABLE_TO_VERIFY_LEAF_SIGNATURE",
 ]);
 
-/** The words that people know from Docker and search for, with what to do. */
+/** Rewrites TLS errors to the messages that users know from Docker, and adds what to do. */
 export function explainTls(error: Error, host: string): Error {
-  // What the other side says, as OpenSSL has it: "…:tls alert bad certificate:…:SSL alert number 42".
+  // OpenSSL's format for a peer's alert: "…:tls alert bad certificate:…:SSL alert number 42".
   const [, alert] = /:(?:ssl|tls)[^:]* alert ([a-z ]+):/.exec(error.message) ?? [];
   if (alert !== undefined) {
-    const wanted = /certificate|unknown ca/.test(alert)
-      ? `; the certificate to show to it is to be in ${CERTS_DIR}/${host}/client.cert, with client.key`
+    const hint = /certificate|unknown ca/.test(alert)
+      ? `; put the client certificate in ${CERTS_DIR}/${host}/client.cert, with client.key`
       : "";
-    return new Error(`remote error: tls: ${alert}${wanted}`, { cause: error });
+    return new Error(`remote error: tls: ${alert}${hint}`, { cause: error });
   }
   if (!unknown.has(errnoOf(error) ?? "")) return error;
-  // Node adds advice for those who start it themselves.
+  // Node appends advice about its own command line.
   const [what] = error.message.split(";");
   return new Error(
     `tls: failed to verify certificate: x509: certificate signed by unknown authority (${what}); ` +
-      `who has signed it is to be in ${CERTS_DIR}/${host}/ca.crt or among the system's certificates`,
+      `put the CA certificate in ${CERTS_DIR}/${host}/ca.crt or among the system's certificates`,
     { cause: error },
   );
 }

@@ -20,9 +20,9 @@ const manifestTypes = [
   mediaTypes.ociIndex,
 ].join(", ");
 
-const tagsAnswer = z.object({ tags: z.array(z.string()).nullish() });
+const tagsResponse = z.object({ tags: z.array(z.string()).nullish() });
 
-/** How often a broken download is taken up again where it broke off, unless it is said. */
+/** Default number of times that an interrupted download is resumed. */
 const ATTEMPTS = 5;
 const resumeBackoff = { firstMs: 100, maxMs: 10_000 };
 
@@ -92,10 +92,12 @@ export class RegistryClient {
     return { bytes, digest, mediaType };
   }
 
-  /** The digest of that manifest, where the registry tells it at once. Docker Hub does not count this against its limit of pulls. */
+  /**
+   * Gets a manifest's digest with one HEAD request, if possible. Docker Hub does not count this against its pull limit.
+   */
   async digestOf(tagOrDigest: string): Promise<string | undefined> {
     const head = { method: "HEAD", once: true, headers: { accept: manifestTypes } };
-    // What is wrong is told by the request for the manifest itself.
+    // The subsequent GET request reports any error.
     const response = await this.request(this.url(`manifests/${tagOrDigest}`), head).catch(() => undefined);
     response?.body.resume();
     const digest = response?.status === 200 ? String(response.headers["docker-content-digest"]) : "";
@@ -117,7 +119,7 @@ export class RegistryClient {
         const headers: Record<string, string> = offset > 0 ? { range: `bytes=${offset}-` } : {};
         response = await this.request(this.url(`blobs/${digest}`), { ...request, headers });
         if (response.status !== 200 && response.status !== 206) throw await this.refusal(response, digest);
-        // A registry that knows no ranges begins at the beginning.
+        // A registry without range support restarts at offset 0.
         let skip = response.status === 206 ? 0 : offset;
         for await (const part of response.body) {
           const chunk = (part as Buffer).subarray(skip);
@@ -137,14 +139,14 @@ export class RegistryClient {
     }
   }
 
-  /** An address in this repository: "blobs/…". */
+  /** A URL within this repository, such as "blobs/…". */
   url(path: string): URL {
     return new URL(`${this.#reference.path}/${path}`, this.#connection.root);
   }
 
-  /** Where the registry sends an upload to; from TLS to plain HTTP only if the registry is insecure. */
+  /** Resolves a `Location` header. A downgrade from TLS to plain HTTP is allowed only for an insecure registry. */
   follow(location: string | undefined): URL {
-    if (!location) throw new SkeinError("internal", "the registry does not say where to upload to");
+    if (!location) throw new SkeinError("internal", "the registry returned no upload location");
     const { root, insecure } = this.#connection;
     const url = new URL(location, root);
     if (root.protocol === "https:" && url.protocol !== "https:" && !insecure) {
@@ -165,7 +167,7 @@ export class RegistryClient {
     while (next) {
       const response = await this.request(next);
       if (response.status !== 200) throw await this.refusal(response, undefined);
-      const page = tagsAnswer.parse(JSON.parse((await bodyOf(response)).toString("utf8"))).tags ?? [];
+      const page = tagsResponse.parse(JSON.parse((await bodyOf(response)).toString("utf8"))).tags ?? [];
       pushAll(tags, page);
       const more = /<([^>]+)>\s*;\s*rel="?next"?/.exec(String(response.headers.link ?? ""))?.[1];
       next = more !== undefined && page.length > 0 ? this.follow(new URL(more, next).href) : undefined;
@@ -173,18 +175,18 @@ export class RegistryClient {
     return tags;
   }
 
-  /** What Docker says when a registry says no. Without `what` the whole repository was asked for. */
+  /** Converts an error response to Docker's message. `what` is undefined for a request about the whole repository. */
   async refusal(response: Response, what: string | undefined, doing: "pull" | "push" = "pull"): Promise<SkeinError> {
     const reason = await describe(response);
     const name = familiar(repositoryOf(this.#reference));
-    const passing = transientAfter(waitAfterResponse(response));
+    const transient = transientAfter(waitAfterResponse(response));
     if (doing === "push") {
       const { auth } = this.#options;
       const denial = response.status === 401 || response.status === 403;
       if (denial && !auth?.username && !auth?.identitytoken && !auth?.registrytoken) {
         return new SkeinError("unauthorized", "no basic auth credentials");
       }
-      return new SkeinError(denial ? "unauthorized" : "internal", reason, passing);
+      return new SkeinError(denial ? "unauthorized" : "internal", reason, transient);
     }
     switch (response.status) {
       case 401:
@@ -198,7 +200,7 @@ export class RegistryClient {
       case 429:
         return new SkeinError("internal", reason);
       default:
-        return new SkeinError("internal", `error pulling ${name}: ${reason}`, passing);
+        return new SkeinError("internal", `error pulling ${name}: ${reason}`, transient);
     }
   }
 }

@@ -1,4 +1,4 @@
-/** One HTTP request to a registry, or whoever else the engine fetches from, redirects followed, with a limit on silence. */
+/** Sends one HTTP request to a registry or another server, with redirects and an idle timeout. */
 import type { LookupAddress } from "node:dns";
 import { request as httpRequest, type IncomingMessage, type OutgoingHttpHeaders } from "node:http";
 import { request as httpsRequest } from "node:https";
@@ -8,8 +8,8 @@ import { agentFor, explainProxy } from "./agents.ts";
 import { explainTls } from "./certificates.ts";
 import { lookupWith, resolveHost } from "./resolver.ts";
 
-/** A registry that says nothing for this long has hung. */
-const SILENCE = 60_000;
+/** A server that sends nothing for this long is considered hung. */
+const IDLE_TIMEOUT_MS = 60_000;
 /** For name resolution, TCP, a proxy's tunnel and the TLS handshake together. */
 const CONNECT_TIMEOUT_MS = 30_000;
 /** Node abandons an address for the next one after this time. Its default, 250 ms, is less than a distant host's round trip. */
@@ -28,7 +28,7 @@ export interface Response {
 export interface RequestOptions {
   readonly method?: string;
   readonly headers?: OutgoingHttpHeaders;
-  /** A function gives the bytes anew, where the request has to be sent again. */
+  /** A function must return a fresh stream on each call, because the request may be resent. */
   readonly body?: string | Uint8Array | (() => Readable);
   readonly signal?: AbortSignal;
   /** Loopback registries may have any certificate. */
@@ -53,7 +53,7 @@ export async function send(url: URL, options: RequestOptions = {}, redirects = 0
   }
   const { addresses, ...rest } = options;
   const headers = { ...options.headers };
-  // Our credentials are for the registry, not for whom it sends us to.
+  // The credentials are for the registry only, not for redirect targets.
   if (next.host !== url.host || isDowngrade) delete headers.authorization;
   const pinned = addresses && next.hostname === url.hostname && { addresses };
   return await send(next, { ...rest, ...pinned, headers }, redirects + 1);
@@ -71,7 +71,7 @@ function sendOnce(url: URL, options: RequestOptions): Promise<Response> {
       method,
       headers: { "user-agent": "skein", ...headers },
       // Without this, Node applies the agent's short idle timeout while it connects.
-      timeout: SILENCE,
+      timeout: IDLE_TIMEOUT_MS,
       lookup: lookupWith(async (name) => (name === url.hostname && addresses) || (await resolveHost(name))),
       autoSelectFamily: true,
       autoSelectFamilyAttemptTimeout: ADDRESS_TIMEOUT_MS,
@@ -99,7 +99,7 @@ function sendOnce(url: URL, options: RequestOptions): Promise<Response> {
       if (socket.connecting) socket.once(url.protocol === "https:" ? "secureConnect" : "connect", stopConnectTimer);
       else stopConnectTimer();
     });
-    call.on("timeout", () => call.destroy(timeoutError(`${url.host} does not answer`)));
+    call.on("timeout", () => call.destroy(timeoutError(`${url.host} does not respond`)));
     call.on("error", (error) => {
       stopConnectTimer();
       if (error instanceof AggregateError) error.message = messageOf(error);
@@ -115,19 +115,19 @@ function sendOnce(url: URL, options: RequestOptions): Promise<Response> {
     }
     const bytes = body();
     bytes.once("error", (error) => call.destroy(error));
-    // A registry that answers before it has all of it (401, 413) is not waited for.
+    // Stop sending if the registry responds early (401, 413).
     call.once("close", () => bytes.destroy());
     bytes.pipe(call);
   });
 }
 
-/** A small body whole. */
+/** Reads a small body into memory. */
 export async function bodyOf(response: Response): Promise<Buffer> {
   const parts: Buffer[] = [];
   let size = 0;
   for await (const part of response.body) {
     size += (part as Buffer).length;
-    if (size > MAX_BODY) throw new Error("the registry's answer is too large");
+    if (size > MAX_BODY) throw new Error("the registry's response is too large");
     parts.push(part as Buffer);
   }
   return Buffer.concat(parts);

@@ -1,6 +1,6 @@
 /**
- * Which proxy a request goes by: the rules of Go's `httpproxy`, which dockerd has, and which Node's own for NO_PROXY are not
- * (no CIDRs, and a name does not stand for its subdomains). Pure.
+ * Selects the proxy for a request by the rules of Go's `httpproxy`, as dockerd does. Node's own NO_PROXY handling
+ * differs: it supports no CIDRs, and a domain does not match its subdomains. Pure.
  */
 import { contains, type Ip, parseCidr, parseIp, type Subnet } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
@@ -10,13 +10,13 @@ export interface ProxySettings {
   /** URLs of proxies, "" for none. */
   readonly http: string;
   readonly https: string;
-  /** As it was given: "localhost,.example.com,10.0.0.0/8". */
+  /** The raw NO_PROXY list: "localhost,.example.com,10.0.0.0/8". */
   readonly none: string;
 }
 
 export const noProxies: ProxySettings = { http: "", https: "", none: "" };
 
-/** What is set goes before the environment. */
+/** Explicit settings override the environment. */
 export function proxiesFrom(
   given: { readonly [kind in keyof ProxySettings]: string | undefined },
   env: Readonly<Record<string, string | undefined>>,
@@ -38,7 +38,7 @@ function proxyUrl(name: string, text: string): string {
   throw invalid(`--${name} must be an http:// or https:// URL, not ${masked(text)}`);
 }
 
-/** Without the password, to be shown. */
+/** Masks the credentials, for display. */
 export function masked(proxy: string): string {
   return proxy.replace(/^([a-z\d]+:\/\/)?[^/@]*@/i, (_, scheme = "") => `${scheme}xxxxx:xxxxx@`);
 }
@@ -71,7 +71,7 @@ function matches(entry: string, host: string, port: string, ip: Ip | undefined):
   if (wanted === "" || (onlyPort !== undefined && String(onlyPort) !== port)) return false;
   const address = parseIp(wanted);
   if (address) return ip !== undefined && address.family === ip.family && address.value === ip.value;
-  // "example.com" is the name and all below it, ".example.com" and "*.example.com" only what is below.
+  // "example.com" matches the domain and its subdomains; ".example.com" and "*.example.com" match only subdomains.
   const domain = wanted.replace(/^\*(?=\.)/, "");
   return domain.startsWith(".") ? host.endsWith(domain) : host === domain || host.endsWith(`.${domain}`);
 }

@@ -1,18 +1,18 @@
-/** Which registries may be spoken to without TLS, and who is asked in place of Docker Hub: Docker's two settings. Pure. */
+/** Docker's `insecure-registries` and `registry-mirrors` settings. Pure. */
 import { contains, parseCidr, parseIp } from "../../base/net/address.ts";
 import { invalid } from "../../base/errors.ts";
 import { unbracket } from "../../base/net/host-port.ts";
 
 export interface RegistryRules {
-  /** "host", "host:port" as images name them, or a CIDR of addresses. This machine's own are insecure in any case. */
+  /** "host" or "host:port" as in image names, or a CIDR. Loopback addresses are always insecure. */
   readonly insecure: readonly string[];
-  /** Base URLs, asked in this order before Docker Hub. */
+  /** Base URLs, tried in this order before Docker Hub. */
   readonly mirrors: readonly string[];
 }
 
 export const noRules: RegistryRules = { insecure: [], mirrors: [] };
 
-/** Throws for what means nothing; gives mirrors with a slash at their end. */
+/** Validates both lists, and normalizes mirrors to end with a slash. */
 export function parseRules(insecure: readonly string[], mirrors: readonly string[]): RegistryRules {
   for (const entry of insecure) {
     const hostAndPort = /^(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?|\[[0-9a-fA-F:]+\])(?::\d{1,5})?$/;

@@ -14,28 +14,28 @@ export async function hasBlob(client: RegistryClient, digest: string): Promise<b
   return response.status === 200;
 }
 
-/** Has the registry take a blob from another of its repositories. False where it does not, for whatever reason. */
+/** Attempts a cross-repository blob mount. Returns false on any failure. */
 export async function mountBlob(client: RegistryClient, digest: string, from: string): Promise<boolean> {
   const both = client.alsoReading(from);
   const url = both.url(`blobs/uploads/?${new URLSearchParams({ mount: digest, from })}`);
   try {
     const { status, headers, body } = await both.request(url, { method: "POST", headers: { "content-length": "0" } });
     body.resume();
-    // It has begun an upload instead.
+    // The registry has started an upload instead.
     if (status === 202) (await both.request(both.follow(headers.location), { method: "DELETE" })).body.resume();
     return status === 201;
   } catch {
-    // The upload that follows tells what is wrong, if anything is.
+    // The upload that follows reports any real problem.
     return false;
   }
 }
 
-/** Uploads one blob in a single piece. `open` gives its bytes anew for each attempt. */
+/** Uploads a blob in one request. `open` returns a fresh stream for each attempt. */
 export function putBlob(client: RegistryClient, blob: Descriptor, open: () => Readable): Promise<void> {
   return client.retry(() => upload(client, open, blob.digest, () => blob.digest, blob.size));
 }
 
-/** The same for one that is only known when it was sent. `name`: for what is refused. */
+/** Uploads a blob whose digest is known only after it has been sent. `name` identifies it in errors. */
 export function putUnknown(
   client: RegistryClient,
   name: string,
@@ -80,11 +80,11 @@ async function upload(
   done.body.resume();
   const kept = done.headers["docker-content-digest"];
   if (kept !== undefined && kept !== digest) {
-    throw new SkeinError("internal", `the registry kept ${String(kept)} instead of ${digest}`);
+    throw new SkeinError("internal", `the registry stored ${String(kept)} instead of ${digest}`);
   }
 }
 
-/** Gives the digest under which the registry keeps it. */
+/** Returns the digest that the registry reports. */
 export async function putManifest(
   client: RegistryClient,
   tag: string,

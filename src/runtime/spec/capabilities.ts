@@ -1,4 +1,4 @@
-/** Which capabilities a container gets. */
+/** Computes a container's Linux capabilities. */
 import { readFileSync } from "node:fs";
 import { invalid } from "../../base/errors.ts";
 
@@ -10,7 +10,7 @@ SETFCAP MAC_OVERRIDE MAC_ADMIN SYSLOG WAKE_ALARM BLOCK_SUSPEND AUDIT_READ PERFMO
   .split(/\s+/)
   .map((name) => `CAP_${name}`);
 
-/** What Docker gives a container that asks for nothing. */
+/** Docker's default set. */
 export const defaultCapabilities: readonly string[] = `CHOWN DAC_OVERRIDE FSETID FOWNER MKNOD NET_RAW SETGID SETUID
 SETFCAP SETPCAP NET_BIND_SERVICE SYS_CHROOT KILL AUDIT_WRITE`
   .split(/\s+/)
@@ -18,7 +18,7 @@ SETFCAP SETPCAP NET_BIND_SERVICE SYS_CHROOT KILL AUDIT_WRITE`
 
 let known: string[] | undefined;
 
-/** Capabilities this kernel has and this process may give away. */
+/** The capabilities in this process's bounding set. */
 export function kernelCapabilities(): string[] {
   if (known) return known;
   const bounding = /^CapBnd:\s*([0-9a-f]+)$/m.exec(readFileSync("/proc/self/status", "utf8"))?.[1] ?? "0";

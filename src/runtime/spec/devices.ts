@@ -1,4 +1,4 @@
-/** Devices of a container: which nodes it has and which its cgroup lets it open. */
+/** A container's device nodes and device cgroup rules. */
 import { readdirSync, statSync } from "node:fs";
 import { errnoOf, invalid, SkeinError } from "../../base/errors.ts";
 import type { ContainerSpec } from "../types.ts";
@@ -13,8 +13,9 @@ const allow = (type: string, major: number, minor: number): OciDeviceRule => ({
 });
 
 /**
- * null, zero, urandom, random, tty, console, and tun, whose node VPNs make for themselves. Runtimes add pts and ptmx. There is
- * one rule that denies, and it comes first: with cgroups by systemd newer versions of crun refuse others.
+ * Allows null, zero, urandom, random, tty, console and tun, whose node VPN software creates itself. Runtimes add pts
+ * and ptmx. The only deny rule comes first, because newer versions of crun reject others with the systemd cgroup
+ * driver.
  */
 const defaultRules: readonly OciDeviceRule[] = [
   { allow: false, access: "rwm" },
@@ -72,7 +73,7 @@ function devicesAt(source: string, target: string): OciDevice[] {
   );
 }
 
-/** The kernel's number of a device node; throws Docker's words where there is none. */
+/** The major and minor number of a device node. Throws Docker's error if it does not exist. */
 export function deviceNumber(path: string): { major: number; minor: number } {
   try {
     return numberOf(statSync(path, { bigint: true }).rdev);
@@ -100,7 +101,7 @@ function deviceOf(source: string, target: string): OciDevice | undefined {
   };
 }
 
-/** Directories of /dev that are the container's own, and its console. */
+/** Entries of /dev that a privileged container does not get from the host. */
 const skipped = new Set(["pts", "shm", "fd", "mqueue", ".lxc", ".lxd-mounts", ".udev", "console"]);
 
 function hostDevices(dir: string, target = dir): OciDevice[] {

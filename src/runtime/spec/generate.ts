@@ -1,4 +1,7 @@
-/** From Skein's container spec to the OCI runtime spec, with the defaults of Docker. Pure but for reading devices. */
+/**
+ * Generates the OCI runtime spec from a `ContainerSpec`, with Docker's defaults. Pure, except that it reads device
+ * nodes.
+ */
 import { invalid } from "../../base/errors.ts";
 import { scopeOf } from "../cgroups.ts";
 import type { ContainerSpec, ExecSpec } from "../types.ts";
@@ -11,10 +14,10 @@ import { ociResources } from "./resources.ts";
 import { scopeAnnotations } from "./systemd-scope.ts";
 import { customSeccomp, defaultSeccomp } from "./seccomp.ts";
 
-/** `home`: what HOME is where nobody sets it; crun leaves it out for a command of a user that has no name. */
+/** `home` is the default for HOME, which crun omits for an exec whose user has no passwd entry. */
 type Account = OciUser & { readonly home?: string };
 
-/** What the spec depends on besides the user's wish. */
+/** Inputs to the spec that come from the host rather than the user. */
 export interface RunFacts {
   readonly user: Account;
   /** Absolute path of the container's cgroup below each hierarchy's root. */
@@ -29,14 +32,14 @@ export interface RunFacts {
   readonly shmPath?: string | undefined;
 }
 
-/** crun would make a cgroup of its own in the scope that systemd has made; runc does not. */
+/** Stops crun from creating a sub-cgroup in the systemd scope. runc creates none. */
 const inScope = { "run.oci.systemd.subgroup": "" };
 const DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
+export function ociSpec(spec: ContainerSpec, facts: RunFacts): OciSpec {
   if (spec.args.length === 0) throw invalid("no command specified");
-  if (spec.init && !around.initBinary) throw invalid('exec: "docker-init": executable file not found in $PATH');
-  const mounts = ociMounts(spec, { initBinary: spec.init ? around.initBinary : undefined, shmPath: around.shmPath });
+  if (spec.init && !facts.initBinary) throw invalid('exec: "docker-init": executable file not found in $PATH');
+  const mounts = ociMounts(spec, { initBinary: spec.init ? facts.initBinary : undefined, shmPath: facts.shmPath });
   const { devices, rules } = ociDevices(spec);
   const capabilities = spec.privileged ? kernelCapabilities() : capabilitiesFor(spec.capAdd, spec.capDrop);
   const result: OciSpec = {
@@ -44,11 +47,11 @@ export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
     process: {
       ...terminalOf(spec),
       args: spec.init ? [INIT_PATH, "--", ...spec.args] : spec.args,
-      ...asUser(environment(spec), around.user),
+      ...asUser(environment(spec), facts.user),
       cwd: spec.cwd || "/",
-      capabilities: processCapabilities(capabilities, around.user),
+      capabilities: processCapabilities(capabilities, facts.user),
       noNewPrivileges: spec.noNewPrivileges ?? false,
-      // Always said: else it is the shim's, which differs from the machine's ordinary 0.
+      // Always set, because the container would otherwise inherit the shim's score instead of 0.
       oomScoreAdj: spec.oomScoreAdj ?? 0,
       rlimits: (spec.ulimits ?? []).map(({ name, soft, hard }) => ({
         type: `RLIMIT_${name.toUpperCase()}`,
@@ -59,8 +62,8 @@ export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
     root: { path: "rootfs", readonly: spec.readonlyRootfs ?? false },
     mounts,
     linux: {
-      cgroupsPath: around.cgroupsPath,
-      namespaces: namespaces(spec, around.cgroup2),
+      cgroupsPath: facts.cgroupsPath,
+      namespaces: namespaces(spec, facts.cgroup2),
       devices,
       resources: { ...ociResources(spec.resources ?? {}), devices: rules },
       sysctl: sysctls(spec),
@@ -68,11 +71,11 @@ export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
       readonlyPaths: spec.privileged ? [] : [...(spec.readonlyPaths ?? readonlyPaths)],
     },
   };
-  if (around.apparmorProfile !== undefined) result.process.apparmorProfile = around.apparmorProfile;
+  if (facts.apparmorProfile !== undefined) result.process.apparmorProfile = facts.apparmorProfile;
   if (spec.utsMode !== "host") result.hostname = spec.hostname;
-  const scope = scopeOf(around.cgroupsPath) && {
+  const scope = scopeOf(facts.cgroupsPath) && {
     ...inScope,
-    ...scopeAnnotations(spec.resources ?? {}, around.cgroup2),
+    ...scopeAnnotations(spec.resources ?? {}, facts.cgroup2),
   };
   const annotations = { ...scope, ...spec.annotations };
   if (Object.keys(annotations).length > 0) result.annotations = annotations;
@@ -84,7 +87,7 @@ export function ociSpec(spec: ContainerSpec, around: RunFacts): OciSpec {
   return result;
 }
 
-/** The process of an exec: the container's own, but for what the exec says. */
+/** The process spec of an exec: the container's, overridden by the exec's options. */
 export function execProcess(container: OciProcess, spec: ExecSpec, user: Account): OciProcess {
   if (spec.args.length === 0) throw invalid("No exec command specified");
   const capabilities = spec.privileged
@@ -117,7 +120,7 @@ const terminalOf = ({ tty, size }: Pick<ExecSpec, "tty" | "size">): Pick<OciProc
 /** JSON has no 2^64-1: RLIM_INFINITY is the largest integer a double holds exactly. */
 const limit = (value: number): number => (value < 0 ? Number.MAX_SAFE_INTEGER : value);
 
-/** Only root holds capabilities from the start; others may regain no more than the bounding set. */
+/** Only root starts with capabilities; other users can gain at most the bounding set. */
 function processCapabilities(list: readonly string[], user: OciUser): OciProcess["capabilities"] {
   const held = user.uid === 0 ? [...list] : [];
   return { bounding: [...list], effective: held, permitted: held };
@@ -136,7 +139,7 @@ function environment(spec: ContainerSpec): string[] {
   ];
 }
 
-/** `base` with `over`: a later value replaces an earlier one, a name without "=" takes it away. */
+/** Merges environments. A later value replaces an earlier one, and a name without "=" unsets the variable. */
 export function mergeEnv(base: readonly string[], over: readonly string[]): string[] {
   const merged = new Map<string, string>();
   for (const entry of [...base, ...over]) {
@@ -163,7 +166,7 @@ function namespaces(spec: ContainerSpec, cgroup2: boolean): { type: string; path
 function sysctls(spec: ContainerSpec): Record<string, string> {
   const result: Record<string, string> = {};
   if (spec.netnsPath) {
-    // As Docker: ports below 1024 and ping without privileges, within the container's own network.
+    // As in Docker, allow unprivileged ports below 1024 and ping in the container's network namespace.
     result["net.ipv4.ip_unprivileged_port_start"] = "0";
     result["net.ipv4.ping_group_range"] = "0 2147483647";
   }

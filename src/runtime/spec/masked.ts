@@ -1,9 +1,9 @@
-/** Parts of /proc and /sys that containers do not see, or cannot write, unless they ask for others. */
+/** The paths in /proc and /sys that are masked or read-only in containers by default. */
 import { existsSync, readdirSync } from "node:fs";
 
-const PROCESSORS = "/sys/devices/system/cpu";
+const CPU_DIR = "/sys/devices/system/cpu";
 
-/** They tell about, or reach, the host beyond the container. `docker inspect` shows them in this order: new ones go last. */
+/** These expose or affect the host. `docker inspect` shows them in this order, so append new ones. */
 export const maskedPaths: readonly string[] = [
   "/proc/asound",
   "/proc/acpi",
@@ -17,10 +17,10 @@ export const maskedPaths: readonly string[] = [
   "/proc/scsi",
   "/sys/firmware",
   "/sys/devices/virtual/powercap",
-  // How often each processor was too hot tells what else the machine does. Not every machine has these.
-  ...(existsSync(PROCESSORS) ? readdirSync(PROCESSORS) : [])
+  // Thermal throttling counters are a side channel for the host's activity. Not every machine has them.
+  ...(existsSync(CPU_DIR) ? readdirSync(CPU_DIR) : [])
     .filter((name) => name.startsWith("cpu"))
-    .map((name) => `${PROCESSORS}/${name}/thermal_throttle`)
+    .map((name) => `${CPU_DIR}/${name}/thermal_throttle`)
     .filter((path) => existsSync(path))
     .sort(),
 ];

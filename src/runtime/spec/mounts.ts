@@ -9,7 +9,7 @@ const propagations = ["private", "rprivate", "shared", "rshared", "slave", "rsla
 /** Where `--init` puts its binary inside the container. */
 export const INIT_PATH = "/sbin/docker-init";
 
-/** What mounts need of the host: a static init where one is wanted, and the directory of a shared /dev/shm. */
+/** Host paths: the static init binary, if requested, and the directory of a shared /dev/shm. */
 export interface MountSurroundings {
   readonly initBinary?: string | undefined;
   readonly shmPath?: string | undefined;
@@ -27,7 +27,7 @@ export function ociMounts(spec: ContainerSpec, { initBinary, shmPath }: MountSur
   return [...defaults, ...own];
 }
 
-/** What the mounts ask of the root file system: runc's default keeps later host mounts out. */
+/** The root propagation mode that the mounts require. With runc's default, later host mounts do not propagate. */
 export function rootPropagation(mounts: readonly OciMount[]): string | undefined {
   const has = (kind: string) => mounts.some((m) => m.options.includes(kind) || m.options.includes(`r${kind}`));
   if (has("shared")) return "shared";
@@ -104,17 +104,17 @@ function userMount(mount: Mount): OciMount {
   if (mount.type === "tmpfs") {
     return { destination: mount.target, type: "tmpfs", source: "tmpfs", options: tmpfsOptions(mount) };
   }
-  // SELinux labels and copy-up are not the kernel's business.
+  // SELinux labels and copy-up are not kernel mount options.
   const wanted = mount.options.filter((option) => !["z", "Z", "nocopy", "ro", "rw"].includes(option));
   const options = wanted.some((option) => option === "bind" || option === "rbind") ? [] : ["rbind"];
   options.push(...wanted);
   if (!wanted.some((option) => propagations.includes(option))) options.push("rprivate");
-  // "rro" is "ro" for all that is mounted below, too.
+  // "rro" is the recursive form of "ro".
   if ((mount.readonly || mount.options.includes("ro")) && !wanted.includes("rro")) options.push("ro");
   return { destination: mount.target, type: "bind", source: mount.source, options };
 }
 
-/** Docker's defaults of a tmpfs, each of which the user's own word overrides. */
+/** Docker's default tmpfs options, each of which the user can override. */
 function tmpfsOptions(mount: Mount): string[] {
   const opposite: Record<string, string> = { noexec: "exec", nosuid: "suid", nodev: "dev" };
   const defaults = Object.keys(opposite).filter((option) => !mount.options.includes(opposite[option] ?? ""));

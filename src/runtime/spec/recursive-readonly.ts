@@ -1,4 +1,4 @@
-/** Read-only mounts that cover what is mounted below them: `rro`, for which kernel and OCI runtime must be young enough. */
+/** Recursive read-only mounts (`rro`), which need support from both the kernel and the OCI runtime. */
 import { execFile } from "node:child_process";
 import { stat } from "node:fs/promises";
 import { release } from "node:os";
@@ -8,7 +8,7 @@ import type { OciRuntime } from "../oci.ts";
 import type { ContainerSpec } from "../types.ts";
 
 const run = promisify(execFile);
-/** By the program's path: undefined means that it can. */
+/** Why `rro` is unsupported, by the runtime's path; undefined if it is supported. */
 const reasons = new Map<string, Promise<string | undefined>>();
 
 /** mount_setattr(2) came with Linux 5.12. */
@@ -17,7 +17,7 @@ function kernelCan(version: string): boolean {
   return major > 5 || (major === 5 && minor >= 12);
 }
 
-/** crun could from 1.4 on, and tells its features from 1.8.6 on. */
+/** crun supports `rro` since 1.4, but has the `features` command only since 1.8.6. */
 export function crunCan(version: string): boolean {
   const [, major, minor] = /^crun version (\d+)\.(\d+)/m.exec(version) ?? [];
   return Number(major) > 1 || (Number(major) === 1 && Number(minor) >= 4);
@@ -31,21 +31,21 @@ async function canMakeReadOnlyBelow(path: string): Promise<boolean> {
   }
 }
 
-/** Why a runtime cannot, in Docker's words; undefined where it can. Asked once per program. */
+/** Returns Docker's error message if the runtime lacks support. Each binary is probed once. */
 function reasonAgainst({ name, path }: OciRuntime): Promise<string | undefined> {
   const known = reasons.get(path);
   if (known) return known;
-  const asked = kernelCan(release())
+  const probe = kernelCan(release())
     ? canMakeReadOnlyBelow(path).then(
         (can) => (can ? undefined : `rro is not supported by runtime ${JSON.stringify(name)}`),
         (error: unknown) => `rro is not supported by runtime ${JSON.stringify(name)}: ${messageOf(error)}`,
       )
     : Promise.resolve("rro is not supported: kernel version is older than 5.12");
-  reasons.set(path, asked);
-  return asked;
+  reasons.set(path, probe);
+  return probe;
 }
 
-/** The same with `rro` on the mounts that ask for it. Throws where one must have it and cannot. */
+/** Adds `rro` to the mounts that request it. Throws if a mount requires it and it is unsupported. */
 export async function withReadOnlyBelow(spec: ContainerSpec, runtime: OciRuntime): Promise<ContainerSpec> {
   if (!spec.mounts.some(({ readonlyBelow }) => readonlyBelow)) return spec;
   const reason = await reasonAgainst(runtime);
@@ -55,7 +55,7 @@ export async function withReadOnlyBelow(spec: ContainerSpec, runtime: OciRuntime
   if (reason !== undefined) return spec;
   const mounts = await Promise.all(
     spec.mounts.map(async (mount) =>
-      // Nothing is mounted below a file, and crun takes the option for directories only.
+      // A file has no submounts, and crun accepts the option only for directories.
       mount.readonlyBelow && mount.type !== "tmpfs" && (await isDirectory(mount.source))
         ? { ...mount, options: [...mount.options, "rro"] }
         : mount,

@@ -1,10 +1,10 @@
-/** Limits in the OCI runtime specification's form. Pure but for the numbers of device nodes. */
+/** Converts resource limits to the OCI runtime spec. Pure, except that it reads device numbers. */
 import { invalid } from "../../base/errors.ts";
 import type { Resources, ThrottleKind } from "../types.ts";
 import { deviceNumber } from "./devices.ts";
 import type { OciRate, OciResources } from "./oci.ts";
 
-/** Period that a number of CPUs is spread over, microseconds; Docker's and the kernel's default. */
+/** The CFS period in microseconds; the default of Docker and the kernel. */
 const CPU_PERIOD = 100_000;
 
 export function ociResources(resources: Resources): OciResources {
@@ -13,7 +13,7 @@ export function ociResources(resources: Resources): OciResources {
   if (memory) result.memory = memory;
   const cpu = cpuOf(resources);
   if (cpu) result.cpu = cpu;
-  // New cgroups have no limit, and crun cannot write that there is none.
+  // New cgroups are unlimited, and crun cannot write "no limit".
   if (resources.pidsLimit !== undefined && resources.pidsLimit > 0) result.pids = { limit: resources.pidsLimit };
   const blockIO = blockIoOf(resources);
   if (blockIO) result.blockIO = blockIO;
@@ -24,7 +24,7 @@ function memoryOf(resources: Resources): OciResources["memory"] {
   const memory: NonNullable<OciResources["memory"]> = {};
   if (resources.memory) {
     memory.limit = resources.memory;
-    // Without a word about swap Docker allows as much again.
+    // By default, Docker allows as much swap as memory.
     const swap = resources.memorySwap || resources.memory * 2;
     if (swap > 0 && swap < resources.memory) {
       throw invalid("Minimum memoryswap limit should be larger than memory limit, see usage");
@@ -46,7 +46,7 @@ function cpuOf(resources: Resources): OciResources["cpu"] {
     cpu.period = CPU_PERIOD;
     cpu.quota = Math.round((resources.nanoCpus * CPU_PERIOD) / 1e9);
   }
-  // As with processes, "none" is what a new cgroup has.
+  // As for pids, a new cgroup is already unlimited.
   if (resources.cpuQuota && resources.cpuQuota > 0) cpu.quota = resources.cpuQuota;
   if (resources.cpuPeriod) cpu.period = resources.cpuPeriod;
   if (resources.cpusetCpus) cpu.cpus = resources.cpusetCpus;

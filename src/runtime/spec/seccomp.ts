@@ -1,6 +1,7 @@
 /**
- * Docker's default seccomp profile as tables: what every container may call, what a capability or an
- * architecture adds, and the few calls whose arguments decide. Everything else fails with EPERM. Pure.
+ * Seccomp profiles: Docker's default profile and the parser for custom ones. The default allows a base set of system
+ * calls, more for certain capabilities and architectures, and a few depending on their arguments. Everything else fails
+ * with EPERM. Pure.
  */
 import * as z from "zod";
 import { invalid, messageOf } from "../../base/errors.ts";
@@ -21,7 +22,7 @@ export interface SeccompProfile {
 
 const words = (text: string): string[] => text.split(/\s+/).filter(Boolean);
 
-/** Allowed to everybody, by subject. */
+/** System calls allowed for every container, by topic. */
 const always: Record<string, string> = {
   files: `_llseek chdir close close_range copy_file_range creat dup dup2 dup3 fadvise64 fadvise64_64 fallocate fchdir
     fcntl fcntl64 fdatasync flock fsync ftruncate ftruncate64 getcwd getdents getdents64 ioctl link linkat
@@ -65,7 +66,7 @@ const always: Record<string, string> = {
     recvmsg send sendmmsg sendmsg sendto setsockopt shutdown socketcall socketpair`,
 };
 
-/** Allowed besides to those who hold the capability. */
+/** System calls allowed additionally with each capability. */
 const withCapability: Record<string, string> = {
   CAP_BPF: "bpf",
   CAP_DAC_READ_SEARCH: "open_by_handle_at",
@@ -99,12 +100,12 @@ const architectures: Partial<Record<NodeJS.Architecture, Architecture>> = {
   },
 };
 
-/** Since 4.8 a traced process cannot get around seccomp any more, so tracing is harmless. */
+/** Allowed because, since Linux 4.8, ptrace can no longer bypass seccomp. */
 const TRACING = "process_vm_readv process_vm_writev ptrace";
 
 const AF_ALG = 38;
 const AF_VSOCK = 40;
-/** PER_LINUX, PER_LINUX32, UNAME26, both, and "just tell me". */
+/** PER_LINUX, PER_LINUX32, UNAME26, both, and the value that queries the personality. */
 const personalities = [0x0, 0x8, 0x20000, 0x20008, 0xffffffff];
 /** CLONE_NEW{NS,CGROUP,UTS,IPC,USER,PID,NET}: new namespaces are for CAP_SYS_ADMIN. */
 const NEW_NAMESPACES = 0x7e020000;
@@ -128,7 +129,7 @@ export function defaultSeccomp(
   }
   const syscalls: Rule[] = [
     allow([...names]),
-    // Any family but the kernel's crypto sockets and VM sockets, which leave the container.
+    // Allow every family except AF_ALG and AF_VSOCK, which are not confined to the container.
     when("socket", 0, "SCMP_CMP_LT", AF_ALG),
     when("socket", 0, "SCMP_CMP_EQ", AF_ALG + 1),
     when("socket", 0, "SCMP_CMP_GT", AF_VSOCK),
@@ -136,7 +137,7 @@ export function defaultSeccomp(
   ];
   if (!capabilities.includes("CAP_SYS_ADMIN")) {
     syscalls.push(when("clone", 0, "SCMP_CMP_MASKED_EQ", NEW_NAMESPACES, 0));
-    // Its flags lie in memory, where seccomp cannot look: libc falls back to clone on ENOSYS.
+    // clone3 passes its flags in memory, which seccomp cannot inspect. On ENOSYS, libc falls back to clone.
     syscalls.push({ names: ["clone3"], action: "SCMP_ACT_ERRNO", errnoRet: ENOSYS });
   }
   return { defaultAction: "SCMP_ACT_ERRNO", defaultErrnoRet: 1, architectures: architecture.names, syscalls };
@@ -191,7 +192,10 @@ function parseProfile(json: string): z.infer<typeof DockerProfile> {
   }
 }
 
-/** A profile in Docker's JSON (`--security-opt seccomp=`), reduced to what holds for this container and machine. */
+/**
+ * Parses a profile in Docker's format (`--security-opt seccomp=`), and keeps the rules that apply to this container and
+ * architecture.
+ */
 export function customSeccomp(
   json: string,
   capabilities: readonly string[],

@@ -1,18 +1,19 @@
 /**
- * A container's limits as properties of its scope. systemd writes what it knows of a unit to the cgroup again whenever units are
- * reloaded, as after the installation of a package, and not every crun tells it more than weights. Pure.
+ * Converts a container's limits to properties of its systemd scope. On every daemon-reload, as after a package
+ * installation, systemd rewrites the cgroup from the unit's properties, and some versions of crun pass it only the
+ * weights. Pure.
  */
 import type { Resources } from "../types.ts";
 import { ociResources } from "./resources.ts";
 
-/** systemd's word for "no limit", by its type. */
+/** systemd's value for "no limit", UINT64_MAX. */
 const INFINITY = 2n ** 64n - 1n;
 const CPU_PERIOD = 100_000;
 const SECOND = 1_000_000;
-/** Of a processor's second: its files have whole percents. */
+/** Unit files store CPU quotas in whole percent of a CPU second. */
 const PERCENT = SECOND / 100;
 
-/** Numbers by the names that the bus has for them. */
+/** Values by their D-Bus property names. */
 type Properties = Readonly<Record<string, bigint>>;
 
 function properties(resources: Resources, cgroup2: boolean): Properties {
@@ -27,18 +28,18 @@ function properties(resources: Resources, cgroup2: boolean): Properties {
     result.CPUQuotaPerSecUSec = BigInt(Math.ceil((quota * SECOND) / period / PERCENT) * PERCENT);
     result.CPUQuotaPeriodUSec = BigInt(period);
   }
-  // 10 to 1000 there, 1 to 10000 here.
+  // Maps blkio's range, 10 to 1000, to IOWeight's, 1 to 10000.
   if (cgroup2 && blockIO?.weight) result.IOWeight = BigInt(1 + Math.floor(((blockIO.weight - 10) * 9999) / 990));
   return result;
 }
 
-/** For the start of a scope: OCI runtimes hand these on. */
+/** Annotations that the OCI runtime passes to systemd when it creates the scope. */
 export function scopeAnnotations(resources: Resources, cgroup2: boolean): Record<string, string> {
   const all = Object.entries(properties(resources, cgroup2));
   return Object.fromEntries(all.map(([name, value]) => [`org.systemd.property.${name}`, `uint64 ${value}`]));
 }
 
-/** For `systemctl set-property`, which has words of its own for times. */
+/** Arguments for `systemctl set-property`, which uses other names for durations. */
 export function scopeAssignments(resources: Resources, cgroup2: boolean): string[] {
   const all = Object.entries(properties(resources, cgroup2)).map(([name, value]) => {
     if (name === "CPUQuotaPerSecUSec") return `CPUQuota=${value / BigInt(PERCENT)}%`;
@@ -49,7 +50,7 @@ export function scopeAssignments(resources: Resources, cgroup2: boolean): string
   return [...all, ...lifted, ...scopeCpus(resources, cgroup2)];
 }
 
-/** What annotations cannot say: the processors and memory nodes that a container may use. */
+/** The cpuset properties, which annotations cannot express. */
 export function scopeCpus({ cpusetCpus, cpusetMems }: Resources, cgroup2: boolean): string[] {
   if (!cgroup2) return [];
   return [

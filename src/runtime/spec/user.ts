@@ -1,4 +1,4 @@
-/** From "user[:group]" to numbers, by the container's own /etc/passwd and /etc/group. Pure. */
+/** Resolves "user[:group]" to numeric ids with the container's /etc/passwd and /etc/group. Pure. */
 import { invalid } from "../../base/errors.ts";
 import { pushAll } from "../../base/collections/list.ts";
 import type { OciUser } from "./oci.ts";

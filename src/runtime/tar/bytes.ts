@@ -1,4 +1,4 @@
-/** A stream of bytes, read by lengths. */
+/** Reads a byte stream in pieces of a requested length. */
 import { invalid } from "../../base/errors.ts";
 
 export class Bytes {
@@ -9,7 +9,7 @@ export class Bytes {
     this.#source = source[Symbol.asyncIterator]();
   }
 
-  /** Whatever comes next, at most `most` bytes of it; undefined at the end. */
+  /** Returns up to `most` bytes; undefined at the end of the stream. */
   async some(most: number): Promise<Buffer | undefined> {
     while (this.#held.length === 0) {
       const next = await this.#source.next();
@@ -25,7 +25,7 @@ export class Bytes {
     return taken;
   }
 
-  /** So many bytes; undefined when the stream is at its end already. Throws when it ends in the middle. */
+  /** Returns exactly `length` bytes; undefined at the end of the stream. Throws if the stream is truncated. */
   async exactly(length: number): Promise<Buffer | undefined> {
     if (length <= this.#held.length) return this.#take(length);
     const parts: Buffer[] = [];
@@ -39,7 +39,7 @@ export class Bytes {
     return parts.length === 1 ? parts[0] : Buffer.concat(parts);
   }
 
-  /** Lets go of the stream. */
+  /** Closes the source. */
   async close(): Promise<void> {
     await this.#source.return?.();
   }

@@ -1,4 +1,4 @@
-/** One block that heads an entry of a tar archive: v7, ustar and GNU. Names are bytes: nothing says that they are UTF-8. */
+/** Parses tar header blocks in the v7, ustar and GNU formats. Names are bytes, because they need not be UTF-8. */
 import { invalid } from "../../base/errors.ts";
 
 export const BLOCK = 512;
@@ -13,12 +13,12 @@ export type EntryType =
   | "directory"
   | "fifo";
 
-/** A header as it stands in its block. */
+/** A header before extended headers are applied. */
 export interface RawHeader {
-  /** The letter of its kind. */
+  /** The type flag. */
   readonly flag: string;
   readonly name: Buffer;
-  /** Where a link leads, empty otherwise. */
+  /** The link target; empty for other types. */
   readonly linkname: Buffer;
   readonly mode: number;
   readonly uid: number;
@@ -45,9 +45,9 @@ const types: Readonly<Record<string, EntryType>> = {
   S: "file",
 };
 
-/** The kind of an entry; undefined for those that are not known. */
+/** The entry's type; undefined for an unknown flag. */
 export function typeOf(flag: string, name: Buffer): EntryType | undefined {
-  // Archives older than the kind of directories mark them by their name.
+  // Old archives mark directories only by a trailing slash.
   if ((flag === "0" || flag === "\0") && name.at(-1) === 0x2f) return "directory";
   return Object.hasOwn(types, flag) ? types[flag] : undefined;
 }
@@ -58,7 +58,7 @@ export function text(field: Buffer): Buffer {
   return end < 0 ? field : field.subarray(0, end);
 }
 
-/** Octal digits between spaces and NULs, or GNU's two's complement after a set highest bit. */
+/** Parses a numeric field: padded octal digits, or GNU's base-256 encoding if the highest bit is set. */
 export function number(field: Buffer, what: string): number {
   const first = field[0] ?? 0;
   if (first & 0x80) {
@@ -67,17 +67,17 @@ export function number(field: Buffer, what: string): number {
     if (!Number.isSafeInteger(value)) throw invalid(`invalid tar header: ${what} is out of range`);
     return value;
   }
-  // As nearly all are: digits, and a NUL.
+  // Fast path: digits followed by a NUL.
   let value = 0;
   let at = 0;
   for (; ((field[at] ?? 0) & 0xf8) === 0x30; at++) value = value * 8 + ((field[at] ?? 0) & 7);
   if (!field[at]) return value;
   const digits = text(field).toString("latin1").trim();
-  if (!/^[0-7]*$/.test(digits)) throw invalid(`invalid tar header: ${what} is no number`);
+  if (!/^[0-7]*$/.test(digits)) throw invalid(`invalid tar header: ${what} is not a number`);
   return digits === "" ? 0 : Number.parseInt(digits, 8);
 }
 
-/** Of a header's bytes, with spaces in its own place. */
+/** Sums a header's bytes, counting the checksum field as spaces. */
 function checksum(block: Uint8Array | Int8Array): number {
   let sum = 0;
   for (let at = 0; at < block.length; at++) sum += at >= 148 && at < 156 ? 0x20 : (block[at] ?? 0);
@@ -89,7 +89,7 @@ export function readHeader(block: Buffer): RawHeader | undefined {
   if (block.every((byte) => byte === 0)) return undefined;
   const field = (from: number, length: number) => block.subarray(from, from + length);
   const given = number(field(148, 8), "checksum");
-  // Some old programs took bytes for signed.
+  // Some old programs summed signed bytes.
   if (given !== checksum(block) && given !== checksum(new Int8Array(block))) {
     throw invalid("invalid tar header: the checksum is wrong");
   }

@@ -1,11 +1,11 @@
-/** Records of POSIX headers: "length key=value\n" again and again, values being bytes. */
+/** Parses PAX extended headers: a sequence of "length key=value\n" records with binary values. */
 import { invalid } from "../../base/errors.ts";
 
 export type PaxRecord = readonly [key: string, value: Buffer];
 
 const bad = () => invalid("invalid tar header: malformed extended records");
 
-/** In their order: GNU's oldest sparse format says the same key for each piece. */
+/** Preserves order and duplicates, because GNU's oldest sparse format repeats its keys for each extent. */
 export function paxRecords(data: Buffer): PaxRecord[] {
   const records: PaxRecord[] = [];
   for (let rest = data; rest.length > 0; ) {
@@ -25,10 +25,10 @@ export function paxRecords(data: Buffer): PaxRecord[] {
 /** A record's number, whole or with a fraction; undefined where there is none. */
 export function paxNumber(records: ReadonlyMap<string, Buffer>, key: string): number | undefined {
   const value = records.get(key)?.toString("latin1");
-  // An empty value takes away what the header before said.
+  // An empty value cancels an earlier header's value.
   if (value === undefined || value === "") return undefined;
   if (!/^-?\d+(\.\d*)?$/.test(value) || !Number.isSafeInteger(Math.trunc(Number(value)))) {
-    throw invalid(`invalid tar header: ${key} is no number`);
+    throw invalid(`invalid tar header: ${key} is not a number`);
   }
   return Number(value);
 }

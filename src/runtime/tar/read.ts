@@ -1,4 +1,6 @@
-/** A tar stream as its entries, decompressed where it is compressed; what cannot be read is the sender's fault. */
+/**
+ * Reads a tar stream, compressed or not, as a sequence of entries. A malformed archive is reported as invalid input.
+ */
 import { pipeline, Readable } from "node:stream";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { createGunzip, createZstdDecompress } from "node:zlib";
@@ -9,13 +11,13 @@ import { BLOCK, type EntryType, type RawHeader, readHeader, text, typeOf } from 
 import { type PaxRecord, paxNumber, paxRecords } from "./pax.ts";
 import { checked, leadingPieces, oldSparse, type SparsePiece, recordedPieces } from "./sparse.ts";
 
-/** An entry's own: what its extended headers said about it counts already. */
+/** An entry's header, with its extended headers applied. */
 export interface TarHeader extends Omit<RawHeader, "flag"> {
-  /** Undefined for kinds that nobody here knows. */
+  /** Undefined for unknown types. */
   readonly type: EntryType | undefined;
   /** Extended attributes. */
   readonly xattrs: ReadonlyMap<string, Buffer>;
-  /** Of a file with holes: where its data belongs. The stream has the pieces one after another. */
+  /** The data extents of a sparse file. The stream contains them back to back. */
   readonly pieces: readonly SparsePiece[] | undefined;
 }
 
@@ -24,17 +26,17 @@ export interface TarEntry {
   readonly stream: AsyncIterable<Uint8Array>;
 }
 
-/** Names, and what else heads an entry, shall not fill the memory. */
+/** Limits the memory that long names and extended headers can use. */
 const MAX_EXTENSION = 4 * 1024 * 1024;
 const SMALL_CHUNK = 16 * 1024;
 const XATTR = "SCHILY.xattr.";
 
-/** Entries in the order they come. Each must be read, or is skipped, before the next. */
+/** Yields entries in archive order. An entry that is not read before the next one is skipped. */
 export async function* openTar(archive: Readable): AsyncGenerator<TarEntry> {
   const bytes = new Bytes(await unpacked(archive));
   try {
     yield* entries(bytes);
-    // What follows the end is read and left: the sender waits for that.
+    // Drain the data after the end marker, because the sender blocks until it is read.
     while (await bytes.some(BLOCK * 128));
   } catch (error) {
     throw blame(error);
@@ -43,7 +45,10 @@ export async function* openTar(archive: Readable): AsyncGenerator<TarEntry> {
   }
 }
 
-/** Docker's command line sends each header, file and padding as a chunk of its own: a turn lets all of them in that have come. */
+/**
+ * The Docker CLI sends each header, file and padding as a separate chunk. Yielding to the event loop lets them
+ * coalesce.
+ */
 async function* gathered(archive: Readable): AsyncGenerator<Uint8Array> {
   for await (const chunk of archive) {
     yield chunk;
@@ -56,7 +61,7 @@ async function unpacked(archive: Readable): Promise<AsyncIterable<Uint8Array>> {
   if (kind === "none") return stream;
   const unpack = kind === "gzip" ? createGunzip() : kind === "zstd" ? createZstdDecompress() : undefined;
   if (!unpack) throw invalid(`the archive is compressed with ${kind}, which is not supported`);
-  // An error of the source becomes one of what is read.
+  // The pipeline propagates source errors to the reader.
   pipeline(Readable.from(stream), unpack, () => {});
   return unpack;
 }
@@ -87,7 +92,7 @@ async function* entries(bytes: Bytes): AsyncGenerator<TarEntry> {
     const { header, data, padding } = await entry(bytes, named, block, records);
     yield { header, stream: data };
     while (data.left > 0) await data.next();
-    // Docker's command line ends the context of `build -f -` right after its last file's data.
+    // The Docker CLI omits the final padding in the context of `build -f -`.
     if (padding > 0) await bytes.exactly(padding);
   }
 }
@@ -100,10 +105,10 @@ async function entry(
 ): Promise<{ header: TarHeader; data: Data; padding: number }> {
   const pax = new Map(records);
   const type = typeOf(raw.flag, pax.get("path") ?? raw.name);
-  const told = paxNumber(pax, "size") ?? raw.size;
-  if (told < 0 || !Number.isInteger(told)) throw invalid("invalid tar header: size is out of range");
-  // Only files have data, whatever a link or a directory says of itself.
-  const data = type === undefined || type === "file" || type === "contiguous-file" ? told : 0;
+  const declaredSize = paxNumber(pax, "size") ?? raw.size;
+  if (declaredSize < 0 || !Number.isInteger(declaredSize)) throw invalid("invalid tar header: size is out of range");
+  // Only files have data, whatever size a link or directory declares.
+  const data = type === undefined || type === "file" || type === "contiguous-file" ? declaredSize : 0;
   const mayHaveHoles = type === "file" && (raw.flag === "S" || records.length > 0);
   const holes = mayHaveHoles ? await holesOf(bytes, raw, block, records, pax, data) : undefined;
   const header: TarHeader = {
@@ -126,7 +131,7 @@ async function entry(
   return { header, data: new Data(bytes, data - (holes?.taken ?? 0)), padding: padded(data) - data };
 }
 
-/** What an entry holds. No generator: to make and run one takes longer than to write a small file. */
+/** An entry's data. This is a class because creating and running a generator takes longer than writing a small file. */
 class Data implements AsyncIterableIterator<Uint8Array> {
   readonly #bytes: Bytes;
   left: number;
@@ -144,7 +149,7 @@ class Data implements AsyncIterableIterator<Uint8Array> {
       this.left -= part.length;
       return { done: false, value: part };
     } catch (error) {
-      // An archive may end, or turn to garbage, in the middle of a file.
+      // An archive may be truncated or corrupt in the middle of a file.
       throw blame(error);
     }
   }

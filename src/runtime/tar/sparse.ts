@@ -1,9 +1,9 @@
 /**
- * Files with holes: only their pieces are in the archive. Where each belongs is said
- *
- *   kind S        in the header's block and blocks after it (GNU)
- *   PAX 0.0, 0.1  in the extended records
- *   PAX 1.0       at the beginning of the file's data, as decimal lines
+ * Parses the maps of sparse files, whose archives contain only the data extents. The map's location depends on the
+ * format:
+ * - type S (GNU): in the header and the blocks after it
+ * - PAX 0.0 and 0.1: in the extended records
+ * - PAX 1.0: at the start of the file's data, as decimal lines
  */
 import { invalid } from "../../base/errors.ts";
 import { BLOCK, number } from "./header.ts";
@@ -20,12 +20,12 @@ export interface Sparse {
   readonly size: number;
 }
 
-/** An archive shall not fill the memory with its map. */
+/** Limits the memory that a map can use. */
 const MAX_PIECES = 200_000;
 
 const bad = (why: string) => invalid(`invalid tar header: sparse file: ${why}`);
 
-/** Pieces in order, none beyond the end, together as long as what is in the archive. */
+/** Checks that the extents are ordered, lie within the file, and add up to the size of the archived data. */
 export function checked(pieces: readonly SparsePiece[], size: number, data: number): Sparse {
   let end = 0;
   let total = 0;
@@ -54,7 +54,7 @@ const decimal = (text: string): number => {
   return value;
 };
 
-/** GNU's own: four pieces in the header, 21 in each block after it. */
+/** The old GNU format: four extents in the header, and 21 in each following block. */
 export async function oldSparse(
   header: Buffer,
   next: () => Promise<Buffer>,
@@ -77,7 +77,7 @@ export async function oldSparse(
   return { pieces: paired(numbers), size: number(header.subarray(483, 495), "real size") };
 }
 
-/** A map that lies in the extended records; undefined where there is none. */
+/** Reads a map from the extended records; undefined if there is none. */
 export function recordedPieces(records: readonly PaxRecord[]): SparsePiece[] | undefined {
   const map = records.findLast(([key]) => key === "GNU.sparse.map")?.[1].toString("latin1");
   if (map !== undefined) return paired(map === "" ? [] : map.split(",").map(decimal));
@@ -86,7 +86,7 @@ export function recordedPieces(records: readonly PaxRecord[]): SparsePiece[] | u
   return counted ? paired(each.map(([, value]) => decimal(value.toString("latin1")))) : undefined;
 }
 
-/** The map at the beginning of the data, with the bytes that it takes there. */
+/** Reads the map at the start of the data, and returns how many bytes it occupies. */
 export async function leadingPieces(next: () => Promise<Buffer>): Promise<{ pieces: SparsePiece[]; taken: number }> {
   const numbers: number[] = [];
   let line = "";

@@ -1,9 +1,9 @@
 /**
- * Containers and their first processes on containerd; `execs.ts` has what runs beside them.
+ * Lifecycle of containers and their init processes on containerd. Execs are in `execs.ts`.
  *
- * create: container record and snapshot (`stored.ts`), which nobody waits for who does not need them.
- * start:  FIFOs and spec are made while nothing waits; then record update, task create, task start.
- * end:    the exit event settles `exit` at once; task and FIFOs are cleared away behind it (`reaped`).
+ * - create: writes the container record and snapshot (`stored.ts`) in the background.
+ * - start: prepares FIFOs and the spec, then updates the record, creates the task and starts it.
+ * - exit: the exit event settles `exit` immediately; the task and FIFOs are deleted in the background (`reaped`).
  */
 import { execFile } from "node:child_process";
 import { existsSync, mkdirSync } from "node:fs";
@@ -44,40 +44,37 @@ export interface ContainersOptions {
   readonly ociRuntimes: () => readonly OciRuntime[];
   readonly initPath: string | undefined;
   readonly appArmor: AppArmor;
-  /** Others may have containers in the same containerd. */
+  /** Other engines may have containers in the same containerd. */
   readonly shared: boolean;
-  /** An ended container's task could not be deleted: it is to be looked for later. */
+  /** Schedules a sweep, because a task or shim may have been left behind. */
   readonly leftBehind: () => void;
 }
 
 /** A container with a task. */
 interface Live extends StartedProcess {
   readonly io: Stdio;
-  /** Settled when task and FIFOs are gone and the container may be started again. */
+  /** Settles when the task and FIFOs are deleted and the container can be restarted. */
   readonly reaped: Promise<void>;
 }
 
 /**
- * All of a container's processes end with its first one, and so do their pipes: their end is waited for, this long where the
- * shim is slow, ms.
+ * How long to wait for EOF on an exited container's pipes. All its processes die with init, so only a slow shim causes
+ * a wait.
  */
 const DRAIN_MS = 10_000;
-/** As `DRAIN_MS` where the shim has let go already: what a pipe held went with its last holder. */
+/** Replaces `DRAIN_MS` if the shim has already closed the pipes, which discarded their contents. */
 const ENDED_GRACE = 100;
 const KILL_GRACE = 10_000;
-/**
- * How long containerd may take, ms. The shim gets the same deadlines: one that is stuck lets go by them, and whoever asks
- * is not stuck with it.
- */
-const ANSWER_MS = 10_000;
-const DELETE_MS = 60_000;
-/** How long the end of the daemon waits for that. */
-const CLEAR_MS = 3_000;
-/** containerd asks one shim after another, each that does not answer for 2 s. */
-const LIST_MS = 300_000;
-/** A shim that does not answer is asked so many times, each of them containerd waits 2 s. */
-const ASK_TIMES = 3;
-/** So long the FIFOs are kept of a process of which nobody knows whether it is still being started, ms. */
+/** Timeouts of containerd calls. The deadline propagates to the shim, so a stuck shim does not block the caller. */
+const CALL_TIMEOUT_MS = 10_000;
+const DELETE_TIMEOUT_MS = 60_000;
+/** How long daemon shutdown waits for pending cleanup. */
+const CLEANUP_TIMEOUT_MS = 3_000;
+/** containerd queries shims sequentially and waits 2 s for each unresponsive one. */
+const LIST_TIMEOUT_MS = 300_000;
+/** Attempts to query an unresponsive shim. containerd waits 2 s for each. */
+const MAX_QUERY_ATTEMPTS = 3;
+/** How long the FIFOs stay open after a start with an unknown outcome. */
 const UNCERTAIN_MS = 60_000;
 const run = promisify(execFile);
 const initBinaries = [
@@ -95,9 +92,9 @@ export class TaskContainers {
   readonly #locks = new KeyedMutex();
   readonly #live = new Map<string, Live>();
   readonly #stored: StoredContainers;
-  /** Their start failed and could not be undone. */
+  /** Containers whose failed start could not be rolled back. */
   readonly #uncertain = new Set<string>();
-  /** Our ends of what is perhaps still being started. */
+  /** Our FIFO ends for processes that may still be starting. */
   readonly #kept = new Set<Stdio>();
   readonly #shm: SharedMemory;
   readonly #execs: Execs;
@@ -121,8 +118,9 @@ export class TaskContainers {
   }
 
   /**
-   * Resolves when the image's layers are there. For record and snapshot containerd waits for eight writes to the disk: that
-   * goes on behind it, after what our caller has to write. Where it fails, or the daemon ends, the start makes them.
+   * Resolves once the image's layers are known to exist. The record and snapshot cost containerd eight fsyncs, so they
+   * are created in the background, after the caller's own write (`after`). If that fails or the daemon exits, `start`
+   * creates them.
    */
   async create(spec: RootfsSpec, after?: Promise<void>): Promise<void> {
     const { id } = spec;
@@ -136,7 +134,7 @@ export class TaskContainers {
     });
     this.#stored.expect(id, made);
     made.catch((error) =>
-      this.#log.warn("a container's writable layer could not be made: its start tries again", {
+      this.#log.warn("failed to create a container's writable layer; retrying at its start", {
         container: id,
         error: messageOf(error),
       }),
@@ -178,7 +176,7 @@ export class TaskContainers {
         options: runcOptions(`${this.#options.run}/${oci.name}`, oci.path, this.#options.cgroups.driver),
       };
       const create = () => tasks.create(task, call);
-      // A task that an earlier daemon did not clear away; the shim may have done its part of that.
+      // An earlier daemon left a task behind, which the shim may have partly deleted.
       if (!(await allowExisting(create()))) {
         await this.#delete(id);
         await create();
@@ -194,7 +192,7 @@ export class TaskContainers {
       this.#exits.forget(id);
       await this.#undoStart(id, created, isTimeout(error));
       this.#shm.close(id);
-      if (isTimeout(error)) this.#letGoLater(io);
+      if (isTimeout(error)) this.#closeLater(io);
       else {
         io.destroy();
         removeTree(this.#fifoDir(id));
@@ -203,8 +201,8 @@ export class TaskContainers {
     }
   }
 
-  /** A shim may still be about to open the other ends. */
-  #letGoLater(io: Stdio): void {
+  /** Closes our FIFO ends after a delay, because a shim may still be about to open the other ends. */
+  #closeLater(io: Stdio): void {
     this.#kept.add(io);
     setTimeout(() => {
       this.#kept.delete(io);
@@ -212,14 +210,14 @@ export class TaskContainers {
     }, UNCERTAIN_MS).unref();
   }
 
-  /** What is left when containerd goes away in the middle of a start is for the sweep. */
-  async #undoStart(id: string, created: boolean, unanswered: boolean): Promise<void> {
+  /** Rolls back a failed start. If containerd exited during the start, the sweep cleans up instead. */
+  async #undoStart(id: string, created: boolean, timedOut: boolean): Promise<void> {
     try {
       if (created) return await this.#delete(id);
-      // Else the shim may have made the task, and the next containerd finds it there.
-      if (!unanswered) return;
+      // After a timeout the shim may have created the task, which the next containerd will find.
+      if (!timedOut) return;
     } catch {
-      // The sweep tries again, and says why it cannot.
+      // The sweep retries and logs the error.
     }
     this.#uncertain.add(id);
     this.#options.leftBehind();
@@ -246,14 +244,14 @@ export class TaskContainers {
   ): StartedProcess {
     const exit = raw.then((end) => exitStatus(end, this.#exits.wasOomKilled(id) || oomKills(cgroupOf(cgroup)) > 0));
     const reaped = exit.then(async () => {
-      // In this order: the shim gives what is still on its way two seconds, and then drops it.
+      // Drain before deleting: the shim drops pending output two seconds after the delete.
       await io.finish(grace);
       await this.#deletions.run(() => this.#deleteTask(id));
       try {
         this.#shm.close(id);
         removeTree(this.#fifoDir(id));
       } catch (error) {
-        this.#log.warn("files of an ended container stay until its next start or its removal", {
+        this.#log.warn("failed to remove an exited container's files; they remain until its next start or removal", {
           container: id,
           error: messageOf(error),
         });
@@ -270,7 +268,7 @@ export class TaskContainers {
       await this.#delete(id);
       this.#stored.ended(id);
     } catch (error) {
-      this.#log.warn("an ended container's task could not be deleted: it is swept later", {
+      this.#log.warn("failed to delete an exited container's task; retrying later", {
         container: id,
         error: messageOf(error),
       });
@@ -279,16 +277,16 @@ export class TaskContainers {
   }
 
   async #delete(id: string): Promise<void> {
-    const call = this.#containerd.call({ timeoutMs: DELETE_MS });
+    const call = this.#containerd.call({ timeoutMs: DELETE_TIMEOUT_MS });
     const remove = async () => {
-      // A containerd that has lost a task may have left its shim.
+      // If containerd has lost the task, its shim may still be running.
       if (!(await ifFound(this.#containerd.tasks.delete({ containerId: id }, call)))) this.#options.leftBehind();
     };
     try {
       await remove();
     } catch (error) {
-      // The runtime had done its part and nobody heard. runc says so and the shim goes on; to crun it is an error, unless
-      // there is a directory for it to remove.
+      // The runtime already deleted the container, but the response was lost. The shim tolerates runc's error for this
+      // case but not crun's, so give crun an empty state directory to remove.
       const state = this.#crunState(id);
       if (!grpcMessageOf(error).includes(`${state}'`) && !grpcMessageOf(error).includes(`${state}\``)) throw error;
       mkdirSync(state, { recursive: true, mode: 0o700 });
@@ -300,33 +298,33 @@ export class TaskContainers {
     return `${this.#options.run}/crun/${this.#containerd.namespace}/${id}`;
   }
 
-  /** What containerd knows of a container's task. Its status is UNKNOWN where the shim does not answer. */
-  async #ask(id: string) {
-    const call = this.#containerd.call({ timeoutMs: ANSWER_MS });
+  /** Queries a container's task. Its status is UNKNOWN if the shim does not respond. */
+  async #queryTask(id: string) {
+    const call = this.#containerd.call({ timeoutMs: CALL_TIMEOUT_MS });
     return (await ifFound(this.#containerd.tasks.get({ containerId: id }, call)))?.process;
   }
 
   /**
-   * The task of an earlier daemon. One that ended meanwhile is given with `exit` settled; what it said last, while
-   * nobody read, is lost with the pipe, as in Docker.
+   * Adopts a task from an earlier daemon. If it has exited meanwhile, `exit` is already settled, and its unread output
+   * is lost, as in Docker.
    */
   adopt(id: string): Promise<StartedProcess | undefined> {
     return this.#locks.run(id, async () => {
       const live = this.#live.get(id);
       if (live) return live;
       const exit = this.#exits.expect(id);
-      let process = await this.#ask(id);
+      let process = await this.#queryTask(id);
       for (let times = 1; process?.status === Status.UNKNOWN; times++) {
-        if (times === ASK_TIMES) {
+        if (times === MAX_QUERY_ATTEMPTS) {
           this.#exits.forget(id);
-          throw unavailable(`the shim of container ${id} does not answer`);
+          throw unavailable(`the shim of container ${id} does not respond`);
         }
-        process = await this.#ask(id);
+        process = await this.#queryTask(id);
       }
       const runs = process?.status === Status.RUNNING || process?.status === Status.PAUSED;
       if (!process || !(runs || process.status === Status.STOPPED) || !existsSync(process.stdout)) {
         this.#exits.forget(id);
-        // Created and never started, or its FIFOs are gone with a reboot: nothing to go on with.
+        // The task was never started, or its FIFOs were lost in a reboot, so it cannot be adopted.
         if (process) await this.#end(id, process.status !== Status.STOPPED);
         return undefined;
       }
@@ -349,7 +347,7 @@ export class TaskContainers {
     return this.#execs.between(id, job);
   }
 
-  /** Removes task, container record and writable layer, whatever of them is there. */
+  /** Removes the task, the container record and the writable layer, where they exist. */
   remove(id: string): Promise<void> {
     return this.#locks.run(id, async () => {
       const live = this.#live.get(id);
@@ -363,13 +361,13 @@ export class TaskContainers {
     });
   }
 
-  /** Without its record nobody would find what still runs. */
+  /** Ensures that the task is gone, because it could not be found once the record is deleted. */
   async #makeIdle(id: string): Promise<void> {
     if (!this.#stored.knows(id)) await this.#end(id, false);
-    const left = await this.#ask(id);
+    const left = await this.#queryTask(id);
     if (!left || left.status === Status.STOPPED) return;
     await this.#end(id, false);
-    if (await this.#ask(id)) throw unavailable(`container ${id} could not be ended`);
+    if (await this.#queryTask(id)) throw unavailable(`failed to kill container ${id}`);
   }
 
   end(id: string): Promise<void> {
@@ -379,23 +377,23 @@ export class TaskContainers {
     });
   }
 
-  /** What lies on the host for a process that is gone. */
+  /** Removes the shared memory and FIFOs of an exited container. */
   #forget(id: string): void {
     this.#shm.close(id);
     this.#execs.forget(id);
     removeTree(this.#fifoDir(id));
   }
 
-  /** Kills and deletes whatever task there is. */
+  /** Kills and deletes the container's task, if there is one. */
   async #end(id: string, running: boolean): Promise<void> {
     const { tasks } = this.#containerd;
-    const call = this.#containerd.call({ timeoutMs: ANSWER_MS });
-    const process = await this.#ask(id);
+    const call = this.#containerd.call({ timeoutMs: CALL_TIMEOUT_MS });
+    const process = await this.#queryTask(id);
     if (!process && !running) return;
     if (process?.status === Status.STOPPED && !running) return await this.#deleteTask(id);
     const exit = this.#exits.expect(id);
     if (process) this.#exits.started(id, "", process.pid);
-    // A paused process cannot be killed on cgroup v1; one that is not paused cannot be resumed.
+    // A paused process cannot be killed on cgroup v1. Resuming fails harmlessly if it is not paused.
     await tasks.resume({ containerId: id }, call).catch(() => {});
     await ignoreNotFound(tasks.kill({ containerId: id, signal: 9, all: true }, call)).catch(() => {});
     const timer = AbortSignal.timeout(KILL_GRACE);
@@ -403,16 +401,16 @@ export class TaskContainers {
     if (!this.#live.has(id)) await this.#deleteTask(id);
   }
 
-  /** Ends shims of whose tasks containerd knows nothing (`shims.ts`), with whatever they hold. Gives whether all could be. */
+  /** Kills orphaned shims (`shims.ts`) and their containers. Returns whether all were handled. */
   async sweepShims(socket: string): Promise<boolean> {
     const found = shims(socket, this.#containerd.namespace);
     let all = true;
     for (const shim of found) {
       try {
-        // Under the lock: a task that is being made has its shim before containerd shows it.
+        // Take the lock, because a starting task has a shim before containerd lists it.
         await this.#locks.run(shim.id, () => this.#sweepShim(shim, socket));
       } catch (error) {
-        this.#log.warn("a shim could not be swept: it is tried again", { container: shim.id, error: messageOf(error) });
+        this.#log.warn("failed to clean up a shim; retrying later", { container: shim.id, error: messageOf(error) });
         all = false;
       }
     }
@@ -421,21 +419,21 @@ export class TaskContainers {
 
   async #sweepShim({ id, pid }: Shim, socket: string): Promise<void> {
     const { containers, namespace, tasks } = this.#containerd;
-    const call = this.#containerd.call({ timeoutMs: ANSWER_MS });
+    const call = this.#containerd.call({ timeoutMs: CALL_TIMEOUT_MS });
     if (this.#live.has(id)) return;
-    // Whatever we started has its FIFOs here.
+    // Every container that this engine started has a FIFO directory.
     if (this.#options.shared && !this.#uncertain.has(id) && !existsSync(this.#fifoDir(id))) return;
     const task = await ifFound(tasks.get({ containerId: id }, call));
     if (task) {
       const over = task.process?.status === Status.STOPPED || this.#uncertain.has(id);
-      // No list shows a task without its container.
+      // A task without a container record appears in no listing, so it is cleaned up too.
       if (!over && (await ifFound(containers.get({ id }, call)))) return;
-      this.#log.warn("ending a task that was not cleared away", { container: id, pid });
+      this.#log.warn("deleting a leftover task", { container: id, pid });
       await this.#end(id, false);
-      // Its deletion failed, and has asked for another sweep.
-      if (await this.#ask(id)) return;
+      // The deletion failed and has scheduled another sweep.
+      if (await this.#queryTask(id)) return;
     } else if (shimAt(pid, socket, namespace) === id) {
-      this.#log.warn("ending a shim that containerd has lost", { container: id, pid });
+      this.#log.warn("killing an orphaned shim", { container: id, pid });
       process.kill(pid, "SIGKILL");
       for (const { name, path } of this.#options.ociRuntimes()) {
         const root = `${this.#options.run}/${name}/${namespace}`;
@@ -446,7 +444,7 @@ export class TaskContainers {
   }
 
   async list(): Promise<ListedContainer[]> {
-    const call = this.#containerd.call({ timeoutMs: LIST_MS });
+    const call = this.#containerd.call({ timeoutMs: LIST_TIMEOUT_MS });
     const [{ containers }, { tasks }] = await Promise.all([
       this.#containerd.containers.list({}, call),
       this.#containerd.tasks.list({}, call),
@@ -461,12 +459,14 @@ export class TaskContainers {
     });
   }
 
-  /** Or has something that is still being cleared away. */
+  /** Includes exited containers whose cleanup is pending. */
   get runsAny(): boolean {
     return this.#live.size > 0;
   }
 
-  /** The pid of the first process while it runs; else waits until the root file system is free to be mounted. */
+  /**
+   * Returns the pid of the init process if it is running. Otherwise waits until the root file system can be mounted.
+   */
   async runningPid(id: string): Promise<number | undefined> {
     const live = this.#live.get(id);
     if (!live) return undefined;
@@ -480,8 +480,8 @@ export class TaskContainers {
   }
 
   /**
-   * Waits until what has ended is cleared away, after whose shims nobody would look from here on, and what was created is
-   * there. Not for long.
+   * Waits briefly for pending creations and for the cleanup of exited containers, whose shims would be orphaned after
+   * shutdown.
    */
   async cleared(): Promise<void> {
     const ended = [...this.#live.values()].map(async ({ exit, reaped }) => {
@@ -490,12 +490,12 @@ export class TaskContainers {
     const timer = new AbortController();
     await Promise.race([
       Promise.all([this.#stored.settled(), ...ended]),
-      sleep(systemClock, CLEAR_MS, timer.signal).catch(() => {}),
+      sleep(systemClock, CLEANUP_TIMEOUT_MS, timer.signal).catch(() => {}),
     ]);
     timer.abort();
   }
 
-  /** Lets go of our ends; the processes go on. */
+  /** Closes our FIFO ends; the processes keep running. */
   dispose(): void {
     this.#execs[Symbol.dispose]();
     for (const io of [...this.#kept, ...[...this.#live.values()].map((live) => live.io)]) io.destroy();

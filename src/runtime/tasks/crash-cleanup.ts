@@ -1,10 +1,10 @@
 /**
- * What a daemon that was killed, or a containerd that was, leaves between us and the shims.
+ * Cleans up FIFOs, mounts and execs after a crash of the daemon or containerd.
  *
- * A shim that starts a process opens its FIFOs for writing, which waits until somebody has them open for reading: for ever
- * when the reader died just then. It waits with the container's lock in hand and answers nothing more about the container,
- * so that one which runs well cannot be told from one that does not. Hence the next daemon opens all FIFOs before it asks
- * anything, and nobody lets go of FIFOs whose process may still be in the making.
+ * A shim that starts a process opens its FIFOs for writing, which blocks until there is a reader: forever, if the
+ * daemon died at that moment. The shim holds the container's lock meanwhile, so it responds to no request about that
+ * container. Therefore the next daemon opens all FIFOs before its first call, and FIFOs are never closed while their
+ * process may still be starting.
  */
 import { closeSync, constants, openSync, readdirSync, realpathSync, rmdirSync } from "node:fs";
 import { Status } from "#proto/containerd/v1/types/task_pb.js";
@@ -18,12 +18,12 @@ import { ifFound, ignoreNotFound } from "../containerd/errors.ts";
 import { type Exits, isoOf } from "./exits.ts";
 import { DRAIN_MS, type Stdio } from "./stdio.ts";
 
-/** How often what a shim does not say is asked for, ms, and how many times. */
-const AGAIN_MS = 1_000;
-const TIMES = 120;
-const ANSWER_MS = 10_000;
+/** Retry interval and number of attempts for querying an exec's state. */
+const RETRY_INTERVAL_MS = 1_000;
+const MAX_ATTEMPTS = 120;
+const CALL_TIMEOUT_MS = 10_000;
 
-/** None where there is no directory: whatever else lies there is nobody's. */
+/** Returns no names if `dir` is not a readable directory. */
 function namesIn(dir: string): string[] {
   try {
     return readdirSync(dir);
@@ -42,7 +42,7 @@ export function holdFifos(dir: string): Disposable {
     try {
       fds.push(openSync(path, constants.O_RDONLY | constants.O_NONBLOCK));
     } catch {
-      // A terminal has no stderr, and what is being removed has neither.
+      // A TTY has no stderr, and a directory that is being removed has neither FIFO.
     }
   }
   return {
@@ -53,8 +53,8 @@ export function holdFifos(dir: string): Disposable {
 }
 
 /**
- * Unmounts the root file systems that a daemon mounted for `docker cp` and its like, and was killed over: a container that
- * is started on a mounted layer loses what it writes. Gives what cannot be taken away, with the reason.
+ * Unmounts the root file systems that a killed daemon had mounted, as for `docker cp`. A container started on a layer
+ * that is still mounted loses its writes. Returns the failures.
  */
 export function unmountRootfs(dir: string): { path: string; reason: string }[] {
   return namesIn(dir).flatMap((name) => {
@@ -74,11 +74,11 @@ export interface LeftExecsOptions {
   readonly exits: Exits;
   readonly log: Logger;
   readonly clock?: Clock;
-  /** Opens our ends of the FIFOs in a command's directory. */
+  /** Opens our ends of the FIFOs in an exec's directory. */
   readonly open: (id: string, execId: string, dir: string) => Stdio;
 }
 
-/** Commands of `exec` that nobody waits for any more: they run on to their end, what they say is read and dropped. */
+/** Orphaned execs, which no client waits for. They run to completion, and their output is discarded. */
 export class LeftExecs implements Disposable {
   readonly #options: LeftExecsOptions;
   readonly #clock: Clock;
@@ -89,39 +89,42 @@ export class LeftExecs implements Disposable {
     this.#clock = options.clock ?? systemClock;
   }
 
-  /** Those of a container whose directories are in `dir`. */
+  /** Follows every exec of a container that has a directory in `dir`. */
   adopt(id: string, dir: string): void {
     for (const execId of namesIn(dir)) void this.follow(id, execId, `${dir}/${execId}`);
   }
 
-  /** `io`: our ends, where they are open already. Never rejects. */
+  /** Waits for an exec to exit and cleans up. `io` holds our FIFO ends if they are already open. Never rejects. */
   async follow(id: string, execId: string, dir: string, io?: Stdio): Promise<void> {
     const { containerd, exits, log } = this.#options;
-    const call = containerd.call({ timeoutMs: ANSWER_MS });
+    const call = containerd.call({ timeoutMs: CALL_TIMEOUT_MS });
     const exit = exits.expect(id, execId);
     try {
       io ??= this.#options.open(id, execId, dir);
       io.onOutput(() => {});
-      if (await this.#isThere(id, execId)) {
+      if (await this.#wasStarted(id, execId)) {
         await exit;
         await ignoreNotFound(containerd.tasks.deleteProcess({ containerId: id, execId }, call));
       }
     } catch (error) {
       if (this.#abort.signal.aborted) return io?.destroy();
-      log.info("a command left by an earlier daemon is given up", { container: id, error: messageOf(error) });
+      log.info("failed to follow an exec of an earlier daemon; abandoning it", {
+        container: id,
+        error: messageOf(error),
+      });
     }
     exits.forget(id, execId);
     await io?.finish(DRAIN_MS);
     removeTree(dir);
   }
 
-  /** Whether the command has been started; its end, if it is over already, is settled. */
-  async #isThere(id: string, execId: string): Promise<boolean> {
+  /** Returns whether the exec was started, and settles its exit if it has already exited. */
+  async #wasStarted(id: string, execId: string): Promise<boolean> {
     const { containerd, exits } = this.#options;
-    const call = containerd.call({ timeoutMs: ANSWER_MS });
+    const call = containerd.call({ timeoutMs: CALL_TIMEOUT_MS });
     const request = { containerId: id, execId };
-    for (let times = 0; times < TIMES; times++) {
-      if (times > 0) await sleep(this.#clock, AGAIN_MS, this.#abort.signal);
+    for (let times = 0; times < MAX_ATTEMPTS; times++) {
+      if (times > 0) await sleep(this.#clock, RETRY_INTERVAL_MS, this.#abort.signal);
       try {
         const process = (await ifFound(containerd.tasks.get(request, call)))?.process;
         if (!process) return false;
@@ -131,17 +134,17 @@ export class LeftExecs implements Disposable {
         }
         if (process.status === Status.RUNNING || process.status === Status.PAUSED) {
           exits.started(id, execId, process.pid);
-          // Who wrote to it is gone.
+          // The client that wrote to stdin is gone.
           await containerd.tasks.closeIO({ ...request, stdin: true }, call).catch(() => {});
           return true;
         }
-        // Never started, or just being: then it cannot be deleted.
+        // The exec was never started. If it is starting right now, the delete fails and the loop retries.
         if (process.status === Status.CREATED && times > 0) {
           await ignoreNotFound(containerd.tasks.deleteProcess(request, call));
           return false;
         }
       } catch (error) {
-        if (times === TIMES - 1) throw error;
+        if (times === MAX_ATTEMPTS - 1) throw error;
       }
     }
     return false;

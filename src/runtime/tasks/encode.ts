@@ -1,4 +1,4 @@
-/** What containerd takes as `Any`: OCI documents as JSON, runc's options as protobuf. */
+/** Encodes the `Any` fields of containerd's API: OCI documents as JSON, and runc options as protobuf. */
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { Any } from "@bufbuild/protobuf/wkt";
 import { OptionsSchema } from "#proto/containerd/runc/v1/options_pb.js";
@@ -15,7 +15,7 @@ const oci = (name: string, value: object): PlainAny => ({
   value: Buffer.from(withInfinity(JSON.stringify(value))),
 });
 
-/** RLIM_INFINITY does not fit a double; the largest safe integer stands for it until here. */
+/** RLIM_INFINITY does not fit in a double, so the largest safe integer represents it until serialization. */
 const withInfinity = (json: string): string =>
   json.replace(/"(soft|hard)":9007199254740991\b/g, '"$1":18446744073709551615');
 
@@ -35,7 +35,7 @@ export function readRecord(spec: Any | undefined): OciSpec | undefined {
 
 const optionsOf = new Map<string, PlainAny>();
 
-/** Which program makes the container; its state is below `root`, so that several engines on one machine do not meet. */
+/** Selects the OCI runtime binary. Its state goes below `root`, so that engines on one machine do not collide. */
 export function runcOptions(root: string, binaryName: string, driver: CgroupDriver): PlainAny {
   const key = `${root} ${binaryName} ${driver}`;
   let options = optionsOf.get(key);

@@ -1,6 +1,6 @@
 /**
- * Commands that run in a container beside its first process. Each has FIFOs in a directory of its own, which outlives the
- * daemon: by it the next one finds what still runs (`crash-cleanup.ts`).
+ * Runs execs: additional processes in a container. Each has a FIFO directory that outlives the daemon, through which
+ * the next daemon finds it (`crash-cleanup.ts`).
  */
 import { writeFileSync } from "node:fs";
 import { KeyedSemaphore } from "../../base/async.ts";
@@ -19,19 +19,19 @@ import { BEGIN_MS, DRAIN_MS, makeFifos, outputsIn, removeFifos, type Stdio, task
 import type { StoredContainers } from "./stored.ts";
 
 /**
- * Commands of one container that begin at the same time. Its shim queues the ends of 32 children, runtimes and commands alike, and
- * takes none out while the first belongs to a command that still begins. For each end that finds the queue full it stands still for
- * a second, also for the one that this command waits for.
+ * Limits concurrent exec starts per container. The shim queues up to 32 child exits, of runtimes and execs alike, and
+ * dequeues none while the first belongs to an exec that is still starting. Each exit that finds the queue full stalls
+ * the shim for a second, including the one that this exec is waiting for.
  */
-const AT_ONCE = 4;
+const MAX_CONCURRENT_STARTS = 4;
 const DELETE_TIMEOUT_MS = 10_000;
 
-/** crun does that for a container's first process only. */
+/** crun sets the score only for a container's init process. */
 function adjustOomScore(pid: number, score = 0): void {
   try {
     if (score !== 0) writeFileSync(`/proc/${pid}/oom_score_adj`, String(score));
   } catch {
-    // It has ended already.
+    // The process has already exited.
   }
 }
 
@@ -40,34 +40,34 @@ export interface ExecsOptions {
   readonly exits: Exits;
   readonly stored: StoredContainers;
   readonly log: Logger;
-  /** Where the directories of a container's commands are. */
+  /** The parent of a container's exec directories. */
   readonly dirOf: (id: string) => string;
 }
 
 export class Execs implements Disposable {
   readonly #options: ExecsOptions;
   readonly #left: LeftExecs;
-  /** Our ends of what runs, or is not read to its end, by container. */
+  /** The open FIFO ends of execs that are running or not yet drained, with their container ids. */
   readonly #open = new Map<Stdio, string>();
-  readonly #turns = new KeyedSemaphore(AT_ONCE);
+  readonly #starts = new KeyedSemaphore(MAX_CONCURRENT_STARTS);
 
   constructor(options: ExecsOptions) {
     this.#options = options;
     const { containerd, exits, log } = options;
     const open = (id: string, execId: string, dir: string) => taskIo(containerd, id, execId, outputsIn(dir));
     this.#left = new LeftExecs({ containerd, exits, log, open });
-    // An earlier daemon may have ended in the middle of a start.
+    // An earlier daemon may have exited during an exec's start.
     restoreNullDevice();
   }
 
-  /** @throws as containerd refuses it; where it says nothing, the command may run all the same and is read to its end. */
+  /** @throws containerd's error. After a timeout the exec may run regardless, and its output is then discarded. */
   start(id: string, spec: ExecSpec): Promise<StartedProcess> {
-    return this.#turns.run(id, () => withCgroupWarmup(() => this.#start(id, spec)));
+    return this.#starts.run(id, () => withCgroupWarmup(() => this.#start(id, spec)));
   }
 
-  /** Runs `job` while no command of the container begins. */
+  /** Runs `job` while no exec of the container is starting. */
   between(id: string, job: () => Promise<unknown>): Promise<unknown> {
-    return this.#turns.alone(id, job);
+    return this.#starts.alone(id, job);
   }
 
   async #start(id: string, spec: ExecSpec): Promise<StartedProcess> {
@@ -91,7 +91,7 @@ export class Execs implements Disposable {
       adjustOomScore(pid, process.oomScoreAdj);
       this.#open.set(io, id);
       void raw.then(async () => {
-        // In this order: the shim gives what is still on its way two seconds, and then drops it.
+        // Drain before deleting: the shim drops pending output two seconds after the delete.
         await io.finish(DRAIN_MS);
         this.#open.delete(io);
         await discard();
@@ -111,12 +111,12 @@ export class Execs implements Disposable {
     }
   }
 
-  /** Those that an earlier daemon left in a container are read to their end. */
+  /** Drains and cleans up the execs that an earlier daemon left in a container. */
   adopt(id: string): void {
     this.#left.adopt(id, this.#options.dirOf(id));
   }
 
-  /** What lies on the host for commands of a container that is gone. */
+  /** Removes the exec FIFOs of a removed container. */
   forget(id: string): void {
     for (const [io, of] of this.#open) if (of === id) io.discard();
     removeTree(this.#options.dirOf(id));

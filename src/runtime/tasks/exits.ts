@@ -1,6 +1,6 @@
 /**
- * Who waits for which process, fed by containerd's events. The events stream breaks when containerd restarts;
- * what was missed meanwhile is asked for once the stream is back.
+ * Delivers process exits from containerd's event stream to their waiters. The stream breaks when containerd restarts,
+ * so missed exits are queried after it reconnects.
  */
 import { fromBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampDate } from "@bufbuild/protobuf/wkt";
@@ -25,7 +25,7 @@ interface Waiter {
   readonly exit: Deferred<RawExit>;
   /** 0 until it has started. */
   pid: number;
-  /** Ends that were told before the pid was known. */
+  /** Exit events that arrived before the pid was known. */
   readonly early: { readonly pid: number; readonly exit: RawExit }[];
 }
 
@@ -33,17 +33,17 @@ const keyOf = (id: string, execId: string): string => `${id}/${execId || id}`;
 
 export const isoOf = (time: Timestamp | undefined): string => (time ? timestampDate(time) : new Date()).toISOString();
 
-/** An end that nobody can tell the status of any more. */
+/** An exit whose status is unknown. */
 const lost = (): RawExit => ({ exitCode: 255, exitedAt: new Date().toISOString() });
 
-/** How often is looked whether processes are gone of whose end nothing was told, ms. */
-const LOOK_MS = 2_000;
+/** The interval of polling for processes that exited without an event. */
+const POLL_INTERVAL_MS = 2_000;
 
-/** So long after a process is gone from containerd's books the event of its end may still come, ms. */
-const TOLD_MS = 1_000;
-const ANSWER_MS = 10_000;
+/** How long an exit event may lag behind containerd's removal of the process. */
+const EVENT_GRACE_MS = 1_000;
+const CALL_TIMEOUT_MS = 10_000;
 
-function isThere(pid: number): boolean {
+function processExists(pid: number): boolean {
   try {
     return process.kill(pid, 0);
   } catch (error) {
@@ -58,19 +58,19 @@ export class Exits {
   #waiters = new Map<string, Waiter>();
   #oom = new Set<string>();
   #abort = new AbortController();
-  #cancelLook: () => void;
-  /** Waiters whose process was gone at the last look. */
+  #cancelPoll: () => void;
+  /** Waiters whose process was gone at the previous poll. */
   #gone = new Set<Waiter>();
 
   constructor(containerd: Containerd, log: Logger, clock: Clock = systemClock) {
     this.#containerd = containerd;
     this.#log = log;
     this.#clock = clock;
-    this.#cancelLook = clock.every(LOOK_MS, () => this.#look());
+    this.#cancelPoll = clock.every(POLL_INTERVAL_MS, () => this.#poll());
     void this.#follow();
   }
 
-  /** To be called before the process is started: its end may be told before its start. */
+  /** Must be called before the process is started, because the exit event may arrive before the start returns. */
   expect(id: string, execId = ""): Promise<RawExit> {
     const key = keyOf(id, execId);
     const known = this.#waiters.get(key);
@@ -82,15 +82,15 @@ export class Exits {
   }
 
   /**
-   * The process that is waited for has this pid. Ends of others under its name are not its own: containerd tells that of
-   * a dead shim late, when the container may have been started again.
+   * Records the awaited process's pid. Exits with other pids are ignored: containerd reports a dead shim's exit late,
+   * possibly after the container has been restarted.
    */
   started(id: string, execId: string, pid: number): void {
     const waiter = this.#waiters.get(keyOf(id, execId));
     if (!waiter) return;
     waiter.pid = pid;
-    const told = waiter.early.find((one) => one.pid === pid);
-    if (told) this.settle(id, execId, told.exit);
+    const earlyExit = waiter.early.find((one) => one.pid === pid);
+    if (earlyExit) this.settle(id, execId, earlyExit.exit);
   }
 
   /** The process never started. */
@@ -104,7 +104,7 @@ export class Exits {
     this.#waiters.delete(key);
   }
 
-  /** The container is gone for good. */
+  /** Forgets a container that has been removed. */
   drop(id: string): void {
     this.#oom.delete(id);
   }
@@ -114,7 +114,7 @@ export class Exits {
   }
 
   dispose(): void {
-    this.#cancelLook();
+    this.#cancelPoll();
     this.#abort.abort();
   }
 
@@ -134,7 +134,7 @@ export class Exits {
         }
       } catch (error) {
         if (signal.aborted) return;
-        this.#log.warn("events of containerd interrupted", { error: messageOf(error) });
+        this.#log.warn("containerd's event stream was interrupted; reconnecting", { error: messageOf(error) });
       }
       if (signal.aborted) return;
       await sleep(this.#clock, 100, signal).catch(() => {});
@@ -153,45 +153,49 @@ export class Exits {
     const exit = { exitCode: event.exitStatus, exitedAt: isoOf(event.exitedAt) };
     if (waiter.pid === 0) waiter.early.push({ pid: event.pid, exit });
     else if (waiter.pid === event.pid || event.pid === 0) this.settle(event.containerId, execId, exit);
-    else this.#log.info("the end of an earlier process is told late", { container: event.containerId, pid: event.pid });
+    else
+      this.#log.info("ignoring a late exit event of an earlier process", {
+        container: event.containerId,
+        pid: event.pid,
+      });
   }
 
   /**
-   * An end may be told before the stream of events has begun, and a shim gives up telling a containerd that does not listen
-   * for long: who has been gone for two looks is asked after.
+   * Queries processes that have been gone for two polls. An exit event can be lost if it precedes the subscription, or
+   * if containerd is down for so long that the shim stops retrying.
    */
-  #look(): void {
-    const gone = [...this.#waiters.values()].filter(({ pid }) => pid !== 0 && !isThere(pid));
+  #poll(): void {
+    const gone = [...this.#waiters.values()].filter(({ pid }) => pid !== 0 && !processExists(pid));
     const late = gone.filter((waiter) => this.#gone.has(waiter));
     this.#gone = new Set(gone.filter((waiter) => !late.includes(waiter)));
-    for (const waiter of late) void this.#askAfter(waiter);
+    for (const waiter of late) void this.#query(waiter);
   }
 
-  /** Asks after every process waited for: its end may have been told while nobody listened. */
+  /** Queries every awaited process, because its exit event may have been sent while the stream was down. */
   async #catchUp(): Promise<void> {
-    await Promise.all([...this.#waiters.values()].map((waiter) => this.#askAfter(waiter)));
+    await Promise.all([...this.#waiters.values()].map((waiter) => this.#query(waiter)));
   }
 
-  async #askAfter(waiter: Waiter): Promise<void> {
+  async #query(waiter: Waiter): Promise<void> {
     const { id, execId, pid } = waiter;
-    const call = this.#containerd.call({ timeoutMs: ANSWER_MS });
+    const call = this.#containerd.call({ timeoutMs: CALL_TIMEOUT_MS });
     try {
       const found = await ifFound(this.#containerd.tasks.get({ containerId: id, execId }, call));
       const process = found?.process;
       if (process?.status === Status.STOPPED) {
         this.settle(id, execId, { exitCode: process.exitStatus, exitedAt: isoOf(process.exitedAt) });
       } else if (!process && pid !== 0) {
-        // containerd cleared it away: while nobody listened, or just now, and then its event is on its way.
-        await sleep(this.#clock, TOLD_MS, this.#abort.signal);
+        // containerd has deleted the process. If that just happened, the exit event is still in flight.
+        await sleep(this.#clock, EVENT_GRACE_MS, this.#abort.signal);
         if (this.#waiters.get(keyOf(id, execId)) === waiter) this.settle(id, execId, lost());
       }
     } catch (error) {
-      this.#log.debug("could not ask after a process", { container: id, error: messageOf(error) });
+      this.#log.debug("failed to query a process", { container: id, error: messageOf(error) });
     }
   }
 }
 
-/** The end of a container's first process, with what else is known about it. */
+/** Builds the exit status of a process; code 255 if it is unknown. */
 export function exitStatus(raw: RawExit | undefined, oomKilled: boolean): ExitStatus {
   return { ...(raw ?? lost()), oomKilled };
 }

@@ -1,12 +1,13 @@
 /**
- * A command without input has the host's /dev/null for it, and crun before 1.24 gives a command's streams to its user: who could
- * then close that device to everybody on the host. A pipe in its place would change what programs do that look at their input.
+ * Restores the owner and mode of the host's /dev/null. An exec without stdin gets that device, and crun before 1.24
+ * chowns an exec's streams to its user, who could then lock the whole host out of it. A pipe is no substitute, because
+ * programs inspect their stdin.
  */
 import { chmodSync, chownSync, statSync } from "node:fs";
 
 const PATH = "/dev/null";
 
-/** Never throws: where root cannot change it, crun could not either. */
+/** Never throws: if root cannot change the device, crun could not either. */
 export function restoreNullDevice(): void {
   try {
     const { uid, gid } = statSync(PATH);
@@ -14,6 +15,6 @@ export function restoreNullDevice(): void {
     chownSync(PATH, 0, 0);
     chmodSync(PATH, 0o666);
   } catch {
-    // It stays as it is.
+    // Nothing was changed.
   }
 }

@@ -1,4 +1,6 @@
-/** /dev/shm of containers whose IPC namespace others may join: a tmpfs of the host, bound into all of them. */
+/**
+ * /dev/shm for containers with a shareable IPC namespace: a tmpfs on the host that is bind-mounted into each of them.
+ */
 import { existsSync, mkdirSync, rmdirSync } from "node:fs";
 import { mountWith, unmount } from "../../kernel/mounts/mount.ts";
 import type { ContainerSpec } from "../types.ts";
@@ -12,7 +14,7 @@ export class SharedMemory {
     this.#dir = `${run}/shm`;
   }
 
-  /** The directory that becomes the container's /dev/shm; undefined where it has one of its own inside. */
+  /** Returns the host directory for the container's /dev/shm; undefined if it is private. */
   open(spec: ContainerSpec): string | undefined {
     const { ipcMode: mode } = spec;
     if (typeof mode === "object") return `${this.#dir}/${mode.containerId}`;
@@ -25,7 +27,7 @@ export class SharedMemory {
     return path;
   }
 
-  /** Lets go of it: those who joined keep what they have. Nothing there is no error. */
+  /** Unmounts the tmpfs from the host, if it exists. Containers that joined keep their mounts. */
   close(id: string): void {
     const path = `${this.#dir}/${id}`;
     if (!existsSync(path)) return;

@@ -1,9 +1,9 @@
 /**
- * Stdio of a process through FIFOs. The shim keeps both ends of each open, so the process neither blocks on a
- * missing reader nor dies of SIGPIPE while the daemon is away; a new daemon opens them again and goes on.
+ * Stdio of container processes through FIFOs. The shim keeps both ends of each FIFO open, so the process neither blocks
+ * on a missing reader nor gets SIGPIPE while the daemon is down. A new daemon reopens them.
  *
- * Descriptors are non-blocking and polled by epoll (`net.Socket`): reading a FIFO through `fs` would occupy a
- * thread of libuv's pool for as long as the process is silent.
+ * The descriptors are non-blocking and polled by epoll (`net.Socket`). Reading a FIFO through `fs` would occupy a libuv
+ * pool thread for as long as the process writes nothing.
  */
 import { closeSync, constants, existsSync, mkdirSync, openSync, rmdirSync, unlinkSync } from "node:fs";
 import { Socket, type SocketConstructorOpts } from "node:net";
@@ -18,24 +18,24 @@ import { ignoreNotFound } from "../containerd/errors.ts";
 import { mkfifo } from "../libc.ts";
 import type { OutputChunk, ProcessIo } from "../types.ts";
 
-/** How long containerd and the shim may take to begin a process, ms. A shim that is stuck lets go by the same deadline. */
+/** Timeout for containerd and the shim to start a process. The deadline also unblocks a stuck shim. */
 export const BEGIN_MS = 120_000;
-/** So long an ended command's output is read that children of it still hold open, ms; what they say then is cut off. */
+/** How long an exited exec's output is read while its children hold the pipes open. Later output is dropped. */
 export const DRAIN_MS = 2_000;
-/** How often an ended process's pipes are looked at, ms. */
-const LOOK_MS = 100;
-const CLOSE_MS = 10_000;
-/** At least so often it is asked whether the shim reads a process's input, ms. */
-const READER_MS = 250;
+/** The interval of checking an exited process's pipes. */
+const POLL_INTERVAL_MS = 100;
+const CLOSE_TIMEOUT_MS = 10_000;
+/** The maximum backoff when polling for the shim to open stdin. */
+const MAX_READER_BACKOFF_MS = 250;
 
-/** Paths of the FIFOs as containerd gets them; empty where there is none. */
+/** FIFO paths as passed to containerd; "" for an absent stream. */
 export interface FifoPaths {
   readonly stdin: string;
   readonly stdout: string;
   readonly stderr: string;
 }
 
-/** Makes the FIFOs of one process in its own directory. */
+/** Creates a process's FIFOs in their own directory. */
 export function makeFifos(dir: string, options: { stdin: boolean; tty: boolean }): FifoPaths {
   removeTree(dir);
   mkdirSync(dir, { recursive: true, mode: 0o700 });
@@ -50,7 +50,7 @@ export function makeFifos(dir: string, options: { stdin: boolean; tty: boolean }
   };
 }
 
-/** Undoes `makeFifos`, without a walk where all is as it was made. */
+/** Undoes `makeFifos`, avoiding a directory walk in the common case. */
 export function removeFifos(dir: string, { stdin, stdout, stderr }: FifoPaths): void {
   try {
     for (const path of [stdin, stdout, stderr]) if (path) unlinkSync(path);
@@ -60,26 +60,26 @@ export function removeFifos(dir: string, { stdin, stdout, stderr }: FifoPaths): 
   }
 }
 
-/** The outputs that `makeFifos` made in a directory. */
+/** The output FIFOs that exist in a directory. */
 export function outputsIn(dir: string): FifoPaths {
   const known = (name: string) => (existsSync(`${dir}/${name}`) ? `${dir}/${name}` : "");
   return { stdin: "", stdout: known("stdout"), stderr: known("stderr") };
 }
 
-/** Our ends of a container's first process, or of a command in it. */
+/** Opens our FIFO ends for a container's init process or an exec. */
 export function taskIo(containerd: Containerd, id: string, execId: string, fifos: FifoPaths): Stdio {
   return new Stdio(fifos, async () => {
     const request = { containerId: id, execId, stdin: true };
-    await ignoreNotFound(containerd.tasks.closeIO(request, containerd.call({ timeoutMs: CLOSE_MS })));
+    await ignoreNotFound(containerd.tasks.closeIO(request, containerd.call({ timeoutMs: CLOSE_TIMEOUT_MS })));
   });
 }
 
-/** Where every read of an output goes first: it is copied out before the next one begins. */
-const landing = Buffer.allocUnsafeSlow(64 * 1024);
+/** The shared read buffer. Data is copied out before the next read. */
+const readBuffer = Buffer.allocUnsafeSlow(64 * 1024);
 
 /**
- * Our ends of a process's FIFOs. Nothing that it says is dropped while somebody may still listen: until the first listener
- * is there, or while reading is paused, output stays in the pipe, and a process that fills it waits.
+ * Our ends of a process's FIFOs. No output is dropped: until the first listener is attached, and while reading is
+ * paused, it stays in the pipe, and a full pipe blocks the process (backpressure).
  */
 export class Stdio implements ProcessIo {
   #outputs = new Emitter<OutputChunk>();
@@ -101,7 +101,7 @@ export class Stdio implements ProcessIo {
     try {
       if (paths.stdout) ends.push(this.#read(paths.stdout, "stdout"));
       if (paths.stderr) ends.push(this.#read(paths.stderr, "stderr"));
-      // For reading too, else opening fails while the shim's end is not there yet; never read from.
+      // O_RDWR, because a write-only open fails until the shim has opened its end. It is never read.
       if (paths.stdin) {
         const fd = openSync(paths.stdin, constants.O_RDWR | constants.O_NONBLOCK);
         this.#stdin = adoptFd(fd, { readable: false, writable: true });
@@ -133,11 +133,11 @@ export class Stdio implements ProcessIo {
     const end = deferred<void>();
     const take = (bytes: number): boolean => {
       this.#bytes += bytes;
-      this.#outputs.emit({ stream, data: Buffer.from(landing.subarray(0, bytes)), at: Date.now() });
+      this.#outputs.emit({ stream, data: Buffer.from(readBuffer.subarray(0, bytes)), at: Date.now() });
       return true;
     };
-    // With a buffer of its own a socket that is paused reads no further; else it would take from the pipe what dies with us.
-    const socket = adoptFd(fd, { readable: true, writable: false, onread: { buffer: landing, callback: take } });
+    // With `onread`, a paused socket stops reading. Otherwise Node would buffer output that a daemon crash would lose.
+    const socket = adoptFd(fd, { readable: true, writable: false, onread: { buffer: readBuffer, callback: take } });
     socket.pause();
     socket.on("error", () => socket.destroy());
     socket.on("close", () => end.resolve());
@@ -162,9 +162,9 @@ export class Stdio implements ProcessIo {
   }
 
   /**
-   * The process ended: reads what it left to the end of its pipes. Where children of it hold them open, that ends when
-   * nothing more comes after `ms`, or after twice as long. Only time in which there was reading counts: a listener that is late
-   * or slow, or a machine so busy that this process did not run, costs no output.
+   * Drains the pipes after the process has exited. If its children hold them open, draining stops at the first pause
+   * after `ms`, and at the latest after twice that. Only time spent reading counts, so a late or slow listener, or a
+   * stalled event loop, loses no output.
    */
   async finish(ms: number): Promise<void> {
     this.#isOver = true;
@@ -174,13 +174,13 @@ export class Stdio implements ProcessIo {
     let spent = 0;
     const timer = setInterval(() => {
       if (!this.#flowing || this.#paused) return;
-      const silent = this.#bytes === last;
+      const idle = this.#bytes === last;
       last = this.#bytes;
-      spent += LOOK_MS;
-      // Who still speaks has a shim behind it, which may need as long for the rest.
-      const patience = last === before ? ms : Math.max(ms, DRAIN_MS);
-      if (spent >= patience && (silent || spent >= 2 * patience)) this.destroy();
-    }, LOOK_MS);
+      spent += POLL_INTERVAL_MS;
+      // Output that is still arriving comes through the shim, which may need this long to flush the rest.
+      const timeout = last === before ? ms : Math.max(ms, DRAIN_MS);
+      if (spent >= timeout && (idle || spent >= 2 * timeout)) this.destroy();
+    }, POLL_INTERVAL_MS);
     await this.drained;
     clearInterval(timer);
   }
@@ -188,7 +188,8 @@ export class Stdio implements ProcessIo {
   async closeStdin(): Promise<void> {
     const stdin = this.#stdin;
     if (!stdin || stdin.destroyed) return;
-    // The shim opens its reading end in its own time. A pipe that nobody has open is emptied, and the shim would wait for a writer.
+    // The shim opens its read end asynchronously. Keep a descriptor open until then, or the kernel would discard the
+    // pipe's contents and the shim would block waiting for a writer.
     const kept = openToWrite(this.#stdinPath);
     try {
       await new Promise<void>((resolve) => {
@@ -196,10 +197,10 @@ export class Stdio implements ProcessIo {
         stdin.end(() => stdin.destroy());
       });
       for (let attempt = 0; !this.#isOver && lacksReader(this.#stdinPath); attempt++) {
-        await delay(backoffDelay({ firstMs: 1, maxMs: READER_MS }, attempt));
+        await delay(backoffDelay({ firstMs: 1, maxMs: MAX_READER_BACKOFF_MS }, attempt));
       }
     } finally {
-      // Our end goes first, with all that was written in the pipe: the shim then sees end of file behind it.
+      // Close our end first, so that the shim reads EOF after the buffered data.
       if (kept !== undefined) closeSync(kept);
     }
     await this.#closeIo();
@@ -214,7 +215,7 @@ export class Stdio implements ProcessIo {
 
 const WRITING = constants.O_WRONLY | constants.O_NONBLOCK;
 
-/** Undefined where it cannot be had: the input must end all the same. */
+/** Returns undefined on error, because stdin must be closed regardless. */
 function openToWrite(fifo: string): number | undefined {
   try {
     return openSync(fifo, WRITING);

@@ -1,9 +1,8 @@
 /**
- * What containerd keeps of a container while nothing of it need run: its record, with the OCI spec of the last start, and
- * its snapshot.
+ * A container's persistent state in containerd: its record, with the OCI spec of the last start, and its snapshot.
  *
- * The record comes first, because it is a root for containerd's garbage collector: the snapshot is referred to before it
- * exists and needs no lease. Who deletes the record deletes what was written.
+ * The record is created first, because it is a root for containerd's garbage collector: the snapshot is referenced
+ * before it exists and needs no lease. Deleting the record therefore also deletes the writable layer.
  */
 import { notFound } from "../../base/errors.ts";
 import { type Containerd, SNAPSHOTTER } from "../containerd/client.ts";
@@ -14,27 +13,27 @@ import { type ResolvedUser, resolveUser } from "../spec/user.ts";
 import type { RootfsSpec } from "../types.ts";
 import { readRecord, specAny } from "./encode.ts";
 
-/** How long containerd may take to write a spec, ms. */
-const UPDATE_MS = 120_000;
+/** Timeout for containerd to store a spec. */
+const UPDATE_TIMEOUT_MS = 120_000;
 const SHIM = "io.containerd.runc.v2";
 const IMAGE = "skein.image";
 const mounted = (imageId: string): string => `skein.mounted/${imageId}`;
 
-/** Of a container's record and snapshot: what images give to them. */
+/** The parts of a container's record and snapshot that come from images. */
 interface Basis {
-  /** The snapshot that lies below its own. */
+  /** The parent snapshot. */
   readonly parent: string;
   readonly labels: Readonly<Record<string, string>>;
 }
 
 export class StoredContainers {
   readonly #containerd: Containerd;
-  /** Name of the snapshot that an image's topmost layer is. */
+  /** Returns the snapshot name of an image's topmost layer. */
   readonly #topOf: (imageId: string) => Promise<string>;
   readonly #mounts = new Map<string, SnapshotMount[]>();
   readonly #specs = new Map<string, OciSpec>();
   readonly #expected = new Map<string, Promise<unknown>>();
-  /** Made, or cleared away after their end, by this daemon: nobody has to ask containerd whether they have a task. */
+  /** Containers known to have no task, because this daemon created them or deleted their task. */
   readonly #idle = new Set<string>();
 
   constructor(containerd: Containerd, topOf: (imageId: string) => Promise<string>) {
@@ -42,31 +41,31 @@ export class StoredContainers {
     this.#topOf = topOf;
   }
 
-  /** Which image each container in containerd was made from, whoever made it. */
+  /** The image of every container in containerd, including those of other engines. */
   async madeFrom(): Promise<{ id: string; imageId: string }[]> {
     const { containers } = await this.#containerd.containers.list({}, this.#containerd.call());
     return containers.map(({ id, labels }) => ({ id, imageId: labels[IMAGE] ?? "" }));
   }
 
-  /** What `create` needs of images: their layers are there when this resolves. */
+  /** Resolves the inputs of `create`, and verifies that the images exist. */
   async basisOf(spec: RootfsSpec): Promise<Basis> {
     return {
       parent: spec.chain ?? (await this.#topOf(spec.imageId)),
-      labels: { [IMAGE]: spec.imageId, ...(await this.#keeping(spec.mountedImages ?? [])) },
+      labels: { [IMAGE]: spec.imageId, ...(await this.#gcLabelsFor(spec.mountedImages ?? [])) },
     };
   }
 
-  /** Record and snapshot are being made: who asks for them waits, and hears why they cannot be had. */
+  /** Registers a background creation. `mountsOf` waits for it and rethrows its error. */
   expect(id: string, made: Promise<unknown>): void {
     this.#expected.set(id, made);
   }
 
-  /** Until nothing is being made. */
+  /** Waits for all background creations. */
   async settled(): Promise<void> {
     await Promise.allSettled(this.#expected.values());
   }
 
-  /** Gives the mounts of a container's snapshot, made if it is not there. */
+  /** Creates the record and snapshot if needed, and returns the snapshot's mounts. */
   async create(spec: RootfsSpec, basis?: Basis): Promise<SnapshotMount[]> {
     const { id } = spec;
     const known = this.#mounts.get(id);
@@ -90,15 +89,18 @@ export class StoredContainers {
       return mounts;
     } catch (error) {
       if (made) await ignoreNotFound(containers.delete({ id }, call)).catch(() => {});
-      // One of an earlier daemon, whose image was forgotten since.
+      // An earlier daemon may have created the container, from an image that has since been removed.
       const before = made ? undefined : await this.#findMounts(id).catch(() => undefined);
       if (before) return before;
       throw translate(error);
     }
   }
 
-  /** Labels that keep the layers of images from containerd's collector, and remember them when the image is forgotten. */
-  async #keeping(images: readonly string[]): Promise<Record<string, string>> {
+  /**
+   * Labels that protect the layers of mounted images from garbage collection, and identify them after the images are
+   * removed.
+   */
+  async #gcLabelsFor(images: readonly string[]): Promise<Record<string, string>> {
     const tops = await Promise.all(images.map(async (id) => [id, await this.#topOf(id)] as const));
     const labels = tops.flatMap(([id, top], index) => [
       [`containerd.io/gc.ref.snapshot.${SNAPSHOTTER}/${index}`, top],
@@ -107,7 +109,7 @@ export class StoredContainers {
     return Object.fromEntries(labels);
   }
 
-  /** Name of the snapshot that the topmost layer of an image is which the container was made to mount. */
+  /** The snapshot name of the topmost layer of an image that the container mounts. */
   async mountedTop(id: string, imageId: string): Promise<string> {
     const found = await ifFound(this.#containerd.containers.get({ id }, this.#containerd.call()));
     return found?.container?.labels[mounted(imageId)] ?? (await this.#topOf(imageId));
@@ -118,7 +120,7 @@ export class StoredContainers {
     return await this.#findMounts(id);
   }
 
-  /** The directories of its root file system, its own first. */
+  /** The container's layer directories, the writable one first. */
   async layersOf(id: string): Promise<string[]> {
     return layersOf(await this.mountsOf(id));
   }
@@ -134,7 +136,7 @@ export class StoredContainers {
     return found.mounts;
   }
 
-  /** Numbers of "user[:group]" by the container's own account files; `groups` are additional ones. */
+  /** Resolves "user[:group]" with the container's account files. `groups` are supplementary groups. */
   async userOf(id: string, user: string, groups: readonly string[] = []): Promise<ResolvedUser> {
     const layers = await this.layersOf(id);
     return resolveUser(user, groups, {
@@ -154,34 +156,34 @@ export class StoredContainers {
     return spec;
   }
 
-  /** Whether `specOf` knows the spec already: this daemon has started the container, or asked. */
+  /** Whether the spec is cached, because this daemon has started or queried the container. */
   knows(id: string): boolean {
     return this.#specs.has(id);
   }
 
-  /** Whether a container surely has no task. */
+  /** Whether the container is known to have no task. */
   isIdle(id: string): boolean {
     return this.#idle.has(id);
   }
 
-  /** Its task is gone, by containerd's word. */
+  /** Records that containerd has deleted the task. */
   ended(id: string): void {
     this.#idle.add(id);
   }
 
-  /** What the next task runs by. `started` once it does. */
+  /** Stores the spec for the next task. Call `started` once that runs. */
   async setSpec(id: string, spec: OciSpec): Promise<void> {
     this.#idle.delete(id);
     const { containers } = this.#containerd;
     const change = { container: { id, spec: specAny(spec) }, updateMask: { paths: ["spec"] } };
-    await containers.update(change, this.#containerd.call({ timeoutMs: UPDATE_MS }));
+    await containers.update(change, this.#containerd.call({ timeoutMs: UPDATE_TIMEOUT_MS }));
   }
 
   started(id: string, spec: OciSpec): void {
     this.#specs.set(id, spec);
   }
 
-  /** Deletes record and writable layer, whatever of them is there. */
+  /** Deletes the record and the writable layer, where they exist. */
   async remove(id: string): Promise<void> {
     const { containers, snapshots } = this.#containerd;
     const call = this.#containerd.call();
@@ -196,7 +198,7 @@ export class StoredContainers {
   }
 }
 
-/** Undefined where what was to be made is there already. */
+/** Resolves to undefined if containerd responds with ALREADY_EXISTS. */
 export async function allowExisting<T>(promise: Promise<T>): Promise<T | undefined> {
   try {
     return await promise;

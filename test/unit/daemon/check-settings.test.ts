@@ -1,4 +1,4 @@
-/** `skeind --validate`, as administrators and their tools call it: exit status and words for each kind of file. */
+/** `skeind --validate`: the exit status and message for each kind of file. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
@@ -10,7 +10,7 @@ const skeind = new URL("../../../bin/skeind", import.meta.url).pathname;
 const dir = mkdtempSync(join(tmpdir(), "skein-validate-"));
 after(() => rmSync(dir, { recursive: true, force: true }));
 
-/** sysexits.h: a service manager does not try such a start again. */
+/** From sysexits.h: a service manager does not retry such a start. */
 const EX_CONFIG = 78;
 const good = '{"debug": true, "labels": ["room=Küche"]}';
 const utf16 = Buffer.from(`\ufeff${good}`, "utf16le");
@@ -21,14 +21,14 @@ function validate(...args: string[]): { status: number | null; said: string } {
   return { status, said: stderr };
 }
 
-test("a file that can be used, as UTF-8 and as Windows saves it", () => {
+test("a valid file is accepted in UTF-8 and in Windows encodings", () => {
   for (const content of [good, utf16]) {
     writeFileSync(join(dir, "good.json"), content);
     assert.deepEqual(validate("--config-file", "good.json"), { status: 0, said: "configuration OK\n" });
   }
 });
 
-test("what is wrong is told with the file's name", () => {
+test("errors name the file", () => {
   const wrong: readonly (readonly [content: string | Buffer, words: string])[] = [
     ['{"debgu": true}', 'unknown setting "debgu"'],
     ['{"debug": "yes"}', "debug must be true or false"],
@@ -45,7 +45,7 @@ test("what is wrong is told with the file's name", () => {
   assert.match(said, /^skeind: wrong\.json: .*JSON at position 14/);
 });
 
-test("a file that is not there, and a directory", () => {
+test("a missing file and a directory are refused", () => {
   for (const [path, words] of [
     ["none.json", "no such file"],
     [dir, "a directory, not a file"],
@@ -63,7 +63,7 @@ test("flags are checked with the file, and nothing is started", () => {
   const wrong = validate(...places, "--metrics-addr", "nonsense");
   assert.deepEqual(wrong, {
     status: EX_CONFIG,
-    said: 'skeind: --metrics-addr wants ADDRESS:PORT, not "nonsense"\n',
+    said: 'skeind: --metrics-addr must be ADDRESS:PORT, not "nonsense"\n',
   });
   assert.deepEqual(readdirSync(dir), before);
 });

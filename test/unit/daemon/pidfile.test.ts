@@ -9,7 +9,7 @@ import { takePidfile } from "../../../src/daemon/pidfile.ts";
 const dir = mkdtempSync(join(tmpdir(), "skein-pidfile-"));
 after(() => rmSync(dir, { recursive: true }));
 
-test("the file has the process id and nothing else, and is one daemon's", () => {
+test("the file contains only the pid, and excludes a second daemon", () => {
   const path = join(dir, "run/skeind.pid");
   {
     using _ = takePidfile(path);
@@ -20,7 +20,7 @@ test("the file has the process id and nothing else, and is one daemon's", () => 
   assert.equal(existsSync(path), false);
 });
 
-test("one that a dead daemon left is taken over, also of version 0.1.0; a living one of that version is respected", () => {
+test("a stale file is taken over, also from version 0.1.0; a running daemon of that version is respected", () => {
   const path = join(dir, "old.pid");
   for (const left of ["4194304\n", `${process.pid} 1\n`, ""]) {
     writeFileSync(path, left);

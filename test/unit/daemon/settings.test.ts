@@ -1,4 +1,4 @@
-/** Flags and files of settings: Docker's keys and shapes, encodings, what is refused, and the page that tells of them all. */
+/** Flags and configuration files: Docker's keys and formats, encodings, errors, and the reference page. */
 import assert from "node:assert/strict";
 import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -64,7 +64,7 @@ test("each key of Docker's daemon.json is applied, or refused with a reason", ()
   }
 });
 
-test("Docker's shapes of values", () => {
+test("values in Docker's JSON formats", () => {
   const config = withFile({
     "log-driver": "local",
     "log-opts": { "max-size": "10m", "max-file": "3" },
@@ -105,7 +105,7 @@ test("Docker's shapes of values", () => {
   assert.deepEqual(config.transfers, { downloads: 10, uploads: 5, attempts: 5 });
 });
 
-test("Docker's words for its own defaults are none of ours to refuse", () => {
+test("Docker's explicit defaults are accepted", () => {
   const config = withFile({
     ...{ "data-root": "", "exec-root": "", pidfile: "", "cgroup-parent": "", "log-level": "", "default-runtime": "" },
     ...{ hosts: [], labels: [], "storage-opts": [], "authorization-plugins": [], "default-network-opts": {}, mtu: 0 },
@@ -159,11 +159,11 @@ test("flags as dockerd takes them", () => {
   assert.deepEqual(configOf("--metrics-addr", "0.0.0.0:9323").metrics, { host: "0.0.0.0", port: 9323 });
 });
 
-test("what is wrong is named, all of a file at once", () => {
+test("all errors in a file are reported together", () => {
   const wrong = (content: object, words: RegExp) => assert.throws(() => withFile(content), words);
   wrong(
     { lable: [], "log-opts": { "max-file": 3 }, mtu: 1.5 },
-    /unknown setting "lable"\n.*log-opts max-file must be text: "3"\n.*mtu must be a whole number/,
+    /unknown setting "lable"\n.*log-opts max-file must be a string: "3"\n.*mtu must be a whole number/,
   );
   wrong({ "log-opts": { "max-sise": "1m" } }, /unknown log opt 'max-sise' for json-file log driver/);
   wrong({ hosts: ["fd://"] }, /--host fd:\/\/: .*name its path, such as unix:\/\/\/run\/docker\.sock/);
@@ -176,7 +176,7 @@ test("what is wrong is named, all of a file at once", () => {
   wrong({ "https-proxy": "socks5://u:secret@p" }, /not socks5:\/\/xxxxx:xxxxx@p$/);
 });
 
-test("Docker's own file: under ours, without its sockets and directories", () => {
+test("Docker's file has lower precedence, and its sockets and directories are ignored", () => {
   const theirs = file("daemon.json", {
     "data-root": "/srv/docker",
     hosts: ["fd://"],
@@ -200,7 +200,7 @@ test("Docker's own file: under ours, without its sockets and directories", () =>
   assert.throws(() => configOf("--docker-config", join(dir, "none.json")), /no such file/);
 });
 
-test("who makes containers' cgroups: the OCI runtime, or systemd where that is the init", () => {
+test("the cgroup driver is cgroupfs, or systemd if that is the init system", () => {
   const cgroups = (hasSystemd: boolean, parent: string, ...options: string[]) =>
     cgroupsFrom(
       () => parent,
@@ -236,7 +236,7 @@ test("a file is read by its byte order mark, and other encodings are refused", (
   assert.deepEqual([...fromFile(decode(Buffer.from("\n"), "f"), "f")], []);
 });
 
-test("a reload changes what the engine's parts hold, and nothing else", () => {
+test("a reload changes only the reloadable settings", () => {
   const running = withFile({ labels: ["a=1"], "log-opts": { "max-size": "1m" }, bip: "172.26.0.1/16" });
   const { containers, labels, registries, nodeLabels } = running;
   reload(running, withFile({ labels: ["b=2", "c=3"], "registry-mirrors": ["https://m.example"], debug: true }));
@@ -272,7 +272,7 @@ function tables(): [string, string] {
   ];
 }
 
-test("docs/settings.md has every setting; SKEIN_GOLDEN=1 writes its tables anew", () => {
+test("docs/settings.md has every setting; SKEIN_GOLDEN=1 regenerates its tables", () => {
   const path = join(root, "docs/settings.md");
   const text = readFileSync(path, "utf8");
   const wanted = tables().reduce((page, table) => {
@@ -287,7 +287,7 @@ test("docs/settings.md has every setting; SKEIN_GOLDEN=1 writes its tables anew"
   assert.equal(readFileSync(path, "utf8"), wanted);
 });
 
-test("every setting is told by --help, and taken from the file by its names", () => {
+test("every setting appears in --help and is read from the file under each of its names", () => {
   const help = helpText();
   for (const { name, kind, flagOnly, alias, short, texts } of settings) {
     assert.match(help, new RegExp(`--${name}\\b`));

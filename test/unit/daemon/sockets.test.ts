@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { nullLogger } from "../../../src/base/log.ts";
 import { listen } from "../../../src/daemon/sockets.ts";
 
-test("of 640 clients at once none is refused, many are accepted in one turn, and each is heard after its input's end", async (t) => {
+test("640 concurrent clients are accepted in batches, and each gets a response after half-closing", async (t) => {
   const dir = mkdtempSync(join(tmpdir(), "skein-sockets-"));
   t.after(() => rmSync(dir, { recursive: true }));
   const path = join(dir, "api.sock");

@@ -1,4 +1,4 @@
-/** What systemd and its journal hear of the daemon, and what it asks them. */
+/** Integration with systemd: sd_notify, the journal and shutdown detection. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -12,7 +12,7 @@ import * as libc from "../../../src/kernel/libc.ts";
 
 const AF_UNIX = 1;
 
-test("systemd hears of readiness, status and the wish for more time; children do not inherit its socket", () => {
+test("systemd is notified of readiness, status and timeout extensions; children do not inherit its socket", () => {
   const dir = mkdtempSync(join(tmpdir(), "skein-notify-"));
   for (const [path, name] of [
     [join(dir, "notify"), `${join(dir, "notify")}\0`],
@@ -47,7 +47,7 @@ test("systemd hears of readiness, status and the wish for more time; children do
   systemdSupervisor({}).ready();
 });
 
-test("a log whose reader stands still is not kept without end, and says how much is missing", async () => {
+test("a stalled log reader causes bounded buffering, and dropped messages are counted", async () => {
   const lines: string[] = [];
   const stream = new Writable({
     write(line, _encoding, done) {
@@ -64,7 +64,7 @@ test("a log whose reader stands still is not kept without end, and says how much
   assert.deepEqual([lines.length, lines.at(-1)], [6, "\n95 messages could not be written\nagain\n"]);
 });
 
-test("the journal gets each line with its priority, others get it as it is", () => {
+test("lines get a priority prefix only for the journal", () => {
   const lines = (journal: boolean) => {
     let text = "";
     const print = errorOutput((part) => {
@@ -81,7 +81,7 @@ test("the journal gets each line with its priority, others get it as it is", () 
   assert.ok(!isJournal(undefined, { dev: 8, ino: 124 }));
 });
 
-test("the machine goes down when its target is on the way or there, and not when only the daemon is restarted", () => {
+test("a host shutdown is detected from shutdown.target, and a daemon restart is not mistaken for one", () => {
   assert.ok(isShutdown("Job=812\nActiveState=inactive\n"));
   assert.ok(isShutdown("ActiveState=active\n"));
   assert.ok(!isShutdown("ActiveState=inactive\n"));

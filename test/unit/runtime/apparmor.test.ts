@@ -15,7 +15,7 @@ test("which profile a container gets", () => {
   assert.equal(profileOf({ apparmorProfile: "mine" }, absent), "");
 });
 
-test("the profile by what the machine has of AppArmor's files", () => {
+test("the profile includes only the AppArmor files that the host has", () => {
   assert.match(
     profileText("unconfined", () => true),
     /^abi <abi\/3\.0>,\n#include <tunables\/global>\n/,

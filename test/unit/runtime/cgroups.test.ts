@@ -1,4 +1,4 @@
-/** Containers' cgroups as OCI runtimes are told them, and the directories that come of it. */
+/** The cgroup paths passed to OCI runtimes, and the resulting directories. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { cgroupOf, cgroupLocation, cgroupsPath } from "../../../src/runtime/cgroups.ts";
@@ -26,7 +26,7 @@ for (const [asked, own, path, directory] of places) {
   });
 }
 
-test("systemd takes slices alone", () => {
+test("the systemd driver accepts only slices", () => {
   for (const parent of ["/own", "own", ".slice", "own.scope"]) {
     assert.throws(() => cgroupsPath(cgroupLocation({ cgroupDriver: "systemd" }), "id", parent), /xxx\.slice/);
   }

@@ -1,4 +1,4 @@
-/** Layers that containerd collects, because their last image has gone, and that a job needs again. */
+/** Races between containerd's garbage collection of unused layers and a job that needs them again. */
 import assert from "node:assert/strict";
 import { readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { PassThrough, Readable } from "node:stream";
@@ -12,7 +12,7 @@ import { ContainerdImages } from "../../../src/runtime/images/store.ts";
 import type { LayerWork } from "../../../src/runtime/types.ts";
 import { bench, busyboxTar } from "./support.ts";
 
-test("layers that are collected between the look and the hold are made anew", async (t) => {
+test("layers that are collected between the check and the lease are recreated", async (t) => {
   await using b = await bench();
   const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
   const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(b.dir), paths);
@@ -24,7 +24,7 @@ test("layers that are collected between the look and the hold are made anew", as
   };
   const racing = { ...containerd, leases: { ...containerd.leases, addResource } };
   const images = new ContainerdImages(racing, async () => [], nullLogger, {});
-  /** Keeps a chain until somebody else is about to hold it. */
+  /** Retains a chain until another job is about to lease it. */
   const doom = async (chain: string) => {
     const lease = await openLease(containerd);
     await leaseChain(containerd, chain, lease);
@@ -45,7 +45,7 @@ test("layers that are collected between the look and the hold are made anew", as
     return { chain, layer, saved };
   };
   const assertMadeAnew = async (chain: string) => {
-    assert.equal(beforeHold, undefined, "the collector had its turn");
+    assert.equal(beforeHold, undefined, "the collector has run");
     assert.equal(await hasChain(containerd, chain), true);
   };
 
@@ -73,7 +73,7 @@ test("layers that are collected between the look and the hold are made anew", as
   });
 });
 
-test("the files of an image that was removed and is here again are found where they lie now", async () => {
+test("the files of a removed and reloaded image are found in their new directories", async () => {
   await using b = await bench();
   const { images, layers } = b.runtime;
   const tar = await Array.fromAsync(busyboxTar({ tool: "again" }));

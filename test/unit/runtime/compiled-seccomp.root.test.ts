@@ -1,11 +1,11 @@
-/** A seccomp profile is compiled for its first container; the others are given what crun made of it. */
+/** A seccomp profile is compiled for its first container, and later containers reuse the filter. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { CompiledSeccomp } from "../../../src/runtime/compiled-seccomp.ts";
 import { bench, output } from "./support.ts";
 
-test("the same profile is given as the program that crun made of it, and does the same; another one is not", async () => {
+test("the cached filter is reused for the same profile, with the same effect, and not for another", async () => {
   await using b = await bench(undefined, { defaultRuntime: "crun" });
   const without = (...names: string[]) =>
     JSON.stringify({ defaultAction: "SCMP_ACT_ALLOW", syscalls: [{ names, action: "SCMP_ACT_ERRNO" }] });
@@ -44,7 +44,7 @@ test("the same profile is given as the program that crun made of it, and does th
   for (const id of Object.keys(profiles)) await b.runtime.remove(id);
 });
 
-test("what is no program is not kept", () => {
+test("a missing filter is not cached", () => {
   const compiled = new CompiledSeccomp();
   const spec = { linux: { seccomp: { defaultAction: "SCMP_ACT_ALLOW" } } } as never;
   compiled.learn(spec, "/proc/nothing-there");

@@ -48,7 +48,7 @@ describe("containers on containerd", () => {
     assert.equal(out.length, 5_000_000);
   });
 
-  test("who needs the layer of a container that is just created waits for it", async () => {
+  test("access to a new container's layer waits for its creation", async () => {
     await b.runtime.create(b.spec("fresh", []));
     const files = await b.runtime.withRootfs("fresh", async (root) => readdirSync(root));
     assert.ok(files.includes("bin"), files.join(" "));
@@ -59,7 +59,7 @@ describe("containers on containerd", () => {
     await assert.rejects(b.runtime.create({ ...b.spec("none", []), imageId: `sha256:${"0".repeat(64)}` }));
   });
 
-  test("a command that is not there is the caller's fault and leaves nothing", async () => {
+  test("a missing command is a client error and leaves nothing behind", async () => {
     const start = b.runtime.start(b.spec("nocmd", ["nonesuch"]));
     await assert.rejects(start, (error) => {
       assert.ok(error instanceof SkeinError);
@@ -112,7 +112,7 @@ describe("containers on containerd", () => {
     await b.runtime.remove("tty");
   });
 
-  test("exec: output, status, stdin, errors; the container's end ends it", async () => {
+  test("exec: output, status, stdin, errors; it exits with its container", async () => {
     const main = await b.runtime.start(b.spec("ex", ["sleep", "100"]));
     const one = await output(
       await b.runtime.exec("ex", execSpec("e1", ["sh", "-c", "echo in; pwd; exit 3"], { cwd: "/tmp" })),
@@ -154,7 +154,7 @@ describe("containers on containerd", () => {
     await b.runtime.remove("ctl");
   });
 
-  test("killed for want of memory", async () => {
+  test("an OOM kill is reported", async () => {
     const process = await b.runtime.start(
       b.spec("oom", ["sh", "-c", "dd if=/dev/zero of=/dev/null bs=200M count=1"], { resources: { memory: 16 << 20 } }),
     );
@@ -163,7 +163,7 @@ describe("containers on containerd", () => {
     await b.runtime.remove("oom");
   });
 
-  test("removing takes a running, even a paused one", async () => {
+  test("running and paused containers can be removed", async () => {
     const process = await b.runtime.start(b.spec("run", ["sleep", "100"]));
     await b.runtime.pause("run");
     await b.runtime.remove("run");
@@ -231,7 +231,7 @@ describe("containers on containerd", () => {
     assert.match(out, /\n0\n$/);
   });
 
-  test("an image that a container mounts stays as long as the container, whatever becomes of its name", async () => {
+  test("a mounted image is retained for the container's lifetime, even if it is removed", async () => {
     const { images } = b.runtime;
     const tar = pack();
     tar.entry({ name: "kept" }, "in the image");
@@ -244,7 +244,7 @@ describe("containers on containerd", () => {
     mkdirSync(place);
     await b.runtime.create(b.spec("mounts", ["true"], { mountedImages: [other] }));
     await images.remove("other", { force: true, inUse: () => undefined });
-    // A lease that ends makes containerd collect what nothing refers to.
+    // Releasing a lease triggers containerd's garbage collection.
     await assert.rejects(images.importTar(Readable.from([Buffer.alloc(2000, 7)]), {}));
     await b.runtime.mountImage("mounts", other, place);
     try {
@@ -261,7 +261,7 @@ describe("containers on containerd", () => {
     assert.deepEqual(await b.content(), before, "and goes with it");
   });
 
-  test("a container whose image is forgotten is started by another daemon too, and keeps what was written", async () => {
+  test("another daemon starts a container whose image was removed, with its files intact", async () => {
     const { images } = b.runtime;
     const image = await images.importTar(busyboxTar(), { reference: "gone", comment: "another one" });
     assert.notEqual(image, b.image);
@@ -311,7 +311,7 @@ describe("containers on containerd", () => {
     const until = Date.now() + 10_000;
     const left = async () => (await runtime.list()).find(({ id }) => id === "left");
     while ((await left())?.task !== false) {
-      assert.ok(Date.now() < until, "the task that nobody adopted is still there");
+      assert.ok(Date.now() < until, "the unadopted task still exists");
       await new Promise((resolve) => setTimeout(resolve, 100));
     }
     await Promise.all(["adopt", "ended", "left"].map((id) => runtime.remove(id)));

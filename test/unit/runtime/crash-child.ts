@@ -1,4 +1,4 @@
-/** A daemon to be killed: starts three containers, tells what the last said, and waits for its end. */
+/** A daemon for tests to kill: starts three containers, prints the last one's output, and waits. */
 import { mkdirSync } from "node:fs";
 import { nullLogger } from "../../../src/base/log.ts";
 import { startRuntime } from "../../../src/runtime/runtime.ts";
@@ -7,7 +7,7 @@ import { specOf } from "./support.ts";
 
 const [dir = "", cgroupParent = "", image = ""] = process.argv.slice(2);
 const runtime = await startRuntime({ root: `${dir}/root`, run: `${dir}/run`, cgroupParent }, nullLogger);
-// They end when we are gone, however long that takes.
+// The containers exit only after this process is gone.
 mkdirSync(`${dir}/gate`);
 const mounts: Mount[] = [{ type: "bind", source: `${dir}/gate`, target: "/gate", readonly: true, options: [] }];
 const wait = "while [ ! -e /gate/open ]; do sleep 0.05; done";

@@ -43,7 +43,7 @@ for (const name of ["crun", "runc"]) {
     assert.deepEqual(cgroupMounts(), before, "the host keeps both versions of cgroups");
   });
 
-  test(`${name}: a command that cannot be run is told as Docker tells it`, async () => {
+  test(`${name}: a command that cannot be run gets Docker's error`, async () => {
     await using b = await bench(undefined, { defaultRuntime: name });
     const { runtime } = b;
     const process = await runtime.start(b.spec("stays", ["sleep", "1000"]));

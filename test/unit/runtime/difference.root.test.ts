@@ -1,4 +1,4 @@
-/** Layers as the kernel's overlay writes them: archived, and unpacked by containerd, they are the same tree. */
+/** Layers written by overlayfs yield the same tree after they are archived and unpacked by containerd. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdirSync } from "node:fs";
@@ -31,7 +31,7 @@ const lower = `${dir}/lower`;
 const image = `mkdir -p a/b d/e kept; echo deep >a/b/c; echo top >top; touch kept/ü kept/${long} file; ln -s /etc link`;
 execFileSync("sh", ["-ec", `mkdir seen lower; cd lower; ${image}`], { cwd: dir });
 
-/** What a script says in an overlay that nobody else sees. */
+/** Runs a script in an overlay in a private mount namespace, and returns its output. */
 function within(options: string[], script: string): string {
   const mount = `mount -t overlay -o ${options.join(",")} overlay seen; cd seen`;
   return execFileSync("unshare", ["-m", "sh", "-ec", `${mount}; ${script}`], { cwd: dir, encoding: "latin1" });
@@ -66,10 +66,10 @@ for (const [what, script] of Object.entries({
   "owners, modes and times": "chown 3000000:7 top; chmod 4711 file; chmod 1777 d; touch -d 2001-02-03 a/b/c a",
   "links, pipes and devices": `ln top a/hard; ln -s ${long} soft; mkfifo pipe; mknod null c 1 3`,
   "names that tar could take for something else": `touch -- -C 'a b' 'x\\ty' '*' 'two\nlines' ä ${long}`,
-  "names that are no text": String.raw`mkdir "$(printf '\351')"; touch "$(printf '\351/\377')"; rm top`,
+  "names that are not UTF-8": String.raw`mkdir "$(printf '\351')"; touch "$(printf '\351/\377')"; rm top`,
   "nothing but a deletion": "rm top",
   "deletions in directories": `chmod 700 kept; rm -r a/b kept/ü kept/${long}; touch kept/new`,
-  "directories made anew": "rm -r a d; mkdir -p a/b d; touch a/b/other",
+  "recreated directories": "rm -r a d; mkdir -p a/b d; touch a/b/other",
   "one kind in the place of another": "rm -r a file link; touch a; mkdir -p file/in link/ssl",
   "a socket, which is left out": `rm top; ${process.execPath} -e 'net.createServer().listen("top", process.exit)'`,
 })) {
@@ -83,14 +83,17 @@ test("a program keeps its capabilities", async () => {
   await comesBack(layer, false, (top) => assert.equal(of(top), of(layer.upper)));
 });
 
-test("where the kernel leaves what was renamed or given another mode below, it is archived with its contents", () =>
+test("with redirect_dir and metacopy, renamed and chmodded files are archived with their contents", () =>
   comesBack(written("mv a z; chmod 600 top", ["redirect_dir=on", "metacopy=on"]), true));
 
 test("the same files give the same archive; one that cannot be read gives none", async () => {
   const listing = { written: ["kept", "kept/ü", "top"], deleted: ["kept/x"] };
   execFileSync("cp", ["-a", lower, `${dir}/copy`]);
   assert.deepEqual(await buffer(layerTar(`${dir}/copy`, listing)), await buffer(layerTar(lower, listing)));
-  await assert.rejects(buffer(layerTar(lower, { written: ["none"], deleted: [] })), /cannot archive the layer: .*none/);
+  await assert.rejects(
+    buffer(layerTar(lower, { written: ["none"], deleted: [] })),
+    /failed to archive the layer: .*none/,
+  );
 });
 
 test("many deleted files are all marked in one archive", async () => {
@@ -102,7 +105,7 @@ test("many deleted files are all marked in one archive", async () => {
   ]);
 });
 
-test("a directory that was made anew hides what was in it, at any depth", async () => {
+test("a recreated directory hides its former contents at any depth", async () => {
   const { upper } = written("rm -r a; mkdir -p a/b");
   assert.equal(lookup([upper, lower], ["a", "b", "c"]), undefined);
   assert.equal(lookup([upper, lower], ["top"]), `${lower}/top`);
@@ -120,7 +123,7 @@ test("a layer's size: files of any name, hard links once", async () => {
   assert.equal(await layerSize(upper), 7);
 });
 
-test("changes are found under names that are no text", async () => {
+test("changes are found under names that are not UTF-8", async () => {
   const name = String.raw`d=$(printf '\351')`;
   execFileSync("sh", ["-ec", `${name}; mkdir -p ü/$d/anew ö ö.work; cd ü/$d; touch ä gone anew/$d`], { cwd: dir });
   within(["lowerdir=ü", "upperdir=ö", "workdir=ö.work"], `${name}; cd $d; rm -r gone anew; mkdir anew; touch ä new`);

@@ -57,7 +57,7 @@ test("an image for one platform: the digest of its manifest, the platform of its
   });
 });
 
-test("an image for several: the digest of the index, and all their platforms", async () => {
+test("a multi-platform image: the digest of the index, and all platforms", async () => {
   const found = await ask(":many");
   assert.equal(found.descriptor.digest, digestOf(index));
   assert.deepEqual(found.platforms, [
@@ -66,13 +66,13 @@ test("an image for several: the digest of the index, and all their platforms", a
   ]);
 });
 
-test("what is not there, has no tag, or is no image", async () => {
+test("missing, untagged and invalid images are refused", async () => {
   await assert.rejects(ask(":none"), { code: "notFound", message: /manifest for .*:none not found/ });
   await assert.rejects(ask(""), { code: "invalid", message: /not tagged/ });
   await assert.rejects(ask(":huge"), { code: "invalid", message: /configuration is too large/ });
 });
 
-test("a client that goes away is not waited for", async () => {
+test("the request is aborted when the client disconnects", async () => {
   const gone = new AbortController();
   const asked = inspectDistribution(parseReference(`127.0.0.1:${port}/a:one`), { signal: gone.signal });
   gone.abort(new Error("the client went away"));

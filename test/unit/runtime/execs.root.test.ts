@@ -19,16 +19,16 @@ const echo = (runtime: Runtime, execId: string) =>
 const said = (execId: string) => ({ code: 3, out: `${execId}\n`, err: "" });
 const dirsOf = (b: Bench) => ({ root: `${b.dir}/root`, run: `${b.dir}/run` });
 
-// All of them let at the shim together would take minutes.
+// Without the concurrency limit, the shim would stall for minutes.
 test("200 concurrent execs each get their own output and exit code", async () => {
   await using b = await bench();
   await b.runtime.start(b.spec("c", ["sleep", "100"]));
   const ids = Array.from({ length: 200 }, (_, n) => `e${n}`);
   assert.deepEqual(await Promise.all(ids.map(async (id) => output(await echo(b.runtime, id)))), ids.map(said));
-  await eventually("cleared away", async () => !ids.some((id) => existsSync(`${b.dir}/run/io/c-exec/${id}`)));
+  await eventually("the FIFOs are removed", async () => !ids.some((id) => existsSync(`${b.dir}/run/io/c-exec/${id}`)));
 });
 
-test("a daemon dies in the middle of its call: the next one adopts the container, runs commands and clears away", async () => {
+test("after a daemon crash during an exec's start, the next daemon adopts the container, runs execs and cleans up", async () => {
   await using b = await bench();
   const { pid } = await b.runtime.start(b.spec("c", ["sleep", "100"]));
   const address = ownPaths(dirsOf(b)).socket;
@@ -36,7 +36,7 @@ test("a daemon dies in the middle of its call: the next one adopts the container
   const containerd = connectContainerd(address, "skein", diskSpaceAt(b.dir));
   const record = readRecord((await containerd.containers.get({ id: "c" }, containerd.call())).container?.spec);
   assert.ok(record);
-  // The dead daemon's part: nobody has the other ends of its FIFOs open, so the start does not return.
+  // Acts as the dead daemon: the FIFOs have no reader, so the start blocks.
   const command = { containerId: "c", execId: "cut" };
   const spec = processAny({ ...record.process, args: ["sh", "-c", "echo said; : >/tmp/ran"] });
   await containerd.tasks.exec(
@@ -53,5 +53,5 @@ test("a daemon dies in the middle of its call: the next one adopts the container
   await using again = await startRuntime({ ...dirsOf(b), cgroupParent: b.cgroupParent, address }, nullLogger);
   assert.equal((await again.adopt("c"))?.pid, pid);
   assert.deepEqual(await output(await echo(again, "next")), said("next"));
-  await eventually("the command is cleared away", async () => !existsSync(dir));
+  await eventually("the exec is cleaned up", async () => !existsSync(dir));
 });

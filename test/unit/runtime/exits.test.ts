@@ -7,7 +7,7 @@ import type { Containerd } from "../../../src/runtime/containerd/client.ts";
 import { Exits } from "../../../src/runtime/tasks/exits.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
-test("an end of which no event ever comes is found by looking", async () => {
+test("an exit without an event is found by polling", async () => {
   const asked: string[] = [];
   const silent = (async function* () {
     await new Promise(() => {});
@@ -33,6 +33,6 @@ test("an end of which no event ever comes is found by looking", async () => {
   exits.started("runs", "", process.pid);
   await clock.advanceAsync(10_000);
   assert.equal((await ended).exitCode, 5);
-  assert.deepEqual(asked, ["ended"], "who is there is not asked after");
+  assert.deepEqual(asked, ["ended"], "running processes are not queried");
   exits.dispose();
 });

@@ -8,7 +8,7 @@ import { gzipped } from "../../../src/runtime/images/gzip.ts";
 
 const BLOCK = 512 * 1024;
 const noise = (outputLength: number) => createHash("shake128", { outputLength }).digest();
-/** Becomes small only for who looks back, also from one block into the one before. */
+/** Compresses well only with back-references, including across blocks. */
 const repeated = (size: number) => Buffer.alloc(size, noise(20_000));
 
 test("GNU's gzip unpacks it, whatever the size", async () => {
@@ -20,14 +20,14 @@ test("GNU's gzip unpacks it, whatever the size", async () => {
   }
 });
 
-test("the same bytes however the input is cut, and hardly more than in one piece", async () => {
+test("the output is independent of input chunking, and barely larger than serial gzip's", async () => {
   const plain = repeated(5 * BLOCK);
   const whole = await buffer(gzipped([plain]));
   assert.ok(whole.equals(await buffer(gzipped([plain.subarray(0, 777), plain.subarray(777)]))));
   assert.ok(whole.length < 1.05 * gzipSync(plain, { level: 4 }).length, `${whole.length} bytes`);
 });
 
-test("a source that fails gives no stream that looks whole", async () => {
+test("a failing source does not produce a valid stream", async () => {
   function* broken() {
     yield noise(2 * BLOCK);
     throw new Error("the disk is gone");

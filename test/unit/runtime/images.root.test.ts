@@ -65,18 +65,18 @@ describe("images", () => {
   };
   const names = async () => (await b.runtime.images.list()).flatMap((image) => image.references).sort();
 
-  test("no image is made of a layer that is gone", async () => {
+  test("an image with a missing layer is refused", async () => {
     const digest = sha(Buffer.from("nowhere"));
     const blob = { mediaType: "application/vnd.oci.image.layer.v1.tar", digest, size: 7 };
     const parts = { config: configOf([digest]), layers: [{ diffId: digest, blob }], names: ["hollow"] };
     await assert.rejects(
       b.runtime.layers.work((work) => work.image(parts)),
-      new RegExp(`layer ${digest} is gone`),
+      new RegExp(`layer ${digest} is missing`),
     );
     assert.equal(await b.runtime.images.find("hollow"), undefined);
   });
 
-  test("prunes take no image that is about to get its name", async (t) => {
+  test("a prune spares an image that is about to be tagged", async (t) => {
     const { images, layers } = b.runtime;
     const prune = () => images.prune(({ references }) => references.length === 0);
     const made = (name: string) => ({ config: configOf([], { comment: name }), layers: [], names: [] });
@@ -133,7 +133,7 @@ describe("images", () => {
     assert.equal(await images.find(id), undefined);
   });
 
-  test("a container is committed in the moment after it was created, while its layer is still being made", async () => {
+  test("a container can be committed while its layer is still being created", async () => {
     await b.runtime.create(b.spec("fresh", ["true"]));
     const options = { containerId: "fresh", imageId: b.image, config: {}, createdBy: "true", now: new Date() };
     const id = await b.runtime.images.commit(options);
@@ -142,7 +142,7 @@ describe("images", () => {
     await b.runtime.images.remove(id, { inUse: () => undefined });
   });
 
-  test("on a containerd that others use too, the names of one image are asked for and no others", async () => {
+  test("on a shared containerd, only the names of the one image are queried", async () => {
     const make = (reference: string) => b.runtime.images.importTar(busyboxTar({ who: reference }), { reference });
     const [id] = [await make("one:1"), await make("other:1")];
     await b.runtime.images.tag("one:1", "one:2");
@@ -157,7 +157,7 @@ describe("images", () => {
     for (const name of ["one:1", "one:2", "other:1"]) await b.runtime.images.remove(name, { inUse: () => undefined });
   });
 
-  test("a prune frees what no other image has before it answers, and spares what got a name meanwhile", async () => {
+  test("a prune frees unshared layers before it returns, and spares images tagged meanwhile", async () => {
     const { images } = b.runtime;
     await b.runtime.layers.collect();
     const before = await b.content();
@@ -185,7 +185,7 @@ describe("images", () => {
     assert.deepEqual(await b.content(), before);
   });
 
-  test("a prune frees what a killed daemon was working on, and leaves what is being worked on", async () => {
+  test("a prune frees a killed daemon's partial work, and spares work in progress", async () => {
     const socket = `${b.dir}/run/containerd/containerd.sock`;
     const containerd = connectContainerd(socket, "skein", diskSpaceAt(b.dir));
     const lost = { id: `skein-${"0".repeat(24)}` };
@@ -203,7 +203,7 @@ describe("images", () => {
     containerd.close();
   });
 
-  test("images are found without a question to containerd", async () => {
+  test("images are found without a call to containerd", async () => {
     await b.runtime.images.tag("box", "other");
     await names();
     const containerd = Number.parseInt(readFileSync(`${b.dir}/run/containerd/containerd.pid`, "utf8"), 10);
@@ -324,7 +324,7 @@ describe("images", () => {
     assert.deepEqual(await names(), had);
   });
 
-  test("what unpacks to more than the disk holds is given up, and the disk is as it was", async () => {
+  test("unpacking more than the disk holds is aborted, and the space is freed", async () => {
     const disk = mkdtempSync(join(tmpdir(), "disk-"));
     execFileSync("mount", ["-t", "tmpfs", "-o", "size=192m", "tmpfs", disk]);
     try {
@@ -343,7 +343,7 @@ describe("images", () => {
         await assert.rejects(images.importTar(Readable.from([bytes]), { reference: "bomb" }), /no space left/, name);
       }
       await assert.rejects(images.load(Readable.from([bombs["compressed zeros"]])), /no space left/, "around it all");
-      // containerd's collector gives back what nothing refers to.
+      // containerd's garbage collector frees the unreferenced data.
       const deadline = Date.now() + 20_000;
       while (free() < before - 8 * 2 ** 20 && Date.now() < deadline) await sleep(systemClock, 50);
       assert.ok(free() >= before - 8 * 2 ** 20, `${before - free()} bytes are still taken`);
@@ -480,7 +480,7 @@ describe("images", () => {
       assert.ok(!requests.some((line) => line.includes("/blobs/")), "what is here is not fetched again");
     });
 
-    test("layers are unpacked by what they are, whatever they are called", async () => {
+    test("layers are unpacked by their actual compression, whatever their media type", async () => {
       const tar = await layer({ "how.txt": "zstd\n" });
       const packed = zstdCompressSync(tar);
       const config = configOf([sha(tar)]);
@@ -507,7 +507,7 @@ describe("images", () => {
       }
     });
 
-    test("a layer is unpacked while the next is still on its way", { timeout: 20_000 }, async () => {
+    test("a layer is unpacked while the next is still downloading", { timeout: 20_000 }, async () => {
       const tars = [await layer({ first: "1" }), await layer({ second: "2" })];
       const config = configOf(tars.map(sha));
       for (const blob of [...tars, config]) blobs.set(sha(blob), blob);
@@ -528,7 +528,7 @@ describe("images", () => {
       await b.runtime.images.remove(`${host}/team/app:two`, { inUse: () => undefined });
     });
 
-    test("refusals name their reason: no login, no such tag, lying digest, nobody there", async () => {
+    test("errors name their reason: no login, unknown tag, wrong digest, unreachable registry", async () => {
       const { images } = b.runtime;
       await assert.rejects(
         images.pull(`${host}/team/app:1`, {}),
@@ -543,7 +543,7 @@ describe("images", () => {
       await assert.rejects(images.pull("127.0.0.1:1/x/y", {}), /ECONNREFUSED/);
     });
 
-    test("a registry that lies, in each place where it can, is not believed and leaves nothing", async () => {
+    test("every kind of bad registry response is rejected and leaves nothing behind", async () => {
       const { images } = b.runtime;
       const type = "application/vnd.docker.distribution.manifest.v2+json";
       const list = "application/vnd.docker.distribution.manifest.list.v2+json";
@@ -644,10 +644,10 @@ describe("images", () => {
       give("lie", {});
       const id = await images.pull(`${host}/team/app:lie`, { auth });
       await images.remove(id, { force: true, inUse: () => undefined });
-      assert.deepEqual(await b.content(), before, "an honest answer in the end");
+      assert.deepEqual(await b.content(), before, "after a valid response");
     });
 
-    test("a pull that is given up in the middle leaves nothing", async () => {
+    test("a cancelled pull leaves nothing behind", async () => {
       const { images } = b.runtime;
       const before = await b.content();
       const leave = new AbortController();

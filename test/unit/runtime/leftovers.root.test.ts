@@ -16,7 +16,7 @@ import { makeFifos } from "../../../src/runtime/tasks/stdio.ts";
 import { eventually } from "../../support/lab.ts";
 import { bench } from "./support.ts";
 
-test("layers that a killed daemon left mounted are let go, with what was mounted in them, and nothing of it is lost", () => {
+test("layers that a killed daemon left mounted are unmounted with their submounts, without data loss", () => {
   const dir = mkdtempSync(join(tmpdir(), "rootfs-"));
   try {
     for (const path of ["layer/data", "volume", "rootfs/id"]) mkdirSync(join(dir, path), { recursive: true });
@@ -37,12 +37,12 @@ test("layers that a killed daemon left mounted are let go, with what was mounted
   }
 });
 
-test("a daemon dies while a command is being started: its shim waits for a reader, and the container is adopted all the same", async () => {
+test("a container is adopted although its shim is blocked on the FIFOs of a dead daemon's exec", async () => {
   await using b = await bench();
   const { pid } = await b.runtime.start(b.spec("busy", ["sleep", "100"]));
   const dir = `${b.dir}/run/io/busy-exec/cut`;
   {
-    // The dead daemon's part: nobody has the other end of these open.
+    // Acts as the dead daemon: these FIFOs have no reader.
     const containerd = connectContainerd(`${b.dir}/run/containerd/containerd.sock`, "skein", diskSpaceAt(b.dir));
     const { containers, tasks } = containerd;
     const record = readRecord((await containers.get({ id: "busy" }, containerd.call())).container?.spec);
@@ -66,5 +66,5 @@ test("a daemon dies while a command is being started: its shim waits for a reade
   await using again = await startRuntime(options, nullLogger);
   assert.deepEqual(await again.list(), [{ id: "busy", running: true, paused: false, silent: false, task: true, pid }]);
   assert.equal((await again.adopt("busy"))?.pid, pid);
-  await eventually("the command is over and cleared away", async () => !existsSync(dir));
+  await eventually("the exec has exited and is cleaned up", async () => !existsSync(dir));
 });

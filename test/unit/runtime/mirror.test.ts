@@ -19,7 +19,7 @@ function mirrored(...first: string[]) {
   return { there, clock, mirror, names, add };
 }
 
-test("what is written is in the copy at once, which is read only once", async () => {
+test("writes are visible in the cache immediately, and the records are listed only once", async () => {
   const { there, mirror, names, add } = mirrored("a", "b");
   assert.equal((await mirror.records()).all(), (await mirror.records()).all());
   await Promise.all([add("c"), add("b"), mirror.write("a", undefined, async () => there.names.delete("a"))]);
@@ -27,7 +27,7 @@ test("what is written is in the copy at once, which is read only once", async ()
   assert.equal(there.reads, 1);
 });
 
-test("a reading that a write has overtaken is not kept", async () => {
+test("a listing that raced with a write is not cached", async () => {
   const { there, names, add } = mirrored("a");
   const late = deferred<void>();
   there.answer = late.promise;
@@ -38,7 +38,7 @@ test("a reading that a write has overtaken is not kept", async () => {
   assert.deepEqual(await names(), ["a", "b"]);
 });
 
-test("a write whose answer was lost is looked up", async () => {
+test("a write with an unknown outcome invalidates the cache", async () => {
   const { there, mirror, names } = mirrored("a");
   await names();
   const lost = async () => {
@@ -49,7 +49,7 @@ test("a write whose answer was lost is looked up", async () => {
   assert.deepEqual(await names(), ["a", "b"]);
 });
 
-test("what somebody else has removed goes within half a minute, and nobody waits for that", async () => {
+test("external removals appear within 30 s, without blocking a reader", async () => {
   const { there, clock, names } = mirrored("a", "b");
   await names();
   there.names.delete("a");
@@ -60,7 +60,7 @@ test("what somebody else has removed goes within half a minute, and nobody waits
   assert.equal(there.reads, 2);
 });
 
-test("a name moves from one id to another, and what is known of the others stays as it is", () => {
+test("moving a name between ids leaves other images' records unchanged", () => {
   const record = (name: string, id: string) => ({ name, id });
   const set = new RecordSet([record("b", "1"), record("a", "1"), record("c", "2"), record("d", "3")]);
   const untouched = set.of("3");

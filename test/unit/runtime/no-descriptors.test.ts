@@ -1,4 +1,4 @@
-/** Node gives a program that it cannot start for want of file descriptors no pipes. */
+/** When spawning fails for lack of file descriptors, Node returns a child without pipes. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -8,7 +8,7 @@ import { run } from "../../../src/lab/process.ts";
 
 const source = (path: string) => JSON.stringify(new URL(`../../../src/${path}`, import.meta.url).href);
 
-test("packing a layer and unpacking an archive of a build tell that none is left, and the process lives on", async (t) => {
+test("archiving a layer and unpacking a build archive report EMFILE without crashing the process", async (t) => {
   const dir = mkdtempSync(join(tmpdir(), "skein-descriptors-"));
   t.after(() => rmSync(dir, { recursive: true }));
   writeFileSync(join(dir, "a.bz2"), "BZh91AY&SY and so on");

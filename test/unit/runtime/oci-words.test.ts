@@ -4,7 +4,7 @@ import { toRuncError } from "../../../src/runtime/crun-errors.ts";
 
 const start = "unable to start container process: ";
 
-/** What crun says (1.8 and 1.14, then 1.21 and later), what was to be run, and what runc says of the same. */
+/** crun's message (1.8 and 1.14, then 1.21 and later), the command, and runc's message for the same failure. */
 const said: readonly (readonly [string, string, string])[] = [
   [
     "executable file `nosuch` not found in $PATH: No such file or directory",
@@ -53,7 +53,7 @@ const said: readonly (readonly [string, string, string])[] = [
   ["mount `/etc` to `etc/passwd`: Not a directory", "true", "mount `/etc` to `etc/passwd`: not a directory"],
 ];
 
-test("what crun says of a start that failed is told in runc's words", () => {
+test("crun's start errors are translated to runc's messages", () => {
   for (const [crun, command, runc] of said) {
     for (const before of ["failed to create shim task: OCI runtime create failed: ", "OCI runtime exec failed: "]) {
       assert.equal(toRuncError(`${before}${crun}: unknown`, command), `${before}${runc}: unknown`);
@@ -62,7 +62,7 @@ test("what crun says of a start that failed is told in runc's words", () => {
   }
 });
 
-test("runc's own words, and others', stay", () => {
+test("runc's and other messages are unchanged", () => {
   for (const message of [
     'OCI runtime create failed: runc create failed: unable to start container process: exec: "x": executable file not found in $PATH: unknown',
     'OCI runtime exec failed: exec failed: unable to start container process: exec: "/etc": permission denied: unknown',

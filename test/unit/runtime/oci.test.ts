@@ -19,7 +19,7 @@ for (const [where, name, mode] of [
 }
 const path = (...names: string[]) => names.map((name) => join(dir, name)).join(":");
 
-test("crun first, runc where it is alone or asked for; what cannot be run is not there", () => {
+test("crun is the default, runc if it is the only one or requested; non-executable files are ignored", () => {
   const names = (...given: Parameters<typeof findRuntimes>) => findRuntimes(...given).map(({ name }) => name);
   assert.deepEqual(findRuntimes(undefined, path("a", "b")), [
     { name: "crun", path: join(dir, "b/crun") },
@@ -29,10 +29,10 @@ test("crun first, runc where it is alone or asked for; what cannot be run is not
   assert.deepEqual(names(undefined, path("d")), ["crun"]);
   assert.deepEqual(names("runc", path("b")), ["runc", "crun"]);
   assert.deepEqual(names(undefined, ""), []);
-  assert.throws(() => findRuntimes("crun", path("a")), /--default-runtime crun: not found; there are: runc/);
+  assert.throws(() => findRuntimes("crun", path("a")), /--default-runtime crun: not found; available: runc/);
 });
 
-test("a crun before 1.0 is there for who asks for it, and no more", () => {
+test("a crun before 1.0 is used only on request", () => {
   for (const [version, first] of [
     ["0.17", "runc"],
     ["1.8.1", "crun"],

@@ -1,11 +1,11 @@
-/** What a process says is there for whoever asks, however late its start is told and however late somebody listens. */
+/** No output is lost, however late a start is reported or a listener is attached. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Bench, bench, collect, output, slowOci } from "./support.ts";
 
 const limit = { timeout: 60_000 };
-/** So late a started process is told, s. What it says is said by then, and it is over. */
+/** The delay of the start's response in seconds. The process has exited by then. */
 const LATE = 3;
 let b: Bench;
 let slow: Disposable;
@@ -21,7 +21,7 @@ after(async () => {
 
 const exec = { env: ["PATH=/bin"], cwd: "/", user: "", tty: false, stdin: false, privileged: false };
 
-test("a start that is told late: a container's output is whole", limit, async () => {
+test("a container's output is complete although its start is reported late", limit, async () => {
   const ids = ["a", "b", "c", "d"];
   const said = await Promise.all(
     ids.map(async (id) => output(await b.runtime.start(b.spec(id, ["sh", "-c", `echo ${id}; echo e${id} >&2`])))),
@@ -33,7 +33,7 @@ test("a start that is told late: a container's output is whole", limit, async ()
   await Promise.all(ids.map((id) => b.runtime.remove(id)));
 });
 
-test("a start that is told late: a command's output is whole, on a terminal too", limit, async () => {
+test("an exec's output is complete although its start is reported late, also on a terminal", limit, async () => {
   await b.runtime.start(b.spec("main", ["sleep", "100"]));
   const run = async (execId: string, tty: boolean) =>
     output(await b.runtime.exec("main", { ...exec, execId, tty, args: ["echo", "said"] }));
@@ -44,9 +44,9 @@ test("a start that is told late: a command's output is whole, on a terminal too"
   await b.runtime.remove("main");
 });
 
-test("who listens long after the end hears all; who wants nothing holds nothing up", limit, async () => {
+test("a late listener gets all output, and discarding output unblocks the process", limit, async () => {
   const late = await b.runtime.start(b.spec("late", ["sh", "-c", "yes 0123456789 | head -c 200000"]));
-  // It waits for room in its pipe: it is not over.
+  // The process is blocked on its full pipe.
   await sleep(3_000);
   const heard = collect(late);
   await late.exit;

@@ -4,7 +4,7 @@ import { setImmediate as turn } from "node:timers/promises";
 import { ShimLimiter } from "../../../src/runtime/tasks/shim-limiter.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
-test("calls begin a few at a time, and one that hangs keeps no other from beginning", async () => {
+test("concurrency is limited, and a hung call releases its slot", async () => {
   const clock = new VirtualClock();
   const pace = new ShimLimiter(2, clock);
   const begun: PromiseWithResolvers<string>[] = [];
@@ -21,5 +21,5 @@ test("calls begin a few at a time, and one that hangs keeps no other from beginn
   begun[0]?.resolve("late");
   assert.equal(await hanging, "late");
   await turn();
-  assert.equal(begun.length, 5, "its place is given once");
+  assert.equal(begun.length, 5, "its slot is released only once");
 });

@@ -1,4 +1,4 @@
-/** By which way registries are asked: Go's rules for proxies, a tunnel through one, and whose certificates are trusted. */
+/** Connections to registries: Go's proxy rules, CONNECT tunnels, and certificate trust. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -16,7 +16,7 @@ import { masked, noProxies, proxiesFrom, proxyFor } from "../../../src/runtime/r
 const dir = mkdtempSync(join(tmpdir(), "skein-proxy-"));
 after(() => rmSync(dir, { recursive: true }));
 
-test("who is asked without a proxy: Go's rules", () => {
+test("NO_PROXY follows Go's rules", () => {
   const none =
     "localhost, foo.com,.bar.com , *.baz.com,192.0.2.7,10.0.0.0/8,2001:db8::/32,[2001:db9::1]:443,port.com:5000,, :80";
   const proxies = { http: "http://p:1/", https: "http://p:2/", none };
@@ -41,7 +41,7 @@ test("who is asked without a proxy: Go's rules", () => {
   assert.equal(proxyFor(new URL("http://example.com"), noProxies), undefined);
 });
 
-test("what is set goes before the environment, in either spelling", () => {
+test("settings override the environment, in upper or lower case", () => {
   const env = { https_proxy: "proxy.example:3128", HTTP_PROXY: "http://a", http_proxy: "http://b", NO_PROXY: "x" };
   const from = (given: { http?: string; https?: string; none?: string }) =>
     proxiesFrom({ http: given.http, https: given.https, none: given.none }, env);
@@ -70,7 +70,7 @@ test("a registry that only the proxy can reach, with a certificate of the compan
   const secure = { key: read("server.key"), cert: read("server.crt") };
   const registry = createTlsServer(secure, (_, response) => response.end("registry"));
   const tunnels: string[] = [];
-  // For http:// a proxy is asked for the whole URL, for https:// to connect.
+  // A proxy receives the full URL for http://, and a CONNECT for https://.
   const proxy = createServer((asked, response) => {
     tunnels.push(`GET ${asked.url}`);
     response.end("by proxy");
@@ -102,7 +102,7 @@ test("a registry that only the proxy can reach, with a certificate of the compan
       ask("https://registry.test/v2/"),
       /x509: certificate signed by unknown authority.*certs\.d\/registry\.test\/ca\.crt/,
     );
-    // The system's authorities are one file, and a change of it counts at once.
+    // A change of the system's CA bundle takes effect immediately.
     process.env.SSL_CERT_FILE = join(dir, "ca.crt");
     assert.equal(await ask("https://registry.test/v2/"), "registry");
     assert.equal(tunnels.at(-1), `registry.test:443 Basic ${Buffer.from("user:secret").toString("base64")}`);
@@ -127,7 +127,7 @@ test("a registry that only the proxy can reach, with a certificate of the compan
   }
 });
 
-test("certs.d: authorities beside the system's, client certificates by pairs, and what is missing is named", () => {
+test("certs.d adds CAs and client certificate pairs, and missing files are named", () => {
   const host = join(dir, "certs.d/r.test:5000");
   mkdirSync(host, { recursive: true });
   const context = (name: string) => secureContextFor(name, join(dir, "certs.d"));

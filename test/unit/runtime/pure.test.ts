@@ -14,7 +14,7 @@ import { layersOf, readInLayers } from "../../../src/runtime/rootfs.ts";
 import { parseBlkio, parseFlat, parseIoStat, throttlingOf } from "../../../src/runtime/stats.ts";
 import type { Image } from "../../../src/runtime/types.ts";
 
-test("references: Docker's defaults, and what is no reference", () => {
+test("references: Docker's defaults, and invalid input", () => {
   const digest = `sha256:${"a".repeat(64)}`;
   const cases: [string, string][] = [
     ["alpine", "docker.io/library/alpine:latest"],
@@ -88,7 +88,7 @@ test("chain ids are those of the image specification: each hashes all below", ()
   assert.deepEqual(chainIds(["sha256:a", "sha256:b", "sha256:c"]), ["sha256:a", second, hash(`${second} sha256:c`)]);
 });
 
-test("a manifest that is not one is refused with the place", () => {
+test("an invalid manifest is refused with the path of the field", () => {
   assert.throws(() => parseManifest(Buffer.from('{"schemaVersion":2}')), /invalid image manifest at config/);
   assert.throws(() => parseManifest(Buffer.from("nonsense")), /invalid image manifest/);
 });
@@ -101,7 +101,7 @@ test("challenges of registries", () => {
   assert.deepEqual(parseChallenge("Basic realm=x"), { scheme: "basic", parameters: { realm: "x" } });
 });
 
-test("compression is told from the first bytes, however they come", async () => {
+test("compression is detected from the first bytes, however they are chunked", async () => {
   assert.equal(compressionOf(Buffer.from([0x28, 0xb5, 0x2f, 0xfd])), "zstd");
   async function* bits(): AsyncGenerator<Uint8Array> {
     for (const byte of [0x1f, 0x8b, 8, 0, 1, 2, 3, 4, 5]) yield Uint8Array.of(byte);
@@ -151,7 +151,7 @@ test("cgroup trees: v1, hybrid and unified", () => {
   assert.ok(unified.unified && unified.mounts.get("") === "/sys/fs/cgroup");
 });
 
-test("figures of cgroups", () => {
+test("cgroup statistics are parsed", () => {
   assert.deepEqual(parseFlat("cache 12\nrss 3\n\nbad\n"), { cache: 12, rss: 3 });
   assert.deepEqual(parseBlkio("8:0 Read 4096\n8:0 Total 4096\nTotal 4096\n")[0], {
     major: 8,

@@ -1,4 +1,4 @@
-/** A registry in trouble: asked again with pauses, and told from one that says no. */
+/** Transient registry failures are retried with backoff, and refusals are not. */
 import assert from "node:assert/strict";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -8,14 +8,14 @@ import { parseReference } from "../../../src/base/image-reference.ts";
 import { RegistryClient } from "../../../src/runtime/registry/client.ts";
 import { hasBlob, mountBlob, putBlob } from "../../../src/runtime/registry/upload.ts";
 
-type Answer = (request: IncomingMessage, response: ServerResponse) => void;
+type Handler = (request: IncomingMessage, response: ServerResponse) => void;
 
-/** A server on the loopback that answers as the test says, and what it was asked. */
-async function registry(answer: Answer, port = 0) {
+/** A loopback server with scripted responses, which records its requests. */
+async function registry(handler: Handler, port = 0) {
   const asked: string[] = [];
   const server: Server = createServer((request, response) => {
     asked.push(`${request.method} ${request.url}`);
-    request.resume().on("end", () => answer(request, response));
+    request.resume().on("end", () => handler(request, response));
   });
   await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
   const host = `127.0.0.1:${(server.address() as AddressInfo).port}`;
@@ -32,7 +32,7 @@ async function registry(answer: Answer, port = 0) {
 
 const manifest = '{"schemaVersion":2}';
 
-test("a registry that answers with 5xx for a moment is asked again; one that says no is not", async () => {
+test("a transient 5xx response is retried; a refusal is not", async () => {
   const codes = [502, 503, 200];
   await using there = await registry((request, response) => {
     if (request.url === "/v2/") response.end("{}");
@@ -50,7 +50,7 @@ test("a registry that answers with 5xx for a moment is asked again; one that say
   await assert.rejects(hasty.manifest("1"), /error pulling .*: status 500/);
 });
 
-test("a registry that is not there yet is waited for, and given up when nobody waits any more", async () => {
+test("an unreachable registry is retried until the caller cancels", async () => {
   const first = await registry((_, response) => void response.end("{}"));
   await first[Symbol.asyncDispose]();
   const connected = first.client().connect();
@@ -65,8 +65,8 @@ test("a registry that is not there yet is waited for, and given up when nobody w
   await assert.rejects(waiting, /the client went away|aborted/);
 });
 
-test("a token server that does not work is named, and no access denied", async () => {
-  let token: Answer = () => {};
+test("a broken token server is named, and not reported as denied access", async () => {
+  let token: Handler = () => {};
   await using there = await registry((request, response) => {
     if (request.url?.startsWith("/token")) token(request, response);
     else if (request.url === "/v2/") response.end("{}");
@@ -75,8 +75,8 @@ test("a token server that does not work is named, and no access denied", async (
       response.writeHead(401, { "www-authenticate": challenge }).end();
     }
   });
-  const pulled = async (answer: Answer) => {
-    token = answer;
+  const pulled = async (handler: Handler) => {
+    token = handler;
     const client = there.client({ patient: false });
     await client.connect();
     return client.manifest("1");
@@ -125,7 +125,7 @@ test("a blob is mounted with a token for both repositories; a refusal leaves no 
   assert.equal(there.asked.at(-1), "DELETE /v2/a/blobs/uploads/7");
 });
 
-test("all tags come, from however many pages; none is null", async () => {
+test("tags are read from all pages, and null means none", async () => {
   await using there = await registry((request, response) => {
     const url = new URL(request.url ?? "", "http://x");
     if (url.pathname === "/v2/") response.end("{}");
@@ -141,7 +141,7 @@ test("all tags come, from however many pages; none is null", async () => {
   assert.deepEqual(await another.tags(), []);
 });
 
-test("an upload that breaks is begun anew with all its bytes", async () => {
+test("an interrupted upload restarts with all its bytes", async () => {
   let broken = true;
   await using there = await registry((request, response) => {
     if (request.method === "GET") response.end("{}");

@@ -6,7 +6,7 @@ import { parseReference } from "../../../src/base/image-reference.ts";
 import { RegistryClient } from "../../../src/runtime/registry/client.ts";
 import { isInsecure, noRules, parseRules } from "../../../src/runtime/registry/registry-config.ts";
 
-test("which registries may be without TLS: this machine's own, those that are named, those in a CIDR", () => {
+test("insecure registries: loopback, named hosts, and hosts in a CIDR", () => {
   const rules = parseRules(["10.77.0.0/24", "reg.example:5000", "plain.example", "fd00::/64"], []);
   for (const host of ["localhost", "localhost:5000", "127.0.0.1:80", "[::1]:5000"])
     assert.ok(isInsecure(host, noRules), host);
@@ -33,7 +33,7 @@ test("which registries may be without TLS: this machine's own, those that are na
   }
 });
 
-test("what means nothing is refused, in Docker's words", () => {
+test("invalid settings are refused with Docker's messages", () => {
   for (const bad of ["http://reg:5000", "reg:5000/path", "", "a b"]) {
     assert.throws(() => parseRules([bad], []), /insecure registry .* is not valid/, bad);
   }
@@ -63,7 +63,7 @@ test("the two settings, as flags", () => {
   assert.throws(() => readSettings(["--registry-mirror", "m"]), /invalid mirror/);
 });
 
-test("a mirror is asked under its own address, path included, and never with credentials", async () => {
+test("a mirror is contacted at its own URL, including the path, and never with credentials", async () => {
   const asked: string[] = [];
   const server = createServer((request, response) => {
     asked.push(`${request.url} ${request.headers.authorization ?? "-"}`);

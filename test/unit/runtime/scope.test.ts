@@ -1,4 +1,4 @@
-/** Limits as systemd is told them, when a scope begins and later. */
+/** Limits as systemd properties, at a scope's creation and in updates. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { scopeAnnotations, scopeAssignments, scopeCpus } from "../../../src/runtime/spec/systemd-scope.ts";
@@ -23,7 +23,7 @@ const cases: readonly [Resources, Readonly<Record<string, string>>, readonly str
     { TasksMax: INFINITY, CPUQuotaPerSecUSec: "1500000", CPUQuotaPeriodUSec: "100000", IOWeight: "4950" },
     ["TasksMax=infinity", "CPUQuota=150%", "CPUQuotaPeriodSec=100000us", "IOWeight=4950"],
   ],
-  // Never less than was asked for.
+  // The quota is rounded up.
   [
     { cpuQuota: 3333, cpuPeriod: 20_000 },
     { TasksMax: INFINITY, CPUQuotaPerSecUSec: "170000", CPUQuotaPeriodUSec: "20000" },
@@ -39,7 +39,7 @@ for (const [resources, properties, assignments] of cases) {
   });
 }
 
-test("processors are told by their lists; version 1 of cgroups has other names, and fewer", () => {
+test("cpusets are passed as lists; cgroup v1 has fewer properties, with other names", () => {
   const resources: Resources = { cpusetCpus: "0-1,3", cpusetMems: "0", memory: 64 * MB };
   assert.deepEqual(scopeCpus(resources, true), ["AllowedCPUs=0-1,3", "AllowedMemoryNodes=0"]);
   assert.deepEqual(scopeAssignments(resources, false), ["TasksMax=infinity", "MemoryLimit=67108864"]);

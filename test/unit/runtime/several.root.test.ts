@@ -19,7 +19,7 @@ const blobOf = (mediaType: string, bytes: Buffer) => ({
 });
 const oci = "application/vnd.oci.image";
 
-test("an image that is here for two platforms tells both, and what is said of them", async () => {
+test("a two-platform image reports both platforms and their attestations", async () => {
   const tar = Buffer.concat(await Array.fromAsync(busyboxTar({ "etc/motd": "both\n" }) as AsyncIterable<Buffer>));
   const layer = blobOf(`${oci}.layer.v1.tar+gzip`, gzipSync(tar));
   const diffId = blobOf("", tar).descriptor.digest;

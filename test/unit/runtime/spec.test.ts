@@ -103,7 +103,7 @@ describe("OCI spec", () => {
     assert.ok(process.env.includes("A=2") && process.env.includes("TERM=xterm") && !process.env.includes("A=1"));
   });
 
-  test("environment: defaults only where the user said nothing", () => {
+  test("environment: defaults apply only to unset variables", () => {
     assert.deepEqual(ociSpec(spec({ env: ["PATH=/x"], tty: true }), around).process.env, [
       "HOSTNAME=box",
       "TERM=xterm",
@@ -217,7 +217,7 @@ test("device rules", () => {
   assert.throws(() => parseRule("x 1:1 r"), /invalid device cgroup format/);
 });
 
-test("what containers do not see of the host is listed as it always was: others compare what inspect says", () => {
+test("the list of masked paths is stable, because tools compare inspect output", () => {
   const first = ["/proc/asound", "/proc/acpi", "/proc/interrupts", "/proc/kcore", "/proc/keys", "/proc/latency_stats"];
   const then = ["/proc/timer_list", "/proc/timer_stats", "/proc/sched_debug", "/proc/scsi", "/sys/firmware"];
   assert.deepEqual(maskedPaths.slice(0, 12), [...first, ...then, "/sys/devices/virtual/powercap"]);

@@ -19,7 +19,7 @@ function setUp(t: TestContext) {
   return { fifos, io, closeIo };
 }
 
-test("input that has ended before the shim reads waits for it, also none at all", async (t) => {
+test("closing stdin waits for the shim to open it, also for empty input", async (t) => {
   for (const input of ["12345\n", ""]) {
     const { fifos, io, closeIo } = setUp(t);
     io.stdin?.write(input);
@@ -33,7 +33,7 @@ test("input that has ended before the shim reads waits for it, also none at all"
   }
 });
 
-test("it waits no longer than its process lives", { timeout: 10_000 }, async (t) => {
+test("the wait ends when the process exits", { timeout: 10_000 }, async (t) => {
   const { io, closeIo } = setUp(t);
   const closed = io.closeStdin();
   await delay(30);

@@ -13,7 +13,7 @@ import { shims } from "../../../src/runtime/tasks/shims.ts";
 import { eventually } from "../../support/lab.ts";
 import { bench, output, slowOci, specOf } from "./support.ts";
 
-test("two runtimes side by side do not see each other", async () => {
+test("two runtimes on one host are isolated", async () => {
   await using one = await bench();
   await using two = await bench();
   const [first, second] = await Promise.all([
@@ -53,7 +53,7 @@ test("containers outlive the session that the daemon was started in, with its te
   }
 });
 
-test("dispose stops containerd and lets containers go on; the next start finds them", async () => {
+test("dispose stops containerd and leaves containers running; the next start finds them", async () => {
   await using b = await bench();
   const options = { root: `${b.dir}/root`, run: `${b.dir}/run`, cgroupParent: b.cgroupParent };
   const process = await b.runtime.start(b.spec("stays", ["sh", "-c", "read x; exit 8"], { openStdin: true }));
@@ -83,8 +83,8 @@ test("pointed at a containerd it uses that, in its own namespace, and leaves it 
   });
 });
 
-test("a daemon ends while processes are cleared away: the next one starts the containers again", async () => {
-  // The shims do their part while no containerd is there to hear of it.
+test("after a shutdown during cleanup, the next daemon can restart the containers", async () => {
+  // The shims finish their work while containerd is down.
   using _ = slowOci(["delete"], 0.3);
   await using b = await bench();
   const ids = Array.from({ length: 6 }, (_, index) => `quick${index}`);
@@ -101,7 +101,7 @@ test("a daemon ends while processes are cleared away: the next one starts the co
     ids.map((id) => `${id}\n`),
   );
   await Promise.all(ids.map((id) => again.remove(id)));
-  // What containerd is ended over here would be swept by the next daemon, which there is none of.
+  // Shims orphaned by this shutdown would normally be swept by the next daemon, but none follows.
   const left = () => shims(`${b.dir}/run/containerd/containerd.sock`, "skein").length;
   for (let times = 0; left() > 0 && times < 50; times++) await sleep(systemClock, 200);
   assert.equal(left(), 0);
@@ -116,7 +116,7 @@ test("a containerd that cannot start says why", async () => {
   await assert.rejects(startRuntime(options, nullLogger), { code: "unavailable" });
 });
 
-test("a shim that is killed takes its container's end with it, and the container can be started again", async () => {
+test("a killed shim causes its container to exit, and the container can be restarted", async () => {
   await using b = await bench();
   const spec = specOf(b.image, "orphan", ["sleep", "100"]);
   const first = await b.runtime.start(spec);
@@ -126,13 +126,13 @@ test("a shim that is killed takes its container's end with it, and the container
   assert.equal((await first.exit).exitCode, 137);
   const second = await b.runtime.start(spec);
   assert.ok(existsSync(`/proc/${second.pid}`));
-  // Gone, or a zombie that whoever inherited it has not buried yet.
+  // Gone, or a zombie that its new parent has not reaped yet.
   const state = readFileIfAny(`/proc/${first.pid}/status`)?.match(/^State:\s*(\w)/m)?.[1];
   assert.ok(state === undefined || state === "Z" || state === "X", state);
   await b.runtime.remove("orphan");
 });
 
-test("containerd is killed while tasks are made: what it leaves half-made is ended", async () => {
+test("tasks left half-created by a killed containerd are cleaned up", async () => {
   await using b = await bench();
   const of = () => shims(`${b.dir}/run/containerd/containerd.sock`, "skein").map(({ id }) => id);
   const ids = Array.from({ length: 6 }, (_, index) => `half${index}`);
@@ -146,14 +146,14 @@ test("containerd is killed while tasks are made: what it leaves half-made is end
     const running = list?.filter((one) => one.running).map(({ id }) => id);
     const lost = running && of().filter((id) => !running.includes(id));
     if (lost?.length === 0) break;
-    assert.ok(Date.now() < until, `shims that nobody knows: ${lost}`);
+    assert.ok(Date.now() < until, `orphaned shims: ${lost}`);
     await sleep(systemClock, 100);
   }
   await Promise.all(ids.map((id) => b.runtime.remove(id).catch(() => {})));
   assert.deepEqual(of(), []);
 });
 
-test("containerd is killed before it hears that a task is made: the task is ended, and the container stays", async () => {
+test("if containerd is killed before a task's creation returns, the task is deleted and the container remains", async () => {
   using _ = slowOci(["create"], 0.5);
   await using b = await bench();
   const start = b.runtime.start(b.spec("made", ["sleep", "100"]));

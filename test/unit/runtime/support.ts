@@ -46,7 +46,7 @@ export function busyboxTar(extra: Record<string, string> = {}): Readable {
   return tar as unknown as Readable;
 }
 
-/** OCI runtimes whose commands of these names are told as done so many seconds late, for all that begin meanwhile. */
+/** Wraps the OCI runtimes so that these commands return `seconds` late. */
 export function slowOci(commands: readonly string[], seconds: number): Disposable {
   const path = process.env.PATH ?? "";
   const bin = mkdtempSync(join(tmpdir(), "slow-"));
@@ -69,11 +69,11 @@ export interface Bench extends AsyncDisposable {
   readonly runtime: Runtime;
   readonly cgroupParent: string;
   readonly image: string;
-  /** All that containerd keeps, by name: blobs, what is being written, snapshots, leases, images. */
+  /** Lists everything in containerd: blobs, ingests, snapshots, leases, images. */
   content(): Promise<string[]>;
   spec(id: string, args: string[], more?: Partial<ContainerSpec>): ContainerSpec;
   killContainerd(signal?: NodeJS.Signals): void;
-  /** Disposes of the runtime as a daemon that ends does; what ran must have been removed by then. */
+  /** Disposes of the runtime, as at daemon shutdown. All containers must have been removed. */
   stop(): Promise<void>;
 }
 
@@ -141,7 +141,7 @@ export function specOf(imageId: string, id: string, args: string[], more: Partia
   };
 }
 
-/** Collects what a process says until it is drained. */
+/** Collects a process's output until it is drained. */
 export function collect(process: StartedProcess): { chunks: OutputChunk[]; text(stream?: string): string } {
   const chunks: OutputChunk[] = [];
   process.io.onOutput((chunk) => chunks.push(chunk));

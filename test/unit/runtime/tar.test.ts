@@ -1,4 +1,4 @@
-/** Reading tar archives: every kind of header, however the stream is cut, and what is not one. */
+/** Reading tar archives: every header format, arbitrary chunking, and malformed input. */
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { test } from "node:test";
@@ -106,7 +106,7 @@ test("an entry that is not read is skipped", async () => {
   assert.deepEqual(names, ["a", "b"]);
 });
 
-test("what is no archive, or lies about itself, is refused", async () => {
+test("invalid and inconsistent archives are refused", async () => {
   const refuses = async (words: RegExp, ...parts: Buffer[]) =>
     assert.rejects(read(Buffer.concat([...parts, end])), (error) => {
       assert.ok(error instanceof SkeinError && error.status === 400, String(error));
@@ -124,7 +124,7 @@ test("what is no archive, or lies about itself, is refused", async () => {
   for (const bad of ["5 a=b\n", "999 a=b\n", "x a=b\n", "6 abc\n", "1 ", "\0\0\0"]) {
     await refuses(/malformed extended records/, block({ name: "a", flag: "x" }, bad), whole);
   }
-  await refuses(/uid is no number/, pax(["uid", "me"]), whole);
+  await refuses(/uid is not a number/, pax(["uid", "me"]), whole);
   await refuses(/a name has a NUL/, pax(["path", "a\0b"]), whole);
   const sparse = (map: string, size: string) =>
     pax(["GNU.sparse.major", "0"], ["GNU.sparse.size", size], ["GNU.sparse.map", map]);
@@ -157,7 +157,7 @@ test("archives with random faults are read or refused, and never anything else",
   for (let round = 0; round < 500; round++) {
     const broken = Buffer.from(whole.subarray(0, random(4) ? whole.length : random(whole.length)));
     for (let hits = random(4); hits >= 0; hits--) broken[random(broken.length || 1)] = random(256);
-    // The checksum put right again: what lies behind it must hold by itself.
+    // Repair the checksum, so that the validation behind it is exercised.
     for (let at = 0; random(2) && at + 512 <= broken.length; at += 512) {
       if (broken.toString("latin1", at + 257, at + 262) !== "ustar") continue;
       broken.write("        ", at + 148);

@@ -1,4 +1,4 @@
-/** Blobs that are written to the disk and handed to containerd, whatever it makes of them. */
+/** Blobs that are written directly to disk and then committed in containerd. */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
@@ -15,7 +15,7 @@ import { bench, busyboxTar } from "./support.ts";
 
 const pieces = (bytes: Buffer) => [bytes.subarray(0, 10), bytes.subarray(10, 3_000_000), bytes.subarray(3_000_000)];
 
-test("a blob is handed over; where it cannot be, it passes by containerd's API", async (t) => {
+test("a blob is written as a file, with containerd's API as the fallback", async (t) => {
   await using b = await bench();
   const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
   const connected: Containerd[] = [];
@@ -55,12 +55,12 @@ test("a blob is handed over; where it cannot be, it passes by containerd's API",
     assert.deepEqual(readdirSync(paths.incoming), []);
   };
 
-  await t.test("to the own one", async () => {
+  await t.test("with the managed containerd", async () => {
     const { containerd, passed } = connect();
     await check(containerd, async () => assert.ok(passed.bytes < 1_000, `${passed.bytes} bytes passed`));
   });
 
-  await t.test("containerd has just collected what it was not told of yet", async () => {
+  await t.test("containerd collects the file before it is committed", async () => {
     const { containerd, passed } = connect();
     let times = 0;
     const collecting: Containerd = {
@@ -73,7 +73,7 @@ test("a blob is handed over; where it cannot be, it passes by containerd's API",
     await check(collecting, async () => assert.ok(times === 2 && passed.bytes < 2_000, `${times}: ${passed.bytes}`));
   });
 
-  await t.test("it keeps its blobs elsewhere", async () => {
+  await t.test("containerd stores its blobs in another directory", async () => {
     const blobs = `${b.dir}/root/elsewhere`;
     mkdirSync(blobs);
     const { containerd, passed } = connect({ ...paths, blobs });
@@ -83,7 +83,7 @@ test("a blob is handed over; where it cannot be, it passes by containerd's API",
     });
   });
 
-  await t.test("they cannot be put there", async () => {
+  await t.test("the file cannot be linked", async () => {
     writeFileSync(`${b.dir}/root/file`, "");
     const { containerd, passed } = connect({ ...paths, blobs: `${b.dir}/root/file` });
     await check({ ...containerd, files: { ...paths, blobs: `${b.dir}/root/file` } }, async () => {
@@ -91,7 +91,7 @@ test("a blob is handed over; where it cannot be, it passes by containerd's API",
     });
   });
 
-  await t.test("what is not as expected leaves nothing", async () => {
+  await t.test("a digest mismatch leaves nothing behind", async () => {
     const { containerd } = connect();
     const expected = sha256(Buffer.from("other"));
     await withLease(containerd, async (lease) => {
@@ -102,7 +102,7 @@ test("a blob is handed over; where it cannot be, it passes by containerd's API",
   });
 });
 
-test("a layer that is here is not read from an archive, and is known for what it is", async (t) => {
+test("an existing layer is not read from the archive, and its compression is detected", async (t) => {
   await using b = await bench();
   const paths = ownPaths({ root: `${b.dir}/root`, run: `${b.dir}/run` });
   const containerd = connectContainerd(paths.socket, "skein", diskSpaceAt(b.dir), paths);
