@@ -166,7 +166,7 @@ test("all errors in a file are reported together", () => {
     /unknown setting "lable"\n.*log-opts max-file must be a string: "3"\n.*mtu must be a whole number/,
   );
   wrong({ "log-opts": { "max-sise": "1m" } }, /unknown log opt 'max-sise' for json-file log driver/);
-  wrong({ hosts: ["fd://"] }, /--host fd:\/\/: .*name its path, such as unix:\/\/\/run\/docker\.sock/);
+  wrong({ hosts: ["fd://"] }, /--host fd:\/\/: .*specify the socket path, such as unix:\/\/\/run\/docker\.sock/);
   wrong({ dns: ["resolver"] }, /--dns: "resolver" is not an IP address/);
   wrong({ "storage-driver": "zfs", iptables: false }, /storage-driver .*zfs.*\niptables "false" is not supported/);
   wrong({ "default-ulimits": { nofile: { Name: "nofile", Soft: 9, Hard: 1 } } }, /soft limit must be less/);

@@ -20,9 +20,9 @@ const places = [
 
 for (const [asked, own, path, directory] of places) {
   test(`${JSON.stringify(asked)}, --cgroup-parent ${own || "not given"}: ${path}`, () => {
-    const told = cgroupsPath(cgroupLocation(asked), "id", own);
-    assert.equal(told, path);
-    assert.equal(cgroupOf(told), directory);
+    const actual = cgroupsPath(cgroupLocation(asked), "id", own);
+    assert.equal(actual, path);
+    assert.equal(cgroupOf(actual), directory);
   });
 }
 

@@ -552,12 +552,12 @@ describe("images", () => {
       const other = Buffer.alloc(zipped.length, 7);
       const config = configOf([sha(gunzipSync(zipped))], { comment: "lies" });
       const give = (tag: string, more: { config?: Buffer; layer?: object; kind?: string; bytes?: Buffer }) => {
-        const told = more.config ?? config;
-        blobs.set(sha(told), told);
+        const served = more.config ?? config;
+        blobs.set(sha(served), served);
         const document = {
           schemaVersion: 2,
           mediaType: type,
-          config: { mediaType: "x", digest: sha(told), size: told.length },
+          config: { mediaType: "x", digest: sha(served), size: served.length },
           layers: [{ mediaType: gz, digest: sha(zipped), size: zipped.length, ...more.layer }],
         };
         manifests.set(tag, { type: more.kind ?? type, bytes: more.bytes ?? Buffer.from(JSON.stringify(document)) });

@@ -17,9 +17,9 @@ test("archiving a layer and unpacking a build archive report EMFILE without cras
     import { layerTar } from ${source("runtime/images/layer-tar.ts")};
     const at = process.argv[1] + "/a.bz2", taken = [], { stdout } = process;
     try { for (;;) taken.push(openSync(at)); } catch { for (const fd of taken.slice(-2)) closeSync(fd); }
-    const tell = (error) => stdout.write(error.code + " ");
-    await layerTar(process.argv[1], { written: ["a.bz2"], deleted: [] }).next().catch(tell);
-    await openArchive({ at, stat: statSync(at) }, new AbortController().signal).catch(tell);`;
+    const report = (error) => stdout.write(error.code + " ");
+    await layerTar(process.argv[1], { written: ["a.bz2"], deleted: [] }).next().catch(report);
+    await openArchive({ at, stat: statSync(at) }, new AbortController().signal).catch(report);`;
   const node = [process.execPath, "--input-type=module", "-e", script, dir];
   const { code, stdout, stderr } = await run(["prlimit", "--nofile=200", ...node]);
   assert.deepEqual([code, stdout], [0, "EMFILE EMFILE "], stderr);
