@@ -29,7 +29,7 @@ test("flags take precedence over the file, and misspelt keys are rejected", () =
   assert.equal(mesh("off"), false);
   assert.deepEqual(mesh("0x100/0xf00:300"), { mark: 0x100, mask: 0xf00, table: 300 });
   for (const wrong of ["", "0x100", "0x100/0xf0:300", "0/0xf:300", "1/0x1ffffffff:300", "1/1:254", "1/1:0"]) {
-    assert.throws(() => mesh(wrong), /--mesh-routing wants/, wrong);
+    assert.throws(() => mesh(wrong), /--mesh-routing expects/, wrong);
   }
   assert.deepEqual(read("--help"), { print: "help" });
   assert.throws(() => read("--nope"), /Unknown option '--nope'/);
