@@ -53,7 +53,7 @@ async function start(stored: StoredTask[] = []) {
 }
 
 describe("the agent", () => {
-  it("registers, beats, and tells the host what concerns it", async () => {
+  it("registers, sends heartbeats and configures the host", async () => {
     const { agent, executor, manager, settle } = await start();
     assert.equal(manager.sessions.length, 1);
     assert.equal(manager.last.request.sessionId, "");
@@ -66,7 +66,7 @@ describe("the agent", () => {
     assert.equal(manager.closed, manager.connections);
   });
 
-  it("says so when time has passed between a heartbeat and its answer", async () => {
+  it("warns about a slow heartbeat response", async () => {
     const { agent, clock, manager, settle, warnings } = await start();
     warnings.length = 0;
     await settle(10_000);
@@ -78,17 +78,17 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("says that it stood still, also when the first that it hears afterwards is the end of its session", async (t) => {
+  it("warns about a stall, even if the session closes right afterwards", async (t) => {
     const { agent, clock, manager, settle, warnings } = await start();
     const thawed = clock.steady() + 9_000;
     t.mock.method(clock, "steady", () => thawed);
     manager.last.messages.fail(new GrpcError(status.NOT_FOUND, "node not registered"));
     await settle();
-    assert.match(JSON.stringify(warnings), /this daemon stood still: managers[^}]*"lateMs":4000/);
+    assert.match(JSON.stringify(warnings), /this daemon stalled; the managers[^}]*"lateMs":4000/);
     await agent.close();
   });
 
-  it("beats once a period, however long the way to the manager takes", async () => {
+  it("sends one heartbeat per period, regardless of latency", async () => {
     const { agent, clock, manager, settle } = await start();
     manager.beforeAnswer = () => sleep(clock, 4_000);
     await settle(20_000);
@@ -96,7 +96,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("comes back over the same connection when only the leader changed, over a new one when the manager is lost", async () => {
+  it("reuses the connection after a leader change, and reconnects when the manager is lost", async () => {
     const { agent, manager, settle } = await start();
     manager.last.messages.fail(new GrpcError(status.ABORTED, "another manager leads"));
     await settle(1_000);
@@ -113,7 +113,7 @@ describe("the agent", () => {
     assert.equal(manager.closed, manager.connections);
   });
 
-  it("tells the host only of changes", async () => {
+  it("passes only changes on to the host", async () => {
     const { agent, executor, manager, settle } = await start();
     const key = (lamportTime: bigint) => ({ subsystem: "networking:gossip", lamportTime });
     manager.last.messages.push(manager.message({ networkBootstrapKeys: [key(1n)] }));
@@ -184,7 +184,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("ends its tasks when a manager says that this node was removed, and for no other refusal", async () => {
+  it("stops its tasks when the node was removed, but not on other refusals", async () => {
     const { agent, db, executor, manager, settle } = await start();
     manager.last.assignments[0]?.push(complete(update({ case: "task", value: task("t1") })));
     await settle();
@@ -201,7 +201,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("on a full disk: new tasks are refused, those it has are reported, removed and kept", async () => {
+  it("on a full disk, rejects new tasks and still reports and removes existing ones", async () => {
     const { agent, db, executor, manager, settle } = await start();
     manager.last.assignments[0]?.push(
       complete(update({ case: "task", value: task("old") }), update({ case: "task", value: task("gone") })),
@@ -222,7 +222,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("asks for the complete set again when one was missed", async () => {
+  it("requests the complete set after a missed message", async () => {
     const { agent, executor, manager, settle } = await start();
     const [stream] = manager.last.assignments;
     stream?.push(complete());
@@ -233,7 +233,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("takes up stored tasks, and finishes removals that were under way", async () => {
+  it("restores stored tasks and finishes interrupted removals", async () => {
     const { agent, db, executor, manager } = await start([
       { task: task("runs", { status: { state: TaskState.RUNNING } }), removing: false },
       { task: task("goes", { status: { state: TaskState.SHUTDOWN } }), removing: true },
@@ -248,7 +248,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("waits with a stored task until its secrets come", async () => {
+  it("delays a stored task until its secrets arrive", async () => {
     const stored = task("t1", {
       status: { state: TaskState.READY },
       spec: { runtime: { case: "container", value: { image: "x", secrets: [{ secretId: "a" }] } } },
@@ -272,7 +272,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("comes back with its session id, backing off, and tells everything again", async () => {
+  it("reconnects with backoff and its session id, and resends all statuses", async () => {
     const { agent, clock, executor, manager, settle } = await start();
     manager.last.assignments[0]?.push(complete(update({ case: "task", value: task("t1") })));
     await settle();
@@ -352,7 +352,7 @@ describe("the agent", () => {
     });
   const request = { target: "side", addresses: [], containerId: "c1" };
 
-  it("gets an address for a container, and gives it back", async () => {
+  it("requests and releases an address for a container", async () => {
     const { agent, manager, settle } = await start();
     const [stream] = manager.last.assignments;
     stream?.push(complete());
@@ -371,7 +371,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("does not wait for an address for ever, and does not keep one that comes late", async () => {
+  it("times out waiting for an address, and releases one that arrives late", async () => {
     const { agent, clock, manager, settle } = await start();
     const asked = assert.rejects(agent.attachNetwork({ ...request, addresses: ["10.0.1.9"] }), {
       message:
@@ -390,7 +390,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("asks the next manager for an address when one is lost in the middle of the question", async () => {
+  it("retries an address request on the next manager when one is lost", async () => {
     const { agent, manager, settle } = await start();
     manager.beforeAttach = async (signal) => {
       await once(signal, "abort");
@@ -407,7 +407,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("waits for a leader, and says that there is none when the time is over", async () => {
+  it("waits for a leader, and reports its absence on timeout", async () => {
     const { agent, manager, settle } = await start();
     const refusals = [
       new GrpcError(status.UNAVAILABLE, "Connection dropped"),
@@ -424,7 +424,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("gives back an address of which nobody has heard, and none that is awaited or in use", async () => {
+  it("releases unclaimed addresses, but none that is awaited or in use", async () => {
     const { agent, executor, manager, settle } = await start();
     Object.assign(executor, { isAttached: (id: string) => id === "used" });
     const [stream] = manager.last.assignments;
@@ -443,7 +443,7 @@ describe("the agent", () => {
     await agent.close();
   });
 
-  it("gives back after a restart what it could not before", async () => {
+  it("retries pending releases after a restart", async () => {
     const { agent, manager } = await start([
       { task: attachment("kept", { status: { state: TaskState.RUNNING } }), removing: false },
       { task: attachment("ended", { status: { state: TaskState.COMPLETE } }), removing: false },

@@ -75,7 +75,7 @@ function serve(runners: TaskRunner[]) {
 }
 
 describe("service logs of this node", () => {
-  it("are what its tasks of the service have, then closed", async () => {
+  it("are published for the service's local tasks, and the stream is closed", async () => {
     const { published, served, subscribe, subscriptions } = serve([
       runner("t1", "s1", ["a", "b"]),
       runner("t2", "other", ["x"]),
@@ -87,7 +87,7 @@ describe("service logs of this node", () => {
     await assert.rejects(served, /closed the log subscription stream/);
   });
 
-  it("travel in parcels of 32 KiB on the wire, however short the lines and long their attributes", async () => {
+  it("are sent in batches of 32 KiB, even with short lines and long attributes", async () => {
     const lines = Array<string>(2000).fill("\n");
     const attrs = [create(LogAttrSchema, { key: "label", value: "é".repeat(500) })];
     const { published, served, sizes, subscribe, subscriptions } = serve([
@@ -103,7 +103,7 @@ describe("service logs of this node", () => {
     await assert.rejects(served);
   });
 
-  it("go on with new tasks while followed, until the subscription is closed", async () => {
+  it("include new tasks while followed, until the subscription is closed", async () => {
     const { published, subscribe, subscriptions, served, worker } = serve([runner("t1", "s1", ["a"])]);
     subscribe("sub", { follow: true });
     await turn();

@@ -6,7 +6,7 @@ const a = { nodeId: "a", addr: "10.0.0.1:2377" };
 const b = { nodeId: "b", addr: "10.0.0.2:2377" };
 
 describe("the choice of a manager", () => {
-  it("averages experience, rounding up, within bounds", () => {
+  it("averages observations, rounding up, within bounds", () => {
     const remotes = new Remotes([a]);
     assert.equal(remotes.weight(a.addr), 5);
     remotes.observe(a, SUCCESS_WEIGHT);
@@ -36,7 +36,7 @@ describe("the choice of a manager", () => {
     assert.equal(remotes.select(() => 0.51)?.nodeId, "b");
   });
 
-  it("takes the managers' list, forgets the others, and does not believe an empty one", () => {
+  it("replaces the set with the managers' list, but ignores an empty one", () => {
     const remotes = new Remotes([{ nodeId: "", addr: a.addr }]);
     remotes.replace([
       { peer: a, weight: 10 },

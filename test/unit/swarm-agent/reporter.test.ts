@@ -11,7 +11,7 @@ const status = (state: TaskState) => create(TaskStatusSchema, { state });
 const text = (updates: StatusUpdate[]) => updates.map((u) => `${u.taskId}:${TaskState[u.status.state]}`).join(" ");
 const turn = () => new Promise((resolve) => setImmediate(resolve));
 
-/** A session whose calls the test answers itself. */
+/** A session whose calls the test completes manually. */
 function session() {
   const calls: { updates: string; answer: ReturnType<typeof deferred<void>> }[] = [];
   const send = (updates: StatusUpdate[]) => {
@@ -23,7 +23,7 @@ function session() {
 }
 
 describe("the status reporter", () => {
-  it("has one call under way at a time, and then sends the newest only", async () => {
+  it("has one call in flight at a time, then sends only the latest statuses", async () => {
     const { calls, send, updates } = session();
     const reporter = new Reporter(new VirtualClock(), nullLogger);
     reporter.connect(send);
@@ -38,7 +38,7 @@ describe("the status reporter", () => {
     assert.deepEqual(updates(), ["t1:ACCEPTED", "t2:ACCEPTED t1:RUNNING"]);
   });
 
-  it("lets states on the way wait for the next one, but not long, and tells them with whatever is told before", async () => {
+  it("debounces transitional states, and sends them along with earlier updates", async () => {
     const { calls, send, updates } = session();
     const clock = new VirtualClock();
     const reporter = new Reporter(clock, nullLogger);
@@ -65,7 +65,7 @@ describe("the status reporter", () => {
     assert.deepEqual(updates(), ["t1:PREPARING t2:ACCEPTED", "t1:STARTING t2:RUNNING"]);
   });
 
-  it("tells a state on the way although the clock was set back", async () => {
+  it("sends a transitional state even if the clock was set back", async () => {
     const { send, updates } = session();
     const clock = new VirtualClock(1e12);
     const reporter = new Reporter(clock, nullLogger);
@@ -77,7 +77,7 @@ describe("the status reporter", () => {
     assert.deepEqual(updates(), ["t1:PREPARING"]);
   });
 
-  it("keeps what was not taken for the next session, unless something newer is there", async () => {
+  it("retries failed updates in the next session unless they are superseded", async () => {
     const first = session();
     const reporter = new Reporter(new VirtualClock(), nullLogger);
     reporter.connect(first.send);
@@ -95,7 +95,7 @@ describe("the status reporter", () => {
     assert.deepEqual(second.updates(), ["t2:RUNNING t1:FAILED"]);
   });
 
-  it("tells thousands of tasks in calls that a manager takes, and of a long error its beginning", async () => {
+  it("splits thousands of updates into bounded calls and truncates long errors", async () => {
     const reporter = new Reporter(new VirtualClock(), nullLogger);
     for (let i = 0; i < 3000; i++) {
       const err = "e".repeat(i % 10 === 0 ? 1_000_000 : 10);
@@ -116,7 +116,7 @@ describe("the status reporter", () => {
     assert.ok(calls.length < 50, `${calls.length} calls`);
   });
 
-  it("says nothing of a task that is gone", async () => {
+  it("drops the updates of a removed task", async () => {
     const first = session();
     const reporter = new Reporter(new VirtualClock(), nullLogger);
     reporter.connect(first.send);

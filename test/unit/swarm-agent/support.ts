@@ -22,7 +22,7 @@ import type { StatusUpdate } from "../../../src/swarm/agent/reporter.ts";
 import type { Connection } from "../../../src/swarm/agent/session.ts";
 import { type Dependencies, type Executor, type TaskController, TaskRejected } from "../../../src/swarm/types.ts";
 
-/** A controller whose calls the test ends: `gate(name)` holds a call back until resolved. */
+/** A controller whose calls the test completes: `gate(name)` blocks a call until it is resolved. */
 export class FakeController implements TaskController {
   readonly calls: string[] = [];
   readonly dependencies: Dependencies | undefined;

@@ -21,7 +21,7 @@ describe("the stored tasks", () => {
   });
   afterEach(() => rmSync(dir, { recursive: true, force: true }));
 
-  it("come back as they were last written", () => {
+  it("are loaded as they were last written", () => {
     const db = open();
     db.put(task("t1"));
     db.put(task("t2"));
@@ -34,14 +34,14 @@ describe("the stored tasks", () => {
     assert.deepEqual(readdirSync(dir), []);
   });
 
-  it("do not stumble over what a crash left half written", () => {
+  it("ignore files that a crash left half written", () => {
     open().put(task("t1"));
     writeFileSync(join(dir, "t1.task.new"), "half");
     assert.deepEqual(shown(), ["t1 ASSIGNED"]);
     assert.deepEqual(readdirSync(dir), ["t1.task"]);
   });
 
-  it("are told of where they cannot be read, and stay until somebody knows better", () => {
+  it("are reported if unreadable, and retained until rewritten or deleted", () => {
     open().put(task("t1"));
     const files = ["t1.task", "t2.task", "t3.removing", "t4.later"];
     writeFileSync(join(dir, "t2.task"), "");

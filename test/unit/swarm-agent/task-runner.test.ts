@@ -41,7 +41,7 @@ describe("a task's runner", () => {
     await runner.stop();
   });
 
-  it("cuts a wait short to shut down, but not the shutdown itself", async () => {
+  it("cancels a wait in order to shut down, but never the shutdown", async () => {
     const { controller, runner, settle, states, wanted } = run(task("t1"), (c) => c.gate("shutdown"));
     await settle();
     wanted(TaskState.SHUTDOWN);
@@ -56,7 +56,7 @@ describe("a task's runner", () => {
     await runner.stop();
   });
 
-  it("does not begin again what a change leaves wanted", async () => {
+  it("does not restart a call that an update still requires", async () => {
     const { controller, runner, settle, wanted } = run(task("t1", { desiredState: TaskState.READY }), (c) =>
       c.gate("prepare"),
     );
@@ -70,7 +70,7 @@ describe("a task's runner", () => {
     await runner.stop();
   });
 
-  it("stops a preparation that is no longer wanted", async () => {
+  it("cancels a preparation that is no longer required", async () => {
     const { controller, runner, settle, states, wanted } = run(task("t1"), (c) => c.gate("prepare"));
     await settle();
     wanted(TaskState.SHUTDOWN);
@@ -99,7 +99,7 @@ describe("a task's runner", () => {
     await runner.stop();
   });
 
-  it("tries again after a second what may yet go well, and shows why", async () => {
+  it("retries a transient error after a second and shows the reason", async () => {
     const { clock, controller, runner, settle, states } = run(task("t1"), (c) => c.gate("prepare"));
     await settle();
     controller.end("prepare", new TaskRetry("no address yet"));
@@ -112,7 +112,7 @@ describe("a task's runner", () => {
     await runner.stop();
   });
 
-  it("goes on waiting for a task that ran before a restart", async () => {
+  it("resumes waiting for a task that ran before a restart", async () => {
     const { controller, runner, settle, states } = run(task("t1", { status: { state: TaskState.RUNNING } }));
     await settle();
     controller.end("wait", new TaskFailed("task: non-zero exit (2)", 2));

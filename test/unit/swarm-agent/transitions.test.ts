@@ -7,7 +7,7 @@ import { nextStep, type Outcome, rejected, settle } from "../../../src/swarm/age
 const status = (state: TaskState): TaskStatus => create(TaskStatusSchema, { state });
 const runtime = { containerId: "c1", pid: 7, exitCode: 0, ports: [] };
 
-/** Runs a task to rest: "STATE message" of each state it comes through. */
+/** Runs a task until it is idle. Returns "STATE message" for each state that it passes. */
 function life(from: TaskState, desired: TaskState, outcomes: Record<string, Outcome> = {}): string[] {
   let now = status(from);
   const seen: string[] = [];
@@ -21,7 +21,7 @@ function life(from: TaskState, desired: TaskState, outcomes: Record<string, Outc
 }
 
 describe("the table of task states", () => {
-  it("leads a task from its assignment to its end", () => {
+  it("moves a task from ASSIGNED to COMPLETE", () => {
     assert.deepEqual(life(TaskState.ASSIGNED, TaskState.RUNNING), [
       "ACCEPTED accepted",
       "PREPARING preparing",
@@ -32,7 +32,7 @@ describe("the table of task states", () => {
     ]);
   });
 
-  it("pauses a task that is only wanted ready", () => {
+  it("pauses a task whose desired state is READY", () => {
     assert.equal(life(TaskState.ASSIGNED, TaskState.READY).at(-1), "READY prepared");
     assert.deepEqual(life(TaskState.READY, TaskState.READY), []);
   });
@@ -44,7 +44,7 @@ describe("the table of task states", () => {
     assert.equal(life(TaskState.ASSIGNED, TaskState.RUNNING, { wait: failed }).at(-1), "FAILED no");
   });
 
-  it("shuts down from every state that is not an end, and leaves ends alone", () => {
+  it("shuts down from every non-terminal state and leaves terminal ones alone", () => {
     for (const state of [TaskState.ASSIGNED, TaskState.PREPARING, TaskState.READY, TaskState.RUNNING]) {
       for (const desired of [TaskState.SHUTDOWN, TaskState.REMOVE]) {
         assert.deepEqual(life(state, desired), ["SHUTDOWN shutdown"]);
@@ -74,7 +74,7 @@ describe("the table of task states", () => {
     }
   });
 
-  it("tells of the container from STARTING on, and of the exit code of a failure", () => {
+  it("reports the container from STARTING on, and a failure's exit code", () => {
     const ready = settle(
       status(TaskState.PREPARING),
       nextStep(TaskState.PREPARING, TaskState.RUNNING),
@@ -94,7 +94,7 @@ describe("the table of task states", () => {
     assert.equal(failed.timestamp?.nanos, 500_000_000);
   });
 
-  it("shows why it waits, and clears that once it goes on", () => {
+  it("shows a retry's error and clears it on success", () => {
     const step = nextStep(TaskState.PREPARING, TaskState.RUNNING);
     const waiting = settle(status(TaskState.PREPARING), step, { kind: "retry", error: "no network yet" }, { nowMs: 0 });
     assert.equal(waiting.err, "no network yet");
@@ -102,7 +102,7 @@ describe("the table of task states", () => {
     assert.equal(settle(waiting, step, { kind: "done" }, { nowMs: 2 }).err, "");
   });
 
-  it("gives a task without a controller its end", () => {
+  it("moves a task without a controller to a terminal state", () => {
     assert.equal(rejected(status(TaskState.ASSIGNED), "no", 0).state, TaskState.REJECTED);
     assert.equal(rejected(status(TaskState.RUNNING), "no", 0).state, TaskState.FAILED);
     const complete = status(TaskState.COMPLETE);

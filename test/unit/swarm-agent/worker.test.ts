@@ -1,4 +1,4 @@
-/** What a node's tasks cost its daemon when they come. */
+/** The disk writes and event loop time that incoming tasks cost. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import {
@@ -35,7 +35,7 @@ function workerWith(onWrite: (task: Task) => void) {
   return { assign, [Symbol.asyncDispose]: () => worker.close() };
 }
 
-test("a task is written when it comes, where it rests, and from its start on; not when it is told again", async () => {
+test("a task is persisted on arrival, when idle and from STARTING on, but not when it is resent", async () => {
   const written: string[] = [];
   await using worker = workerWith(({ id, status }) => void written.push(`${id} ${TaskState[status?.state ?? 0]}`));
   await worker.assign([task("a")]);
@@ -46,7 +46,7 @@ test("a task is written when it comes, where it rests, and from its start on; no
   assert.deepEqual(written.splice(0), ["b READY", "b STARTING", "b RUNNING"]);
 });
 
-test("what a full disk did not take is written when the task is told again", async () => {
+test("a write that failed on a full disk is retried when the task is resent", async () => {
   let last: TaskState | undefined;
   let isFull = true;
   await using worker = workerWith(({ status }) => {
@@ -59,7 +59,7 @@ test("what a full disk did not take is written when the task is told again", asy
   assert.equal(last, TaskState.RUNNING);
 });
 
-test("others have their turn while many tasks come, and while they go", async () => {
+test("the worker yields to the event loop while adding and removing many tasks", async () => {
   let writes = 0;
   await using worker = workerWith(() => {
     writes++;

@@ -22,14 +22,14 @@ import { FakeExecutor } from "../swarm-agent/support.ts";
 const cluster = "clusterclusterclustercluste";
 const nodeId = "nodenodenodenodenodenodeno";
 
-/** What a test wants to be otherwise. */
+/** Faults that a test injects. */
 interface Faults {
-  /** Answer with the certificate of another request first. */
+  /** Respond with another request's certificate first. */
   staleFirst?: boolean;
   /** Do not issue yet. */
   pending?: boolean;
   role?: typeof WORKER_OU | typeof MANAGER_OU;
-  /** The node is told its address on ingress only then. */
+  /** The node receives its ingress address only when this resolves. */
   address?: Promise<void>;
 }
 
@@ -138,7 +138,7 @@ describe("joining", () => {
       "swarm-node.key",
       "swarm-root-ca.crt",
     ]);
-    // The token's work is done: it is not kept.
+    // The token is not stored once it has been used.
     assert.ok(!readFileSync(join(stateDir, "state.json"), "utf8").includes(manager.token));
   });
 
@@ -155,7 +155,7 @@ describe("joining", () => {
     while (manager.sessions() < 2) await new Promise((resolve) => setTimeout(resolve, 5));
   });
 
-  it("says so when its certificate has expired while it was off", async () => {
+  it("reports a certificate that expired while it was off", async () => {
     const manager = await startManager();
     closers.push(manager.close);
     const first = startNode();
@@ -168,14 +168,14 @@ describe("joining", () => {
     assert.doesNotMatch(expired, /leave/);
     assert.equal(late.node.local().state, "error");
     assert.throws(() => late.node.control(), { message: expired });
-    // What it has of the swarm is thrown away by `leave` only.
+    // Only `leave` deletes its swarm state.
     await assert.rejects(late.joinAt(manager.addr, manager.token), /managers cannot renew an expired certificate/);
     assert.equal(late.node.local().error, expired);
     await late.node.leave(false);
     assert.equal(late.node.local().state, "inactive");
   });
 
-  it("takes up its part when the clock, by which its certificate was over, is put right", async () => {
+  it("resumes when the clock that made its certificate look expired is corrected", async () => {
     const manager = await startManager();
     closers.push(manager.close);
     const first = startNode();
@@ -188,7 +188,7 @@ describe("joining", () => {
     await clock.advanceAsync(60_000);
     assert.equal(late.node.local().state, "error");
     clock.set(-100 * 24 * 3_600_000);
-    // Time goes on: on a busy machine the first attempt may come to nothing.
+    // Keep advancing the clock: on a busy machine the first attempt may fail.
     while (manager.sessions() < 2) {
       await clock.advanceAsync(100);
       await new Promise((resolve) => setTimeout(resolve, 5));
@@ -216,7 +216,7 @@ describe("joining", () => {
     assert.equal(node.local().state, "inactive");
   });
 
-  it("tells the manager's refusal and is free to try again", async () => {
+  it("returns the manager's refusal and allows another attempt", async () => {
     const manager = await startManager();
     closers.push(manager.close);
     const { joinAt } = startNode();
@@ -228,7 +228,7 @@ describe("joining", () => {
     await joinAt(manager.addr, manager.token);
   });
 
-  it("goes on in the background when it takes longer than a user waits", async () => {
+  it("continues in the background after the timeout", async () => {
     const faults: Faults = { pending: true };
     const manager = await startManager(faults);
     closers.push(manager.close);
@@ -267,7 +267,7 @@ describe("joining", () => {
     assert.equal(node.local().state, "inactive");
   });
 
-  it("refuses what its state does not allow, in Docker's words", async () => {
+  it("refuses what its state does not allow, with Docker's errors", async () => {
     const manager = await startManager();
     closers.push(manager.close);
     const { joinAt, node, stateDir } = startNode();
@@ -288,8 +288,8 @@ describe("joining", () => {
   });
 });
 
-describe("the answer to a join", () => {
-  /** A node that is registered, on a clock that stands, whose host is configured as the test says. */
+describe("the response to a join", () => {
+  /** A registered node with a frozen clock, whose host configuration the test controls. */
   async function registered(faults: Faults = {}) {
     const manager = await startManager(faults);
     closers.push(manager.close);
@@ -338,7 +338,7 @@ describe("the answer to a join", () => {
     assert.equal(await isAnsweredIn(1_000), true);
   });
 
-  it("comes at once where the networks cannot be made, and they are tried again", async () => {
+  it("comes immediately if creating the networks fails, which is then retried", async () => {
     const { first, nextCall, isAnsweredIn, node } = await registered();
     first.end.reject(new Error("no VXLAN here"));
     assert.equal(await isAnsweredIn(0), true);
@@ -347,14 +347,14 @@ describe("the answer to a join", () => {
     assert.equal((await nextCall()).addresses, 1);
   });
 
-  it("comes after ten seconds where making them hangs", async () => {
+  it("comes after ten seconds if creating the networks hangs", async () => {
     const { isAnsweredIn, node } = await registered();
     assert.equal(await isAnsweredIn(10_000), true);
     assert.equal(node.local().state, "active");
   });
 });
 
-describe("the words for a manager that cannot be reached", () => {
+describe("the errors for an unreachable manager", () => {
   it("are Docker's", () => {
     const failure = (details: string) => Object.assign(new Error(`14 UNAVAILABLE: ${details}`), { code: 14, details });
     assert.equal(

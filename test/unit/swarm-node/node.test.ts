@@ -54,7 +54,7 @@ describe("renewal", () => {
     await instance.close();
   });
 
-  it("renews soon when forced, once for many wishes", async () => {
+  it("renews soon when forced, once for many requests", async () => {
     const { clock, instance, times } = renewer(async () => {});
     await clock.advanceAsync(1_000);
     instance.force();
@@ -66,7 +66,7 @@ describe("renewal", () => {
     await instance.close();
   });
 
-  it("does not wait an hour more because the clock was set back, nor miss its time because it was set on", async () => {
+  it("is not delayed by a clock that is set back, nor missed when it is set forward", async () => {
     let fails = true;
     const renew = async () => {
       if (fails) throw new Error("nobody there");
@@ -89,12 +89,12 @@ describe("renewal", () => {
     await instance.close();
   });
 
-  it("does not renew without end where the clock is ahead of the managers' by half of a certificate's life", async () => {
+  it("does not loop when the clock is half a certificate lifetime ahead of the managers'", async () => {
     const clock = new VirtualClock(1_000 * day);
     let count = 0;
     const hour = 3_600_000;
     const instance = new Renewer({
-      // Made by a manager whose clock is 50 minutes behind, for an hour.
+      // Issued for one hour by a manager whose clock is 50 minutes behind.
       validity: () => ({ notBefore: clock.now() - 110 * 60_000, notAfter: clock.now() + 10 * 60_000 }),
       renew: async () => {
         count++;
@@ -110,7 +110,7 @@ describe("renewal", () => {
     await instance.close();
   });
 
-  it("tries again until the certificate is the wanted one", async () => {
+  it("retries until the certificate has the required role", async () => {
     let wanted = 3;
     const { clock, instance, times } = renewer(
       async () => {},

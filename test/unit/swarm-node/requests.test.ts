@@ -6,12 +6,12 @@ import type { InitRequest, JoinRequest } from "../../../src/swarm/types.ts";
 const init = (listenAddr: string, advertiseAddr: string) =>
   stateOfInit({ listenAddr, advertiseAddr, dataPathAddr: "" } as InitRequest);
 
-test("any address is of both families where others are told an IPv6 one", async () => {
+test("the wildcard listens on both families when the advertised address is IPv6", async () => {
   assert.equal(init("0.0.0.0:2377", "192.0.2.1:2377").listenAddr, "0.0.0.0:2377");
   assert.equal(init("0.0.0.0:2377", "[fd00::1]:2377").listenAddr, "[::]:2377");
   assert.equal(init("", "fd00::1").listenAddr, "[::]:2377");
   assert.equal(init("", "fd00::1").advertiseAddr, "[fd00::1]:2377");
-  assert.equal(init("192.0.2.1:999", "[fd00::1]:2377").listenAddr, "192.0.2.1:999", "what was asked for");
+  assert.equal(init("192.0.2.1:999", "[fd00::1]:2377").listenAddr, "192.0.2.1:999", "as requested");
   const joined = await stateOfJoin(
     {
       listenAddr: "0.0.0.0:2377",

@@ -50,7 +50,7 @@ test("addresses and subnets are read strictly", () => {
   assert.ok(!overlaps(cidr("10.0.0.0/24"), cidr("10.0.1.0/24")));
 });
 
-test("addresses go out one after another, and rest before they come again", () => {
+test("addresses are allocated sequentially and have a cooldown before reuse", () => {
   const pool = new SubnetPool(cidr("10.0.1.0/29"), ip("10.0.1.1"));
   const take = (now: number) => pool.allocate("x", now);
   assert.deepEqual([take(0), take(0), take(0)], ["10.0.1.2/29", "10.0.1.3/29", "10.0.1.4/29"]);
@@ -58,12 +58,12 @@ test("addresses go out one after another, and rest before they come again", () =
   pool.release("10.0.1.3/29", "somebody else", 0);
   assert.deepEqual([take(1), take(2)], ["10.0.1.5/29", "10.0.1.6/29"], "not the one just freed");
   pool.release("10.0.1.5/29", "x", 60_000);
-  assert.equal(take(60_001), "10.0.1.2/29", "rested long enough");
-  assert.equal(take(60_002), "10.0.1.5/29", "when nothing else is left, the one that rested longest");
+  assert.equal(take(60_001), "10.0.1.2/29", "the cooldown is over");
+  assert.equal(take(60_002), "10.0.1.5/29", "when nothing else is left, the one released first");
   assert.equal(take(60_003), undefined);
 });
 
-test("addresses that others remember as given back rest as well, unless they have an owner", () => {
+test("addresses restored as released get a cooldown unless they are in use", () => {
   const gateway = ip("10.0.1.1");
   const pool = new SubnetPool(cidr("10.0.1.0/29"), gateway);
   pool.claim("10.0.1.3/29", "x");
@@ -76,11 +76,11 @@ test("addresses that others remember as given back rest as well, unless they hav
   heir.remember(pool);
   for (const one of [pool, heir]) {
     assert.deepEqual([one.allocate("y", 60_000), one.allocate("y", 60_000)], ["10.0.1.6/29", "10.0.1.4/29"]);
-    assert.equal(one.allocate("y", 110_000), "10.0.1.5/29", "rested long enough");
+    assert.equal(one.allocate("y", 110_000), "10.0.1.5/29", "the cooldown is over");
   }
 });
 
-test("a new leader gives no address out that a task had until just now", async () => {
+test("a new leader does not reuse an address that a task has just released", async () => {
   const world = await createWorld();
   await world.addNode("n1");
   await world.control.createNetwork(create(NetworkSpecSchema, { annotations: { name: "net" } }));
@@ -103,7 +103,7 @@ test("a new leader gives no address out that a task had until just now", async (
   world.close();
 });
 
-test("an ip-range limits what is given out, and a claim is exclusive", () => {
+test("an ip-range limits allocation, and a claim is exclusive", () => {
   const pool = new SubnetPool(cidr("10.0.0.0/24"), ip("10.0.0.1"), cidr("10.0.0.64/30"));
   const all = Array.from({ length: 4 }, () => pool.allocate("x", 0));
   assert.deepEqual(all, ["10.0.0.64/24", "10.0.0.65/24", "10.0.0.66/24", "10.0.0.67/24"]);
@@ -145,7 +145,7 @@ test("networks get consecutive subnets and VNIs; foreign subnets are jumped over
   assert.throws(() => grow("3"), /no free subnet is left in the default address pools/);
 });
 
-test("dual stack: a subnet of the swarm's own, twins for tasks, what is reserved in either family", () => {
+test("dual stack: a generated subnet, paired task addresses, reservations in either family", () => {
   const pools: DefaultPools = { subnets: [cidr("10.0.0.0/8")], size: 24, seed: "swarm" };
   const made = (spec: Parameters<typeof create<typeof NetworkSpecSchema>>[1]) => {
     const state = new AllocatorState();
@@ -199,7 +199,7 @@ const onNetworks = (...names: string[]) => ({
   networks: names.map((target) => ({ target })),
 });
 
-test("published ports: dynamic ones from 30000, kept over updates, given back", async () => {
+test("dynamic published ports start at 30000, survive updates and are released", async () => {
   const world = await createWorld();
   await world.run(100);
   const ports = (id: string) => world.control.service(id)?.endpoint?.ports.map((port) => port.publishedPort);
@@ -223,7 +223,7 @@ test("published ports: dynamic ones from 30000, kept over updates, given back", 
   world.close();
 });
 
-test("all dynamic ports are taken: a service waits for what it asks for, keeps nothing meanwhile, and gets it", async () => {
+test("with all dynamic ports in use, a service waits without holding any and then gets its ports", async () => {
   const world = await createWorld();
   await world.run(100);
   const asking = (count: number) =>
@@ -237,14 +237,14 @@ test("all dynamic ports are taken: a service waits for what it asks for, keeps n
   assert.equal(ports(greedy.id), undefined);
   const modest = await world.control.createService(asking(1));
   await world.run(100);
-  assert.deepEqual(ports(modest.id), [32767], "the one that is left is nobody's");
+  assert.deepEqual(ports(modest.id), [32767], "the remaining port is not reserved");
   await world.control.removeService(most.id);
   await world.run(10_000);
   assert.equal(ports(greedy.id)?.length, 2);
   world.close();
 });
 
-test("what waits for one network takes nothing of the others, however long it waits", async () => {
+test("an object blocked on one network holds no addresses on the others", async () => {
   const world = await createWorld();
   await world.addNode("n1");
   for (const [name, subnet] of [
@@ -273,7 +273,7 @@ test("what waits for one network takes nothing of the others, however long it wa
   world.close();
 });
 
-test("a full network says so in the task's status, and goes on when an address comes free", async () => {
+test("a full network is reported in the task's status, and allocation resumes when an address is released", async () => {
   const world = await createWorld();
   await world.addNode("n1");
   await world.control.createNetwork(
@@ -326,7 +326,7 @@ test("tasks leave the last addresses to the load balancers of the nodes they com
   world.close();
 });
 
-test("networks that ask for the same subnet, or for one that another is about to get, at the same moment", async () => {
+test("concurrent networks that request the same subnet, or one that is about to be allocated", async () => {
   const world = await createWorld();
   await world.run(100);
   const make = (name: string, subnet?: string) =>
@@ -391,7 +391,7 @@ test("a removed network is taken from the nodes, also when nothing else happens 
   world.close();
 });
 
-test("a task takes over no endpoint but the present one of its service, whoever writes the service meanwhile", async () => {
+test("a task gets only its service's current endpoint, despite concurrent service writes", async () => {
   let commitMs = 0;
   const world = await createWorld(() => commitMs);
   for (const node of ["n1", "n2"]) await world.addNode(node);
@@ -412,7 +412,7 @@ test("a task takes over no endpoint but the present one of its service, whoever 
   ]) {
     const spec = now()?.spec;
     assert.ok(spec);
-    // Another write of the service is under way when the allocator looks, so that its own comes to nothing, and again.
+    // Another write to the service is in flight when the allocator plans, so its own write repeatedly loses the race.
     commitMs = 5;
     world.clock.after(5.5, () => {
       void world.store.update((tx) => {
@@ -459,7 +459,7 @@ test("a network is not removed under a container that waits for its address", as
   world.close();
 });
 
-test("what a user names is not followed by what is chosen: addresses and subnets next to it stay free", async () => {
+test("explicit addresses and subnets do not move the cursor, so their neighbours stay free", async () => {
   const world = await createWorld();
   await world.addNode("n1");
   const make = async (name: string, ...subnets: string[]) => {
@@ -485,7 +485,7 @@ test("what a user names is not followed by what is chosen: addresses and subnets
   assert.equal(await attach("any"), "10.0.50.3/24", "after the node's load balancer");
   assert.equal(await attach("second", "10.0.50.101"), "10.0.50.101/24");
   await world.store.update((tx) => tx.remove("task", "second"));
-  // One that has ended stays in the store, and its address rests.
+  // A terminal task stays in the store, and its address is in cooldown.
   await attach("ended", "10.0.50.102");
   await world.store.update((tx) => {
     const task = tx.get("task", "ended");
@@ -500,7 +500,7 @@ test("what a user names is not followed by what is chosen: addresses and subnets
   world.close();
 });
 
-test("a dynamic port is none that the same service names", async () => {
+test("a dynamic port never collides with an explicit port of the same service", async () => {
   const world = await createWorld();
   const publishing = (...ports: [number, number][]) =>
     service(0, {

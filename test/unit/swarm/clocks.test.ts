@@ -1,4 +1,7 @@
-/** A leader's wall clock is set by an hour, in both directions, or is an hour from the last leader's: what waits, waits as long. */
+/**
+ * Delays are unaffected when the leader's wall clock is stepped by an hour, or differs from the previous leader's by an
+ * hour.
+ */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
@@ -26,7 +29,7 @@ async function withNodes(count: number): Promise<World> {
   return world;
 }
 
-/** Seconds, by no wall clock, at which tasks of the service were made. */
+/** The monotonic seconds at which the service's tasks were created. */
 function births(world: World, serviceId: string): number[] {
   const began = world.clock.steady();
   const at: number[] = [];
@@ -50,7 +53,7 @@ test("restart delays are as long when the clock is set in the middle of them, an
     world.clock.set(jump);
     await world.run(24_000);
     assert.deepEqual(at, [0, 0, 5, 10, 15, 20, 25, 30], `set by ${jump} ms`);
-    // One a try, five kept: those of before the jump are the older ones, whatever their stamps say.
+    // One task per attempt, five retained. Those from before the step count as older, regardless of their timestamps.
     const tasks = world.store.view.tasksOfService(id);
     assert.ok(tasks.length <= 6, `${tasks.length} tasks`);
     assert.deepEqual(
@@ -61,7 +64,7 @@ test("restart delays are as long when the clock is set in the middle of them, an
   }
 });
 
-test("the younger task of a place is the one that was made later, though the clock was set back between", async () => {
+test("the later task of a slot counts as newer even if the clock was set back", async () => {
   const world = await withNodes(2);
   const { id } = await world.control.createService(service(2));
   await world.run(1_000);
@@ -80,7 +83,7 @@ test("the younger task of a place is the one that was made later, though the clo
     false,
   );
   await world.run(1_000);
-  // Stop first: the new one waits for the old one's end, which takes three seconds.
+  // Stop-first: the new task waits three seconds for the old one to exit.
   assert.equal(world.running(id).length, 1);
   await world.run(20_000);
   assert.equal(world.running(id).length, 2);
@@ -91,7 +94,7 @@ test("the younger task of a place is the one that was made later, though the clo
   world.close();
 });
 
-test("an update takes its delays and its time of watching, and ends, although the clock is set", async () => {
+test("an update honours its delay and monitoring period and completes although the clock is stepped", async () => {
   for (const jump of [0, ...BOTH]) {
     const world = await withNodes(3);
     const spec = service(3, { update: { parallelism: 1n, delay: { seconds: 4n }, monitor: { seconds: 3n } } });
@@ -119,7 +122,7 @@ test("an update takes its delays and its time of watching, and ends, although th
   }
 });
 
-test("a new leader whose clock is an hour from the last one's neither waits an hour nor forgets who is waited for", async () => {
+test("a new leader with an hour of clock skew neither waits an hour nor skips a delay", async () => {
   for (const skew of BOTH) {
     const world = await withNodes(1);
     world.fate = () => "fail";
@@ -151,7 +154,7 @@ test("a new leader whose clock is an hour from the last one's neither waits an h
   }
 });
 
-test("no node is lost because the clock is set, and one that is silent is lost in time", async () => {
+test("a clock step marks no node as down, and an unresponsive node still times out", async () => {
   for (const jump of BOTH) {
     const { clock } = await createWorld();
     const lost: string[] = [];
@@ -174,7 +177,7 @@ test("no node is lost because the clock is set, and one that is silent is lost i
   }
 });
 
-test("addresses rest a minute and no longer, by whatever clock they were given back", async () => {
+test("the address cooldown is one minute, regardless of the clock that recorded the release", async () => {
   for (const jump of BOTH) {
     const world = await withNodes(1);
     await world.control.createNetwork(create(NetworkSpecSchema, { annotations: { name: "net" } }));

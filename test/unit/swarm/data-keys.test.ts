@@ -1,6 +1,6 @@
 /**
- * The data key changes: the ring of keys, and the whole way under crashes. Each third step is one at which the leader is
- * killed; with `SKEIN_EVERY_STEP=1` each is (some ten seconds).
+ * Data key rotation: the keyring, and the whole procedure under crashes. The leader is killed at every third step, or
+ * at every step with `SKEIN_EVERY_STEP=1` (about ten seconds).
  */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
@@ -33,7 +33,7 @@ import { FakeEtcd } from "./support/fake-etcd.ts";
 
 const newKey = (generation: number): DataKey => ({ generation, key: randomBytes(32) });
 
-test("a value carries its key's name, and opens with that key in its own place only", () => {
+test("a value carries its key id and decrypts only with that key and context", () => {
   const { key } = newKey(1);
   const sealed = encryptWithKeyId(keyId(key), key, Buffer.from("secret"), "secret/1");
   assert.equal(keyIdOf(sealed), keyId(key));
@@ -44,14 +44,14 @@ test("a value carries its key's name, and opens with that key in its own place o
     assert.equal(keyIdOf(other), undefined);
 });
 
-test("the ring: which keys are needed, and when it may name a new one", () => {
+test("the keyring: which keys are needed, and when it may switch to a new one", () => {
   const [first, second, lost, third] = [newKey(0), newKey(1), newKey(1), newKey(2)];
   const changing = changedTo(second);
   const done = settled(changing);
   assert.equal(nextGeneration(undefined), 1);
   assert.equal(nextGeneration(done), 2);
   assert.deepEqual(parseRing(formatRing(changing)), changing);
-  assert.throws(() => parseRing(Buffer.from('{"generation":"x"}')), /not understood/);
+  assert.throws(() => parseRing(Buffer.from('{"generation":"x"}')), /failed to parse the swarm store.s keyring/);
   const needed = (ring?: typeof done) => [first, second, lost, third].filter((key) => isNeeded(key, ring));
   assert.deepEqual(needed(), [first, second, lost, third]);
   assert.deepEqual(needed(changing), [first, second, lost, third]);
@@ -67,12 +67,12 @@ const stride = process.env.SKEIN_EVERY_STEP ? 1 : 3;
 const ids = ["a", "b", "c"];
 const SECRETS = 110;
 
-/** Three managers on one etcd; what each has on disk outlives it. */
+/** Three managers on one etcd. Each one's disk survives its crash. */
 class World {
   readonly clock = new VirtualClock(1_000_000);
   readonly etcd = new FakeEtcd();
   readonly disks = new Map<string, readonly DataKey[]>();
-  /** What users were told is written, and what was on the way when its manager was killed. */
+  /** The acknowledged writes, and those in flight when their manager was killed. */
   readonly told = new Map<string, string[]>();
   readonly away = new Set<string>();
   readonly old = newKey(0);
@@ -149,7 +149,7 @@ class World {
     return { keys, backend, store, lead, write, purge, close, steps: () => steps };
   }
 
-  /** Lets the clock run until it is so. */
+  /** Advances the clock until the condition holds. */
   async until(what: string, is: () => boolean): Promise<void> {
     for (let i = 0; i < 400; i++) {
       if (is()) return;
@@ -158,7 +158,7 @@ class World {
     assert.fail(`never: ${what}`);
   }
 
-  /** Runs what may be killed, and what goes on beside it. */
+  /** Runs work that may be killed, along with the background loops. */
   async finish<T>(work: Promise<T>): Promise<T | "killed"> {
     let over = false;
     const result = work
@@ -194,7 +194,7 @@ async function withSecrets(): Promise<World> {
   return world;
 }
 
-/** Leads from here on: ends what was begun, takes the old key from everywhere. */
+/** Takes over as leader: finishes the rotation and purges the old key everywhere. */
 async function goOn(world: World, id: string): Promise<void> {
   const parts = await Promise.all(ids.map(async (name) => ({ name, manager: await world.start(name) })));
   const leader = parts.find(({ name }) => name === id)?.manager;
@@ -207,7 +207,7 @@ async function goOn(world: World, id: string): Promise<void> {
   for (const part of [fresh, ...purges, ...parts.map(({ manager }) => manager)]) part.close();
 }
 
-/** Nothing that was told is lost, and where the key was changed the former one is nowhere. */
+/** Checks that no acknowledged write is lost and that a rotated key is gone everywhere. */
 async function checkAll(world: World): Promise<void> {
   for (const id of ids) await world.check(id);
   const value = world.etcd.values("/skein/ring")[0]?.value;
@@ -219,11 +219,11 @@ async function checkAll(world: World): Promise<void> {
   assert.deepEqual([...new Set(names)], [current]);
 }
 
-test("killed at any step of a change of the data key: the next leader ends it, and no write is lost", async () => {
+test("after a crash at any step of a key rotation, the next leader finishes it and no write is lost", async () => {
   let changed = 0;
   for (let crashAt = 1; ; crashAt += stride) {
     const world = await withSecrets();
-    // It comes back later, and has to ask for the key.
+    // It returns later and has to request the key.
     if (crashAt % 4 < 2) world.away.add("c");
     const work = async () => {
       const mortal = await world.start("a", crashAt);
@@ -261,7 +261,7 @@ test("killed at any step of a change of the data key: the next leader ends it, a
   assert.ok(changed > 10, `${changed}`);
 });
 
-/** A transaction that is held up on its way, the first one that writes this value. */
+/** Delays the first transaction that writes this value. */
 function heldUp(world: World, name: string) {
   const [arrived, release] = [deferred<void>(), deferred<void>()];
   world.etcd.gate = ({ success }) => {
@@ -276,7 +276,7 @@ function heldUp(world: World, name: string) {
   return { arrived: arrived.promise, release: () => release.resolve() };
 }
 
-test("overtaken on the way: a commit by a new key, a value encrypted anew by its change, and by the next leader", async () => {
+test("races: a commit against a new key, and a re-encryption against an update or the next leader", async () => {
   const world = await withSecrets();
   const sealed = (name: string) => keyIdOf(world.etcd.values(`/skein/secret/${name}`)[0]?.value ?? Buffer.of());
   const a = await world.start("a");
@@ -284,7 +284,7 @@ test("overtaken on the way: a commit by a new key, a value encrypted anew by its
   let held = heldUp(world, "s1");
   const commit = a.write("s1", "slow");
   await held.arrived;
-  // Where the leader does not know it: as when the answer to its own change is lost.
+  // The leader does not see the change, as when the response to its own write is lost.
   const other = new EtcdBackend(() => world.etcd.client(), "x", world.clock, nullLogger, { keys: a.keys });
   const key = newKey(1);
   a.keys.add([key]);
@@ -314,11 +314,11 @@ test("overtaken on the way: a commit by a new key, a value encrypted anew by its
   const before = sealed("s2");
   held.release();
   await world.clock.advanceAsync(50);
-  assert.equal(sealed("s2"), before, "who leads no more writes nothing");
+  assert.equal(sealed("s2"), before, "a former leader writes nothing");
   for (const part of [fresh, a, b]) part.close();
 });
 
-test("a manager that was away knows the key that it has to write under, before any value is", async () => {
+test("a manager that was down fetches the current key before any value uses it", async () => {
   const world = new World();
   const a = await world.start("a");
   await (await world.start("b")).lead();

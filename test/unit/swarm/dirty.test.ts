@@ -8,7 +8,7 @@ const serviceIn = (zone: string) =>
   create(ServiceSchema, { spec: { task: { placement: { constraints: [`node.labels.zone==${zone}`] } } } });
 const nodeIn = (zone: string) => create(NodeSchema, { spec: { annotations: { labels: { zone } } } });
 
-test("a task is compared once, and anew when its service or its node is another", () => {
+test("a task comparison is cached until its service or node changes", () => {
   const spec = create(TaskSchema, { spec: {} }).spec;
   let reads = 0;
   const task = Object.defineProperty(create(TaskSchema), "spec", { get: () => ++reads && spec });

@@ -33,7 +33,7 @@ const shown = (message: AssignmentsMessage | undefined) =>
     return `${sign}${assignment?.item.case} ${assignment?.item.value?.id}`;
   });
 
-test("assignments: tasks with what they need, once, and taken back with the last user", async () => {
+test("assignments: dependencies are sent once and removed with their last user", async () => {
   const store = await openStore();
   const task = (id: string, state: TaskState) =>
     create(TaskSchema, {
@@ -59,7 +59,7 @@ test("assignments: tasks with what they need, once, and taken back with the last
       tx.update("task", { ...current, desiredState, status: { ...current.status, state } });
     });
   await move("a", TaskState.RUNNING);
-  assert.equal(set.next(store.view, ["a"], []), undefined, "its own report is no news to the agent");
+  assert.equal(set.next(store.view, ["a"], []), undefined, "its own report is not sent back to the agent");
   await move("b", TaskState.ASSIGNED);
   const second = set.next(store.view, ["b"], []);
   assert.deepEqual(shown(second), ["+task b"]);
@@ -79,13 +79,14 @@ test("assignments: tasks with what they need, once, and taken back with the last
 
   await store.update((tx) => tx.create("task", task("c", TaskState.ASSIGNED)));
   assert.deepEqual(shown(set.next(store.view, ["c"], [])), ["+secret k", "+task c"]);
-  // Agents apply what is taken back after what is given: what the next task needs must not be taken with the last one.
+  // Agents apply removals after updates, so a dependency that the next task needs must not be removed with the previous
+  // one.
   await move("c", TaskState.SHUTDOWN);
   await store.update((tx) => tx.create("task", task("d", TaskState.ASSIGNED)));
   assert.deepEqual(shown(set.next(store.view, ["c", "d"], [])), ["+task d"]);
 });
 
-test("assignments: only our own nodes are told of IPv6 on overlays", async () => {
+test("assignments: only Skein nodes receive IPv6 configuration for overlays", async () => {
   const store = await openStore();
   const network = {
     id: "net",
@@ -121,7 +122,7 @@ test("a node of Docker's is given a task half a second after its balancer's addr
   assert.equal(told.waitFor(task("none"), 1_000), 0);
   assert.equal(told.waitFor(task("host", network("h", "host")), 1_000), 0);
   const asks = task("t", network("a"), network("b"));
-  assert.equal(told.waitFor(asks, 1_000), 2_000, "asked again with the address, or when patience ends");
+  assert.equal(told.waitFor(asks, 1_000), 2_000, "checked again when the address is sent, or on timeout");
   told.tell(node("a"), 1_200);
   assert.equal(told.waitFor(asks, 1_250), 1_750);
   told.tell(node("a", "b"), 1_300);
@@ -136,7 +137,7 @@ test("a node of Docker's is given a task half a second after its balancer's addr
   assert.equal(told.waitFor(next, 3_900), 0);
 });
 
-test("liveness: gossip's opinion makes it two periods, or fifteen seconds; a stall of our own is nobody's fault", () => {
+test("liveness: two periods or fifteen seconds depending on gossip; the manager's own stall does not count", () => {
   const clock = new VirtualClock();
   const lost: string[] = [];
   let silent: boolean | undefined;
@@ -170,7 +171,7 @@ test("liveness: gossip's opinion makes it two periods, or fifteen seconds; a sta
   assert.deepEqual(lost.splice(0), ["24650 d"]);
 });
 
-test("liveness: a host that says that only its engine is away has fifteen seconds, one that says nothing two periods", async () => {
+test("liveness: fifteen seconds if only the daemon is down, two periods if the host does not respond", async () => {
   const clock = new VirtualClock();
   const lost: string[] = [];
   let refuses = true;
@@ -261,7 +262,7 @@ test("liveness: a node that is often late, or whose manager stalled, has fifteen
   assert.deepEqual(await lostAfter([1_000], 20_000), [15_000], "the manager's own stall does not count");
 });
 
-test("a probe that was answered while this process stalled is not a timeout", async () => {
+test("a probe response that arrived while this process stalled is not a timeout", async () => {
   await using server = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
   await once(server, "listening");
   const { port } = server.address() as { port: number };
@@ -273,8 +274,8 @@ test("a probe that was answered while this process stalled is not a timeout", as
   assert.equal(await result, "accepted");
 });
 
-test("liveness: nodes that fall silent together have fifteen seconds if they are most, also those who are heard again last", async () => {
-  /** `away`: from 3 s on these are not heard, for so long. `cableMs`: so long knocks get no answer. */
+test("liveness: if most nodes miss heartbeats together they get fifteen seconds, including the last to return", async () => {
+  /** `away`: how long each node sends no heartbeats, starting at 3 s. `cableMs`: how long probes get no response. */
   const lostOf = async (nodes: string, away: Record<string, number>, cableMs = 60_000) => {
     const clock = new VirtualClock();
     const lost: string[] = [];
@@ -306,7 +307,7 @@ test("liveness: nodes that fall silent together have fifteen seconds if they are
   assert.deepEqual(await lostOf("abcd", { a: ever, b: ever }), ["a 4", "b 4"]);
 });
 
-test("liveness: the leader's own node beats every five seconds", () => {
+test("liveness: the leader's own node sends a heartbeat every five seconds", () => {
   const [clock, lost] = [new VirtualClock(), [] as string[]];
   const liveness = new Heartbeats(
     clock,
@@ -323,7 +324,7 @@ test("liveness: the leader's own node beats every five seconds", () => {
   assert.deepEqual(lost, ["other"]);
 });
 
-test("a node whose session waits for a slow store is not lost for that, and is when it stays silent afterwards", async () => {
+test("a node is not marked down while its session waits for a slow store, but times out afterwards", async () => {
   const [clock, backend, disk] = [new VirtualClock(), new MemoryBackend(), Promise.withResolvers<void>()];
   const store = await ObjectStore.open(backend, clock, nullLogger);
   await store.update((tx) => {
@@ -353,7 +354,7 @@ test("a node whose session waits for a slow store is not lost for that, and is w
   dispatcher.close();
 });
 
-test("a host's kernel tells whether its engine still listens", async () => {
+test("a TCP probe shows whether a host's daemon is still listening", async () => {
   const server = createServer().listen(0, "127.0.0.1");
   await once(server, "listening");
   const address = server.address();
@@ -364,7 +365,7 @@ test("a host's kernel tells whether its engine still listens", async () => {
   assert.equal(await probeTcp("127.0.0.1", port), "refused");
 });
 
-test("liveness: three silent periods, six after a manager's start, three registrations in eight seconds", () => {
+test("liveness: three missed periods, six after a manager's start, three registrations in eight seconds", () => {
   const clock = new VirtualClock();
   const lost: string[] = [];
   const liveness = new Heartbeats(
@@ -417,7 +418,7 @@ test("network keys: three of each, distinct times, the middle one stays through 
   assert.equal(second.clock, 108n);
 });
 
-test("logs: the nodes of a service are asked, their messages come together, absent ones are named", async () => {
+test("logs: a service's nodes are subscribed, their messages merged, and unavailable ones named", async () => {
   const store = await openStore();
   await store.update((tx) => {
     for (const [id, nodeId] of [

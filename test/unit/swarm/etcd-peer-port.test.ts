@@ -1,4 +1,4 @@
-/** Where etcd lets the other members in. */
+/** etcd's peer port. */
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { get, type RequestOptions } from "node:https";
@@ -30,7 +30,7 @@ async function setUp(t: TestContext) {
   return { stateDir, manager, version, start: () => EtcdSupervisor.start(options) };
 }
 
-test("it answers managers by TLS, and no other program of the host", { timeout: 60_000 }, async (t) => {
+test("it accepts managers over TLS and no other local program", { timeout: 60_000 }, async (t) => {
   const { manager, start, version } = await setUp(t);
   const etcd = await start();
   try {
@@ -41,7 +41,7 @@ test("it answers managers by TLS, and no other program of the host", { timeout: 
   }
 });
 
-test("an etcd that an older daemon left has no such port: it is started anew", { timeout: 60_000 }, async (t) => {
+test("an etcd left by an older daemon has no such port and is restarted", { timeout: 60_000 }, async (t) => {
   const { manager, start, stateDir, version } = await setUp(t);
   const left = startDetached(["sleep", "60"], join(stateDir, "left.log"));
   t.after(() => signal(left, "SIGKILL"));

@@ -1,4 +1,4 @@
-/** What is sent to an external certificate authority, what is believed of its answers, and how long it is waited for. */
+/** External CAs: the requests, the verification of responses, and retries. */
 import "reflect-metadata";
 import assert from "node:assert/strict";
 import { createPrivateKey } from "node:crypto";
@@ -34,7 +34,7 @@ import { VirtualClock } from "../../support/virtual-clock.ts";
 const CLUSTER = "cluster1";
 const encode = (text: string) => new TextEncoder().encode(text);
 const decode = (bytes: Uint8Array | undefined) => new TextDecoder().decode(bytes);
-/** Of Docker 20.10's manager, byte for byte but for the request of the node in it. */
+/** Recorded from Docker 20.10's manager; identical except for the node's CSR. */
 const recorded = {
   node:
     '{"hosts":["swarm-manager","pf89sqac8lpxum8bfzo9sfsyx","swarm-ca"],"certificate_request":"CSR","subject":{"CN":' +
@@ -55,7 +55,7 @@ test("requests are what Docker's managers send", () => {
   assert.equal(crossSignRequest("CSR", "swarm-ca", Buffer.from("30030101ff", "hex")), recorded.crossSign);
 });
 
-test("answers: a chain, cfssl's errors, and what is neither", async () => {
+test("responses: a chain, cfssl's errors, and malformed bodies", async () => {
   const { certPem } = await createRootCa();
   const said = (json: unknown, status = 200) => certificatesOf(status, JSON.stringify(json));
   const answer = { success: true, result: { certificate: `\n${certPem.trim()}` }, errors: [], messages: [] };
@@ -77,11 +77,11 @@ test("answers: a chain, cfssl's errors, and what is neither", async () => {
   }
   assert.throws(() => said({ success: true, result: { certificate: 1 } }), /field type/);
   assert.throws(() => said({ success: true, result: { certificate: "none" } }), /contains no certificate/);
-  assert.throws(() => said({ success: true, result: { certificate: certPem.repeat(6) } }), /holds 6 certificates/);
+  assert.throws(() => said({ success: true, result: { certificate: certPem.repeat(6) } }), /contains 6 certificates/);
   assert.throws(() => certificatesOf(200, "<html>"), /unable to parse JSON response: <html>$/);
 });
 
-/** An authority at 127.0.0.1 that answers as it is told, with a certificate of `root`. */
+/** A scriptable CA on 127.0.0.1 with a certificate from `root`. */
 class Authority {
   readonly server: Server;
   answer: RequestListener = () => {};
@@ -147,7 +147,7 @@ const signs =
     give(response, await signCsr({ root: by(), csrPem, cn: subject.CN, ou, o }));
   };
 
-test("the call: the manager shows itself, the authority shows a certificate of the root for its name", async () => {
+test("the call uses mutual TLS and verifies the CA's root and host name", async () => {
   let shown: unknown;
   authority.answer = async (request, response) => {
     const { socket } = request as IncomingMessage & { socket: { getPeerCertificate(): { subject: unknown } } };
@@ -166,10 +166,10 @@ test("the call: the manager shows itself, the authority shows a certificate of t
   await assert.rejects(checkReachable(authority.url.replace("https", "http"), caller()), /invalid HTTP scheme/);
   await assert.rejects(checkReachable("nonsense", caller()), /invalid URL/);
   await assert.rejects(checkReachable("https://localhost:1/", caller()), /ECONNREFUSED/);
-  assert.equal(authority.calls, calls, "nothing was told to whom is not believed");
+  assert.equal(authority.calls, calls, "no request is sent to an untrusted server");
 });
 
-test("hostile answers end in bounded time and memory", async () => {
+test("hostile responses take bounded time and memory", async () => {
   const hostile: [RequestListener, RegExp][] = [
     [(_, response) => response.writeHead(302, { location: authority.url }).end(), /unexpected status code .*302/],
     [(_, response) => response.end("<html>hello</html>"), /unable to parse JSON response: <html>hello/],
@@ -204,7 +204,7 @@ test("hostile answers end in bounded time and memory", async () => {
   }
 });
 
-test("a certificate is believed only when it is what was asked for", async () => {
+test("a certificate is accepted only if it matches the request", async () => {
   const now = Date.now();
   const day = 86_400_000;
   const { csrPem } = await createCsr();
@@ -235,7 +235,7 @@ test("a certificate is believed only when it is what was asked for", async () =>
   assert.match((await checkIssuedCertificate(root.certPem, asked)) ?? "", /another key/);
   const nonsense = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
   assert.equal(await checkIssuedCertificate(nonsense, asked), "not a certificate");
-  // While the root changes: by the new one itself, which the old one vouches for.
+  // During a root rotation it must be signed directly by the cross-signed new root.
   const crossing = { intermediatesPem: await crossSign(other.certPem, root), oldRootPem: root.certPem };
   const changing = { ...asked, rootPem: other.certPem, crossing };
   assert.equal(await checkIssuedCertificate(await sign({ root: other }), changing), undefined);
@@ -280,7 +280,7 @@ test("a node's certificate is for its uses, under the names by which managers ar
   assert.match((await whyNot("swarm-worker", ["swarm-worker"], both, true)) ?? "", /is a CA certificate/);
 });
 
-test("a cross-signed root is believed only when it is the next one", async () => {
+test("a cross-signed root is accepted only if it is the next root", async () => {
   const [next, other] = [await createRootCa(), await createRootCa()];
   const now = Date.now();
   assert.equal(checkCrossSignedRoot(await crossSign(next.certPem, root), next.certPem, root.certPem, now), undefined);
@@ -307,8 +307,8 @@ test("an authority without a certificate of its own signs under the present root
   assert.deepEqual(addressesFor(spec, other.certPem, root.certPem), ["https://b/"]);
 });
 
-/** The root of a swarm as it goes from its own key to an authority's and back. */
-test("which root a cluster is to have, with authorities: theirs, another of theirs, its own again", async () => {
+/** A swarm's root as it moves from its own key to an external CA and back. */
+test("the desired root CA with external CAs: external, another external, and internal again", async () => {
   const [own, theirs] = [root, await createRootCa()];
   const there = new Set(["https://theirs/"]);
   const asked: string[] = [];
@@ -370,7 +370,7 @@ async function signingWorld(urls: string[]) {
     const node = create(NodeSchema, { id, spec: { membership: NodeSpec_Membership.ACCEPTED }, certificate });
     await store.update((tx) => tx.create("node", node));
   };
-  /** Virtual time goes by until the node's certificate is as wanted; calls of the authority take real time. */
+  /** Advances virtual time until the node satisfies `probe`. Calls to the CA take real time. */
   const until = async (id: string, probe: (node: Node) => boolean): Promise<Node> => {
     for (let step = 0; step < 400; step++) {
       const node = store.view.get("node", id);
@@ -385,7 +385,7 @@ async function signingWorld(urls: string[]) {
 const stateOf = ({ certificate }: Node) => certificate?.status?.state;
 const errOf = ({ certificate }: Node) => certificate?.status?.err ?? "";
 
-test("authorities are tried in turn; who is away, refuses or lies is asked again with growing pauses", async () => {
+test("CAs are tried in order, and outages, refusals and wrong certificates are retried with backoff", async () => {
   const world = await signingWorld(["https://localhost:1/", authority.url]);
   try {
     authority.answer = (_, response) => response.writeHead(500).end("busy");
@@ -412,14 +412,14 @@ test("authorities are tried in turn; who is away, refuses or lies is asked again
   }
 });
 
-test("nobody is there: one request finds out for all, and then all are signed", async () => {
+test("during an outage one request probes for all, and then all are signed", async () => {
   let url = "https://localhost:1/";
   const world = await signingWorld([url]);
   try {
     for (let i = 0; i < 20; i++) await world.join(`n${i}`);
     await world.until("n0", (node) => errOf(node) !== "");
     const told = () => world.store.view.all("node").filter((node) => errOf(node) !== "").length;
-    assert.ok(told() <= 9, `${told()} asked where nobody is`);
+    assert.ok(told() <= 9, `${told()} requests during the outage`);
     authority.answer = signs(() => root);
     url = authority.url;
     await world.store.update((tx) => {

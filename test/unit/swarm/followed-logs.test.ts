@@ -16,7 +16,7 @@ const texts = (lines: LogMessage[]) => lines.map(({ data }) => String(data)).joi
 const following = (tail = 0n) =>
   new LogDeduplicator(create(LogSubscriptionOptionsSchema, { follow: true, tail }), [{ id: "old" }], 100);
 
-test("wherever tellings break off, each line comes once: also equal ones of one time", () => {
+test("each line is delivered once wherever streams are interrupted, including identical lines with one timestamp", () => {
   const random = seeded(3);
   const pick = (n: number) => Math.floor(random() * n);
   for (let round = 0; round < 300; round++) {
@@ -31,7 +31,7 @@ test("wherever tellings break off, each line comes once: also equal ones of one 
   }
 });
 
-test("a tail that began among lines of one time goes on after its last", () => {
+test("a tail that began among lines with one timestamp resumes after its last line", () => {
   const log = [line(1, "a"), line(2, "b"), line(2, "c"), line(2, "d"), line(2, "e"), line(200, "f")];
   const followed = following(-2n);
   assert.equal(texts(followed.sieve(false)(log.slice(3, 4))), "d");
@@ -40,7 +40,7 @@ test("a tail that began among lines of one time goes on after its last", () => {
   assert.equal(following().again.tail, 0n);
 });
 
-test("who wanted no past gets none later; a task that is new has none, whatever its clock says", () => {
+test("a reader who requested no history gets none on replay; a new task's lines all pass, regardless of its clock", () => {
   assert.equal(texts(following(-1n).sieve(true)([line(99, "a"), line(100, "b"), line(5, "c", "new")])), "bc");
 });
 
@@ -51,7 +51,7 @@ test("a clock that is set back hides no line", () => {
   assert.equal(texts([...followed.sieve(false)(log.slice(0, 1)), ...followed.sieve(true)(log)]), "abc");
 });
 
-test("what a former connection still brings is not told twice", () => {
+test("late lines from a previous connection are not duplicated", () => {
   const log = [line(1, "a"), line(2, "b"), line(3, "c"), line(4, "d")];
   const followed = following();
   const [former, present] = [followed.sieve(false), followed.sieve(true)];

@@ -1,4 +1,4 @@
-/** Calls that one manager passes on to another: as they are, in both directions, until that one is lost. */
+/** Calls that a follower forwards to the leader: unchanged, in both directions, until the leader is lost. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { CA, NodeCA } from "#proto/docker/swarmkit/ca_pb.js";
@@ -68,7 +68,7 @@ after(() => {
 });
 
 for (const here of [false, true]) {
-  test(`${here ? "answered here" : "passed on"}: calls, streams both ways, and refusals`, async () => {
+  test(`${here ? "local" : "forwarded"}: calls, streams both ways, and refusals`, async () => {
     leads = here;
     assert.equal((await toOther.client(NodeCA).issueNodeCertificate({ token: "t" })).nodeId, "for-t");
     const { certificate } = await toOther.client(CA).getRootCACertificate({}, { metadata: { from: "node" } });
@@ -95,14 +95,14 @@ for (const here of [false, true]) {
     assert.deepEqual(seen, ["a", "b"]);
   });
 
-  test(`${here ? "answered here" : "passed on"}: a refusal reaches a caller that has not told all yet`, async () => {
+  test(`${here ? "local" : "forwarded"}: a refusal reaches a caller that is still sending`, async () => {
     leads = here;
     const lines = toOther.client(LogBroker).publishLogs();
     await lines.write({ subscriptionId: "over", messages: [{}] });
     await assert.rejects(lines.response, (error) => grpcCodeOf(error) === status.NOT_FOUND);
   });
 
-  test(`${here ? "answered here" : "passed on"}: what is no message is told to be none`, async () => {
+  test(`${here ? "local" : "forwarded"}: a malformed message is rejected`, async () => {
     leads = here;
     const call = toOther.passing(NodeCA.method.issueNodeCertificate);
     await assert.rejects(call(Buffer.from([0x0a, 0x05, 0x01])) as Promise<unknown>, (error) => {
@@ -111,7 +111,7 @@ for (const here of [false, true]) {
   });
 }
 
-test("a stream ends with the leader it began at: the caller is told to ask again, here", async () => {
+test("a stream is aborted when its leader changes, so that the caller retries on the same manager", async () => {
   leads = false;
   const endedBy = async (end: () => void) => {
     const stream = toOther.client(LogBroker).listenSubscriptions({})[Symbol.asyncIterator]();

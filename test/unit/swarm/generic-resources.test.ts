@@ -22,7 +22,7 @@ const setGeneric = (world: World, id: string, generic: GenericResource[]) =>
     tx.update("node", { ...node, description: { ...node.description, resources: { ...has, generic } } });
   });
 
-test("each task has GPUs of its own; who finds none waits, and gets the one that becomes free", async () => {
+test("each task gets its own GPUs, and a pending task gets the next free one", async () => {
   const world = await createWorld();
   await world.addNode("n1");
   await setGeneric(world, "n1", [...gpus("a", "b", "c"), discrete("seat", 3n)]);
@@ -42,7 +42,7 @@ test("each task has GPUs of its own; who finds none waits, and gets the one that
   world.close();
 });
 
-test("global services that wait for the same room do not keep each other from it", async () => {
+test("global services that wait for the same resources do not block each other", async () => {
   const world = await createWorld();
   await world.addNode("n1");
   const container = { case: "container", value: { image: "busybox" } } as const;
@@ -77,7 +77,7 @@ test("a task whose GPU is gone from its node moves to one that has another", asy
   world.close();
 });
 
-test("what is left of a kind, whatever a node calls its resources by now", () => {
+test("free resources are counted correctly when a node switches between names and counts", () => {
   const tasks = new HeldResources();
   const claim = (has: GenericResource[], amount: bigint) =>
     tasks.claim(has, [discrete("gpu", amount)])?.map(({ resource }) => resource.value?.value);

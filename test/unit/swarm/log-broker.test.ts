@@ -9,7 +9,7 @@ import { ObjectStore } from "../../../src/swarm/store/store.ts";
 import { MemoryBackend } from "../../support/memory-backend.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
-/** Somebody has asked for the logs of node n1, which listens. */
+/** A subscription to the logs of node n1, which is listening. */
 async function asked(follow = false) {
   const identity = () => ({ cn: "n1", ou: "swarm-worker", o: "c" });
   const store = await ObjectStore.open(new MemoryBackend(), new VirtualClock(), nullLogger);
@@ -46,7 +46,7 @@ async function asked(follow = false) {
   return { broker, first, link, listen, publish, reader, rest, sent, told };
 }
 
-test("a reader that waits holds the node back, and gets all afterwards", async () => {
+test("a slow reader applies backpressure to the node and loses nothing", async () => {
   const { first, publish, rest, sent } = await asked();
   const published = publish(100);
   await turn();
@@ -56,7 +56,7 @@ test("a reader that waits holds the node back, and gets all afterwards", async (
   await published;
 });
 
-test("a reader that goes lets the node go, and it is told so", async () => {
+test("a reader that disconnects unblocks and notifies the node", async () => {
   const { publish, reader, told } = await asked();
   const published = publish(100);
   await turn();
@@ -65,7 +65,7 @@ test("a reader that goes lets the node go, and it is told so", async () => {
   assert.equal((await told.next()).value.close, true);
 });
 
-test("what breaks off is named, after the lines that came", async () => {
+test("an interrupted stream is reported after the lines that arrived", async () => {
   const failing = await asked();
   const refused = assert.rejects(failing.publish(3, () => assert.fail("too large")));
   await assert.rejects(failing.rest(), /incomplete log stream.*: node n1 failed: too large$/);
@@ -93,12 +93,12 @@ test("a node holds no more than four streams of one subscription", async () => {
   await Promise.all(four);
 });
 
-test("a node comes back while its former connection seems alive: it is asked again, or not waited for", async () => {
+test("a node that reconnects while its old connection looks alive is resubscribed or no longer awaited", async () => {
   const { listen, publish, reader, told } = await asked(true);
   const anew = listen();
   assert.deepEqual([(await anew.next()).value.close, (await anew.next()).value.close], [true, false]);
   assert.equal((await told.next()).done, true);
-  // Its former stream is heard to end.
+  // Its previous stream now closes.
   await publish(1);
   reader.abort();
   assert.equal((await anew.next()).value.close, true);

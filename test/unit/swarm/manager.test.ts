@@ -1,4 +1,4 @@
-/** A whole manager with a real etcd, asked over the wire like a node would. */
+/** A whole manager with a real etcd, called over gRPC as a node would. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { X509Certificate } from "node:crypto";
@@ -146,7 +146,7 @@ test("a node joins with a token, and renews over its certificate", async () => {
   await assert.rejects(
     anonymous.client(NodeCA).issueNodeCertificate({ csr: new Uint8Array(60_000), token: "x" }),
     /valid join token/,
-    "what a stranger sends is not parsed",
+    "an unauthenticated CSR is not parsed",
   );
   await assert.rejects(anonymous.client(NodeCA).issueNodeCertificate({ token: tokens()?.worker ?? "" }), (error) => {
     return grpcCodeOf(error) === status.INVALID_ARGUMENT;
@@ -193,7 +193,9 @@ test("a Docker manager that wants to join is refused with a reason and leaves no
   assert.equal(manager.control.node(node.nodeId), undefined);
 });
 
-test("a session: assignments arrive, status goes back, addresses can be asked for", { timeout: 20_000 }, async () => {
+test("a session: assignments arrive, statuses are reported, addresses can be requested", {
+  timeout: 20_000,
+}, async () => {
   const { control } = manager;
   const node = await joinAs(tokens()?.worker ?? "");
   using channel = disposable(secure(node));
@@ -273,7 +275,7 @@ test("a session: assignments arrive, status goes back, addresses can be asked fo
   const attached = (await assignments.next()).value.changes[0]?.assignment?.item;
   assert.equal(attached?.value.id, attachmentId);
   assert.equal(attached?.value.networks[0]?.addresses[0], "10.0.1.77/24");
-  // Its host lost its power and remembers nothing of that.
+  // The host lost power and has forgotten the attachment.
   const again = await resources.attachNetwork({
     config: { target: "net", addresses: ["10.0.1.77"] },
     containerId: "c",
@@ -300,7 +302,7 @@ test("a session: assignments arrive, status goes back, addresses can be asked fo
     control.createService(clash),
     /port '8080' is already in use by service 'web' \(\w+\) as an ingress port/,
   );
-  // What `stack rm` does: the network goes in the same breath, though the task was told nothing yet.
+  // As in `stack rm`, the network is removed immediately, before the task is marked for removal.
   await control.removeService(service.id);
   await control.removeNetwork(network.id);
   const ending = (await assignments.next()).value.changes[0]?.assignment?.item.value;
@@ -310,7 +312,7 @@ test("a session: assignments arrive, status goes back, addresses can be asked fo
   abort.abort();
 });
 
-test("a node that is removed while it has a session is told to end its tasks, then nobody listens to it", async () => {
+test("a node removed during its session is instructed to stop its tasks and is then refused", async () => {
   const { control } = manager;
   const node = await joinAs(tokens()?.worker ?? "");
   using channel = disposable(secure(node));
@@ -394,7 +396,7 @@ test("a manager that is killed finds everything again", { timeout: 30_000 }, asy
   }
 });
 
-test("a lead that another manager took by mistake is taken back, or nobody could write", {
+test("leadership that another manager acquired by mistake is reacquired, so writes continue", {
   timeout: 20_000,
 }, async () => {
   const { clientPort } = JSON.parse(readFileSync(join(stateDir, "etcd", "running.json"), "utf8"));
@@ -412,7 +414,7 @@ test("a lead that another manager took by mistake is taken back, or nobody could
   await manager.control.removeSecret((await manager.control.createSecret(spec)).id);
 });
 
-test("a connection that ends its handshake late does not keep a manager from ending", { timeout: 20_000 }, async () => {
+test("a late TLS handshake does not block the manager's shutdown", { timeout: 20_000 }, async () => {
   const dial = () => createConnection(Number(manager.localAddr.split(":")[1]), "127.0.0.1");
   const late = dial().on("error", () => {});
   const { certPem: cert, keyPem: key } = await joinAs(tokens()?.worker ?? "");
@@ -427,7 +429,7 @@ test("a connection that ends its handshake late does not keep a manager from end
   manager = await startManager(options());
 });
 
-test("a renewed certificate is served to new connections, and the store goes on", async () => {
+test("a renewed certificate is served to new connections, and the store keeps working", async () => {
   const ca = manager.control.cluster().rootCa;
   const { csrPem, keyPem } = await createCsr();
   const certPem = await signCsr({
@@ -476,7 +478,7 @@ test("a peer that offers no ALPN is served HTTP/2, as a Docker node needs after 
   session.close();
 });
 
-test("the root is rotated, and again: nodes renew, old and new believe each other, then the new one is alone", {
+test("two root rotations: nodes renew, old and new certificates interoperate, then only the new root remains", {
   timeout: 60_000,
 }, async () => {
   const { control } = manager;
@@ -491,7 +493,7 @@ test("the root is rotated, and again: nodes renew, old and new believe each othe
     const tlsInfo = { trustRoot: encode(ca), certIssuerSubject: issuer.subject, certIssuerPublicKey: issuer.publicKey };
     using channel = disposable(secure(pair, "swarm-manager", ca));
     const { cn } = identityOf(pair.certPem);
-    // A node has three new sessions in eight seconds; coming back to one does not count.
+    // A node may open three sessions in eight seconds; resuming one does not count.
     const sessionId = sessions.get(cn) ?? "";
     const stream = channel.client(Dispatcher).session({ sessionId, description: { hostname: "h", tlsInfo } });
     sessions.set(cn, (await stream[Symbol.asyncIterator]().next()).value.sessionId);
@@ -525,7 +527,7 @@ test("the root is rotated, and again: nodes renew, old and new believe each othe
     await until(() => toRotate().every((node) => node.certificate?.status?.state === IssuanceStatus_State.ROTATE));
     for (const pair of [worker, self]) {
       await renew(pair, oldRoot);
-      assert.equal(verifyChain(pair.certPem, oldRoot), undefined, "the old root vouches for it");
+      assert.equal(verifyChain(pair.certPem, oldRoot), undefined, "it is valid under the old root");
       assert.equal(verifyChain(pair.certPem, newRoot), undefined);
       await describe(pair, oldRoot, newRoot);
     }
@@ -534,10 +536,10 @@ test("the root is rotated, and again: nodes renew, old and new believe each othe
     assert.notEqual(tokens()?.worker, oldToken);
     await assert.rejects(joinAs(oldToken ?? ""), /valid join token/);
     await write(`rotated-${round}`);
-    // What the next renewal brings, of the new root alone.
+    // The next renewal yields a certificate from the new root only.
     await renew(self, newRoot);
     assert.notEqual(verifyChain(self.certPem, oldRoot), undefined);
-    assert.ok(manager.control.isLeader(), "who is alone leads on while its store starts again");
+    assert.ok(manager.control.isLeader(), "a single manager stays leader while its etcd restarts");
     await describe(self, newRoot, newRoot);
     await write(`renewed-${round}`);
   }

@@ -1,4 +1,4 @@
-/** Several managers: what is decided about their number, whom a passed-on call comes from, what is on disk. */
+/** Multiple managers: membership planning, the identity of forwarded calls, and state on disk. */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
@@ -65,7 +65,7 @@ function node(id: string, desiredRole: NodeRole, role = desiredRole, reachable =
   });
 }
 
-/** The plan of leader "a"; `down` lists managers that do not answer. */
+/** The plan of leader "a". `down` lists the unreachable managers. */
 function plan(nodes: Node[], members: EtcdMember[], down: string[] = []): string[] {
   const steps = planMembership({ nodes, members, self: "a", reachable: (id) => !down.includes(id) });
   return steps.map((step) => {
@@ -97,7 +97,7 @@ test("a demoted manager leaves the members before it ceases to be one", () => {
   assert.deepEqual(plan(nodes, [member("a"), member("c")]), ["makeWorker b"]);
 });
 
-test("nobody is removed when the rest would have no quorum", () => {
+test("no member is removed if the rest would have no quorum", () => {
   const nodes = [node("a", MANAGER), node("b", WORKER, MANAGER), node("c", MANAGER)];
   const members = [member("a"), member("b"), member("c")];
   assert.deepEqual(plan(nodes, members, ["c"]), ["wait b"]);
@@ -112,7 +112,7 @@ test("one at a time, and a member without a node goes too", () => {
   assert.equal(plan(nodes, members).filter((step) => step.startsWith("removeMember")).length, 1);
 });
 
-test("a leader that is demoted hands over the lead first, to one that answers", () => {
+test("a demoted leader first transfers leadership to a reachable manager", () => {
   const nodes = [node("a", WORKER, MANAGER), node("b", MANAGER), node("c", MANAGER)];
   const members = ["a", "b", "c"].map((name) => member(name));
   assert.deepEqual(plan(nodes, members), ["moveLead b"]);
@@ -146,7 +146,7 @@ function call(metadata: Record<string, string>, peer = "10.0.0.2:4711"): CallCon
   return { metadata: given, peer, signal: new AbortController().signal, call: { getAuthContext: () => undefined } };
 }
 
-test("a call passed on by a manager is its first caller's; by anybody else it is refused, and a second hop too", () => {
+test("a forwarded call has its original caller's identity; non-managers and second hops are refused", () => {
   const people = new Map([
     ["10.0.0.2:4711", { cn: "m2", ou: "swarm-manager", o: "swarm" }],
     ["10.0.0.3:4711", { cn: "w1", ou: "swarm-worker", o: "swarm" }],
@@ -169,7 +169,7 @@ test("a call passed on by a manager is its first caller's; by anybody else it is
   assert.throws(() => refuseSecondHop(call(metadata)), { code: status.RESOURCE_EXHAUSTED });
 });
 
-test("writes go through a message and back, errors with their words", async () => {
+test("forwarded writes round-trip, including their errors", async () => {
   const service = create(ServiceSchema, { id: "s1" });
   const asked: unknown[] = [];
   const control = {
@@ -197,7 +197,7 @@ test("writes go through a message and back, errors with their words", async () =
   assert.equal(unknown.error?.code, "notImplemented");
 });
 
-test("who leads is what the local store says; silence is no leader", async () => {
+test("the leader comes from the local etcd, and no response means no leader", async () => {
   const clock = new VirtualClock(1_000_000);
   let answer: StatusResponse | undefined = create(StatusResponseSchema, {
     leader: 1n,
@@ -229,7 +229,7 @@ test("who leads is what the local store says; silence is no leader", async () =>
   watch.close();
 });
 
-test("a single manager asks who leads every five seconds, and within one when it is alone no more", async () => {
+test("a single manager polls every five seconds, and within one once it has peers", async () => {
   const clock = new VirtualClock(1_000_000);
   let [asked, isAlone] = [0, true];
   const ask = async () => {
@@ -245,7 +245,7 @@ test("a single manager asks who leads every five seconds, and within one when it
   watch.close();
 });
 
-test("a write goes to the manager that leads now, though its frozen forerunner led at the last look", async () => {
+test("a write goes to the current leader even if the last poll saw its frozen predecessor", async () => {
   const world = await createWorld();
   const answers: PromiseWithResolvers<StatusResponse>[] = [];
   const answer = async (turn: number, leader: bigint) => {
@@ -256,7 +256,7 @@ test("a write goes to the manager that leads now, though its frozen forerunner l
   const status = () => answers[answers.push(Promise.withResolvers()) - 1]?.promise ?? Promise.reject();
   const standing = new LeaderWatch({ status, alone: () => false, clock: world.clock, onChange: () => {} });
   await answer(0, 2n);
-  // The next regular look is under way, and its answer is overtaken.
+  // The next regular poll is in flight, and its response will be stale.
   await world.run(300);
   const sentTo: bigint[] = [];
   const write = async () => ({ id: String(sentTo.push(standing.current.leader)), revision: 0n });
@@ -272,7 +272,7 @@ test("a write goes to the manager that leads now, though its frozen forerunner l
   world.close();
 });
 
-test("a write through a manager that hears no more of the others is answered: it was made", async () => {
+test("a write through a manager that then loses contact reports that it was applied", async () => {
   for (const lose of ["cut off", "demoted"]) {
     const world = await createWorld();
     const leader = { channel: { client: () => ({ write: async () => ({ id: "s", revision: 1_000n }) }) } };
@@ -292,7 +292,7 @@ test("a write through a manager that hears no more of the others is answered: it
   }
 });
 
-test("a member's peer URL tells its node", () => {
+test("a member's peer URL identifies its node", () => {
   assert.equal(nodeOfPeerUrl(peerUrl("abc123")), "abc123");
   assert.equal(nodeOfPeerUrl("https://127.0.0.1:2380"), undefined);
 });
@@ -307,7 +307,7 @@ test("members reach each other's sockets however long the path of the data root 
     asked.resolve(nodeId);
     return undefined;
   };
-  const credentials = () => assert.fail("nobody is dialled");
+  const credentials = () => assert.fail("no peer should be dialled");
   const peers = new PeerSockets({ dir, self: "me", addrOf, credentials, log: nullLogger });
   peers.set(["me", "other"]);
   assert.deepEqual(readdirSync(dir), ["other:2380"]);
@@ -318,7 +318,7 @@ test("members reach each other's sockets however long the path of the data root 
   assert.deepEqual(readdirSync(dir), []);
 });
 
-test("sealed values: another key, another place, a changed byte are refused", () => {
+test("encrypted values: a wrong key, a wrong context and a modified byte are refused", () => {
   const key = randomBytes(32);
   const plain = Buffer.from("secret");
   const sealed = encryptAtRest(key, plain, "secret/1");
@@ -340,7 +340,7 @@ test("sealed values: another key, another place, a changed byte are refused", ()
   }
 });
 
-test("locked keys: nothing readable on disk, opened by their key only, and again in the clear", async () => {
+test("locked keys are unreadable on disk, need their unlock key, and can be unlocked permanently", async () => {
   const dir = mkdtempSync(join(tmpdir(), "skein-lock-"));
   try {
     await bootstrapCluster(dir);

@@ -1,4 +1,4 @@
-/** What waits in a swarm costs nothing while nothing changes for it, and goes on as soon as something does. */
+/** Pending tasks cost nothing while nothing relevant changes, and are retried as soon as something does. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
@@ -11,7 +11,7 @@ const constrained = (replicas: number, ...constraints: string[]) =>
   service(replicas, { task: { runtime, placement: { constraints } } });
 const reasons = (world: World, id: string) => [...new Set(world.wanted(id).map(({ status }) => status?.err))];
 
-test("a new task does not have all others tried again that found no node", async (t) => {
+test("a new task does not trigger a retry of all unschedulable tasks", async (t) => {
   const world = await createWorld();
   await world.addNode("n");
   const stuck = await world.control.createService(constrained(50, "node.labels.kind==other"));
@@ -29,7 +29,7 @@ test("a new task does not have all others tried again that found no node", async
   world.close();
 });
 
-test("tasks that wait hear of a node's new address, and of a node that is gone", async () => {
+test("pending tasks are retried when a node changes its address or is removed", async () => {
   const world = await createWorld();
   for (const id of ["a", "b", "c"]) await world.addNode(id);
   const { id } = await world.control.createService(constrained(2, "node.ip==10.0.0.9"));
@@ -47,7 +47,7 @@ test("tasks that wait hear of a node's new address, and of a node that is gone",
   world.close();
 });
 
-test("what waits for an address is tried again twice a minute, however much happened meanwhile", async (t) => {
+test("an object waiting for an address is retried twice a minute, regardless of other activity", async (t) => {
   const world = await createWorld();
   await world.addNode("n");
   const ipam = { configs: [{ subnet: "10.9.0.0/29" }] };

@@ -1,4 +1,4 @@
-/** Where a service's tasks may be is changed: those that are in a right place stay, the others move. */
+/** When a service's constraints change, tasks that satisfy them stay and the others move. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
@@ -47,7 +47,7 @@ for (const [mode, replicas] of [
     assert.equal(second.length, mode === "global" ? 2 : 3);
     assert.ok(second.every((one) => !one.endsWith(" n3")));
 
-    // What was made by the former spec still obeys the present one: n2 loses what it must have.
+    // Tasks from the previous spec obey the current one: n2 loses the required label.
     await world.control.updateNode("n2", ...labelled(world, "n2", { disk: "ssd" }));
     await world.control.updateNode("n1", ...labelled(world, "n1", { disk: "ssd" }));
     await place(world, id, "node.labels.disk==ssd");
@@ -70,7 +70,7 @@ function labelled(world: World, id: string, labels: Record<string, string>) {
   return [versionOf(node), spec] as const;
 }
 
-test("what must leave a node is told by the service's present placement, not by that under which a task was made", () => {
+test("the enforcer uses the service's current placement, not the task's original one", () => {
   const of = (...constraints: string[]) => create(TaskSpecSchema, { placement: { constraints } });
   const node = create(NodeSchema, { id: "n1", spec: {}, description: {}, status: { state: NodeStatus_State.READY } });
   const task = create(TaskSchema, {

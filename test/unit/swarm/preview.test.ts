@@ -1,4 +1,4 @@
-/** What a change will do is what it then does: each preview is followed by the change itself. */
+/** Previews match reality: each one is followed by the change itself. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
@@ -37,7 +37,7 @@ const places = (world: World, id: string) =>
     .map(({ nodeId, slot }) => `${slot}@${nodeId}`)
     .sort();
 
-test("scaling: the new tasks and their nodes; nothing is written by asking", async () => {
+test("scaling: a preview lists the new tasks and their nodes and writes nothing", async () => {
   const world = await withNodes(3);
   const { id } = await world.control.createService(service(2));
   await world.run(1000);
@@ -47,7 +47,7 @@ test("scaling: the new tasks and their nodes; nothing is written by asking", asy
   assert.equal(up.stay, 2);
   assert.deepEqual(new Set(up.steps.map(({ what }) => what)), new Set(["starts"]));
   await world.run(1000);
-  assert.deepEqual(places(world, id), before, "asking changes nothing");
+  assert.deepEqual(places(world, id), before, "a preview changes nothing");
   await world.control.updateService(id, version, scaled(spec, 6n), false);
   await world.run(1000);
   assert.deepEqual(places(world, id), [...before, ...up.steps.map(({ slot, to }) => `${slot}@${to}`)].sort());
@@ -66,7 +66,7 @@ test("scaling: the new tasks and their nodes; nothing is written by asking", asy
   world.close();
 });
 
-test("an update replaces tasks, a change that concerns none says so, what does not fit is told with its reason", async () => {
+test("an update's preview lists replacements, none for an irrelevant change, and why a task does not fit", async () => {
   const world = await withNodes(2);
   const { id } = await world.control.createService(service(4));
   await world.run(1000);

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Probes } from "../../../src/swarm/manager/leadership/probes.ts";
 
-test("a manager is asked over one connection while it answers, and is unreachable after two probes that failed", async () => {
+test("probes reuse one connection, and a manager is unreachable after two failures", async () => {
   const told: string[] = [];
   let answers = true;
   const probes = new Probes((addr) => {

@@ -1,6 +1,6 @@
 /**
- * Users in a hurry: changes follow each other within milliseconds while the store is slow, so that they share commits with what
- * the manager's loops write. In the end all is as the last word says. `SKEIN_FUZZ=2000` tries so many seeds.
+ * Rapid updates: changes arrive milliseconds apart on a slow store, so they share commits with the manager's own
+ * writes. The final state must match the last spec. `SKEIN_FUZZ=2000` sets the number of seeds.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -167,7 +167,7 @@ async function story(seed: number): Promise<void> {
   for (const one of view.all("service")) assertAsWanted(world, one);
 }
 
-test("after changes in a hurry each service runs as it was last told, and nothing is taken that nobody has", async () => {
+test("after rapid changes each service matches its last spec, and no allocation leaks", async () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     await story(seed).catch((error) => assert.fail(`seed ${seed}: ${error.stack}`));
   }
@@ -175,7 +175,7 @@ test("after changes in a hurry each service runs as it was last told, and nothin
 
 type Change = NonNullable<Parameters<typeof service>[1]>;
 
-/** Tells `story` with each gap of up to 80 ms; commits take 5 ms, and some other write is always on its way. */
+/** Runs `story` with every gap up to 80 ms. Commits take 5 ms, and another write is always in flight. */
 async function atEachMoment(story: (steps: Steps) => Promise<void>): Promise<void> {
   for (let gap = 0; gap < 80; gap++) {
     let commitMs = 0;
@@ -257,7 +257,7 @@ class Steps {
   }
 }
 
-test("a service that is removed at once leaves its port and its room to the next", () =>
+test("a service that is removed immediately releases its port and resources for the next", () =>
   atEachMoment(async (steps) => {
     const greedy = {
       endpoint: { ports: [{ targetPort: 80, publishedPort: 8080 }] },
@@ -281,7 +281,7 @@ test("a service that goes back to a network has one virtual IP there, also for t
     await steps.settles();
   }));
 
-test("a service that publishes a port anew has one number for it, also for tasks that it has kept", () =>
+test("a service that republishes a port uses one number for it, including in retained tasks", () =>
   atEachMoment(async (steps) => {
     const publishing = (...targets: number[]) => ({
       endpoint: { ports: targets.map((targetPort) => ({ targetPort })) },
@@ -308,7 +308,7 @@ test("an update that fails does not pause or roll back the next one", async () =
   }
 });
 
-test("a failing start-first update that goes on keeps to the restart policy, also on the heels of another", () =>
+test("a failing start-first update that continues follows the restart policy, even right after another", () =>
   atEachMoment(async (steps) => {
     const update = { failureAction: 1, order: 1 };
     await steps.put("v1");

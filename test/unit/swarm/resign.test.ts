@@ -29,17 +29,17 @@ function leaving(handOvers: (Error | "ok")[], answers: (Error | "ok" | "nobody" 
   return done.then(() => clock.steady());
 }
 
-test("a manager that leaves tries again while the lead changes", async () => {
+test("a leaving manager retries while leadership changes", async () => {
   const began = new VirtualClock().steady();
   const spent = await leaving([new Error("not leader"), "ok"], ["nobody", new Error("another manager leads"), "ok"]);
   assert.equal(spent - began, 150);
 });
 
-test("its removal is an answer, too", async () => {
+test("its removal also counts as success", async () => {
   await leaving(["ok"], ["removed"]);
 });
 
-test("it gives up in time, with the last reason", async () => {
+test("it times out with the last error", async () => {
   await assert.rejects(leaving(["ok"], ["nobody", new Error("refused")]), /refused/);
   await assert.rejects(leaving(["ok"], ["nobody"]), /does not have a leader/);
 });

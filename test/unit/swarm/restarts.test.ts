@@ -1,4 +1,4 @@
-/** Tasks that ended for good, and what brings their places back to life: updates, rollbacks, and nothing else. */
+/** Permanently stopped tasks. Only updates and rollbacks restart their slots. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { NodeSpec_Availability, type ServiceSpec } from "#proto/docker/swarmkit/specs_pb.js";
@@ -50,7 +50,7 @@ const setHistory = (world: World, limit: bigint) =>
     tx.update("cluster", { ...cluster, spec: { ...cluster.spec, orchestration } });
   });
 
-test("an update begins anew where tasks ended for good: done, or their attempts used up", async () => {
+test("an update restarts slots whose tasks completed or used up their attempts", async () => {
   const world = await withNodes(3);
   fates(world);
   const once = await world.control.createService(service(2, { task: work("once", NONE) }));
@@ -114,7 +114,7 @@ test("an update of a global service leaves paused nodes alone until they are act
   world.close();
 });
 
-test("another leader knows how often was tried", async () => {
+test("a new leader recovers the restart counts", async () => {
   const world = await withNodes(3);
   fates(world);
   const spec = service(1, { task: work("bad", ANY, 7n) });
@@ -138,7 +138,7 @@ test("another leader knows how often was tried", async () => {
   world.close();
 });
 
-test("what keeps failing keeps a bounded history, also as a job; without any history nothing that is done is done again", async () => {
+test("failing services and jobs have a bounded history; without any history, completed work is not repeated", async () => {
   const world = await withNodes(2);
   fates(world);
   const mode = { case: "replicatedJob", value: { totalCompletions: 2n, maxConcurrent: 2n } } as const;
@@ -164,7 +164,7 @@ test("what keeps failing keeps a bounded history, also as a job; without any his
   world.close();
 });
 
-test("what is done is not done again when its node is lost or removed", async () => {
+test("completed work is not repeated when its node is lost or removed", async () => {
   const world = await withNodes(2);
   fates(world);
   const { id } = await world.control.createService(service(2, { task: work("once", ON_FAILURE) }));
@@ -229,7 +229,7 @@ test("attempts that were used up within their window stay used up after it", asy
   world.close();
 });
 
-test("a job's last attempt is made elsewhere when its node is lost", async () => {
+test("a job's last attempt moves to another node when its node is lost", async () => {
   const world = await withNodes(2);
   world.fate = () => "fail";
   const mode = { case: "replicatedJob", value: { totalCompletions: 1n, maxConcurrent: 1n } } as const;

@@ -77,7 +77,7 @@ test("the emptiest node of the service wins, then the emptiest", () => {
   assert.deepEqual(counts(nodes), [2, 2, 2]);
 });
 
-test("tasks whose ports have labels of ours go to nodes of ours only; without ports, or labels, anywhere", () => {
+test("tasks with ports and skein.publish labels go only to Skein nodes; others go anywhere", () => {
   const ours = node("ours");
   ours.node.description?.engine?.plugins.push(create(PluginDescriptionSchema, { type: "Manager", name: "skein" }));
   const labelled = { serviceAnnotations: { labels: { "skein.publish.address": "127.0.0.1" } } };

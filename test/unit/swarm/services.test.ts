@@ -130,7 +130,7 @@ test("a replacement that fails while it waits is replaced after the delay, and i
   });
   await world.run(31_000);
   const times = (id: string) => (made.get(id) ?? []).map((at) => Math.round(at / 1000));
-  // The first replacement is made at once and prepares; every other one after the delay of the one before it.
+  // The first replacement is created immediately and prepares; each later one follows the previous one's delay.
   assert.deepEqual(times(endless.id), [0, 0, 5, 10, 15, 20, 25, 30]);
   assert.deepEqual(times(three.id), [0, 0, 2, 4]);
   assert.deepEqual(times(inTen.id).slice(0, 3), [0, 0, 2]);
@@ -138,7 +138,7 @@ test("a replacement that fails while it waits is replaced after the delay, and i
   world.close();
 });
 
-test("tasks of a lost node are replaced at once, those of a drained one when stopped", async () => {
+test("tasks of a lost node are replaced immediately, those of a drained one once stopped", async () => {
   const world = await withNodes(3);
   const { id } = await world.control.createService(service(6));
   await world.run(1000);
@@ -260,7 +260,7 @@ test("start-first never has fewer than all running", async () => {
   world.close();
 });
 
-test("a default that is said, and fresh credentials, start no task anew", async () => {
+test("explicit defaults and new registry credentials restart no task", async () => {
   const world = await withNodes(1);
   const task = (more: object = {}) => service(0, { task: { ...image("one"), ...more } }).task;
   const { id } = await world.control.createService({ ...service(2), task: task() });
@@ -291,7 +291,7 @@ test("a default that is said, and fresh credentials, start no task anew", async 
   world.close();
 });
 
-test("an update that fails pauses, goes on or rolls back as told", async () => {
+test("a failed update pauses, continues or rolls back as configured", async () => {
   const { PAUSE, CONTINUE, ROLLBACK } = UpdateConfig_FailureAction;
   const after = async (failureAction: UpdateConfig_FailureAction) => {
     const world = await withNodes(2);
@@ -340,7 +340,7 @@ test("a rollback by hand brings the former spec back, and an update may follow",
   world.close();
 });
 
-test("an update fits while nobody else changed the spec, whatever the managers wrote meanwhile", async () => {
+test("an update succeeds unless another client changed the spec, regardless of the managers' own writes", async () => {
   const world = await withNodes(1);
   const spec = service(1, { task: image("one") });
   const first = await world.control.createService(spec);

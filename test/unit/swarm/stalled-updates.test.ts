@@ -1,4 +1,4 @@
-/** Updates that cannot go on: what serves goes on serving, and nothing is stopped for what cannot follow. */
+/** Updates that cannot proceed: running tasks keep serving, and none is stopped without a viable replacement. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
@@ -45,7 +45,7 @@ async function started(more: Parameters<typeof service>[1] = {}) {
   return { world, id, spec, asking };
 }
 
-test("a start-first update that paused is asked for again: it tries, fails and pauses, and the old tasks serve on", async () => {
+test("a repeated start-first update fails and pauses again while the old tasks keep serving", async () => {
   const { world, id, asking } = await started({
     update: { parallelism: 1n, order: START_FIRST, failureAction: PAUSE },
   });
@@ -69,7 +69,7 @@ test("a start-first update that paused is asked for again: it tries, fails and p
   world.close();
 });
 
-test("start-first that goes on after failures tries as often as the restart policy says, beside the old tasks", async () => {
+test("a start-first update that continues on failure follows the restart policy while the old tasks run", async () => {
   const { world, id, asking } = await started({
     update: { parallelism: 2n, order: START_FIRST, failureAction: CONTINUE },
   });

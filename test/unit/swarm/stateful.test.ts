@@ -256,7 +256,7 @@ test("a move away from a local volume is previewed and reported once; other move
   assert.deepEqual(events, [{ name: "db", task: `db.1.${world.task(db).id}`, warning }]);
 });
 
-test("stay: the task is pending while its node is away, and starts there after the old one has stopped", async (t) => {
+test("stay: the task is pending while its node is down, and starts there after the old one has stopped", async (t) => {
   const world = await swarm(t);
   const db = await world.deploy({ labels: STAY });
   const { nodeId } = world.task(db);

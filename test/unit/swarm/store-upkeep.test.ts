@@ -19,7 +19,7 @@ import { managerState } from "./support/manager-state.ts";
 
 const MiB = 2 ** 20;
 
-test("history goes when the store fills up, and free pages when they are half of it", () => {
+test("a filling store is compacted, and defragmented when half of its pages are free", () => {
   const steps = (size: number, used: number, alarm = false) =>
     stepsFor({ dbSize: BigInt(size), dbSizeInUse: BigInt(used) }, 100, alarm).join();
   assert.equal(steps(40, 1), "");
@@ -29,7 +29,7 @@ test("history goes when the store fills up, and free pages when they are half of
   assert.equal(steps(10, 10, true), "compact,defragment");
 });
 
-test("a full store is told of, takes nothing new, and is left by removing; also when etcd has raised its alarm", {
+test("a full store warns, refuses new objects and recovers after removals, even with etcd's alarm raised", {
   timeout: 60_000,
 }, async (t) => {
   const { stateDir, credentials } = await managerState(t);
@@ -66,7 +66,7 @@ test("a full store is told of, takes nothing new, and is left by removing; also 
     await upkeep.look();
   };
 
-  // The same one again and again is history, which costs nobody anything.
+  // Rewriting the same key creates only history, which can be compacted.
   for (let i = 0; i < 13; i++) await put("same");
   await look();
   assert.equal(upkeep.warning, undefined);
@@ -78,7 +78,7 @@ test("a full store is told of, takes nothing new, and is left by removing; also 
   await look();
   assert.match(refusal(), /the swarm store is full .* remove configs, secrets or services/);
 
-  // History grew faster than anybody looked: etcd refuses everything.
+  // History grew faster than the maintenance interval, so etcd refuses all writes.
   await assert.rejects(async () => {
     for (let i = 0; i < 30; i++) await put("same");
   }, /database space exceeded/);

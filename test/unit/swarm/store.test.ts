@@ -136,7 +136,7 @@ test("two stores on one backend see each other's changes and never both win", as
   assert.equal(b.view.get("task", "t")?.slot, 20n);
 });
 
-test("a watch that lost its history is told everything, and what is gone goes", async () => {
+test("a watch whose history was compacted gets a full snapshot, and missing objects are removed", async () => {
   const backend = new MemoryBackend();
   let tell: OnEntries | undefined;
   const watch: typeof backend.watch = (revision, onEntries) => {

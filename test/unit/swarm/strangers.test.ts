@@ -4,7 +4,7 @@ import { createLogger } from "../../../src/base/log.ts";
 import { RateLimitedWarning, ConnectionLimiter } from "../../../src/swarm/manager/server/unauthenticated-limits.ts";
 import { VirtualClock } from "../../support/virtual-clock.ts";
 
-test("a crowd is small: in all, and from one address; who makes it large has to go, the first first", () => {
+test("connections are limited in total and per address, evicting the oldest of the busiest address", () => {
   const crowd = new ConnectionLimiter(6, 4);
   const gone: string[] = [];
   const enter = (address: string, name: string) => crowd.enter(address, () => gone.push(name));
@@ -15,19 +15,19 @@ test("a crowd is small: in all, and from one address; who makes it large has to 
   enter("10.0.0.2", "b2");
   assert.deepEqual(gone, ["a1"]);
   enter("10.0.0.3", "c1");
-  assert.deepEqual(gone, ["a1", "a2"], "six in all: the largest makes room");
+  assert.deepEqual(gone, ["a1", "a2"], "six in all: the busiest address loses one");
   assert.equal(crowd.size, 6);
   leave[0]?.();
   leave[1]?.();
-  assert.equal(crowd.size, 6, "who was turned out leaves once");
+  assert.equal(crowd.size, 6, "an evicted connection is released only once");
   leave[2]?.();
   leave[3]?.();
   enter("10.0.0.3", "c2");
   enter("10.0.0.3", "c3");
-  assert.deepEqual(gone, ["a1", "a2"], "who left made room");
+  assert.deepEqual(gone, ["a1", "a2"], "a released connection frees its slot");
 });
 
-test("a flood from many addresses leaves a newcomer his time", () => {
+test("a flood from many addresses does not evict a new client immediately", () => {
   const crowd = new ConnectionLimiter(512, 256);
   let served = true;
   for (let i = 0; i < 512; i++) crowd.enter(`10.1.${i % 4}.0`, () => {});
@@ -53,12 +53,12 @@ test("a flood of refusals is a line in ten seconds, with their number", async ()
   assert.equal(lines.length, 2);
   assert.match(lines[1] ?? "", /peer=999.* times=999/);
   await clock.advanceAsync(60_000);
-  assert.equal(lines.length, 2, "nothing new, nothing told");
+  assert.equal(lines.length, 2, "nothing is logged without new refusals");
   for (let i = 0; i < 3; i++) warning.tell({ peer: i });
   warning.close();
   assert.equal(lines.length, 4);
   assert.match(lines[3] ?? "", /peer=2.* times=2/);
   warning.tell({ peer: 4 });
   await clock.advanceAsync(60_000);
-  assert.equal(lines.length, 4, "closed: nothing waits to be told");
+  assert.equal(lines.length, 4, "closed: no warning is pending");
 });

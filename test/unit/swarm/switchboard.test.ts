@@ -1,4 +1,4 @@
-/** A manager asks a host that nobody can dial: the host is rung and opens the connection itself. Over real gRPC. */
+/** Reverse tunnels over real gRPC: the manager sends a request, and the node opens the connection. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { Duplex } from "node:stream";
@@ -60,7 +60,7 @@ test("bytes go both ways, in any amount, and each end sees the other's", async (
   const sent = "a line of text\n".repeat(100_000);
   connection.end(sent);
   assert.equal(await text(connection), sent);
-  // As somebody types: a little, and much later a little more.
+  // Like interactive typing: a few bytes, and more much later.
   const typed = await board.call("n1");
   for (const key of ["a", "b", "c"]) {
     typed.write(key);
@@ -73,9 +73,9 @@ test("bytes go both ways, in any amount, and each end sees the other's", async (
   await closed;
 });
 
-test("who has said all and reads late gets all", async () => {
+test("a side that half-closes and reads late still gets all data", async () => {
   const connection = await listened();
-  // More than the reader's end holds, and not so much that the writer is held back.
+  // More than the reader buffers, but not enough to block the writer.
   for (const piece of Array(9).fill("x".repeat(10_000))) {
     connection.write(piece);
     await new Promise((resolve) => setTimeout(resolve, 20));
@@ -85,7 +85,7 @@ test("who has said all and reads late gets all", async () => {
   assert.equal((await text(connection)).length, 90_000);
 });
 
-test("a connection ends when its host breaks it off, and when that host listens anew", async () => {
+test("a tunnel closes when its node aborts it or reconnects", async () => {
   const stale = text(await listened());
   const answer = (connection: Duplex) => void connection.once("data", () => connection.destroy());
   serveReverseTunnels({ hosts: channel.client(Hosts), answer, log: nullLogger, signal: stop.signal }).catch(() => {});
@@ -95,7 +95,7 @@ test("a connection ends when its host breaks it off, and when that host listens 
   await assert.rejects(text(connection), { code: "ERR_STREAM_PREMATURE_CLOSE" });
 });
 
-test("who reads in the middle of what is written gets what comes after", async () => {
+test("a reader that takes over mid-stream gets the remaining data", async () => {
   const [here, there] = connectionPair();
   // As Node's HTTP server does when a request leaves HTTP.
   there.once("data", () => {
@@ -111,7 +111,7 @@ test("who reads in the middle of what is written gets what comes after", async (
   assert.equal(String((await next)[0]), "second");
 });
 
-test("a host that was rung and does not come is given up, and its late answer refused", async () => {
+test("a tunnel request times out, and a late connection is refused", async () => {
   const clock = new VirtualClock(0);
   const patient = new NodeTunnelBroker(authority, clock);
   const { listen } = patient.handlers();

@@ -1,4 +1,4 @@
-/** What a service may not be is refused in SwarmKit's words, before anything is written. */
+/** Invalid specs are refused with SwarmKit's errors before anything is written. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
@@ -134,7 +134,7 @@ test("published ports: within a service, and beside those of others", () => {
   assert.doesNotThrow(() => checkService(published([[8080]]), others, "id1"), "what a service has already");
 });
 
-test("templates that no node could expand, in the words of Go and SwarmKit", () => {
+test("templates that no node could expand fail with Go's and SwarmKit's errors", () => {
   const refusal = (container: MessageInitShape<typeof ContainerSpecSchema>): string => {
     try {
       const value = { image: "x", ...container };
@@ -232,7 +232,7 @@ test("encrypted networks are refused where no node can encrypt, by either way", 
   assert.equal(skippedNodes([network({})], nodes), undefined);
 });
 
-test("a long name with a dot is refused at once", () => {
+test("a long name with a dot is refused quickly", () => {
   const named = (name: string) => checkService(service(1, { annotations: { name } }), fresh());
   for (const name of ["a", "7", "ab", "a-_-B", "shop_web-2"]) named(name);
   const before = process.cpuUsage();

@@ -1,4 +1,4 @@
-/** Keys of hosts for WireGuard, as nodes tell them and managers pass them on. */
+/** The hosts' WireGuard keys, as nodes advertise them and managers distribute them. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
@@ -22,7 +22,7 @@ const node = (id: string, plugin: { type: string; name: string }, seconds = 1, s
     description: { engine: { plugins: [plugin] } },
   });
 
-test("a node's key and address come back as they were told, and nonsense is nobody's", () => {
+test("a node's key and address round-trip, and malformed values are ignored", () => {
   for (const address of ["192.0.2.1", "2001:db8::1"]) {
     const told = { publicKey: publicKey(1), address, port: 51872 };
     assert.deepEqual(keyOf(node("a", wireguardPlugin(told))), told);
@@ -38,7 +38,7 @@ test("a node's key and address come back as they were told, and nonsense is nobo
   }
 });
 
-test("hosts are told where a network needs them, and nobody takes another's key or address", () => {
+test("hosts are listed only if a network needs them, and no node takes another's key or address", () => {
   const tables = new ObjectTables();
   const add = (id: string, key: number, address: string, ...rest: [number?, NodeStatus_State?]) =>
     tables.put("node", node(id, wireguardPlugin({ publicKey: publicKey(key), address, port: 51872 }), ...rest));
@@ -60,7 +60,7 @@ test("hosts are told where a network needs them, and nobody takes another's key 
   );
 });
 
-test("the list is worked out anew for each change that changes it, and not for a node's label or another network", () => {
+test("the list is recomputed for relevant changes, but not for node labels or other networks", () => {
   const states = [NodeStatus_State.READY, NodeStatus_State.DOWN];
   const nodes = ["a", "b"].flatMap((id) =>
     [1, 2].flatMap((key) =>

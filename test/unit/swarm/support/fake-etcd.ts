@@ -1,4 +1,4 @@
-/** What the store asks of etcd, in memory: transactions, ranges, watches, compaction. */
+/** An in-memory fake of the etcd API that the store uses: transactions, ranges, watches and compaction. */
 import { create } from "@bufbuild/protobuf";
 import {
   Event_EventType,

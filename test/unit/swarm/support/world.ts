@@ -1,4 +1,4 @@
-/** A manager's loops on a store in memory, under virtual time, with nodes that do what they are told. */
+/** A manager's loops on an in-memory store, with virtual time and simulated nodes. */
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { ClusterSchema, NetworkSchema, NodeSchema, type Task } from "#proto/docker/swarmkit/objects_pb.js";
 import {
@@ -57,7 +57,7 @@ export interface World {
 
 export const CLUSTER = "cluster";
 
-/** `commitMs`: what each write to the store takes, asked anew each time. */
+/** `commitMs` returns the latency of each write to the store. */
 export async function createWorld(commitMs: () => number = () => 0): Promise<World> {
   const clock = new VirtualClock(1_700_000_000_000);
   const delay = () => (commitMs() > 0 ? sleep(clock, commitMs()) : Promise.resolve());
@@ -91,7 +91,7 @@ export async function createWorld(commitMs: () => number = () => 0): Promise<Wor
     clusterId: CLUSTER,
     clock,
     allocated: () => allocator.state,
-    connect: () => Promise.reject(new Error("nobody answers")),
+    connect: () => Promise.reject(new Error("no node is reachable")),
     logs,
     authorities: { reachable: async () => false, crossSign: () => Promise.reject(new Error("there is none")) },
     underFreshKey: (work) => work(),
